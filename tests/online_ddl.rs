@@ -123,3 +123,16 @@ fn changes_under_load_survive_a_kill() {
     }
     assert!(server.stop().success(), "{}", server.log());
 }
+
+#[test]
+fn a_connection_that_calls_one_procedure_gets_the_one_of_the_changed_table() {
+    let server = Server::start();
+    let mut connection = server.connect();
+    sql(&mut connection, "CREATE TABLE shops (id INTEGER NOT NULL, name VARCHAR(20), PRIMARY KEY (id))");
+    let before =
+        connection.call("SHOPS.insert", &[Value::Integer(1), Value::from("Ann's")]).expect("an answer");
+    assert!(before.is_success(), "{}", before.status_text);
+    sql(&mut connection, "ALTER TABLE shops DROP COLUMN name");
+    let after = connection.call("SHOPS.insert", &[Value::Integer(2)]).expect("an answer");
+    assert!(after.is_success(), "{}", after.status_text);
+}

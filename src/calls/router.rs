@@ -199,14 +199,28 @@ impl CallRouter {
         parameters: &[u8],
         destination: Option<i32>,
     ) -> Result<Target, Refusal> {
-        let registry = self.registry.get();
-        let procedure = &registry.get(id).procedure;
+        self.target_of(&self.registry.get().get(id).procedure, parameters, destination)
+    }
+
+    /// The same, for whoever has the procedure at hand for many calls.
+    #[inline]
+    pub fn target_of(
+        &self,
+        procedure: &Procedure,
+        parameters: &[u8],
+        destination: Option<i32>,
+    ) -> Result<Target, Refusal> {
         match procedure.kind {
             Kind::Single { parameter } => {
                 let key = &procedure.parameters[parameter];
                 let mut reader = ParamReader::new(parameters).map_err(ParameterError::from)?;
                 for _ in 0..parameter {
                     reader.next_param().map_err(ParameterError::from)?;
+                }
+                if key.column_type.is_integer()
+                    && let Some(key) = reader.take_integer()
+                {
+                    return Ok(Target::Partition(self.ring.partition_of_int(key)));
                 }
                 let raw = reader.next_param().map_err(ParameterError::from)?;
                 let Some(raw) = raw else {

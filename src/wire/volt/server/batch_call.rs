@@ -118,7 +118,7 @@ fn sort(
     for (mut set, handle) in rows.into_iter().zip(0..) {
         // The key in each row is the row's own: none is given another.
         let one = Invocation { params: &set, all_partitions: false, ..*batch };
-        match parameters::adapt(router, id, &one) {
+        match parameters::adapt(router, &router.registry().get(id).procedure, &one) {
             Err(refusal) => gather.take(&[], [(handle, (&refusal).into())]),
             Ok((target, adapted)) => {
                 if let Adapted::From { bytes, count } = adapted {

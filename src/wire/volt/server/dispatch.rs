@@ -17,7 +17,7 @@ use crate::{
 use bytes::BytesMut;
 use std::{io, ops::Range, sync::Arc};
 use tollgate_engine::call::{Batch, Call, Form};
-use tollgate_procedures::registry::ProcedureId;
+use tollgate_procedures::{Procedure, registry::ProcedureId};
 use tollgate_schema::codec::{
     frame::{self, Frame},
     status::Status,
@@ -30,11 +30,13 @@ pub(super) struct Dispatcher {
     /// Where replies of procedures go.
     call_sink: Arc<CallSink>,
     system: SystemCalls,
-    /// The name looked up last: a connection mostly calls one procedure.
-    last: Option<(Box<str>, ProcedureId)>,
     /// Calls of the read at hand, by executor.
     by_executor: Vec<Vec<Call>>,
 }
+
+/// The name that was looked up last, and what it stands for: a connection mostly calls one procedure. It is
+/// kept for one read only, because a schema change may give the name to another.
+type Lookup<'a> = Option<(&'a str, ProcedureId, Arc<Procedure>)>;
 
 impl Dispatcher {
     pub(super) fn new(
@@ -47,7 +49,7 @@ impl Dispatcher {
             Arc::new(CallSink { shared: shared.clone(), connection: sink.clone(), facts: facts.clone() });
         let system = SystemCalls::new(front, sink.clone(), facts);
         let by_executor = (0..shared.router.executors()).map(|_| Vec::new()).collect();
-        Dispatcher { shared, sink, call_sink, system, last: None, by_executor }
+        Dispatcher { shared, sink, call_sink, system, by_executor }
     }
 
     /// Takes whole frames, one after another; `by`: who is to run them. An error ends the connection: nobody
@@ -59,6 +61,7 @@ impl Dispatcher {
         received_us: u64,
     ) -> io::Result<()> {
         let mut sorted = Sorted::default();
+        let mut last = None;
         let mut rest = &bytes[..];
         while let Ok(Frame::Whole { body, rest: after }) = frame::split(rest) {
             rest = after;
@@ -68,7 +71,7 @@ impl Dispatcher {
                     sorted.system.push(range_in(&bytes, body))
                 }
                 Ok(call) if call.batch => sorted.batches.push(range_in(&bytes, body)),
-                Ok(call) => self.procedure(&call, &bytes, &mut sorted),
+                Ok(call) => self.procedure(&call, &bytes, &mut last, &mut sorted),
                 Err(error) => match error.handle {
                     Some(handle) => {
                         let (status, text) = (Status::UnexpectedFailure, error.to_string());
@@ -120,21 +123,24 @@ impl Dispatcher {
         self.shared.router.registry().find(name).is_some()
     }
 
-    fn procedure(&mut self, call: &Invocation<'_>, bytes: &[u8], sorted: &mut Sorted) {
+    fn procedure<'a>(
+        &mut self,
+        call: &Invocation<'a>,
+        bytes: &[u8],
+        last: &mut Lookup<'a>,
+        sorted: &mut Sorted,
+    ) {
         let router = &self.shared.router;
-        let admitted = match &self.last {
-            Some((name, id)) if **name == *call.name && !router.is_refusing() => Ok(*id),
-            _ => router.admit(call.name),
+        let (_, id, procedure) = match last {
+            Some(last) if last.0 == call.name && !router.is_refusing() => last,
+            _ => match router.admit(call.name) {
+                Ok(id) => last.insert((call.name, id, router.registry().get(id).procedure.clone())),
+                Err(refusal) => return sorted.refuse(call.handle, &refusal),
+            },
         };
-        let id = match admitted {
-            Ok(id) => id,
-            Err(refusal) => return sorted.refuse(call.handle, &refusal),
-        };
-        if self.last.as_ref().is_none_or(|(name, _)| **name != *call.name) {
-            self.last = Some((call.name.into(), id));
-        }
+        let id = *id;
         let mut parameters = range_in(bytes, call.params);
-        let target = parameters::adapt(router, id, call).map(|(target, adapted)| {
+        let target = parameters::adapt(router, procedure, call).map(|(target, adapted)| {
             match adapted {
                 Adapted::AsSent => {}
                 Adapted::From { bytes, count } => {

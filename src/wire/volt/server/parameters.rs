@@ -8,9 +8,8 @@ use crate::{
 };
 use tollgate_engine::call::Target;
 use tollgate_procedures::{
-    Kind,
+    Kind, Procedure,
     parameter::{Parameter, ParameterError, partition_of},
-    registry::ProcedureId,
 };
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter},
@@ -31,13 +30,12 @@ pub(super) enum Adapted {
 }
 
 /// Where a call runs, and with which parameters.
+#[inline]
 pub(super) fn adapt(
     router: &CallRouter,
-    id: ProcedureId,
+    procedure: &Procedure,
     call: &Invocation<'_>,
 ) -> Result<(Target, Adapted), Refusal> {
-    let registry = router.registry();
-    let procedure = &registry.get(id).procedure;
     match (procedure.kind, call.destination) {
         (Kind::Single { parameter: 0 }, Some(number)) if call.all_partitions => {
             let partition = u16::try_from(number).ok().filter(|&p| p < router.ring().partitions());
@@ -46,10 +44,10 @@ pub(super) fn adapt(
             Ok((Target::Partition(partition), adapted))
         }
         (Kind::Directed, _) => {
-            let target = router.target(id, call.params, call.destination)?;
+            let target = router.target_of(procedure, call.params, call.destination)?;
             Ok((target, without_key(procedure.parameters.len(), call.params)?))
         }
-        _ => Ok((router.target(id, call.params, call.destination)?, Adapted::AsSent)),
+        _ => Ok((router.target_of(procedure, call.params, call.destination)?, Adapted::AsSent)),
     }
 }
 
