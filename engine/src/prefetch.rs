@@ -12,18 +12,25 @@ use super::{
 };
 use tollgate_procedures::{Kind, registry::Registered};
 use tollgate_schema::{
-    catalog::TableId,
     codec::ParamReader,
-    store::{GroupAhead, Store},
+    store::{GroupAhead, RowAhead, Store, prefetch_line},
 };
 
 /// Calls before its turn that a call is looked at.
 const KEY: usize = 12;
+const POINTERS: usize = 9;
 const ROWS: usize = 7;
 const REST: usize = 4;
 const GROUP: usize = 2;
 const GROUP_STRINGS: usize = 1;
-const _: () = assert!(PLACES > KEY && KEY > ROWS && ROWS > REST && REST > GROUP && GROUP > GROUP_STRINGS);
+const _: () = assert!(PLACES > KEY && KEY > POINTERS && POINTERS > ROWS);
+const _: () = assert!(ROWS > REST && REST > GROUP && GROUP > GROUP_STRINGS);
+
+/// So far behind a call's parameters the bytes of its batch are asked for: another processor may have them.
+const BYTES_AHEAD: usize = 512;
+
+/// Rows are asked for in so many of the tables that a procedure touches.
+const TABLES_MAX: usize = 4;
 
 /// Calls that are known at a time.
 const PLACES: usize = 16;
@@ -35,16 +42,26 @@ pub(crate) struct UpcomingCall<'a> {
     parameters: &'a [u8],
     /// The partition and the key, if the call looks at tables by its key.
     key: Option<(PartitionId, i64)>,
+    rows: [RowAhead; TABLES_MAX],
     group: Option<GroupAhead>,
 }
 
 impl<'a> UpcomingCall<'a> {
+    #[inline]
     pub(crate) fn of_call(registered: &'a Registered, batch: &'a Batch, call: &Call) -> UpcomingCall<'a> {
+        let ahead = batch.bytes.as_ptr().wrapping_add(call.parameters.start as usize + BYTES_AHEAD);
+        (0..3).for_each(|line| prefetch_line(ahead.wrapping_add(64 * line)));
         match (call.target, call.form) {
             (Target::Partition(id), Form::Parameters) => {
                 UpcomingCall::in_partition(registered, id, batch.parameters(call))
             }
-            _ => UpcomingCall { registered, parameters: &[], key: None, group: None },
+            _ => UpcomingCall {
+                registered,
+                parameters: &[],
+                key: None,
+                rows: [RowAhead::NONE; TABLES_MAX],
+                group: None,
+            },
         }
     }
 
@@ -58,7 +75,13 @@ impl<'a> UpcomingCall<'a> {
         let looks =
             registered.procedure.kind == Kind::Single { parameter: 0 } && !registered.reads_tables.is_empty();
         let key = looks.then(|| ParamReader::new(parameters).ok()?.take_integer()).flatten();
-        UpcomingCall { registered, parameters, key: key.map(|key| (id, key)), group: None }
+        UpcomingCall {
+            registered,
+            parameters,
+            key: key.map(|key| (id, key)),
+            rows: [RowAhead::NONE; TABLES_MAX],
+            group: None,
+        }
     }
 }
 
@@ -96,6 +119,7 @@ impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
         let mut prefetcher = Prefetcher { turns, known: 0, done: 0, places: [None; PLACES] };
         // The first ones have no turns before theirs: all of them now.
         (0..KEY).for_each(|_| prefetcher.look_at_next(stores));
+        (0..POINTERS).for_each(|at| prefetcher.ask(at, stores, Store::prefetch_pointer));
         (0..ROWS).for_each(|at| prefetcher.ask(at, stores, Store::prefetch_row));
         (0..REST).for_each(|at| prefetcher.ask_rest(at, stores));
         (0..GROUP).for_each(|at| prefetcher.ask_group(at, stores, Store::prefetch_group_row));
@@ -106,8 +130,10 @@ impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
     #[inline]
     pub(crate) fn advance<S: Stores + ?Sized>(&mut self, stores: &S) {
         self.look_at_next(stores);
+        self.ask(self.done + POINTERS, stores, Store::prefetch_pointer);
         self.ask(self.done + ROWS, stores, Store::prefetch_row);
         self.ask_rest(self.done + REST, stores);
+        self.ask(self.done + GROUP, stores, Store::prefetch_row);
         self.ask_group(self.done + GROUP, stores, Store::prefetch_group_row);
         self.ask_group(self.done + GROUP_STRINGS, stores, Store::prefetch_group_strings);
         self.done += 1;
@@ -116,9 +142,15 @@ impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
     #[inline]
     fn look_at_next<S: Stores + ?Sized>(&mut self, stores: &S) {
         let Some(turn) = self.turns.next() else { return };
-        self.places[self.known % PLACES] = Some(turn);
+        let turn = self.places[self.known % PLACES].insert(turn);
         self.known += 1;
-        self.ask(self.known - 1, stores, Store::prefetch);
+        if let Some((partition, key)) = turn.key
+            && let Some(store) = stores.store(partition)
+        {
+            for (row, table) in turn.rows.iter_mut().zip(&turn.registered.reads_tables) {
+                *row = store.prefetch_key(*table, key);
+            }
+        }
     }
 
     /// The call at that place, if there is one.
@@ -129,11 +161,20 @@ impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
 
     /// Asks for something of each table that a call touches.
     #[inline]
-    fn ask<S: Stores + ?Sized>(&self, at: usize, stores: &S, ask: impl Fn(&Store, TableId, i64)) {
-        if let Some(&UpcomingCall { registered, key: Some((partition, key)), .. }) = self.turn(at)
-            && let Some(store) = stores.store(partition)
+    fn ask<S: Stores + ?Sized>(
+        &mut self,
+        at: usize,
+        stores: &S,
+        step: impl Fn(&Store, RowAhead) -> RowAhead,
+    ) {
+        if at < self.known
+            && let Some(UpcomingCall { registered, key: Some((partition, _)), rows, .. }) =
+                &mut self.places[at % PLACES]
+            && let Some(store) = stores.store(*partition)
         {
-            registered.reads_tables.iter().for_each(|&table| ask(store, table, key));
+            for row in rows.iter_mut().take(registered.reads_tables.len()) {
+                *row = step(store, *row);
+            }
         }
     }
 

@@ -128,7 +128,7 @@ impl Procedure {
     }
 
     /// Names the tables whose rows of the partitioning key the procedure looks at, so that they are on their
-    /// way from memory before it runs. Changes no answer, only the time it takes.
+    /// way from memory before it runs: of the first four. Changes no answer, only the time it takes.
     pub fn touching<const N: usize>(mut self, tables: [&str; N]) -> Procedure {
         self.reads_tables = tables.map(str::to_string).to_vec();
         self

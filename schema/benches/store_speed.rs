@@ -156,14 +156,18 @@ impl Riders {
                 let tap = (self.random.random_range(0..self.cards), self.random.random_range(1..=STATIONS));
                 next.push_back(tap);
                 if ahead > 0 {
-                    metro.store.prefetch(metro.cards, i64::from(tap.0));
-                    metro.store.prefetch(metro.taps, i64::from(tap.0));
+                    metro.store.prefetch_key(metro.cards, i64::from(tap.0));
+                    metro.store.prefetch_key(metro.taps, i64::from(tap.0));
                 }
             }
             if ahead > 0 {
-                metro.store.prefetch_row(metro.cards, i64::from(next[ahead / 2].0));
-                metro.store.prefetch_row(metro.taps, i64::from(next[ahead / 2].0));
-                metro.store.prefetch_rest(metro.taps, i64::from(next[ahead / 4].0));
+                let store = &metro.store;
+                let found = |table, at: usize| {
+                    store.prefetch_pointer(store.prefetch_key(table, i64::from(next[at].0)))
+                };
+                store.prefetch_row(found(metro.cards, ahead / 2));
+                store.prefetch_row(found(metro.taps, ahead / 2));
+                store.prefetch_row(store.prefetch_rest(found(metro.taps, ahead / 4)));
             }
             let (card_id, station_id) = next.pop_front().expect("there is one more");
             self.time_us += self.step_us;

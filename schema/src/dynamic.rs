@@ -1,6 +1,6 @@
 //! Rows by value: what loaders, default procedures and ad hoc SQL do to a store without typed rows.
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 
 use crate::{
     catalog::{Organisation, TableDef, TableId, TableKind},
@@ -27,14 +27,27 @@ pub enum DynamicError {
 }
 
 /// Encodes the values of all columns, in order.
-fn encode(store: &Store, table: TableId, values: &[Value], now_us: i64) -> Result<RowBuf, RowError> {
-    let mut row = RowBuf::default();
-    record::encode_row(store.catalog().table(table), values, now_us, &mut row.fixed, &mut row.tail)?;
+fn encode(
+    store: &Store,
+    table: TableId,
+    values: &[impl Borrow<Value>],
+    now_us: i64,
+) -> Result<RowBuf, RowError> {
+    let table = store.catalog().table(table);
+    let Layout { fixed_width, tail_columns, .. } = table.layout;
+    let mut row =
+        RowBuf { fixed: Vec::with_capacity(fixed_width), tail: Vec::with_capacity(32 * tail_columns) };
+    record::encode_row(table, values, now_us, &mut row.fixed, &mut row.tail)?;
     Ok(row)
 }
 
 /// Inserts a row; a stream gets it appended.
-pub fn insert(store: &mut Store, table: TableId, values: &[Value], now_us: i64) -> Result<(), DynamicError> {
+pub fn insert(
+    store: &mut Store,
+    table: TableId,
+    values: &[impl Borrow<Value>],
+    now_us: i64,
+) -> Result<(), DynamicError> {
     let row = encode(store, table, values, now_us)?;
     if store.catalog().table(table).is_stream() {
         store.append(table, row.as_ref(), now_us)?;

@@ -1,6 +1,8 @@
 //! Rows as lists of values, for whoever knows the table only at run time: ad hoc SQL, loaders, default
 //! procedures. Never knows how rows are kept.
 
+use std::borrow::Borrow;
+
 use thiserror::Error;
 
 use crate::{
@@ -33,7 +35,7 @@ pub fn default_value(column: &ColumnDef, now_us: i64) -> Value {
 /// to their types; columns beyond them get their defaults. On an error nothing is appended.
 pub fn encode_row(
     table: &TableDef,
-    values: &[Value],
+    values: &[impl Borrow<Value>],
     now_us: i64,
     fixed: &mut Vec<u8>,
     tail: &mut Vec<u8>,
@@ -49,7 +51,7 @@ pub fn encode_row(
     for &position in &table.layout.order {
         let column = &table.columns[usize::from(position)];
         let result = match values.get(usize::from(position)) {
-            Some(value) => encode(table, column, value, fixed, tail),
+            Some(value) => encode(table, column, value.borrow(), fixed, tail),
             None => encode(table, column, &default_value(column, now_us), fixed, tail),
         };
         if let Err(error) = result {

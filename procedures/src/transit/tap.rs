@@ -4,6 +4,7 @@ use crate::{
     abort::Abort,
     results::{Results, ToResults},
 };
+use arrayvec::ArrayString;
 use std::sync::LazyLock;
 use tollgate_schema::{
     codec::table::TableHeader,
@@ -86,46 +87,42 @@ impl Answer {
 }
 
 /// A short text on the stack.
-struct Message {
-    bytes: [u8; 64],
-    length: usize,
-}
-
-impl Default for Message {
-    fn default() -> Message {
-        Message { bytes: [0; 64], length: 0 }
-    }
-}
+#[derive(Default)]
+struct Message(ArrayString<64>);
 
 impl Message {
+    #[inline]
     fn push(&mut self, text: &str) {
-        self.bytes[self.length..self.length + text.len()].copy_from_slice(text.as_bytes());
-        self.length += text.len();
+        self.0.push_str(text);
     }
 
     /// Cents as `D.CC`.
     fn push_money(&mut self, cents: i32) {
-        let mut digits = [0; 16];
-        let (mut at, mut left) = (digits.len(), cents.unsigned_abs());
-        // At least three digits, the point before the last two.
-        while left > 0 || at > digits.len() - 4 {
-            if at == digits.len() - 2 {
-                at -= 1;
-                digits[at] = b'.';
-            }
-            at -= 1;
-            digits[at] = b'0' + (left % 10) as u8;
-            left /= 10;
-        }
         if cents < 0 {
-            at -= 1;
-            digits[at] = b'-';
+            self.0.push('-');
         }
-        self.push(std::str::from_utf8(&digits[at..]).expect("digits are ASCII"));
+        let cents = cents.unsigned_abs();
+        self.push_number(cents / 100);
+        self.0.push('.');
+        self.push_digit(cents / 10);
+        self.push_digit(cents);
+    }
+
+    fn push_number(&mut self, number: u32) {
+        if number >= 10 {
+            self.push_number(number / 10);
+        }
+        self.push_digit(number);
+    }
+
+    /// The number's last one.
+    #[inline]
+    fn push_digit(&mut self, number: u32) {
+        self.0.push(char::from(b'0' + (number % 10) as u8));
     }
 
     fn as_str(&self) -> &str {
-        std::str::from_utf8(&self.bytes[..self.length]).expect("pushed as text")
+        &self.0
     }
 }
 

@@ -40,16 +40,18 @@ pub(super) fn validate_entry(
     amount: i32,
 ) -> Result<Answer, Abort> {
     let known = i16::try_from(station_id).ok();
-    let Some(fare) = known.and_then(|id| tx.stations().get(id)).map(|s| i32::from(s.fare())) else {
+    let Some(station) = known.and_then(|id| tx.stations().find(id)) else {
         return Err(tap::unknown_station(station_id));
     };
+    let fare = i32::from(tx.read().stations().peek(station).fare());
     let station_id = station_id as i16;
     let tap = Entry { card_id, at_us: tap::event_time_us(date_time_ms)?, at_ms: date_time_ms, station_id };
 
     let Some(row) = tx.cards().find(card_id) else {
         return reject(tx, &tap, Answer::CardInvalid);
     };
-    let card = tx.cards().at(row);
+    let read = tx.read();
+    let card = read.cards().peek(row);
     let (card_type, balance, expires_us) = (card.card_type(), card.balance(), card.expires());
     let rides = card.accepted_entries();
     if card.enabled() == 0 {

@@ -321,7 +321,7 @@ impl Table<'_> {
                 row: __schema::store::RowId,
                 __change: impl ::core::ops::FnOnce(&mut #row_mut #of_lifetime),
             ) -> ::core::result::Result<(), __schema::store::WriteError> {
-                let fixed = *__schema::typed::fixed_part(self.store.row(self.id, row));
+                let fixed = *__schema::typed::fixed_part(self.store.fixed_of(self.id, row));
                 let mut changed = #row_mut::__of(fixed);
                 __change(&mut changed);
                 changed.__check(self.id)?;

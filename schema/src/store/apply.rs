@@ -52,7 +52,7 @@ impl Store {
             };
             match next {
                 Some(Ok((effect, after))) => {
-                    self.prefetch_key(effect);
+                    self.prefetch_key_of(effect);
                     ahead.push_back((at, effect));
                     rest = after;
                     if ahead.len() <= AHEAD_OF_KEY {
@@ -77,7 +77,7 @@ impl Store {
 
     /// Asks for where the key of the effect's row is looked for.
     #[inline]
-    fn prefetch_key(&self, effect: Effect<'_>) {
+    fn prefetch_key_of(&self, effect: Effect<'_>) {
         let (Effect::Put { table, row: RowRef { fixed, .. } } | Effect::PutFixed { table, fixed }) = effect
         else {
             return;
@@ -100,7 +100,7 @@ impl Store {
         if let Some((_, keying)) = self.ids_of(table)
             && let Some(key) = keying.integer(RowRef { fixed, tail: &[] })
         {
-            self.prefetch_row(table, key);
+            self.prefetch_row(self.prefetch_pointer(self.prefetch_key(table, key)));
         }
     }
 

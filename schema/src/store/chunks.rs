@@ -34,6 +34,9 @@ const PAGE_BITS: u32 = 18;
 const PLACE_BITS: u32 = 11;
 const PAGES_MAX: u32 = 1 << PAGE_BITS;
 
+/// Most walks over a history end within so many rows.
+pub(crate) const FEW_ROWS: usize = 4;
+
 /// Beyond so many lines the header is worth waiting for.
 const PREFETCH_LINES_MAX: usize = 8;
 
@@ -285,14 +288,45 @@ impl ChunkPages {
         self.classes[class].pages.is_as_before(&before.classes[class].pages, page)
     }
 
+    /// The bytes of a chunk, for a number that may be none of this history.
+    #[inline]
+    fn bytes_if_any(&self, id: ChunkId) -> Option<&[u8]> {
+        let class = self.classes.get(id.class())?;
+        class.pages.get(id.page())?.get(id.place() * class.size..(id.place() + 1) * class.size)
+    }
+
+    /// Asks for what says where a chunk is, if there is such a chunk.
+    #[inline]
+    pub(crate) fn prefetch_pointer(&self, id: ChunkId) {
+        if let Some(class) = self.classes.get(id.class()) {
+            class.pages.prefetch_pointer(id.page());
+        }
+    }
+
+    /// Asks for the newest rows of a chunk whose header is here. Answers the chunk before it if they are so
+    /// few that a walk soon comes to that, else [`NO_CHUNK`].
+    #[inline]
+    pub(crate) fn prefetch_newest(&self, id: ChunkId) -> ChunkId {
+        let Some(bytes @ &[a, b, c, d, rows, ..]) = self.bytes_if_any(id) else { return NO_CHUNK };
+        let Some(before) = usize::from(rows).checked_sub(FEW_ROWS) else {
+            return ChunkId(u32::from_le_bytes([a, b, c, d]));
+        };
+        for row in [before, usize::from(rows)] {
+            prefetch_line(bytes.as_ptr().wrapping_add(HEADER + row * self.row_width));
+        }
+        NO_CHUNK
+    }
+
     /// Asks for a chunk's header and its rows, before the header says where the last row is.
     #[inline]
     pub(crate) fn prefetch(&self, id: ChunkId) {
         const LINE: usize = 64;
-        let bytes = self.bytes(id);
+        let Some(bytes) = self.bytes_if_any(id) else { return };
         for line in 0..bytes.len().div_ceil(LINE).min(PREFETCH_LINES_MAX) {
             prefetch_line(&raw const bytes[line * LINE]);
         }
+        // A chunk may begin in the middle of a line and end on one more.
+        prefetch_line(&raw const bytes[bytes.len() - 1]);
     }
 }
 

@@ -31,6 +31,8 @@ pub(crate) struct CowPages<P> {
     directories: Vec<Pointer<Directory<P>>>,
     /// Directories that were dropped from the front.
     dropped: usize,
+    /// How many pages there are. Calls wait while memory is measured, so nobody counts them then.
+    count: usize,
     /// Never 0. Atomic so that a frozen copy may be read on several threads; only [`CowPages::freeze`] and
     /// [`CowPages::share`] change it.
     epoch: AtomicU64,
@@ -150,7 +152,7 @@ impl<P> std::ops::Deref for Page<P> {
 
 impl<P> Default for CowPages<P> {
     fn default() -> CowPages<P> {
-        CowPages { directories: Vec::new(), dropped: 0, epoch: AtomicU64::new(1) }
+        CowPages { directories: Vec::new(), dropped: 0, count: 0, epoch: AtomicU64::new(1) }
     }
 }
 
@@ -159,7 +161,7 @@ impl<P> CowPages<P> {
     pub(crate) fn freeze(&self) -> CowPages<P> {
         self.epoch.fetch_add(1, Ordering::Relaxed);
         let directories = self.directories.iter().map(Pointer::share).collect();
-        CowPages { directories, dropped: self.dropped, epoch: AtomicU64::new(1) }
+        CowPages { directories, dropped: self.dropped, count: self.count, epoch: AtomicU64::new(1) }
     }
 
     /// A copy of a page that is there; costs one pointer.
@@ -185,6 +187,14 @@ impl<P> CowPages<P> {
     fn pointer(&self, number: u32) -> Option<&Pointer<P>> {
         let directory = self.directories.get(self.directory(number))?;
         directory.read().pages[number as usize % DIRECTORY_PAGES].as_ref()
+    }
+
+    /// Asks for the pointer to a page: a large table has more of them than stay in the cache.
+    #[inline]
+    pub(crate) fn prefetch_pointer(&self, number: u32) {
+        if let Some(directory) = self.directories.get(self.directory(number)) {
+            prefetch_line(&raw const directory.read().pages[number as usize % DIRECTORY_PAGES]);
+        }
     }
 
     /// Whether that page is still the one that it was `before`, a frozen copy of these pages: nobody has
@@ -240,10 +250,11 @@ impl<P> CowPages<P> {
 
     /// Bytes allocated for directories and pages, when a page owns nothing else.
     pub(crate) fn allocated_bytes(&self) -> u64 {
+        debug_assert_eq!(self.count, self.iter().count());
         let counts = 2 * size_of::<usize>();
         let page = size_of::<P>() + counts;
         let directory = size_of::<Directory<P>>() + counts;
-        (self.directories.len() * directory + self.iter().count() * page) as u64
+        (self.directories.len() * directory + self.count * page) as u64
     }
 }
 
@@ -267,7 +278,8 @@ impl<P: Clone> CowPages<P> {
                 .push(Pointer::new(Directory { pages: [const { None }; DIRECTORY_PAGES] }, epoch));
         }
         let directory = self.directories[at].write(epoch);
-        directory.pages[number as usize % DIRECTORY_PAGES] = Some(Pointer::new(page, epoch));
+        let old = directory.pages[number as usize % DIRECTORY_PAGES].replace(Pointer::new(page, epoch));
+        self.count += usize::from(old.is_none());
     }
 
     /// Empties that number.
@@ -275,7 +287,8 @@ impl<P: Clone> CowPages<P> {
         let epoch = *self.epoch.get_mut();
         let at = self.directory(number);
         if let Some(directory) = self.directories.get_mut(at) {
-            directory.write(epoch).pages[number as usize % DIRECTORY_PAGES] = None;
+            let old = directory.write(epoch).pages[number as usize % DIRECTORY_PAGES].take();
+            self.count -= usize::from(old.is_some());
         }
     }
 
@@ -289,7 +302,9 @@ impl<P: Clone> CowPages<P> {
     pub(crate) fn drop_front(&mut self, number: u32) {
         let count =
             (number as usize / DIRECTORY_PAGES).saturating_sub(self.dropped).min(self.directories.len());
-        self.directories.drain(..count);
+        for directory in self.directories.drain(..count) {
+            self.count -= directory.read().pages.iter().flatten().count();
+        }
         self.dropped += count;
     }
 }

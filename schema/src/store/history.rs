@@ -2,10 +2,9 @@
 //! they came. Knows nothing of indexes and views.
 
 use super::{
-    chunks::{Chunk, ChunkId, ChunkPages, Chunks, NO_CHUNK},
+    chunks::{Chunk, ChunkId, ChunkPages, Chunks, FEW_ROWS, NO_CHUNK},
     id_table::IdTable,
     keying::{Keying, Probe},
-    prefetch::prefetch_line,
 };
 use crate::row::RowRef;
 
@@ -17,9 +16,6 @@ pub(crate) struct HistoryRows {
     pub(crate) keying: Keying,
     pub(crate) time: TimeColumn,
 }
-
-/// So many rows in the newest chunk, and whoever walks a history soon comes to the one before.
-const FEW_ROWS: usize = 4;
 
 /// Where a row has its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +63,16 @@ impl<'a> History<'a> {
     }
 
     /// The rows whose time in microseconds is not later than that. Passes over the others by chunks.
-    pub fn up_to(mut self, time_us: i64) -> History<'a> {
+    #[inline]
+    pub fn up_to(self, time_us: i64) -> History<'a> {
+        // Most events are the newest of their key.
+        match self.rows.len().checked_sub(self.pages.row_width()) {
+            Some(newest) if self.time.of(&self.rows[newest..]) <= time_us => self,
+            _ => self.without_later(time_us),
+        }
+    }
+
+    fn without_later(mut self, time_us: i64) -> History<'a> {
         let width = self.pages.row_width();
         while !self.is_empty() && (self.rows.is_empty() || self.time.of(self.rows) > time_us) {
             self.rows = &[];
@@ -80,6 +85,31 @@ impl<'a> History<'a> {
         let place = partition_point(rows.len() / width, |i| self.time.of(&rows[i * width..]) <= time_us);
         self.rows = &rows[..place * width];
         self
+    }
+
+    /// Shows the rows for as long as `visit` returns true. It is quicker than the iterator: a walk that turns
+    /// out to be long asks for each chunk while it reads the one before.
+    #[inline]
+    pub fn visit(self, mut visit: impl FnMut(RowRef<'a>) -> bool) {
+        let History { pages, mut rows, mut older, .. } = self;
+        let (width, mut visited_bytes) = (pages.row_width(), 0);
+        loop {
+            visited_bytes += rows.len();
+            while let Some(at) = rows.len().checked_sub(width) {
+                if !visit(pages.row(&rows[at..])) {
+                    return;
+                }
+                rows = &rows[..at];
+            }
+            if older == NO_CHUNK {
+                return;
+            }
+            pages.prefetch(older);
+            Chunk { older, rows } = pages.chunk(older);
+            if visited_bytes >= FEW_ROWS * width {
+                pages.prefetch(older);
+            }
+        }
     }
 
     /// How many rows are still to come. Looks at each chunk, not at each row.
@@ -133,28 +163,6 @@ impl HistoryRows {
     /// The rows of no key.
     pub(crate) fn none(&self) -> History<'_> {
         History::new(&self.chunks.pages, NO_CHUNK, self.time)
-    }
-
-    /// Asks for the newest rows of a key, by its head.
-    #[inline]
-    pub(crate) fn prefetch(&self, head: u32) {
-        self.chunks.pages.prefetch(ChunkId(head));
-    }
-
-    /// Asks for the newest rows of a key, now that their chunk says where they are, and for the chunk before
-    /// if they are few.
-    #[inline]
-    pub(crate) fn prefetch_older(&self, head: u32) {
-        let pages = &self.chunks.pages;
-        let Chunk { older, rows } = pages.chunk(ChunkId(head));
-        let few = FEW_ROWS * pages.row_width();
-        if rows.len() > few {
-            prefetch_line(&raw const rows[rows.len() - few]);
-        }
-        prefetch_line(&raw const rows[rows.len() - 1]);
-        if older != NO_CHUNK && rows.len() < few {
-            pages.prefetch(older);
-        }
     }
 
     /// Each key's rows, newest first, the keys in no promised order.
@@ -453,6 +461,9 @@ mod tests {
         for (key, rows) in model.iter().enumerate() {
             let found = of(history, key as i32);
             assert_eq!(found.len(), rows.len());
+            let mut expected = found;
+            found.visit(|row| expected.next() == Some(row));
+            assert_eq!(expected.next(), None);
             assert_eq!(found.is_empty(), rows.is_empty());
             assert!(found.eq(rows.iter().rev().map(|(_, row)| row.as_ref())));
         }

@@ -64,6 +64,9 @@ struct Batch {
     inserted: Vec<Box<[u8]>>,
 }
 
+/// So many entries of varying length are measured at each end of an index.
+const SAMPLE: usize = 128;
+
 /// Bytes of a row's number in an entry.
 const ROW_ID: usize = 4;
 
@@ -261,7 +264,10 @@ impl Index {
             Entries::Fixed(leaves) => leaves.allocated_bytes(),
             // A pointer and a length in nodes about two thirds full, and the bytes themselves, rounded up.
             Entries::Variable(set) => {
-                set.iter().map(|entry| 24 + (entry.len() as u64).next_multiple_of(16)).sum()
+                // Calls wait while memory is measured, so the entries at both ends stand for all.
+                let sample = set.iter().take(SAMPLE).chain(set.iter().rev().take(SAMPLE));
+                let bytes: usize = sample.map(|entry| 24 + entry.len().next_multiple_of(16)).sum();
+                (bytes * set.len() / (2 * set.len().clamp(1, SAMPLE))) as u64
             }
         }
     }

@@ -50,10 +50,11 @@ pub fn push_text(value: Option<&[u8]>, key: &mut Vec<u8>) {
         key.push(0);
         return;
     };
+    key.reserve(value.len() + 3);
     key.push(1);
-    for &byte in value {
-        key.push(byte);
-        if byte == 0 {
+    for piece in value.split_inclusive(|byte| *byte == 0) {
+        key.extend_from_slice(piece);
+        if piece.last() == Some(&0) {
             key.push(0xFF);
         }
     }

@@ -54,6 +54,21 @@ fn pad(entry: &[u8]) -> Padded {
     padded
 }
 
+/// `a < b`, of two entries. Most fit two words, and a call of `memcmp` takes longer than to compare these.
+#[inline(always)]
+fn is_less(a: &[u8], b: &[u8]) -> bool {
+    // The words may overlap: where the first ones are equal, so is what they share with the last ones.
+    let number = |entry: &[u8]| {
+        let (first, last) =
+            (u64::from_be_bytes(*entry.first_chunk()?), u64::from_be_bytes(*entry.last_chunk()?));
+        (entry.len() <= 16).then_some(u128::from(first) << 64 | u128::from(last))
+    };
+    match (number(a), number(b)) {
+        (Some(a), Some(b)) => a < b,
+        _ => a < b,
+    }
+}
+
 impl Leaf {
     #[inline]
     fn entry(&self, place: usize, width: usize) -> &[u8] {
@@ -82,7 +97,9 @@ impl Leaf {
 
     fn insert(&mut self, place: usize, entry: &[u8]) {
         let (at, end) = (place * entry.len(), self.len * entry.len());
-        self.bytes.copy_within(at..end, at + entry.len());
+        if at < end {
+            self.bytes.copy_within(at..end, at + entry.len());
+        }
         self.bytes[at..at + entry.len()].copy_from_slice(entry);
         self.len += 1;
         self.last_place = place;
@@ -144,8 +161,8 @@ impl Leaves {
         let finger = self.finger(entry);
         let number = self.fingers[finger] as usize;
         let leaf = &self.leaves[number];
-        let is_below = entry < &leaf.high[..self.width] || leaf.is_last();
-        if is_below && leaf.len > 0 && entry >= leaf.entry(0, self.width) {
+        let is_below = is_less(entry, &leaf.high[..self.width]) || leaf.is_last();
+        if is_below && leaf.len > 0 && !is_less(entry, leaf.entry(0, self.width)) {
             return number;
         }
         let (_, number) = self.floor(entry);
@@ -174,9 +191,10 @@ impl Leaves {
         let number = self.leaf_of(entry);
         let width = self.width;
         let leaf = &mut self.leaves[number];
-        let is_last = leaf.len == 0 || entry > leaf.entry(leaf.len - 1, width);
-        let place = if is_last { leaf.len } else { leaf.partition_point(width, |other| other < entry) };
-        if place < leaf.len && leaf.entry(place, width) == entry {
+        let is_last = leaf.len == 0 || is_less(leaf.entry(leaf.len - 1, width), entry);
+        let place =
+            if is_last { leaf.len } else { leaf.partition_point(width, |other| is_less(other, entry)) };
+        if place < leaf.len && !is_less(entry, leaf.entry(place, width)) {
             return;
         }
         if leaf.len < self.capacity {
@@ -222,7 +240,7 @@ impl Leaves {
         let number = self.leaf_of(entry);
         let width = self.width;
         let leaf = &mut self.leaves[number];
-        let place = leaf.partition_point(width, |other| other < entry);
+        let place = leaf.partition_point(width, |other| is_less(other, entry));
         assert!(place < leaf.len && leaf.entry(place, width) == entry, "the entry is there");
         leaf.bytes.copy_within((place + 1) * width..leaf.len * width, place * width);
         leaf.len -= 1;
@@ -313,8 +331,8 @@ impl Leaves {
     }
 
     pub(crate) fn allocated_bytes(&self) -> u64 {
-        let leaves = self.leaves.capacity() * size_of::<Leaf>()
-            + self.leaves.iter().map(|l| l.bytes.len()).sum::<usize>();
+        let leaves =
+            self.leaves.capacity() * size_of::<Leaf>() + self.directory.len() * self.capacity * self.width;
         // A node of the directory is about two thirds full.
         let directory = self.directory.len() * (size_of::<Padded>() + size_of::<u32>()) * 3 / 2;
         (leaves + directory + FINGERS * size_of::<u32>()) as u64

@@ -14,7 +14,6 @@ use super::{
     id_table::IdTable,
     index::{EntryRange, Index},
     keying::Keying,
-    prefetch::prefetch_line,
     runs::Runs,
     shape::{Shape, shapes},
     stream::StreamSlice,
@@ -255,50 +254,10 @@ impl Store {
     /// Where a table's keys are looked for, and how.
     #[inline]
     pub(super) fn ids_of(&self, table: TableId) -> Option<(&IdTable, &Keying)> {
-        match &self.table(table).body {
+        match &self.tables.get(usize::from(table))?.body {
             Body::Rows(rows) => Some((rows.ids(), rows.keying.as_ref()?)),
             Body::History(history) => Some((history.heads(), &history.keying)),
             _ => None,
-        }
-    }
-
-    /// Asks for what [`Store::find_int`] or [`Store::history`] will look at first, so that it is in the cache
-    /// by then.
-    #[inline]
-    pub fn prefetch(&self, table: TableId, key: i64) {
-        if let Some((ids, keying)) = self.ids_of(table)
-            && let Some(probe) = keying.probe_integer(key)
-            && let Some(address) = ids.address(probe.tag)
-        {
-            prefetch_line(address);
-        }
-    }
-
-    /// Asks for the row, or the newest rows of the history, itself: some time after [`Store::prefetch`]. An
-    /// entry with the tag is good enough: to compare keys would wait for the row.
-    #[inline]
-    pub fn prefetch_row(&self, table: TableId, key: i64) {
-        if let Some((ids, keying)) = self.ids_of(table)
-            && let Some(probe) = keying.probe_integer(key)
-            && let Some(found) = ids.find(probe.tag, |_| true)
-        {
-            match &self.table(table).body {
-                Body::Rows(rows) => rows.rows.pages.prefetch(found),
-                Body::History(history) => history.prefetch(found),
-                _ => {}
-            }
-        }
-    }
-
-    /// Asks for the rest of the newest rows of the history: some time after [`Store::prefetch_row`]. Not for
-    /// the strings of a row: most calls look at none, and asking costs a walk through page tables.
-    #[inline]
-    pub fn prefetch_rest(&self, table: TableId, key: i64) {
-        if let Body::History(history) = &self.table(table).body
-            && let Some(probe) = history.keying.probe_integer(key)
-            && let Some(found) = history.heads().find(probe.tag, |_| true)
-        {
-            history.prefetch_older(found);
         }
     }
 }

@@ -321,14 +321,20 @@ impl RowPages {
         (self.pages.allocated_bytes(), self.tails.as_ref().map_or(0, Tails::allocated_bytes))
     }
 
-    /// Asks for the fixed part of a row.
+    /// Asks for what says where a row is.
+    #[inline]
+    pub(crate) fn prefetch_pointer(&self, id: u32) {
+        self.pages.prefetch_pointer(id >> PLACE_BITS);
+    }
+
+    /// Asks for the fixed part of a row, which may be gone.
     #[inline]
     pub(crate) fn prefetch(&self, id: u32) {
         let at = (id & 0xFF) as usize * self.stored_width;
-        let row = &self.pages.page(id >> PLACE_BITS)[at..at + self.stored_width];
+        let Some(page) = self.pages.get(id >> PLACE_BITS) else { return };
         // A row may begin on one line and end on the next.
-        prefetch_line(&raw const row[0]);
-        prefetch_line(&raw const row[row.len() - 1]);
+        prefetch_line(page.as_ptr().wrapping_add(at));
+        prefetch_line(page.as_ptr().wrapping_add(at + self.stored_width).wrapping_sub(1));
     }
 }
 

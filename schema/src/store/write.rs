@@ -53,7 +53,12 @@ impl Store {
         self.guard_table(table)?;
         let of = &mut self.tables[usize::from(table)];
         let Body::Rows(rows) = &mut of.body else { panic!("the rows of table {table} have no numbers") };
-        let old = rows.rows.pages.row(id.0);
+        // To find the strings may miss the cache, and only keys and indexes could look at them.
+        let key_is_fixed = self.shapes[usize::from(table)].key_is_fixed;
+        let old = match key_is_fixed && !of.is_indexed {
+            true => RowRef { fixed: rows.rows.pages.fixed(id.0), tail: &[] },
+            false => rows.rows.pages.row(id.0),
+        };
         assert!(
             fixed.len() == old.fixed.len(),
             "{} bytes for a fixed part of {}",
@@ -65,9 +70,9 @@ impl Store {
             || !of.views.is_empty()
             || !rows.same_key(old, new)
             || of.is_indexed && of.indexes.iter().any(|index| !index.same(old, new))
-            || !self.shapes[usize::from(table)].key_is_fixed;
+            || !key_is_fixed;
         if touches_more {
-            let tail = old.tail.to_vec();
+            let tail = rows.rows.pages.row(id.0).tail.to_vec();
             return self.update(table, id, RowRef { fixed, tail: &tail });
         }
         if self.is_recording {
