@@ -2,7 +2,10 @@
 //! calls one after another, all that they write written. `cargo bench -p tollgate-procedures --bench
 //! decision_speed`
 
-use std::{hint::black_box, time::Instant};
+mod many_rules;
+
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+use std::{hint::black_box, sync::atomic::Ordering, time::Instant};
 use tollgate_procedures::{Registry, Results, Tx, packs, procedure::Code, registry::Registered, transit};
 use tollgate_schema::{
     catalog::PackDef,
@@ -11,6 +14,10 @@ use tollgate_schema::{
     store::Store,
     value::{Decimal, Value},
 };
+
+/// The server's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const CALLS: u32 = 300_000;
 
@@ -21,25 +28,31 @@ struct World<'a> {
     registered: &'a Registered,
     store: Store,
     now_us: i64,
+    /// Memory that is used again, as a partition does.
+    output: Vec<u8>,
 }
 
 impl World<'_> {
-    fn call(&mut self, parameters: &[Value]) {
-        let mut bytes = Vec::with_capacity(256);
-        let mut writer = ParamWriter::new(&mut bytes);
-        for value in parameters {
-            writer.put_value(value);
-        }
-        writer.finish();
+    fn call(&mut self, parameters: &[u8]) {
         let Code::Single(code) = &self.registered.procedure.code else { panic!("it runs in one partition") };
-        let mut reply = Vec::with_capacity(512);
+        self.output.clear();
         let tx = Tx::new(&mut self.store, &self.registered.tables, self.now_us, self.now_us as u64);
         let mut tx = tx.asking(self.registered.asked.as_deref());
-        code(&mut tx, &bytes, &mut Results::new(&mut reply)).expect("a decision");
-        black_box(reply);
+        code(&mut tx, parameters, &mut Results::new(&mut self.output)).expect("a decision");
         self.store.release_to(self.store.mark());
-        self.store.take_effects();
+        self.store.drain_effects_into(&mut self.output);
+        black_box(&self.output);
     }
+}
+
+fn parameter_set(values: Vec<Value>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut writer = ParamWriter::new(&mut bytes);
+    for value in &values {
+        writer.put_value(value);
+    }
+    writer.finish();
+    bytes
 }
 
 #[allow(clippy::disallowed_methods, reason = "it measures time")]
@@ -53,19 +66,42 @@ fn measure(
     let mut store = Store::new(registry.catalog().clone());
     prepare(&mut store);
     let registered = registry.get(registry.find(name).expect("it is registered"));
-    let mut world = World { registered, store, now_us: START_US };
+    let mut world = World { registered, store, now_us: START_US, output: Vec::new() };
     for round in 0..2 {
+        let calls: Vec<_> = (round * CALLS..(round + 1) * CALLS).map(&call).map(parameter_set).collect();
         let began = Instant::now();
-        for n in 0..CALLS {
+        for parameters in &calls {
             world.now_us += 1_000;
-            world.call(&call(round * CALLS + n));
+            world.call(parameters);
         }
         let ns = began.elapsed().as_nanos() as f64 / f64::from(CALLS);
         println!("{what}, round {round}: {ns:.0} ns a decision, {:.0} a second", 1e9 / ns);
     }
 }
 
+/// Ten thousand users pay four times a day, so that the longest window comes to hold 28 payments.
+fn measure_many_rules(rules: usize) {
+    let registry = Registry::new().pack(&many_rules::pack(rules)).expect("the pack is sound");
+    measure(
+        &format!("{rules} rules, 8 windows, a list"),
+        &registry,
+        "Pay",
+        |_| {},
+        |n| {
+            let mut random = SmallRng::seed_from_u64(n.into());
+            let [user, amount, merchant, country] =
+                [(); 4].map(|()| Value::BigInt(random.random_range(0..10_000)));
+            vec![user, Value::Timestamp(START_US + i64::from(n) * 2_160_000), amount, merchant, country]
+        },
+    );
+    let policy = registry.named().find_map(|known| known.procedure.policy.as_ref()).expect("it has one");
+    let hits: u64 = policy.counters.hits.iter().map(|hits| hits.load(Ordering::Relaxed)).sum();
+    println!("{rules} rules: {:.2} hit a payment", hits as f64 / f64::from(2 * CALLS));
+}
+
 fn main() {
+    measure_many_rules(100);
+    measure_many_rules(1_000);
     let files = packs::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     let pack = PackDef { name: "payments".to_string(), files: files.collect() };
     let registry = Registry::new().pack(&pack).expect("the pack is sound");

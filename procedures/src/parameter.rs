@@ -7,7 +7,7 @@ use tollgate_schema::{
     codec::{self, RowWriter, params::ParamError, value::RawParam},
     ring::Ring,
     types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
-    value::{Decimal, Value, convert, timestamp},
+    value::{Decimal, Value, check_text_length, convert, timestamp},
 };
 
 /// A parameter as a procedure declares it.
@@ -106,6 +106,11 @@ pub fn is_null(raw: &RawParam<'_>, to: Type) -> bool {
 pub fn value_of(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
     if is_null(raw, to) {
         return Ok(Value::Null);
+    }
+    if let (RawParam::Varchar(text), Type::Varchar { max, in_bytes }) = (raw, to) {
+        // A conversion would copy the text once more.
+        check_text_length(text, max, in_bytes).map_err(|error| error.to_string())?;
+        return Ok(Value::from(*text));
     }
     let value = raw.to_value().ok_or_else(|| format!("{} is not {to}", raw.type_name()))?;
     convert(&value, to).map_err(|error| error.to_string())

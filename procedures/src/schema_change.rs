@@ -80,7 +80,9 @@ impl SchemaChange {
         let (declared, warnings) = rules::declare(pack)?;
         let before = registry.catalog().clone();
         let after = ddl::declare(&before, &declared, &Declarations::new())?;
-        Ok((SchemaChange::new(registry, before, after, None, now_us)?, warnings))
+        let change = SchemaChange::new(registry, before, after, None, now_us)?;
+        rules::check_tables(registry.catalog(), pack, &declared)?;
+        Ok((change, warnings))
     }
 
     fn new(

@@ -29,7 +29,7 @@ pub(super) struct Rules {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Say what is wrong with packs, each error with its place
+    /// Say what is wrong with packs, each error with its place, and what each rule costs
     Check(Folders),
     /// Run the test cases of a pack, from its files *.test.toml
     Test(Folder),
@@ -79,7 +79,8 @@ fn check_together(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> 
     let mut is_fine = true;
     for folder in folders {
         match check(with_packs.as_ref().unwrap_or(registry), folder)? {
-            Some((checked, _)) => {
+            Some((checked, pack)) => {
+                print_costs(&checked, &pack)?;
                 print_line(&format!("{}: no error", folder.display()))?;
                 with_packs = Some(checked);
             }
@@ -87,6 +88,18 @@ fn check_together(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> 
         }
     }
     Ok(code(is_fine))
+}
+
+fn print_costs(registry: &Registry, pack: &PackDef) -> Result<()> {
+    let policies =
+        registry.named().filter_map(|known| known.procedure.policy.as_ref().or(known.asked.as_ref()));
+    for policy in policies.filter(|policy| policy.pack == pack.name) {
+        print_line(&format!("what the rules of {} cost:", policy.name))?;
+        for cost in policy.costs() {
+            print_line(&format!("  {}: {}", cost.rules.join(", "), cost.text))?;
+        }
+    }
+    Ok(())
 }
 
 /// Tells what is found. `None`: there is an error among it.

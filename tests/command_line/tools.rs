@@ -26,6 +26,14 @@ fn packs_are_checked_together() {
     assert_eq!(together.code, 1, "{together:?}");
     let told = "policy claims of pack bonus has the path /api/v1/bonus/claims already: give policy claims of pack other";
     assert!(together.out.contains("bonus: no error") && together.out.contains(told), "{together:?}");
+    assert!(together.out.contains("a walk over 90d of player.claims"), "{together:?}");
+
+    let policy = policy.replace("ClaimBonus", "ClaimAgain").replace("/bonus/", "/other/");
+    fs::write(other.join("claims.toml"), policy).unwrap();
+    let together = run(directory.path(), &["rules", "check", bonus, "other"]);
+    assert!(together.code == 1 && together.out.contains("pack bonus declares the table"), "{together:?}");
+    fs::remove_file(other.join("schema.sql")).unwrap();
+    assert_eq!(run(directory.path(), &["rules", "check", bonus, "other"]).code, 0);
 }
 
 #[test]

@@ -258,7 +258,9 @@ fn a_path_stays_with_the_pack_that_has_it() {
     assert!(refused.status == 422 && refused.body.contains(told), "{}", refused.body);
     assert_eq!(pay(&server, 1, 1)["ruleset"], ruleset(&server));
     let other = other.replace("\"/pay\"", "\"/pay/elsewhere\"");
-    succeed_to_deploy(&server, "elsewhere", &[("schema.sql", SCHEMA), ("limit.toml", &other)], None);
+    let refused = deploy(&server, "elsewhere", &[("schema.sql", SCHEMA), ("limit.toml", &other)], None);
+    assert!(refused.body.contains("pack limits declares the table PAYMENTS"), "{}", refused.body);
+    succeed_to_deploy(&server, "elsewhere", &[("limit.toml", &other)], None);
 }
 
 /// The payments table gets a column in its middle, callers may give it, and the answer tells it first.

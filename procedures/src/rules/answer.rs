@@ -7,8 +7,7 @@ impl Policy {
     /// Whether a row with these columns is an answer of this version of the policy: another one may have
     /// other members.
     pub fn answers_with<'a>(&self, columns: impl Iterator<Item = &'a str>) -> bool {
-        let told = self.answer.iter().filter(|(_, told)| *told != Told::ReplyMillis);
-        told.map(|(name, _)| name.as_str()).eq(columns)
+        self.answer_columns().map(|(name, _)| name).eq(columns)
     }
 
     /// Appends the answer to `out`. `values`: the row that the policy's procedure answered with; `reply_ms`:

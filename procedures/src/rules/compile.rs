@@ -210,6 +210,7 @@ impl PolicyCompiler<'_> {
                 hits: rules.iter().map(|_| Default::default()).collect(),
                 ..Default::default()
             },
+            rule_positions: super::policy::rule_positions(&rules),
             rules,
             program,
             scoring,

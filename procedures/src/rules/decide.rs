@@ -4,6 +4,7 @@
 
 use super::{
     facts::StoredFacts,
+    language::Observations,
     policy::{Case, Fill, Judgement, Policy, Told},
     stored::{DecisionId, StoredDecision},
 };
@@ -16,10 +17,12 @@ use crate::{
     transaction::{Decision, MultiTx, RULES_MAX, Tx},
 };
 use sha2::{Digest, Sha256};
-use std::sync::Arc;
+use smallvec::SmallVec;
+use std::{borrow::Cow, sync::Arc};
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
     dynamic,
+    record::default_value,
     store::Store,
     typed::Access,
     types::{Type, VARCHAR_DEFAULT},
@@ -33,9 +36,8 @@ const NEVER_US: i64 = 253_370_764_800_000_000;
 struct Event {
     values: Vec<Value>,
     at_us: i64,
-    id: DecisionId,
-    /// Whether its id is its own: then it may come again.
-    is_identified: bool,
+    /// Of the decision about it, if it has an id of its own: then it may come again.
+    id: Option<DecisionId>,
 }
 
 impl Policy {
@@ -61,6 +63,7 @@ impl Policy {
         };
         let mut procedure = Procedure::new(&self.procedure, self.event.parameters.clone(), kind, code);
         procedure.rules = self.rules.iter().take(RULES_MAX).map(|rule| rule.name.clone()).collect();
+        procedure.reads_tables = vec![self.event.table_name.clone()];
         procedure.policy = Some(self.clone());
         // A call over all partitions has nobody to make way for: wherever it runs, it has them all.
         procedure.is_bounded = !self.is_local;
@@ -71,23 +74,43 @@ impl Policy {
     /// and keeps what it likes. `event`: the values of the event's columns, in the table's order.
     pub fn first_hit(&self, tx: &Tx<'_>, event: &[Value], at_us: i64) -> Option<usize> {
         let facts = StoredFacts::new(self, tx.store(), &[], event, tx.now_us());
+        if !self.program.may_hit(at_us, &facts) {
+            return None;
+        }
         let seen = self.observe(event, at_us, &facts);
         let first = self.program.judge(event, at_us, &seen).hits().next()?;
-        self.rules.iter().position(|rule| rule.condition == first)
+        Some(self.rule_position(first))
     }
 
-    fn decide_here(&self, tx: &mut Tx<'_>, parameters: &[u8]) -> Result<Decided, Abort> {
-        let event = self.read_event(tx, parameters)?;
+    /// The row that stands in for the answer when the caller's deadline has passed. Nothing is judged or
+    /// kept; the decision's id is told only if the event has an id of its own. An error: the parameters are
+    /// no event.
+    pub fn fallback_answer(
+        &self,
+        parameters: &[u8],
+        now_us: i64,
+        reason: &str,
+    ) -> Result<Vec<Value>, ParameterError> {
+        let event = self.read_event(parameters, now_us)?;
+        let id = event.id;
+        let decision = self.decision(event, self.fallback(reason), Vec::new(), now_us);
+        let decided = Decided { id: id.unwrap_or_default(), decision };
+        let value = |told| match told {
+            Told::Id if id.is_none() => Value::Null,
+            told => decided.tell(told).into_owned(),
+        };
+        Ok(self.answer_columns().map(|(_, told)| value(told)).collect())
+    }
+
+    fn decide_here(&self, tx: &mut Tx<'_>, parameters: &[u8]) -> Result<Decided<'_>, Abort> {
+        let event = self.read_event(parameters, tx.now_us())?;
         if let Some(known) = self.repeated(tx, &event)? {
             return Ok(known);
         }
         let store = tx.store();
         let facts = StoredFacts::new(self, store, &[], &event.values, tx.now_us());
         let seen = self.observe(&event.values, event.at_us, &facts);
-        let judged = self.judge(&Case { event: &event.values, at_us: event.at_us, seen: &seen });
-        let mut bytes = Vec::new();
-        seen.encode(&mut bytes);
-        self.keep(tx, event, judged, bytes)
+        self.judge_and_keep(tx, event, &seen)
     }
 
     fn decide_everywhere(
@@ -95,8 +118,8 @@ impl Policy {
         tx: &mut MultiTx<'_>,
         parameters: &[u8],
         home: usize,
-    ) -> Result<Decided, Abort> {
-        let event = self.read_event(&mut tx.partition(0), parameters)?;
+    ) -> Result<Decided<'_>, Abort> {
+        let event = self.read_event(parameters, tx.now_us())?;
         let Some(home) = tx.ring().partition_of_value(&event.values[home]) else {
             let name = &self.event.names[home];
             return Err(ParameterError::value(name, home, "must not be NULL".to_string()).into());
@@ -109,25 +132,21 @@ impl Policy {
         let stores: Vec<&Store> = tx.stores().iter().map(|store| &**store).collect();
         let facts = StoredFacts::new(self, stores[home], &stores, &event.values, now_us);
         let seen = self.observe(&event.values, event.at_us, &facts);
-        let judged = self.judge(&Case { event: &event.values, at_us: event.at_us, seen: &seen });
-        let mut bytes = Vec::new();
-        seen.encode(&mut bytes);
-        self.keep(&mut tx.partition(home), event, judged, bytes)
+        self.judge_and_keep(&mut tx.partition(home), event, &seen)
     }
 
-    fn read_event(&self, tx: &mut Tx<'_>, parameters: &[u8]) -> Result<Event, Abort> {
+    fn read_event(&self, parameters: &[u8], now_us: i64) -> Result<Event, ParameterError> {
         let table = &self.event;
-        let mut reader = ParamReader::new(parameters).map_err(ParameterError::from)?;
+        let mut reader = ParamReader::new(parameters)?;
         // Those at the end may be left out.
         let least = table.parameters.iter().rposition(|parameter| !parameter.omittable);
         if !(least.map_or(0, |last| last + 1)..=table.parameters.len()).contains(&reader.total()) {
             let expected = table.parameters.len();
-            return Err(ParameterError::count(&self.procedure, expected, reader.total()).into());
+            return Err(ParameterError::count(&self.procedure, expected, reader.total()));
         }
-        let now_us = tx.now_us();
         let mut values = Vec::with_capacity(table.names.len());
         for (position, parameter) in table.parameters.iter().enumerate() {
-            let raw = reader.next_param().map_err(ParameterError::from)?.unwrap_or(RawParam::Omitted);
+            let raw = reader.next_param()?.unwrap_or(RawParam::Omitted);
             let refused = |reason| ParameterError::value(&parameter.name, position, reason);
             let mut value = value_of(&raw, parameter.column_type).map_err(refused)?;
             if value == Value::Null {
@@ -135,29 +154,28 @@ impl Policy {
                 if position == table.time {
                     value = Value::Timestamp(now_us);
                 } else if !parameter.nullable {
-                    return Err(refused("must not be NULL".to_string()).into());
+                    return Err(refused("must not be NULL".to_string()));
                 }
             }
             if let Some(above) = table.above[position]
                 && value != Value::Null
                 && compare(&value, &Value::BigInt(above)).is_le()
             {
-                return Err(refused(format!("must be greater than {above}")).into());
+                return Err(refused(format!("must be greater than {above}")));
             }
             values.push(value);
         }
-        reader.finish().map_err(ParameterError::from)?;
+        reader.finish()?;
         if !table.is_time_given {
             values.push(Value::Timestamp(now_us));
         }
         let Value::Timestamp(at_us) = values[table.time] else { unreachable!("its column is a TIMESTAMP") };
         let identity = table.id.map(|id| &values[id]).filter(|id| **id != Value::Null);
-        let is_identified = identity.is_some();
-        let id = match identity {
-            Some(identity) => self.decision_id(&identity.to_string()),
-            None => (u128::from(tx.random()) << 64 | u128::from(tx.random())).to_be_bytes(),
-        };
-        Ok(Event { values, at_us, id, is_identified })
+        let id = identity.map(|identity| match identity {
+            Value::Varchar(text) => self.decision_id(text),
+            other => self.decision_id(&other.to_string()),
+        });
+        Ok(Event { values, at_us, id })
     }
 
     /// The id of the decision about the event with that id.
@@ -171,12 +189,10 @@ impl Policy {
     }
 
     /// The decision about the same event, if it came before.
-    fn repeated(&self, tx: &mut Tx<'_>, event: &Event) -> Result<Option<Decided>, Abort> {
-        if !event.is_identified {
-            return Ok(None);
-        }
+    fn repeated(&self, tx: &mut Tx<'_>, event: &Event) -> Result<Option<Decided<'static>>, Abort> {
+        let Some(id) = event.id else { return Ok(None) };
         let read = tx.read();
-        let Some(known) = read.tollgate_decisions().get(&event.id) else { return Ok(None) };
+        let Some(known) = read.tollgate_decisions().get(&id) else { return Ok(None) };
         let mut known =
             StoredDecision::read(known.decision()).map_err(|error| Abort::Internal(error.to_string()))?;
         known.event = known.event_for(&self.event);
@@ -193,38 +209,50 @@ impl Policy {
                 "{id_name} {id} was decided before, with another {name}: a new event needs an id of its own"
             )));
         }
-        Ok(Some(Decided { id: event.id, decision: known }))
+        Ok(Some(Decided { id, decision: known }))
     }
 
-    /// Writes what came of an event.
-    fn keep(
-        &self,
-        tx: &mut Tx<'_>,
+    fn decision<'a>(
+        &'a self,
         event: Event,
-        (judgement, hits): (Judgement, Vec<u16>),
+        judgement: Judgement<'a>,
         seen: Vec<u8>,
-    ) -> Result<Decided, Abort> {
-        let now_us = tx.now_us();
-        let decision = StoredDecision {
-            policy: self.name.clone(),
-            pack: self.pack.clone(),
+        now_us: i64,
+    ) -> StoredDecision<'a> {
+        StoredDecision {
+            policy: Cow::from(&self.name),
+            pack: Cow::from(&self.pack),
             ruleset: self.ruleset,
             decided_us: now_us,
             at_us: event.at_us,
             event: event.values,
-            columns: self.event.columns.clone(),
+            columns: Cow::from(&self.event.columns),
             seen,
             judgement,
-        };
-        let decided = Decided { id: event.id, decision };
+        }
+    }
+
+    /// Judges an event by what was observed, and writes what came of it.
+    fn judge_and_keep(
+        &self,
+        tx: &mut Tx<'_>,
+        event: Event,
+        seen: &Observations,
+    ) -> Result<Decided<'_>, Abort> {
+        let (now_us, at_us) = (tx.now_us(), event.at_us);
+        let (judgement, hits) = self.judge(&Case { event: &event.values, at_us, seen });
+        let mut observations = Vec::with_capacity(256);
+        seen.encode(&mut observations);
+        let random_id = || (u128::from(tx.random()) << 64 | u128::from(tx.random())).to_be_bytes();
+        let id = event.id.unwrap_or_else(random_id);
+        let decided = Decided { id, decision: self.decision(event, judgement, observations, now_us) };
         self.insert(tx, self.event.table, &self.event.fills, &decided)?;
         if let Some((stream, fills)) = &self.publish {
             self.insert(tx, *stream, fills, &decided)?;
         }
-        let mut bytes = Vec::with_capacity(256);
+        let mut bytes = Vec::with_capacity(768);
         decided.decision.write(&mut bytes);
-        let expires =
-            self.event.period_us.map_or(NEVER_US, |period_us| event.at_us.saturating_add(period_us));
+        let expires = self.event.period_us.map_or(NEVER_US, |period_us| at_us.saturating_add(period_us));
         let row = TollgateDecisions { id: &decided.id, at: now_us, expires, decision: &bytes };
         tx.tollgate_decisions().insert(row)?;
         let judgement = &decided.decision.judgement;
@@ -238,24 +266,33 @@ impl Policy {
         Ok(decided)
     }
 
-    fn insert(&self, tx: &mut Tx<'_>, table: u16, fills: &[Fill], decided: &Decided) -> Result<(), Abort> {
+    fn insert(
+        &self,
+        tx: &mut Tx<'_>,
+        table: u16,
+        fills: &[Fill],
+        decided: &Decided<'_>,
+    ) -> Result<(), Abort> {
         let now_us = tx.now_us();
-        let catalog = tx.store().catalog().clone();
-        let columns = &catalog.table(table).columns;
-        let values = fills.iter().zip(columns).map(|(fill, column)| match fill {
-            Fill::Value(position) => decided.decision.event[*position].clone(),
-            Fill::Told(told) => decided.as_column(*told, column.nullable),
-            Fill::Default if column.default_now => Value::Timestamp(now_us),
-            Fill::Default => column.default.clone(),
-        });
-        let values: Vec<Value> = values.collect();
+        let mut values = SmallVec::<[Cow<'_, Value>; 16]>::new();
+        for (fill, column) in fills.iter().zip(&tx.store().catalog().table(table).columns) {
+            values.push(match fill {
+                Fill::Value(position) => Cow::Borrowed(&decided.decision.event[*position]),
+                Fill::Told(told) => Cow::Owned(decided.as_column(*told, column.nullable)),
+                Fill::Default => Cow::Owned(default_value(column, now_us)),
+            });
+        }
         Ok(dynamic::insert(tx.store_mut(), table, &values, now_us)?)
     }
 
     /// The columns of an answer. What only the front end knows is left out.
+    pub(super) fn answer_columns(&self) -> impl Iterator<Item = (&str, Told)> {
+        let members = self.answer.iter().map(|(name, told)| (name.as_str(), *told));
+        members.filter(|(_, told)| *told != Told::ReplyMillis)
+    }
+
     fn answer_header(&self) -> TableHeader {
-        let told = self.answer.iter().filter(|(_, told)| *told != Told::ReplyMillis);
-        TableHeader::new(told.map(|(name, told)| (name.as_str(), self.type_of(*told))))
+        TableHeader::new(self.answer_columns().map(|(name, told)| (name, self.type_of(told))))
     }
 
     fn type_of(&self, told: Told) -> Type {
@@ -270,32 +307,33 @@ impl Policy {
         }
     }
 
-    fn write_answer(&self, header: &TableHeader, decided: &Decided, results: &mut Results<'_>) {
+    fn write_answer(&self, header: &TableHeader, decided: &Decided<'_>, results: &mut Results<'_>) {
         results.one_row(header, |row| {
-            for (_, told) in self.answer.iter().filter(|(_, told)| *told != Told::ReplyMillis) {
-                let value = decided.tell(*told);
-                row.put_value(&value);
+            for (_, told) in self.answer_columns() {
+                row.put_value(&decided.tell(told));
             }
         });
     }
 }
 
 /// A decision with its id.
-struct Decided {
+struct Decided<'a> {
     id: DecisionId,
-    decision: StoredDecision,
+    decision: StoredDecision<'a>,
 }
 
-impl Decided {
+impl Decided<'_> {
     /// Lists of texts are JSON arrays.
-    fn tell(&self, told: Told) -> Value {
-        let list = |texts: &[String]| Value::from(serde_json::to_string(texts).expect("texts are JSON"));
-        match told {
+    fn tell(&self, told: Told) -> Cow<'_, Value> {
+        let list =
+            |texts: &[Cow<'_, str>]| Value::from(serde_json::to_string(texts).expect("texts are JSON"));
+        Cow::Owned(match told {
+            Told::Value(value) => return Cow::Borrowed(&self.decision.event[value]),
             Told::Reasons => list(&self.decision.judgement.reasons),
             Told::Advice => list(&self.decision.judgement.advice),
             Told::Rules => list(&self.decision.judgement.rules),
             told => self.tell_plain(told),
-        }
+        })
     }
 
     /// In a row, several texts are one.
@@ -308,14 +346,14 @@ impl Decided {
 
     fn tell_plain(&self, told: Told) -> Value {
         let StoredDecision { judgement, .. } = &self.decision;
-        let text = |text: &Option<String>| text.as_deref().map_or(Value::Null, Value::from);
+        let text = |text: &Option<Cow<'_, str>>| text.as_deref().map_or(Value::Null, Value::from);
         match told {
             Told::Value(value) => self.decision.event[value].clone(),
             Told::Id => Value::from(hex(&self.id)),
             Told::At => Value::Timestamp(self.decision.decided_us),
             Told::Score => judgement.score.map_or(Value::Null, Value::from),
             Told::Level => text(&judgement.level),
-            Told::Action => Value::from(judgement.action.as_str()),
+            Told::Action => Value::from(&*judgement.action),
             Told::Severity => text(&judgement.severity),
             Told::Reasons => Value::from(judgement.reasons.join("; ")),
             Told::Advice => Value::from(judgement.advice.join("; ")),
@@ -330,5 +368,6 @@ impl Decided {
 
 /// As it is shown, and asked for.
 pub fn hex(id: &DecisionId) -> String {
-    id.iter().map(|byte| format!("{byte:02x}")).collect()
+    let digits = id.map(|byte| [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]));
+    str::from_utf8(digits.as_flattened()).expect("digits are ASCII").to_owned()
 }

@@ -159,7 +159,7 @@ fn events(tx: &mut Tx<'_>, call: EventsLatest) -> Result<Vec<KeptRow>, Abort> {
 
 impl Policy {
     /// Whom an event is about first, and what asks for the latest events of that.
-    pub fn latest_events(&self, decision: &StoredDecision, limit: i64) -> Option<(Value, EventsLatest)> {
+    pub fn latest_events(&self, decision: &StoredDecision<'_>, limit: i64) -> Option<(Value, EventsLatest)> {
         let entity = self.entities.first()?;
         let whom = decision.event_for(&self.event).swap_remove(entity.value);
         let key = super::facts::encoded(&whom, entity.key_type).into();
@@ -229,7 +229,7 @@ impl Policy {
     }
 
     /// The event's own row, if it is still there.
-    fn event_row(&self, store: &Store, decision: &StoredDecision) -> Result<Option<RowBuf>, Abort> {
+    fn event_row(&self, store: &Store, decision: &StoredDecision<'_>) -> Result<Option<RowBuf>, Abort> {
         let table = store.catalog().table(self.event.table);
         let value = |column: usize| match self.event.fills.get(column) {
             Some(Fill::Value(position)) => decision.event.get(*position),

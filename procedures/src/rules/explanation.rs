@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tollgate_schema::{catalog::Catalog, ddl, record::decode_row, row::RowRef, value::Value};
 
 /// The policy that decided, from the rules that were kept. An error: why it can't be had.
-pub fn policy_of(kept: &KeptRuleset, decision: &StoredDecision) -> Result<Policy, String> {
+pub fn policy_of(kept: &KeptRuleset, decision: &StoredDecision<'_>) -> Result<Policy, String> {
     let catalog = ddl::parse(&kept.ddl).map_err(|error| error.to_string())?;
     let pack = catalog.packs.iter().find(|pack| pack.name == decision.pack);
     let pack = pack.ok_or("the kept rules lack their pack")?;
@@ -30,7 +30,7 @@ pub fn policy_of(kept: &KeptRuleset, decision: &StoredDecision) -> Result<Policy
 /// What a list of decisions says of each. Without the policy, the names of its values are not known.
 pub fn summary(
     id: &DecisionId,
-    decision: &StoredDecision,
+    decision: &StoredDecision<'_>,
     policy: Option<&Arc<Policy>>,
 ) -> Map<String, Json> {
     let judgement = &decision.judgement;
@@ -65,7 +65,7 @@ pub fn summary(
 }
 
 /// All that led to a decision.
-pub fn explain(id: &DecisionId, decision: &StoredDecision, policy: &Arc<Policy>) -> Map<String, Json> {
+pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Policy>) -> Map<String, Json> {
     let mut explained = summary(id, decision, Some(policy));
     let event = decision.event_for(&policy.event);
     let values = policy.event.names.iter().zip(&event).enumerate();
@@ -88,10 +88,10 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision, policy: &Arc<Policy>)
     explained
 }
 
-fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &StoredDecision) -> Json {
+fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &StoredDecision<'_>) -> Json {
     let program = &policy.program;
     let holds = program.holds(rule.condition, case.event, case.at_us, case.seen);
-    let is_hit = decision.judgement.rules.contains(&rule.name);
+    let is_hit = decision.judgement.rules.iter().any(|hit| *hit == rule.name);
     let parts = program.explain(rule.condition, case.event, case.at_us, case.seen);
     let parts: Vec<Json> = parts
         .into_iter()
@@ -122,9 +122,9 @@ fn truth(truth: Truth) -> Option<bool> {
 }
 
 /// The answer in a sentence: `REJECT, score 72: High-risk country; The device is an emulator.`
-fn sentence(decision: &StoredDecision) -> String {
+fn sentence(decision: &StoredDecision<'_>) -> String {
     let judgement = &decision.judgement;
-    let mut sentence = judgement.action.clone();
+    let mut sentence = judgement.action.to_string();
     match judgement.score {
         None => {}
         Some(NO_SCORE) => {

@@ -109,8 +109,7 @@ impl Facts for StoredFacts<'_> {
                 Key::Integer(key) => self.home.history(history.table, *key),
                 Key::Text(key) => self.home.history_bytes(history.table, key),
             };
-            let _ = rows.up_to(until_us).all(visit);
-            return;
+            return rows.up_to(until_us).visit(visit);
         }
         let key = encoded(value, path.key_type);
         let stores = if stores.is_empty() { std::slice::from_ref(&self.home) } else { stores };

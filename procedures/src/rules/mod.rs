@@ -12,7 +12,8 @@
 //!   comes of it;
 //! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, and [`lists`] has the
 //!   lists that rules ask;
-//! - [`cases`] runs the test cases of a pack, and [`warnings`] finds what it probably does not mean.
+//! - [`cases`] runs the test cases of a pack, [`warnings`] finds what it probably does not mean, and
+//!   [`costs`] says what its rules cost.
 //!
 //! Never knows: files, protocols, clocks.
 
@@ -20,6 +21,7 @@ pub mod answer;
 pub mod cases;
 mod compile;
 mod compiled_catalog;
+mod costs;
 mod decide;
 mod decision_table;
 pub mod decisions;
@@ -38,6 +40,7 @@ mod warnings;
 
 pub use compile::{CompiledPack, NAME_RULE, TEST_SUFFIX, compile, is_name, ruleset};
 pub use compiled_catalog::CompiledCatalog;
+pub use costs::Cost;
 pub use decide::hex;
 pub use finding::Finding;
 pub use policy::Policy;
@@ -102,10 +105,37 @@ pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), Regi
     Ok((declared, warnings))
 }
 
+/// Refuses a table that another pack declares, too: a start with both would, and a deployment of either would
+/// change the other's table. Packs that shared one before go on. `declared`: what the pack declares.
+pub(crate) fn check_tables(
+    before: &Catalog,
+    pack: &PackDef,
+    declared: &Catalog,
+) -> Result<(), RegistryError> {
+    let schemas =
+        before.packs.iter().filter_map(|known| Some((&known.name, ddl::parse(schema_of(known)).ok()?)));
+    let (own, others): (Vec<_>, Vec<_>) = schemas.partition(|(name, _)| **name == pack.name);
+    for table in &declared.tables {
+        let has_it = |(_, schema): &&(_, Catalog)| schema.find(&table.name).is_some();
+        if let (None, Some((other, _))) = (own.iter().find(has_it), others.iter().find(has_it)) {
+            let (kind, name) = (table.kind_word(), &table.name);
+            let message = format!(
+                "pack {other} declares the {kind} {name} already: give this one another name, or leave it out to use that one"
+            );
+            let found = vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)];
+            return Err(RegistryError::Pack { pack: pack.name.clone(), found });
+        }
+    }
+    Ok(())
+}
+
+fn schema_of(pack: &PackDef) -> &str {
+    pack.files.iter().find(|(name, _)| name == SCHEMA_FILE).map_or("", |(_, text)| text)
+}
+
 /// What brings a pack into a catalogue: its own tables, then the pack, without test cases.
 pub(crate) fn ddl_of(pack: &PackDef) -> String {
-    let tables =
-        pack.files.iter().find(|(name, _)| name == SCHEMA_FILE).map_or("", |(_, text)| text.as_str());
+    let tables = schema_of(pack);
     let files = pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX)).cloned().collect();
     let is_declared = |topic: &str| {
         let named = tables.to_ascii_lowercase();

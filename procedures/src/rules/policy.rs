@@ -4,10 +4,11 @@
 
 use super::{
     input::Input,
-    language::{ExpressionId, Facts, Observations, Program},
+    language::{ExpressionId, Facts, Observations, Program, Truth},
 };
 use crate::{parameter::Parameter, transaction::Outcome};
 use std::{
+    borrow::Cow,
     fmt,
     sync::atomic::{AtomicU64, Ordering},
 };
@@ -42,6 +43,8 @@ pub struct Policy {
     pub lists: Vec<ListUse>,
     pub(super) lists_table: Option<ListsTable>,
     pub rules: Vec<Rule>,
+    /// For each expression of the program that is a rule's condition, that rule's position.
+    pub(super) rule_positions: Vec<u16>,
     pub(super) program: Program,
     pub(super) scoring: Option<Scoring>,
     /// What is done when no rule with an action hits, or no score can be told.
@@ -98,6 +101,8 @@ pub struct EntityPath {
     /// A table with one row for it.
     pub row: Option<TableId>,
     pub histories: Vec<HistoryPath>,
+    /// What rules call each of them.
+    pub history_names: Vec<String>,
 }
 
 /// Where an entity's events are.
@@ -203,6 +208,15 @@ pub struct Rule {
     pub(super) first_of: Option<usize>,
 }
 
+/// See [`Policy::rule_positions`]. Rules were compiled in their order.
+pub(super) fn rule_positions(rules: &[Rule]) -> Vec<u16> {
+    let mut positions = Vec::new();
+    for (position, rule) in rules.iter().enumerate() {
+        positions.resize(rule.condition.position() + 1, position as u16);
+    }
+    positions
+}
+
 /// From points to a score and a level.
 #[derive(Debug)]
 pub(super) struct Scoring {
@@ -284,22 +298,22 @@ pub const NO_SCORE: i16 = -1;
 /// The level that goes with it.
 const NO_LEVEL: &str = "UNKNOWN";
 
-/// What came of an event.
+/// What came of an event. Its texts are the policy's own, unless they were put together or read again.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Judgement {
+pub struct Judgement<'a> {
     pub outcome: Outcome,
-    pub action: String,
+    pub action: Cow<'a, str>,
     /// From 0 to 100, or [`NO_SCORE`]; `None`: the policy has no score.
     pub score: Option<i16>,
-    pub level: Option<String>,
-    pub severity: Option<String>,
+    pub level: Option<Cow<'a, str>>,
+    pub severity: Option<Cow<'a, str>>,
     /// Percent of the rules that could be judged.
     pub coverage: i8,
     /// The names of the rules that hit.
-    pub rules: Vec<String>,
-    pub reasons: Vec<String>,
-    pub advice: Vec<String>,
-    pub customer: Option<String>,
+    pub rules: Vec<Cow<'a, str>>,
+    pub reasons: Vec<Cow<'a, str>>,
+    pub advice: Vec<Cow<'a, str>>,
+    pub customer: Option<Cow<'a, str>>,
 }
 
 /// What has been found out about an event.
@@ -317,12 +331,11 @@ impl Policy {
 
     /// Judges an event of which everything is known: what comes of it, and the positions of the rules that
     /// hit.
-    pub(super) fn judge(&self, case: &Case<'_>) -> (Judgement, Vec<u16>) {
+    pub(super) fn judge(&self, case: &Case<'_>) -> (Judgement<'_>, Vec<u16>) {
         let judged = self.program.judge(case.event, case.at_us, case.seen);
         let (mut hits, mut decided_table) = (Vec::new(), None);
         for condition in judged.hits() {
-            let position = self.rules.binary_search_by_key(&condition, |rule| rule.condition);
-            let position = position.expect("all conditions are of rules, which were compiled in their order");
+            let position = self.rule_position(condition);
             let first_of = self.rules[position].first_of;
             if first_of.is_none() || first_of != decided_table {
                 hits.push(position as u16);
@@ -332,22 +345,57 @@ impl Policy {
         (self.conclude(case, &hits, judged.unknown()), hits)
     }
 
-    fn conclude(&self, case: &Case<'_>, hits: &[u16], unknown: usize) -> Judgement {
+    pub(super) fn rule_position(&self, condition: ExpressionId) -> usize {
+        usize::from(self.rule_positions[condition.position()])
+    }
+
+    /// What a caller is told who cannot wait for the rules: no score, and the action of `[otherwise]`.
+    pub(super) fn fallback<'a>(&'a self, reason: &'a str) -> Judgement<'a> {
+        Judgement {
+            outcome: self.outcome(&self.otherwise),
+            action: Cow::from(&self.otherwise),
+            score: Some(NO_SCORE),
+            level: Some(NO_LEVEL.into()),
+            severity: None,
+            coverage: 0,
+            rules: Vec::new(),
+            reasons: vec![reason.into()],
+            advice: Vec::new(),
+            customer: None,
+        }
+    }
+
+    /// Names the first few values that rules could not be judged without.
+    fn what_is_missing(&self, case: &Case<'_>) -> String {
+        const NAMED_MAX: usize = 5;
+        let Case { event, at_us, seen } = *case;
+        let conditions = self.rules.iter().map(|rule| rule.condition);
+        let unknown = conditions.filter(|id| self.program.holds(*id, event, at_us, seen) == Truth::Unknown);
+        let mut missing = distinct(unknown.map(|id| self.program.lacks(id, event, at_us, seen).what.into()));
+        if missing.len() > NAMED_MAX {
+            missing.splice(NAMED_MAX.., ["and more".into()]);
+        }
+        format!("Missing: {}", missing.join(", "))
+    }
+
+    fn conclude(&self, case: &Case<'_>, hits: &[u16], unknown: usize) -> Judgement<'_> {
         let judged = self.rules.len() - unknown;
         let coverage = (judged * 100 / self.rules.len().max(1)) as i8;
         let hit = || hits.iter().map(|&position| &self.rules[usize::from(position)]);
         let text = |id| self.program.text(id, case.event, case.at_us, case.seen);
         let deciding = hit().find(|rule| rule.action.is_some());
+        let mut reasons = distinct(hit().filter_map(|rule| rule.reason.map(text)));
         let (mut score, mut level) = (None, None);
         let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&self.otherwise);
         if let Some(scoring) = &self.scoring {
             match scoring.score(hit(), i64::from(coverage)) {
                 NO_SCORE => {
-                    (score, level) = (Some(NO_SCORE), Some(NO_LEVEL.to_string()));
+                    (score, level) = (Some(NO_SCORE), Some(NO_LEVEL.into()));
+                    reasons.push(self.what_is_missing(case).into());
                 }
                 known => {
                     let reached = scoring.level(i64::from(known));
-                    (score, level) = (Some(known), Some(reached.level.clone()));
+                    (score, level) = (Some(known), Some(Cow::from(&reached.level)));
                     action = &reached.action;
                 }
             }
@@ -355,19 +403,19 @@ impl Policy {
         let severity = deciding.and_then(|rule| rule.severity);
         let severity = severity.and_then(|id| {
             let value = self.program.value(id, case.event, case.at_us, case.seen).ok()?;
-            Some(value).filter(|value| *value != Value::Null).map(|value| value.to_string())
+            Some(value).filter(|value| *value != Value::Null).map(|value| value.to_string().into())
         });
         Judgement {
             outcome: self.outcome(action),
-            action: action.clone(),
+            action: action.into(),
             score,
             level,
             severity,
             coverage,
-            reasons: distinct(hit().filter_map(|rule| rule.reason.map(text))),
-            advice: distinct(hit().filter_map(|rule| rule.advise.clone())),
+            reasons,
+            advice: distinct(hit().filter_map(|rule| rule.advise.as_ref().map(Cow::from))),
             customer: hit().find_map(|rule| rule.customer.map(text)),
-            rules: hit().map(|rule| rule.name.clone()).collect(),
+            rules: hit().map(|rule| Cow::from(&rule.name)).collect(),
         }
     }
 
@@ -412,8 +460,8 @@ impl Scoring {
 pub(super) const GROUPS_MAX: usize = 32;
 
 /// Each text once, in its order; empty ones say nothing.
-fn distinct(texts: impl Iterator<Item = String>) -> Vec<String> {
-    let mut found: Vec<String> = Vec::new();
+fn distinct<'a>(texts: impl Iterator<Item = Cow<'a, str>>) -> Vec<Cow<'a, str>> {
+    let mut found = Vec::new();
     for text in texts {
         if !text.is_empty() && !found.contains(&text) {
             found.push(text);

@@ -5,6 +5,7 @@
 use super::policy::{EventTable, Judgement, Ruleset};
 use crate::transaction::Outcome;
 use sha2::{Digest, Sha256};
+use std::borrow::Cow;
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter},
     value::{Value, convert},
@@ -15,9 +16,9 @@ pub type DecisionId = [u8; 16];
 
 /// What is kept of a decision.
 #[derive(Clone, Debug, PartialEq)]
-pub struct StoredDecision {
-    pub policy: String,
-    pub pack: String,
+pub struct StoredDecision<'a> {
+    pub policy: Cow<'a, str>,
+    pub pack: Cow<'a, str>,
     pub ruleset: Ruleset,
     /// When it was decided, and the event's own time.
     pub decided_us: i64,
@@ -25,10 +26,10 @@ pub struct StoredDecision {
     /// The event's values.
     pub event: Vec<Value>,
     /// Which columns they are of: see [`marks`].
-    pub columns: Vec<u8>,
+    pub columns: Cow<'a, [u8]>,
     /// What the rules saw of the store, as the language writes it.
     pub seen: Vec<u8>,
-    pub judgement: Judgement,
+    pub judgement: Judgement<'a>,
 }
 
 const VERSION: i8 = 1;
@@ -46,7 +47,7 @@ pub(super) fn marks(names: &[String]) -> Vec<u8> {
 #[error("a stored decision can't be read: it is damaged, or of a newer version")]
 pub struct Unreadable;
 
-impl StoredDecision {
+impl StoredDecision<'_> {
     /// The event's values as a policy has them whose table may have got, lost or moved columns since. Those
     /// that were not there have their defaults.
     pub(super) fn event_for(&self, table: &EventTable) -> Vec<Value> {
@@ -82,13 +83,13 @@ impl StoredDecision {
         }
         writer.put_bytes(&self.columns).put_bytes(&self.seen);
         writer.put_i8(judgement.outcome as i8).put_str(&judgement.action);
-        let mut put = |value: Option<Value>| {
-            writer.put_value(&value.unwrap_or(Value::Null));
-        };
-        put(judgement.score.map(Value::SmallInt));
-        put(judgement.level.as_deref().map(Value::from));
-        put(judgement.severity.as_deref().map(Value::from));
-        put(judgement.customer.as_deref().map(Value::from));
+        writer.put_value(&Value::from(judgement.score));
+        for text in [&judgement.level, &judgement.severity, &judgement.customer] {
+            match text {
+                Some(text) => writer.put_str(text),
+                None => writer.put_value(&Value::Null),
+            };
+        }
         writer.put_i8(judgement.coverage);
         for texts in [&judgement.rules, &judgement.reasons, &judgement.advice] {
             writer.put_i16(texts.len() as i16);
@@ -99,7 +100,7 @@ impl StoredDecision {
         writer.finish();
     }
 
-    pub fn read(bytes: &[u8]) -> Result<StoredDecision, Unreadable> {
+    pub fn read(bytes: &[u8]) -> Result<StoredDecision<'static>, Unreadable> {
         Values::new(bytes).and_then(|mut values| values.decision()).ok_or(Unreadable)
     }
 }
@@ -112,7 +113,7 @@ impl<'a> Values<'a> {
         ParamReader::new(bytes).ok().map(Values)
     }
 
-    fn decision(&mut self) -> Option<StoredDecision> {
+    fn decision(&mut self) -> Option<StoredDecision<'static>> {
         if self.integer()? != i64::from(VERSION) {
             return None;
         }
@@ -138,6 +139,7 @@ impl<'a> Values<'a> {
         }
         let judgement =
             Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
+        let columns = columns.into();
         Some(StoredDecision { policy, pack, ruleset, decided_us, at_us, event, columns, seen, judgement })
     }
 
@@ -149,13 +151,13 @@ impl<'a> Values<'a> {
         self.value()?.as_integer()
     }
 
-    fn text(&mut self) -> Option<String> {
+    fn text(&mut self) -> Option<Cow<'static, str>> {
         self.optional()?
     }
 
-    fn optional(&mut self) -> Option<Option<String>> {
+    fn optional(&mut self) -> Option<Option<Cow<'static, str>>> {
         match self.value()? {
-            Value::Varchar(text) => Some(Some(text)),
+            Value::Varchar(text) => Some(Some(text.into())),
             Value::Null => Some(None),
             _ => None,
         }
@@ -177,27 +179,27 @@ pub(super) mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    pub(in super::super) fn decision() -> StoredDecision {
+    pub(in super::super) fn decision() -> StoredDecision<'static> {
         StoredDecision {
-            policy: "assess".to_string(),
-            pack: "payments".to_string(),
+            policy: "assess".into(),
+            pack: "payments".into(),
             ruleset: Ruleset(-7),
             decided_us: 2,
             at_us: 1,
             event: vec![Value::from("u1"), Value::Null, Value::from(5i32)],
-            columns: marks(&["user_id", "device_id", "amount"].map(str::to_string)),
+            columns: marks(&["user_id", "device_id", "amount"].map(str::to_string)).into(),
             seen: vec![1, 2, 3],
             judgement: Judgement {
                 outcome: Outcome::Block,
-                action: "REJECT".to_string(),
+                action: "REJECT".into(),
                 score: Some(-1),
-                level: Some("HIGH".to_string()),
+                level: Some("HIGH".into()),
                 severity: None,
                 coverage: 100,
-                rules: vec!["no_device".to_string()],
-                reasons: vec!["No device".to_string(), "é".to_string()],
+                rules: vec!["no_device".into()],
+                reasons: vec!["No device".into(), "é".into()],
                 advice: Vec::new(),
-                customer: Some(String::new()),
+                customer: Some("".into()),
             },
         }
     }

@@ -110,7 +110,7 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
     let event = vec![Value::from("tx1"), Value::from("a"), amount, Value::Timestamp(7)];
     let decision = stored::StoredDecision {
         event: event.clone(),
-        columns: before.columns.clone(),
+        columns: before.columns.clone().into(),
         ..stored::tests::decision()
     };
     assert_eq!(decision.event_for(&before), event);
@@ -132,8 +132,8 @@ fn a_topic_goes_with_the_rules_that_it_is_for() {
     assert_eq!(same, ["DECISIONS", "transaction_topic"]);
 }
 
-/// What is found in a pack of one policy with a rule for each condition.
-fn warnings_of(conditions: &[&str]) -> Vec<String> {
+/// A pack of one policy with a rule for each condition.
+fn pack_of(conditions: &[&str]) -> PackDef {
     let schema = "CREATE TABLE things (owner_id BIGINT NOT NULL, at TIMESTAMP NOT NULL, size BIGINT,
             price DECIMAL, kind VARCHAR(8), action VARCHAR(8) NOT NULL) USING TTL 30 DAYS ON COLUMN at;
         PARTITION TABLE things ON COLUMN owner_id;
@@ -149,7 +149,11 @@ fn warnings_of(conditions: &[&str]) -> Vec<String> {
     );
     let files = [("schema.sql", schema), ("things.toml", &policy)];
     let files = files.map(|(name, text)| (name.to_string(), text.to_string()));
-    let pack = PackDef { name: "things".to_string(), files: files.to_vec() };
+    PackDef { name: "things".to_string(), files: files.to_vec() }
+}
+
+fn warnings_of(conditions: &[&str]) -> Vec<String> {
+    let pack = pack_of(conditions);
     let (_, found) = check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
     found.into_iter().map(|finding| finding.message).collect()
 }
@@ -207,4 +211,35 @@ fn a_policy_has_no_path_of_the_server() {
     assert_eq!(answer("/api/v1/packs/mine"), refused("/api/v1/packs/mine"));
     assert_eq!(answer("/metrics"), refused("/metrics"));
     assert_eq!(answer("/api/v1/packsaddle"), Ok(()));
+}
+
+#[test]
+fn each_rule_is_told_what_it_costs() {
+    let pack = pack_of(&[
+        "size > 5",
+        "owner.things.within('1h').size() > 5",
+        "kind == 'a'",
+        "owner.things.recent(3).exists(t, t.size % 2 == 1)",
+        "owner.things.exists(t, owner.things.within('1d').exists(u, u.size > t.size))",
+    ]);
+    let registry = Registry::new().pack(&pack).expect("a sound pack");
+    let policy = &compile(registry.catalog(), &pack).expect("a sound pack").policies[0];
+    let costs = policy.costs().into_iter().map(|cost| format!("{}: {}\n", cost.rules.join(" "), cost.text));
+    expect_test::expect![[r#"
+        r0 r2: the event alone
+        r1: a walk over 1h of owner.things
+        r3: a walk over the newest 3 of owner.things, row by row
+        r4: a walk over up to all of owner.things, row by row; a walk over 1d of owner.things, anew for each row of another walk
+    "#]]
+    .assert_eq(&costs.collect::<String>());
+}
+
+#[test]
+fn a_decision_without_a_score_says_what_was_missing() {
+    let pack = changed("assess.toml", "[score]\n", "[score]\ncoverage = 100\n");
+    let mut database = Database::new(Registry::new().pack(&pack).expect("a sound pack"));
+    let located_nowhere = ("u1", "m1", "card", 5, "t1", "d1", 0i8, 0i8, 1i8);
+    let answer = database.call("AssessPayment", located_nowhere).expect("a decision");
+    assert_eq!(answer.get::<i16>("risk_score"), -1);
+    assert_eq!(answer.get::<String>("reasons"), r#"["Missing: country"]"#);
 }

@@ -5,7 +5,7 @@ use crate::{
     calls::{
         CallError,
         router::Refusal,
-        single::{self, OneCall},
+        single::{self, OneCall, Pending},
     },
     limits,
     status::node::Shared,
@@ -61,8 +61,21 @@ pub(super) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, ApiError
 
 /// Runs the call. Waits a bounded time for room in the executor's queue, then as long as the call takes.
 pub(super) async fn run(shared: &Arc<Shared>, call: OneCall<'_>) -> Result<Reply, CallError> {
-    let room = Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS);
-    let submitted = tokio::time::timeout(room, call.submit(&shared.router, &shared.latency)).await;
-    let single::Reply { frame, is_repeated } = submitted.unwrap_or(Err(Refusal::Busy))?.reply().await?;
+    reply(submit(shared, call, Duration::MAX).await?).await
+}
+
+/// Hands the call to its executor. Waits a bounded time for room in its queue, and no longer than `patience`.
+pub(super) async fn submit(
+    shared: &Shared,
+    call: OneCall<'_>,
+    patience: Duration,
+) -> Result<Pending, Refusal> {
+    let longest = patience.min(Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS));
+    let submitted = tokio::time::timeout(longest, call.submit(&shared.router, &shared.latency)).await;
+    submitted.unwrap_or(Err(Refusal::Busy))
+}
+
+pub(super) async fn reply(pending: Pending) -> Result<Reply, CallError> {
+    let single::Reply { frame, is_repeated } = pending.reply().await?;
     Ok(Reply { frame, is_repeated })
 }

@@ -121,7 +121,7 @@ async fn page_before(
     shared: &Shared,
     before_us: i64,
     limit: usize,
-) -> Result<(Vec<(DecisionId, StoredDecision)>, Option<i64>), ApiError> {
+) -> Result<(Vec<(DecisionId, StoredDecision<'static>)>, Option<i64>), ApiError> {
     let mut calls = Calls::new(&shared.router);
     let wanted = DecisionsLatest { before_us, limit: limit as i64 };
     let places = (0..shared.router.ring().partitions()).map(|partition| calls.add(Some(partition), &wanted));
@@ -141,13 +141,13 @@ async fn page_before(
     Ok((page, from_us))
 }
 
-fn read(kept: KeptDecision) -> Result<(DecisionId, StoredDecision), ApiError> {
+fn read(kept: KeptDecision) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {
     let decision = StoredDecision::read(&kept.decision);
     decision.map(|decision| (kept.id, decision)).map_err(|error| ApiError::internal(error.to_string()))
 }
 
 /// The policy as it is now.
-fn policy_of(registry: &Registry, decision: &StoredDecision) -> Option<Arc<Policy>> {
+fn policy_of(registry: &Registry, decision: &StoredDecision<'_>) -> Option<Arc<Policy>> {
     let policies = registry.named().filter_map(|registered| registered.procedure.policy.as_ref());
     let is_it = |policy: &&Arc<Policy>| policy.name == decision.policy && policy.pack == decision.pack;
     policies.into_iter().find(is_it).cloned()
@@ -179,7 +179,7 @@ async fn find(
     shared: &Shared,
     registry: &Registry,
     text: &str,
-) -> Result<(DecisionId, StoredDecision), ApiError> {
+) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {
     let policies = registry.named().filter_map(|registered| registered.procedure.policy.as_ref());
     let mut ids: Vec<DecisionId> = policies.map(|policy| policy.decision_id(text)).collect();
     ids.extend(u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32).map(u128::to_be_bytes));
@@ -204,8 +204,8 @@ async fn find(
 }
 
 /// The policy as it was when it decided.
-async fn former_policy(shared: &Shared, decision: &StoredDecision) -> Result<Arc<Policy>, ApiError> {
-    let wanted = RulesetFind { pack: decision.pack.clone(), ruleset: decision.ruleset.0 };
+async fn former_policy(shared: &Shared, decision: &StoredDecision<'static>) -> Result<Arc<Policy>, ApiError> {
+    let wanted = RulesetFind { pack: decision.pack.to_string(), ruleset: decision.ruleset.0 };
     let kept = own::call(&shared.router, Some(0), wanted).await?;
     let kept = kept.ok_or_else(|| ApiError::internal(format!("ruleset {} is not kept", decision.ruleset)))?;
     let decision = decision.clone();

@@ -1,6 +1,6 @@
 //! The paths that policies have: an event comes as the JSON that its policy describes, and the answer has the
 //! members that it names. Calls that are not there by another path end here, so a new policy needs no
-//! restart.
+//! restart. A caller who gives a deadline is answered by then, without a score if need be.
 
 use super::{
     body,
@@ -8,14 +8,20 @@ use super::{
     error::ApiError,
     procedures::{identity, json_response},
 };
-use crate::{calls::single::OneCall, os::clock, status::node::Shared};
+use crate::{
+    calls::{router::Refusal, single::OneCall},
+    os::clock,
+    status::node::Shared,
+};
 use axum::{
-    body::Body,
-    extract::State,
-    http::{HeaderMap, Method, StatusCode, Uri},
+    extract::{Request, State},
+    http::{HeaderMap, Method, StatusCode, Uri, request::Parts},
     response::Response,
 };
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tollgate_procedures::{
     registry::ProcedureId,
     rules::{
@@ -23,15 +29,14 @@ use tollgate_procedures::{
         message::{self, MessageError},
     },
 };
+use tollgate_schema::value::Value;
 
 pub(super) async fn decide(
     State(shared): State<Arc<Shared>>,
-    method: Method,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Body,
+    request: Request,
 ) -> Result<Response, ApiError> {
     let began = clock::now();
+    let (Parts { method, uri, headers, .. }, body) = request.into_parts();
     let (mut procedure, mut policy) = policy_at(&shared, &uri)?;
     if method != Method::POST {
         let text = format!("{} does not take {method}: it judges what is sent by POST", uri.path());
@@ -39,9 +44,11 @@ pub(super) async fn decide(
     }
     let body = body::read(body).await?;
     let identity = identity(&headers)?;
+    let deadline = deadline(&headers, began)?;
     loop {
-        let error = match judge(&shared, &policy, procedure, &body, identity).await {
-            Ok(reply) => return answer(&shared, &uri, policy, &reply, began),
+        let error = match judge(&shared, &policy, procedure, &body, identity, deadline).await {
+            Ok(Some(reply)) => return answer(&shared, &uri, policy, &reply, began),
+            Ok(None) => return fallback(&policy, &body, began).map_err(|error| as_member(&policy, error)),
             Err(error) => as_member(&policy, error),
         };
         // What was refused by rules that another deployment has replaced may be right by those of now.
@@ -62,13 +69,37 @@ fn policy_at(shared: &Shared, uri: &Uri) -> Result<(ProcedureId, Arc<Policy>), A
     Ok((procedure, policy.expect("a path leads to a policy")))
 }
 
+/// Until when the caller waits, if it says so.
+fn deadline(headers: &HeaderMap, began: Instant) -> Result<Option<Instant>, ApiError> {
+    let Some(value) = headers.get("deadline-ms") else { return Ok(None) };
+    match value.to_str().ok().and_then(|text| text.parse::<u32>().ok()) {
+        Some(ms @ 1..) => Ok(Some(began + Duration::from_millis(ms.into()))),
+        _ => {
+            let error =
+                ApiError::malformed("Deadline-Ms must be a whole number of milliseconds above 0, such as 50");
+            Err(ApiError { parameter: Some("Deadline-Ms".to_string()), ..error })
+        }
+    }
+}
+
+/// `None`: the event is on its way, and the deadline has passed.
 async fn judge(
     shared: &Arc<Shared>,
     policy: &Policy,
     procedure: ProcedureId,
     body: &[u8],
     identity: Option<&[u8]>,
-) -> Result<Reply, ApiError> {
+    deadline: Option<Instant>,
+) -> Result<Option<Reply>, ApiError> {
+    let parameters = parameters_of(policy, body)?;
+    let procedure = shared.router.admit_id(procedure)?;
+    let call = OneCall { procedure, parameters, destination: None, identity };
+    let Some(deadline) = deadline else { return Ok(Some(call::run(shared, call).await?)) };
+    let pending = call::submit(shared, call, deadline.saturating_duration_since(clock::now())).await?;
+    Ok(tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok().transpose()?)
+}
+
+fn parameters_of(policy: &Policy, body: &[u8]) -> Result<Vec<u8>, ApiError> {
     let http = policy.http.as_ref().expect("it was found by its path");
     let mut parameters = Vec::with_capacity(256);
     message::read(body, &http.inputs, &policy.event.parameters, &mut parameters).map_err(
@@ -77,8 +108,18 @@ async fn judge(
             MessageError::Member { member, reason } => ApiError::parameter(&member, reason),
         },
     )?;
-    let procedure = shared.router.admit_id(procedure)?;
-    Ok(call::run(shared, OneCall { procedure, parameters, destination: None, identity }).await?)
+    Ok(parameters)
+}
+
+/// The answer without a score. Its status is 202, because it acknowledges nothing: the event is still judged,
+/// so that the windows of later ones count it, unless the node ends first.
+fn fallback(policy: &Policy, body: &[u8], began: Instant) -> Result<Response, ApiError> {
+    let row = policy.fallback_answer(
+        &parameters_of(policy, body)?,
+        clock::wall_us(),
+        "Not judged within the deadline",
+    );
+    respond(StatusCode::ACCEPTED, policy, &row.map_err(Refusal::Parameter)?, began)
 }
 
 /// The one row of the reply as JSON. `policy`: as it was when the call was made; the one that decided may
@@ -101,9 +142,13 @@ fn answer(
         }
     }
     let row = table.rows().next().and_then(|row| row.ok()?.to_values().ok()).ok_or_else(broken)?;
+    respond(StatusCode::OK, &policy, &row, began)
+}
+
+fn respond(status: StatusCode, policy: &Policy, row: &[Value], began: Instant) -> Result<Response, ApiError> {
     let mut json = Vec::with_capacity(512);
-    policy.write_json(&row, began.elapsed().as_micros() as f64 / 1000.0, &mut json);
-    json_response(StatusCode::OK, json)
+    policy.write_json(row, began.elapsed().as_micros() as f64 / 1000.0, &mut json);
+    json_response(status, json)
 }
 
 /// Callers know members of their JSON, not parameters.

@@ -205,6 +205,7 @@ impl<'a> PolicyCompiler<'a> {
                 is_home,
                 row: entity.row,
                 histories,
+                history_names: entity.histories.into_iter().map(|history| history.name).collect(),
             });
         }
         Some(paths)

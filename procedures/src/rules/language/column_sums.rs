@@ -1,12 +1,18 @@
 //! Sums, counts and the like over a column of up to 64 rows at once. A bit says of each row whether it
 //! counts.
 
+use arrayvec::ArrayVec;
 use rustc_hash::FxHashSet;
 use smallvec::SmallVec;
 use tollgate_schema::row::RowRef;
 
 use super::{
-    code::NodeId, evaluate::Scope, filter::decimal_at, observed::Observed, scalar::Kind, tally::Sum,
+    code::NodeId,
+    evaluate::Scope,
+    filter::{ROWS_MAX, decimal_at},
+    observed::Observed,
+    scalar::Kind,
+    tally::Sum,
     walk::set_bits,
 };
 
@@ -35,6 +41,14 @@ pub(super) enum Computation {
 }
 
 impl Computation {
+    /// Where rows have the column that it sums up.
+    pub(super) fn summand(self) -> Option<usize> {
+        match self {
+            Computation::IntegerSum { offset, .. } | Computation::DecimalSum { offset, .. } => Some(offset),
+            _ => None,
+        }
+    }
+
     /// The result, when there are no more rows than these.
     #[inline]
     pub(super) fn of<'a>(self, scope: &Scope<'a>, rows: &[RowRef<'a>], mask: u64) -> Observed {
@@ -60,8 +74,71 @@ impl Computation {
     }
 }
 
+#[inline]
 fn result(sum: i128, kind: Kind, is_average: bool, count: i64) -> Observed {
+    if kind == Kind::Integer && !is_average {
+        return i64::try_from(sum).map_or(Observed::Missing, Observed::Integer);
+    }
     Sum::exactly(sum).result(kind, is_average, count).map_or(Observed::Missing, Observed::from)
+}
+
+/// The running total of a column over the rows that pass a filter. A window is a run of rows, so its sum is
+/// the difference of two totals: eight windows cost little more than one.
+pub(super) struct RunningTotals<'r, 'a> {
+    rows: &'r [RowRef<'a>],
+    passed: u64,
+    /// The column that was asked for last.
+    summand: Option<usize>,
+    /// Before each row, and behind the last. Empty if the numbers are too large.
+    totals: &'r mut Totals,
+}
+
+pub(super) type Totals = ArrayVec<i128, { ROWS_MAX + 1 }>;
+
+impl<'r, 'a> RunningTotals<'r, 'a> {
+    /// `passed`: a bit for each row that counts. `totals`: memory.
+    #[inline]
+    pub(super) fn new(rows: &'r [RowRef<'a>], passed: u64, totals: &'r mut Totals) -> RunningTotals<'r, 'a> {
+        RunningTotals { rows, passed, summand: None, totals }
+    }
+
+    /// As [`Computation::of`]. `window`: a bit for each of some rows that follow each other.
+    #[inline]
+    pub(super) fn of(&mut self, computation: Computation, scope: &Scope<'a>, window: u64) -> Observed {
+        let mask = self.passed & window;
+        let (kind, is_average) = match computation {
+            Computation::Size => return Observed::Integer(i64::from(mask.count_ones())),
+            Computation::IntegerSum { offset, width, is_average } => {
+                self.add_up(offset, |row| i128::from(row.integer(offset, width)));
+                (Kind::Integer, is_average)
+            }
+            Computation::DecimalSum { offset, is_average } => {
+                self.add_up(offset, |row| decimal_at(row, offset));
+                (Kind::Decimal, is_average)
+            }
+            _ => return computation.of(scope, self.rows, mask),
+        };
+        let end = (u64::BITS - mask.leading_zeros()) as usize;
+        let Some(total) = self.totals.get(end) else { return computation.of(scope, self.rows, mask) };
+        let sum = total.saturating_sub(self.totals[end.min(mask.trailing_zeros() as usize)]);
+        result(sum, kind, is_average, i64::from(mask.count_ones()))
+    }
+
+    #[inline]
+    fn add_up(&mut self, offset: usize, number: impl Fn(&RowRef<'_>) -> i128) {
+        if self.summand.replace(offset) == Some(offset) {
+            return;
+        }
+        let (mut total, mut passed) = (0_i128, self.passed);
+        self.totals.clear();
+        self.totals.push(total);
+        for row in self.rows {
+            let number = std::hint::select_unpredictable(passed & 1 == 1, number(row), 0);
+            let Some(sum) = total.checked_add(number) else { return self.totals.clear() };
+            (total, passed) = (sum, passed >> 1);
+            self.totals.push(total);
+        }
+    }
 }
 
 /// What is known of rows that are not at hand any more.

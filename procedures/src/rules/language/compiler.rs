@@ -14,6 +14,13 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ExpressionId(pub(super) u32);
 
+impl ExpressionId {
+    /// How many expressions were compiled before it.
+    pub fn position(self) -> usize {
+        self.0 as usize
+    }
+}
+
 /// Takes the expressions of one program, one after another. An expression that is refused leaves nothing
 /// behind.
 #[derive(Debug)]

@@ -144,7 +144,7 @@ impl<'a> Scope<'a> {
     }
 
     /// An integer, or the microseconds of a time or a duration.
-    #[inline]
+    #[inline(always)]
     pub(super) fn integer(&self, id: NodeId) -> Outcome<i64> {
         match self.code.node(id) {
             Node::Integer(number) => Ok(*number),
@@ -152,16 +152,16 @@ impl<'a> Scope<'a> {
                 Observed::Integer(number) => Ok(*number),
                 _ => Err(Absence::Event),
             },
+            Node::Variable(position) => match self.variable(*position) {
+                Value::BigInt(number) | Value::Timestamp(number) => Ok(*number),
+                other => other.as_integer().ok_or(Absence::Event),
+            },
             _ => self.computed_integer(id),
         }
     }
 
     fn computed_integer(&self, id: NodeId) -> Outcome<i64> {
         match self.code.node(id) {
-            Node::Variable(position) => match self.variable(*position) {
-                Value::Timestamp(micros) => Ok(*micros),
-                other => other.as_integer().ok_or(Absence::Event),
-            },
             Node::Now => Ok(self.at_us),
             Node::Column { level, place: Place::Fixed { offset, width }, .. } => {
                 fixed_integer(self.row(*level), *offset, *width).ok_or(Absence::Row)

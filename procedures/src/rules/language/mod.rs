@@ -8,7 +8,7 @@
 //! - [`program`] asks the store ([`facts`]) for each event what the expressions have to know: the
 //!   [`observations`]. Histories are walked once for all that is asked of them ([`tally`]);
 //! - [`evaluate`] computes everything else of the event and the observations alone. [`index`] spares it most
-//!   conditions, which are written as [`cases`] for that.
+//!   conditions, which are written as [`cases`] for that. A [`precondition`] may spare it all of them.
 //!
 //! [`regions`] finds conditions that are probably not meant as they stand.
 
@@ -29,6 +29,7 @@ mod observations;
 mod observed;
 mod parser;
 mod plan;
+mod precondition;
 mod program;
 mod reads;
 mod regions;
@@ -48,7 +49,7 @@ pub use facts::Facts;
 pub use names::{Entity, EventHistory, Names, Variable};
 pub use observations::{Observations, ObservationsError};
 pub use program::{Judgement, Missing, Part, Program, Truth};
-pub use reads::HistoryWindow;
+pub use reads::{HistoryWindow, Read};
 pub use regions::{Gap, Regions};
 pub use scalar::span_text;
 pub use spans::parse as span_us;

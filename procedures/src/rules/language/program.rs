@@ -1,12 +1,12 @@
 //! Compiled expressions: what they observe of the store for an event, and how they judge it afterwards.
 
-use std::sync::Arc;
+use std::{borrow::Cow, fmt::Write as _, sync::Arc};
 
 use tollgate_schema::value::Value;
 
 use super::{
     check::Seen,
-    code::{Code, NodeId, Origin},
+    code::{Code, Node, NodeId, Origin},
     compiler::ExpressionId,
     evaluate::Scope,
     facts::{Facts, NoFacts},
@@ -14,7 +14,8 @@ use super::{
     observations::Observations,
     observed::Observed,
     plan::Plan,
-    scalar::Scalar,
+    precondition::Precondition,
+    scalar::{Kind, Scalar},
     walk::set_bits,
 };
 
@@ -110,6 +111,7 @@ pub struct Program {
     expressions: Vec<Expression>,
     plan: Plan,
     index: Index,
+    precondition: Option<Precondition>,
 }
 
 impl Program {
@@ -119,8 +121,17 @@ impl Program {
             Expression::Condition { node, .. } => Some((place as u32, *node)),
             _ => None,
         });
-        let index = Index::new(&code, expressions.len(), &conditions.collect::<Vec<_>>());
-        Program { code, texts, expressions, plan, index }
+        let conditions: Vec<_> = conditions.collect();
+        let index = Index::new(&code, expressions.len(), &conditions);
+        let precondition = Precondition::new(&code, conditions.iter().map(|(_, node)| *node));
+        Program { code, texts, expressions, plan, index, precondition }
+    }
+
+    /// False if no condition can hold for an event at that time, which is much cheaper to find out than to
+    /// observe and judge it. True promises nothing.
+    #[inline]
+    pub fn may_hit(&self, at_us: i64, facts: &impl Facts) -> bool {
+        self.precondition.as_ref().is_none_or(|precondition| precondition.is_met(at_us, facts))
     }
 
     /// Looks at everything that the expressions ask of the store about an event. `event`: its values in the
@@ -160,22 +171,38 @@ impl Program {
         seen: &Observations,
     ) -> Result<Value, Missing> {
         let Expression::Value(node) = self.expression(id) else { panic!("{id:?} is no value") };
+        if let (Node::Observed(question), Kind::Integer) = (self.code.node(*node), self.code.kind(*node))
+            && let Some(Observed::Integer(number)) = seen.values.get(usize::from(*question))
+        {
+            return Ok(Value::BigInt(*number));
+        }
         let scope = self.judging(event, at_us, seen);
         scope.scalar(*node).map(Scalar::into_value).map_err(|_| self.missing(&scope, *node))
     }
 
     /// The text of a template. A missing value is shown as `?`.
-    pub fn text(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> String {
+    pub fn text(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> Cow<'_, str> {
         let Expression::Template(pieces) = self.expression(id) else { panic!("{id:?} is no template") };
+        if let [TemplatePiece::Text(text)] = &pieces[..] {
+            return Cow::Borrowed(text);
+        }
         let scope = self.judging(event, at_us, seen);
-        let mut text = String::new();
+        let mut text = String::with_capacity(64);
         for piece in pieces {
             match piece {
                 TemplatePiece::Text(piece) => text.push_str(piece),
-                TemplatePiece::Value(node) => text.push_str(&shown(&scope, *node)),
+                TemplatePiece::Value(node) => match scope.scalar(*node) {
+                    Ok(value) => write!(text, "{value}").expect("a String takes all text"),
+                    Err(_) => text.push_str(UNKNOWN),
+                },
             }
         }
-        text
+        Cow::Owned(text)
+    }
+
+    /// What a condition that is [`Truth::Unknown`] lacks.
+    pub fn lacks(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> Missing {
+        self.missing(&self.judging(event, at_us, seen), self.condition(id))
     }
 
     /// The parts of a condition, whether each holds, and what it saw.
@@ -233,8 +260,14 @@ impl Program {
     fn missing(&self, scope: &Scope<'_>, mut node: NodeId) -> Missing {
         loop {
             let mut below = None;
-            self.code.visit_parts(node, |part| {
-                let is_open = self.code.facet(part).levels == 0;
+            // A question to the store may lack one of the event's values.
+            let whole = match self.code.node(node) {
+                Node::Observed(question) => self.code.questions[usize::from(*question)],
+                _ => node,
+            };
+            self.code.visit_parts(whole, |part| {
+                let is_open =
+                    self.code.facet(part).levels == 0 && !matches!(self.code.node(part), Node::Resource(_));
                 if below.is_none() && is_open && scope.scalar(part).is_err() {
                     below = Some(part);
                 }

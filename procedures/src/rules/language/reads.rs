@@ -3,9 +3,12 @@
 
 use super::{
     calendar::Unit,
-    code::{Node, NodeId, Window},
+    code::{Aggregate, End, Node, NodeId, Step, Window},
+    compiler::ExpressionId,
     program::Program,
+    walk::computation,
 };
+use rustc_hash::FxHashSet;
 use tollgate_schema::timestamp::MICROS_PER_DAY;
 
 /// A window of a history that ends somewhere in the past.
@@ -19,7 +22,66 @@ pub struct HistoryWindow {
     pub text: String,
 }
 
+/// One look at the store, which is what a condition costs: all else takes nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Read {
+    /// A lookup in the list at that position.
+    List(usize),
+    /// A lookup of that entity's own row.
+    Row(usize),
+    /// A walk over rows of a history.
+    History {
+        entity: usize,
+        history: usize,
+        /// How far back it goes at most, in microseconds; `None`: no length of time says so.
+        reach_us: Option<i64>,
+        /// How many rows it takes at most, if that is known.
+        rows: Option<u32>,
+        /// An expression is evaluated for each row, which takes several times as long as to compare columns.
+        is_row_by_row: bool,
+        /// It is done anew for each row of another walk.
+        is_nested: bool,
+    },
+}
+
 impl Program {
+    /// What a condition looks at, each once.
+    pub fn reads_of(&self, condition: ExpressionId) -> Vec<Read> {
+        let code = self.code();
+        let (mut open, mut visited) = (vec![self.condition(condition)], FxHashSet::default());
+        let mut reads = Vec::new();
+        while let Some(node) = open.pop() {
+            if !visited.insert(node) {
+                continue;
+            }
+            match code.node(node) {
+                Node::Observed(question) => open.push(code.questions[usize::from(*question)]),
+                Node::Listed { list, .. } => reads.push(Read::List(usize::from(*list))),
+                Node::EntityColumn { entity, .. } => reads.push(Read::Row(usize::from(*entity))),
+                Node::Aggregate(place) => {
+                    let aggregate = &code.aggregates[*place as usize];
+                    reads.push(Read::History {
+                        entity: usize::from(aggregate.entity),
+                        history: usize::from(aggregate.history),
+                        reach_us: reach_us(aggregate),
+                        rows: match (aggregate.steps.first(), aggregate.end) {
+                            (Some(Step::Recent(rows)), _) => Some(*rows),
+                            (None, End::OfNewestRow) => Some(1),
+                            _ => None,
+                        },
+                        is_row_by_row: computation(code, aggregate).is_none(),
+                        is_nested: code.facet(node).levels > 0,
+                    });
+                }
+                _ => {}
+            }
+            code.visit_parts(node, |part| open.push(part));
+        }
+        reads.sort_unstable();
+        reads.dedup();
+        reads
+    }
+
     /// Whether any expression asks for the row or a history of that entity.
     pub fn asks(&self, entity: usize) -> bool {
         self.reads().any(|(asked, _)| asked == entity)
@@ -36,15 +98,10 @@ impl Program {
         code.questions.iter().filter_map(move |question| {
             let Node::Aggregate(place) = code.node(*question) else { return None };
             let aggregate = &code.aggregates[*place as usize];
-            let reach_us = aggregate.windows.iter().filter_map(|window| match window {
-                Window::Within(reach_us) | Window::Around(reach_us) => Some(*reach_us),
-                Window::This(unit, _) => Some(longest_us(*unit)),
-                Window::Past | Window::Since(_) => None,
-            });
             Some(HistoryWindow {
                 entity: usize::from(aggregate.entity),
                 history: usize::from(aggregate.history),
-                reach_us: reach_us.min()?,
+                reach_us: reach_us(aggregate)?,
                 text: self.written(code.facet(*question).origin),
             })
         })
@@ -65,6 +122,16 @@ impl Program {
         }
         histories.chain(rows)
     }
+}
+
+/// How far back from the event's time the rows of an aggregate lie at most.
+fn reach_us(aggregate: &Aggregate) -> Option<i64> {
+    let reaches = aggregate.windows.iter().filter_map(|window| match window {
+        Window::Within(reach_us) | Window::Around(reach_us) => Some(*reach_us),
+        Window::This(unit, _) => Some(longest_us(*unit)),
+        Window::Past | Window::Since(_) => None,
+    });
+    reaches.min()
 }
 
 /// The length of the longest unit of that name.

@@ -7,7 +7,7 @@ use tollgate_schema::row::RowRef;
 
 use super::{
     code::{Aggregate, Code, End, Place, Step, Window},
-    column_sums::{Accumulator, Computation},
+    column_sums::{Accumulator, Computation, RunningTotals, Totals},
     evaluate::Scope,
     facts::Facts,
     filter::{Filter, ROWS_MAX},
@@ -87,7 +87,11 @@ impl Walk {
         let answer = Answer { question, aggregate: place, window, computation };
         self.answers += 1;
         match self.groups.iter_mut().find(|group| group.filters == filters) {
-            Some(group) => group.answers.push(answer),
+            Some(group) => {
+                // Sums of one column follow each other, so that they share its running total.
+                let is_before = |other: &Answer| other.computation.summand() <= computation.summand();
+                group.answers.insert(group.answers.partition_point(is_before), answer);
+            }
             None => {
                 let are_of_event = filters.iter().any(Filter::is_of_event);
                 self.groups.push(Group { filters, are_of_event, answers: vec![answer] });
@@ -142,11 +146,11 @@ impl Walk {
             None => {
                 let selected = selected.masks();
                 ranges.select(&rows, selected);
+                let mut memory = Totals::new();
                 for group in &self.groups {
-                    let passed = group.passed(scope, &rows);
-                    for answer in &group.answers {
-                        let mask = passed & selected[answer.window];
-                        answers[answer.question - first] = answer.computation.of(scope, &rows, mask);
+                    let mut totals = RunningTotals::new(&rows, group.passed(scope, &rows), &mut memory);
+                    for Answer { question, window, computation, .. } in &group.answers {
+                        answers[question - first] = totals.of(*computation, scope, selected[*window]);
                     }
                 }
             }
@@ -275,16 +279,15 @@ impl<'w> Ranges<'w> {
     /// Finds the rows of each window. The time of the oldest row.
     #[inline]
     fn select(&self, rows: &[RowRef<'_>], selected: &mut [u64]) -> i64 {
-        let time = |row: &RowRef<'_>| row.integer(self.walk.time_offset, 8);
-        let oldest_us = rows.last().map_or(i64::MAX, time);
+        // A search of a fixed length has no branch to guess. Places behind the last row are in no window.
+        let mut times = [i64::MIN; ROWS_MAX];
+        times.iter_mut().zip(rows).for_each(|(time, row)| *time = row.integer(self.walk.time_offset, 8));
+        let oldest_us = times[..rows.len()].last().copied().unwrap_or(i64::MAX);
         for (window, selected) in selected.iter_mut().enumerate() {
             let range = self.of(window);
-            let is_whole = range.after_us < oldest_us;
-            let end =
-                if is_whole { rows.len() } else { rows.partition_point(|row| time(row) > range.after_us) };
-            *selected = first_bits(end);
+            *selected = first_bits(times.partition_point(|time| *time > range.after_us));
             if range.until_us < self.all.until_us {
-                let later = rows.iter().take_while(|row| time(row) > range.until_us);
+                let later = times.iter().take_while(|time| **time > range.until_us);
                 *selected &= !first_bits(later.count());
             }
         }
@@ -329,7 +332,7 @@ pub(super) fn set_bits(mut bits: u64) -> impl Iterator<Item = usize> {
 }
 
 /// The form in which an aggregate is computed for many rows at once, if there is one.
-fn computation(code: &Code, aggregate: &Aggregate) -> Option<(Vec<Filter>, Computation)> {
+pub(super) fn computation(code: &Code, aggregate: &Aggregate) -> Option<(Vec<Filter>, Computation)> {
     let filters = aggregate.steps.iter().map(|step| match step {
         Step::Filter(condition) => Filter::new(code, *condition),
         Step::Recent(_) | Step::Session(_) => None,

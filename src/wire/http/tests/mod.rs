@@ -2,6 +2,7 @@
 
 mod calls;
 mod console;
+mod deadline;
 mod idempotency;
 mod operators;
 mod peers;

@@ -5,6 +5,7 @@ use rustc_hash::FxHashMap;
 use super::{
     Case, Index,
     feature::{Change, Constants, Feature},
+    words_for,
 };
 use crate::rules::language::{
     cases::{Comparison, Constant, Key, cases, common, is_at_hand},
@@ -40,9 +41,9 @@ impl Index {
         }
         if parts.iter().map(|(_, case)| case.len()).sum::<usize>() <= COMPARISONS_FEW {
             let few = conditions.to_vec();
-            return Index { expressions, few, cases: Vec::new(), others: Vec::new(), features: Vec::new() };
+            return Index { expressions, few, ..Index::default() };
         }
-        let words = parts.len().div_ceil(64);
+        let words = words_for(parts.len());
         let mut counts: FxHashMap<NodeId, usize> = FxHashMap::default();
         for constant in parts.iter().flat_map(|(_, case)| case).filter_map(|part| part.constant.as_ref()) {
             *counts.entry(constant.value).or_default() += 1;
@@ -73,7 +74,9 @@ impl Index {
         }
         let features = asked.into_iter().map(|(value, constants)| feature(code, value, constants, words));
         let features = features.collect();
-        Index { expressions, few: Vec::new(), cases, others, features }
+        let mut all_cases = vec![0; words];
+        (0..cases.len()).for_each(|case| all_cases[case / 64] |= 1 << (case % 64));
+        Index { expressions, few: Vec::new(), cases, all_cases, others, features }
     }
 }
 

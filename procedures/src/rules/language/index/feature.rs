@@ -1,11 +1,12 @@
 //! A value that conditions compare with constants, and which cases each of its values allows.
 //!
-//! The constants cut the values into segments; in each of them the same cases are allowed. A set of cases is
-//! kept for some segments only. What changes from there to the segment at hand is a short list, so that a
-//! thousand constants take kilobytes and not megabytes.
+//! The constants cut the values into segments; in each of them the same cases are allowed. Where a set of
+//! cases for each segment would take megabytes, only some segments have one. What changes from there to the
+//! segment at hand is a short list.
 
 use std::sync::Arc;
 
+use super::thresholds::Thresholds;
 use crate::rules::language::{
     cases::float_key,
     code::NodeId,
@@ -22,6 +23,7 @@ pub(super) struct Feature {
     cases: Vec<u64>,
     /// Sets of allowed cases, one after another, each of as many words as `cases`.
     sets: Vec<u64>,
+    /// Empty if each segment has a set of its own.
     segments: Vec<Segment>,
     changes: Vec<Change>,
 }
@@ -38,7 +40,7 @@ pub(super) enum Constants {
 /// The same, as values are looked up.
 #[derive(Debug)]
 enum Keys {
-    Small(Vec<i64>),
+    Small(Thresholds),
     Large(Vec<i128>),
     Texts(Vec<Arc<str>>),
 }
@@ -52,7 +54,7 @@ impl Keys {
         // A value that is cut off at the ends must not meet a key there.
         let is_small = |key: &i128| i128::from(i64::MIN) < *key && *key < i128::from(i64::MAX);
         if keys.iter().all(is_small) {
-            Keys::Small(keys.into_iter().map(|key| key as i64).collect())
+            Keys::Small(Thresholds::new(keys.into_iter().map(|key| key as i64).collect()))
         } else {
             Keys::Large(keys)
         }
@@ -76,8 +78,8 @@ pub(super) struct Change {
 
 /// More changes than this are not followed: there is a set of its own instead.
 const CHANGES_MAX: usize = 32;
-/// Sets of so many words are small enough for every segment to have its own.
-const WORDS_FEW: usize = 8;
+/// Each segment has a set of its own if all of them together take no more words than this: 128 KiB.
+const SET_WORDS_MAX: usize = if cfg!(test) { 1 << 8 } else { 1 << 14 };
 
 impl Feature {
     /// `cases`: a bit for each that compares the value. `changes`: which of them are allowed, in the order of
@@ -93,9 +95,10 @@ impl Feature {
             Constants::Numbers(keys) => keys.len(),
             Constants::Texts(texts) => texts.len(),
         };
-        let changes_max = if cases.len() <= WORDS_FEW { 0 } else { CHANGES_MAX.min(cases.len() / 2) };
+        let has_all_sets = count * cases.len() <= SET_WORDS_MAX;
+        let changes_max = CHANGES_MAX.min(cases.len() / 2);
         let mut allowed: Vec<u64> = cases.iter().map(|cases| !cases).collect();
-        let (mut sets, mut segments) = (Vec::new(), Vec::with_capacity(count));
+        let (mut sets, mut segments) = (Vec::new(), Vec::new());
         let (mut kept, mut next) = (0, 0);
         for segment in 0..count as u32 {
             while let Some(change) = changes.get(next).filter(|change| change.segment <= segment) {
@@ -103,18 +106,28 @@ impl Feature {
                 allowed[word] = if change.is_allowed { allowed[word] | bit } else { allowed[word] & !bit };
                 next += 1;
             }
-            if segment == 0 || next - kept > changes_max {
+            if has_all_sets || segment == 0 || next - kept > changes_max {
                 sets.extend_from_slice(&allowed);
                 kept = next;
             }
-            let set = (sets.len() / allowed.len()) as u32 - 1;
-            segments.push(Segment { set, changes: (kept as u32, next as u32) });
+            if !has_all_sets {
+                let set = (sets.len() / allowed.len()) as u32 - 1;
+                segments.push(Segment { set, changes: (kept as u32, next as u32) });
+            }
         }
         Feature { value, kind, keys: Keys::new(constants), cases, sets, segments, changes }
     }
 
     /// The segment that today's value lies in.
+    #[inline(always)]
     pub(super) fn segment(&self, scope: &Scope<'_>) -> Outcome<usize> {
+        match (&self.keys, self.kind) {
+            (Keys::Small(keys), Kind::Integer) => Ok(keys.reached_by(scope.integer(self.value)?)),
+            _ => self.segment_of_any_kind(scope),
+        }
+    }
+
+    fn segment_of_any_kind(&self, scope: &Scope<'_>) -> Outcome<usize> {
         match &self.keys {
             Keys::Small(keys) => {
                 let key = match self.kind {
@@ -124,7 +137,7 @@ impl Feature {
                     Kind::Float => float_key(scope.float(self.value)?),
                     _ => scope.integer(self.value)?,
                 };
-                Ok(keys.partition_point(|other| *other <= key))
+                Ok(keys.reached_by(key))
             }
             Keys::Large(keys) => {
                 let key = match self.kind {
@@ -142,13 +155,18 @@ impl Feature {
     }
 
     /// Takes out the cases that a segment does not allow.
+    #[inline(always)]
     pub(super) fn restrict(&self, segment: usize, cases: &mut [u64]) {
+        if !self.segments.is_empty() {
+            return self.restrict_by_changes(segment, cases);
+        }
+        let set = &self.sets[segment * cases.len()..][..cases.len()];
+        cases.iter_mut().zip(set).for_each(|(cases, allowed)| *cases &= allowed);
+    }
+
+    fn restrict_by_changes(&self, segment: usize, cases: &mut [u64]) {
         let Segment { set, changes: (from, to) } = self.segments[segment];
         let set = &self.sets[set as usize * cases.len()..];
-        if from == to {
-            cases.iter_mut().zip(set).for_each(|(cases, allowed)| *cases &= allowed);
-            return;
-        }
         let changes = &self.changes[from as usize..to as usize];
         // A case that is allowed since then may be in the set or not, whatever the older set says of it.
         let mut kept = 0_u32;

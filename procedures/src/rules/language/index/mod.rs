@@ -6,6 +6,7 @@
 
 mod build;
 mod feature;
+mod thresholds;
 
 use smallvec::SmallVec;
 
@@ -26,13 +27,24 @@ fn repeated(word: u64, count: usize) -> Bits {
     }
 }
 
-#[derive(Debug)]
+/// The words of a set of so many cases. Up to a thousand there are few sizes, and code is compiled for each.
+fn words_for(cases: usize) -> usize {
+    match cases.div_ceil(64) {
+        ..=2 => 2,
+        3..=6 => 6,
+        words => words.max(16),
+    }
+}
+
+#[derive(Debug, Default)]
 pub(super) struct Index {
     /// How many expressions the program has; conditions are known by their places among them.
     expressions: usize,
     /// Conditions that are evaluated as they are, when there are no others.
     few: Vec<(u32, NodeId)>,
     cases: Vec<Case>,
+    /// The set of them all.
+    all_cases: Vec<u64>,
     /// Conditions that no feature stands for, and whether each has to fail.
     others: Vec<(NodeId, bool)>,
     features: Vec<Feature>,
@@ -60,6 +72,7 @@ impl Verdicts {
     }
 
     /// `None`: it is unknown.
+    #[inline(always)]
     fn enter(&mut self, condition: u32, holds: Option<bool>) {
         let (word, bit) = (condition as usize / 64, 1 << (condition % 64));
         match holds {
@@ -80,37 +93,35 @@ impl Index {
         for (condition, node) in &self.few {
             verdicts.enter(*condition, scope.truth(*node).ok());
         }
-        if !self.cases.is_empty() {
-            self.judge_cases(scope, &mut verdicts);
+        match self.all_cases.len() {
+            0 => {}
+            2 => self.judge_cases(scope, &mut [0; 2], &mut verdicts),
+            6 => self.judge_cases(scope, &mut [0; 6], &mut verdicts),
+            16 => self.judge_cases(scope, &mut [0; 16], &mut verdicts),
+            words => self.judge_cases(scope, &mut vec![0; words], &mut verdicts),
         }
         verdicts
     }
 
-    fn judge_cases(&self, scope: &Scope<'_>, verdicts: &mut Verdicts) {
-        let mut certain = repeated(u64::MAX, self.cases.len().div_ceil(64));
-        if let Some(last) = certain.last_mut() {
-            *last >>= (64 - self.cases.len() % 64) % 64;
-        }
-        // The cases that are not certain, but would be if what is missing were as they want it.
-        let mut possible: Option<Bits> = None;
+    /// `possible`: memory for the set of cases that no value of the event speaks against.
+    #[inline(always)]
+    fn judge_cases(&self, scope: &Scope<'_>, possible: &mut [u64], verdicts: &mut Verdicts) {
+        possible.copy_from_slice(&self.all_cases);
+        let mut missing = Vec::new();
         for feature in &self.features {
             match feature.segment(scope) {
-                Ok(segment) => {
-                    feature.restrict(segment, &mut certain);
-                    if let Some(possible) = &mut possible {
-                        feature.restrict(segment, possible);
-                    }
-                }
-                Err(_) => {
-                    possible.get_or_insert_with(|| certain.clone());
-                    feature.exclude(&mut certain);
-                }
+                Ok(segment) => feature.restrict(segment, possible),
+                Err(_) => missing.push(feature),
             }
         }
-        self.decide(scope, &certain, true, verdicts);
-        if let Some(mut possible) = possible {
+        if missing.is_empty() {
+            self.decide(scope, possible, true, verdicts);
+        } else {
+            let mut certain = Bits::from_slice(possible);
+            missing.iter().for_each(|feature| feature.exclude(&mut certain));
+            self.decide(scope, &certain, true, verdicts);
             possible.iter_mut().zip(&certain).for_each(|(possible, certain)| *possible &= !certain);
-            self.decide(scope, &possible, false, verdicts);
+            self.decide(scope, possible, false, verdicts);
         }
         let Verdicts { holding, unknown } = verdicts;
         unknown.iter_mut().zip(holding).for_each(|(unknown, holding)| *unknown &= !*holding);
@@ -118,11 +129,13 @@ impl Index {
 
     /// Enters the conditions that a set of cases speaks for: those that hold, as far as no other part is in
     /// the way, if the cases are certain.
-    fn decide(&self, scope: &Scope<'_>, cases: &Bits, are_certain: bool, verdicts: &mut Verdicts) {
+    fn decide(&self, scope: &Scope<'_>, cases: &[u64], are_certain: bool, verdicts: &mut Verdicts) {
         for (word, bits) in cases.iter().enumerate() {
             for bit in set_bits(*bits) {
                 let case = &self.cases[word * 64 + bit];
-                if !verdicts.holds(case.condition) {
+                if are_certain && case.others.0 == case.others.1 {
+                    verdicts.enter(case.condition, Some(true));
+                } else if !verdicts.holds(case.condition) {
                     let holds = self.others_hold(scope, case);
                     verdicts.enter(case.condition, holds.filter(|holds| are_certain || !holds));
                 }

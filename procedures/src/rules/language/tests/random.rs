@@ -61,7 +61,7 @@ fn all_conditions_at_once_are_judged_as_one_by_one() {
     let mut random = SmallRng::seed_from_u64(5);
     let mut seen = [0; 3];
     // With many conditions of few values, sets of cases are kept for some segments only.
-    for count in [1, 3, 70, 2000] {
+    for count in [1, 3, 20, 70, 200, 2000] {
         let mut compiler = policy.compiler();
         let texts: Vec<String> = (0..count)
             .map(|_| {
@@ -234,4 +234,40 @@ fn windows_hold_what_lists_hold() {
             }
         }
     }
+}
+
+#[test]
+fn no_condition_holds_where_none_may_hit() {
+    let policy = policy();
+    let event = policy.event(&[("cents", Value::Integer(3))]);
+    let mut random = SmallRng::seed_from_u64(7);
+    let (mut spared, mut hit) = (0, 0);
+    for _ in 0..600 {
+        let mut count = || {
+            let window = WINDOWS.choose(&mut random).unwrap().0;
+            let filter = FILTERS[..3].choose(&mut random).unwrap().0;
+            let end = ENDS[..3].choose(&mut random).unwrap().0;
+            let operator = [">=", ">=", ">", ">", "==", "!=", "<"].choose(&mut random).unwrap();
+            match random.random_range(0..7) {
+                5 => format!("account.payments{window}.exists(p, p.cents > 2)"),
+                6 => format!("account.payments{window}.all(p, p.cents > 2)"),
+                rows => format!("account.payments{window}{filter}{end} {operator} {rows}"),
+            }
+        };
+        let texts = [count(), format!("{} && ({} || !({}))", count(), count(), count())];
+        let mut compiler = policy.compiler();
+        texts.iter().for_each(|text| _ = compiler.condition(text).unwrap());
+        let (program, mut world) = (compiler.finish(), policy.world());
+        for _ in 0..10 {
+            let hits = program.judge(&event, NOW, &program.observe(&event, NOW, &world)).hits().count();
+            let may_hit = program.may_hit(NOW, &world);
+            assert!(may_hit || hits == 0, "{texts:?} of {world:?}");
+            (spared, hit) = (spared + usize::from(!may_hit), hit + hits);
+            let edge = [-HOUR, -SECOND, 0, SECOND, HOUR].choose(&mut random).unwrap();
+            let (at, cents) = (NOW + edge + random.random_range(-1..=1), random.random_range(0..6));
+            let row = [("at", Value::Timestamp(at)), ("cents", Value::Integer(cents))];
+            world.add(0, 0, at, policy.row("payments", &row));
+        }
+    }
+    assert!(spared > 200 && hit > 200, "{spared} spared, {hit} hits");
 }

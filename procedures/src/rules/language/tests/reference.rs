@@ -80,7 +80,7 @@ impl Example {
             Err(_) => "unknown".to_owned(),
             Ok(Value::Varchar(text)) => format!("{text:?}"),
             Ok(Value::Varbinary(bytes)) => format!("b\"{}\"", bytes.escape_ascii()),
-            Ok(_) => program.text(shown, &self.event, self.at_us, &seen),
+            Ok(_) => program.text(shown, &self.event, self.at_us, &seen).into_owned(),
         }
     }
 }

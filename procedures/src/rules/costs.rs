@@ -1,0 +1,59 @@
+//! What each rule costs, in words, for whoever writes it. The time of a rule is the time of what it reads in
+//! the store, so that is what is told; how many rows there will be, only the data knows.
+
+use super::{
+    language::{Read, span_text},
+    policy::{Policy, Rule},
+};
+
+/// Rules that read the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cost<'a> {
+    /// Their names, in the policy's order.
+    pub rules: Vec<&'a str>,
+    /// `a walk over 30d of user.payments`
+    pub text: String,
+}
+
+impl Policy {
+    /// The cost of each rule's condition.
+    pub fn costs(&self) -> Vec<Cost<'_>> {
+        let mut costs: Vec<Cost<'_>> = Vec::new();
+        for rule in &self.rules {
+            let text = self.cost_of(rule);
+            match costs.iter_mut().find(|cost| cost.text == text) {
+                Some(cost) => cost.rules.push(&rule.name),
+                None => costs.push(Cost { rules: vec![&rule.name], text }),
+            }
+        }
+        costs
+    }
+
+    fn cost_of(&self, rule: &Rule) -> String {
+        let reads: Vec<String> =
+            self.program.reads_of(rule.condition).into_iter().map(|read| self.describe(read)).collect();
+        if reads.is_empty() { "the event alone".to_string() } else { reads.join("; ") }
+    }
+
+    fn describe(&self, read: Read) -> String {
+        let (entity, text) = match read {
+            Read::List(list) => return format!("a lookup in lists.{}", self.lists[list].name),
+            Read::Row(entity) => (entity, format!("a lookup of the row of {}", self.entities[entity].name)),
+            Read::History { entity, history, reach_us, rows, is_row_by_row, is_nested } => {
+                let extent = match (rows, reach_us) {
+                    (Some(rows), _) => format!("the newest {rows}"),
+                    (None, Some(reach_us)) => span_text(reach_us),
+                    (None, None) => "up to all".to_string(),
+                };
+                let manner = match (is_nested, is_row_by_row) {
+                    (true, _) => ", anew for each row of another walk",
+                    (false, true) => ", row by row",
+                    (false, false) => "",
+                };
+                let of = &self.entities[entity];
+                (entity, format!("a walk over {extent} of {}.{}{manner}", of.name, of.history_names[history]))
+            }
+        };
+        if self.entities[entity].is_home { text } else { format!("{text}, in all partitions") }
+    }
+}

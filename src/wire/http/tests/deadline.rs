@@ -1,0 +1,38 @@
+//! A caller's deadline, while no executor works.
+
+use super::Server;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+#[test]
+fn a_caller_with_a_deadline_is_answered_without_a_score_and_the_event_still_counts() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    let files: BTreeMap<_, _> = tollgate_procedures::packs::PAYMENTS.iter().copied().collect();
+    assert_eq!(server.post("/api/v1/packs/payments", &json!({ "files": files }).to_string()).status, 200);
+    let pay = |id: &str, amount: i64, deadline: &str| {
+        let body = json!({
+            "user_id": "u1", "merchant_id": "m1", "payment_method": "card",
+            "transaction_id": id, "transaction_amount": amount,
+        });
+        let headers = [("Deadline-Ms", deadline)];
+        server.connect().send("POST", "/api/v1/risk/assess", &headers, body.to_string().as_bytes())
+    };
+    for wrong in ["0", "-1", "1s", "99999999999999999999"] {
+        assert_eq!(pay("t0", 5, wrong).json()["error"]["parameter"], "Deadline-Ms");
+    }
+
+    let mailboxes = server.node().shared.executors.mailboxes();
+    let executors: Vec<_> = mailboxes.iter().map(|mailbox| mailbox.visit()).collect();
+    let (late, invalid) = (pay("t1", 5, "5"), pay("t2", 0, "5"));
+    drop(executors);
+    mailboxes.iter().for_each(|mailbox| mailbox.visited());
+    assert_eq!((late.status, invalid.status), (202, 422));
+    let late = late.json();
+    assert_eq!(json!([late["risk_score"], late["decision"], late["user_id"]]), json!([-1, "REVIEW", "u1"]));
+
+    assert_eq!(pay("t1", 6, "60000").status, 409, "the first one was decided all the same");
+    let again = pay("t1", 5, "60000");
+    assert_eq!((again.status, &again.json()["risk_score"]), (200, &json!(12)));
+    assert_eq!(again.json()["request_id"], late["request_id"]);
+}
