@@ -143,21 +143,26 @@ impl SchemaChanges {
         mut change: SchemaChange,
     ) -> Result<(usize, SchemaChange), SchemaRefusal> {
         let partitions = planner.partitions;
-        let rounds = move || planner.take_in_rounds(&mut change, 1, &mut || ()).map(|_| (planner, change));
-        let (planner, mut change) = on_thread(rounds).await??;
+        let rounds = move || {
+            let mut throttle = Throttle::without_rests();
+            planner.take_in_rounds(&mut change, 1, &mut || throttle.step()).map(|_| (planner, change))
+        };
+        let (planner, mut change) = beside(rounds).await??;
         let mut follows_all = true;
         for partition in 0..partitions {
             follows_all &= self.run_step(registry, partition, change.follow(partition)).await? == 1;
         }
         let last_views = move || planner.take_in_round(&mut change, &mut || ()).map(|rows| (rows, change));
         let (rows_by_views, change) = on_thread(last_views).await??;
+        let mut backlogs = vec![Backlog::default(); usize::from(partitions)];
         let mut rows_left = 0;
         for _ in 0..STEPS_MAX {
-            let rows = rows_per_step(rows_left);
             rows_left = 0;
-            for partition in 0..partitions {
-                let step = change.take_in_written(partition, rows);
-                rows_left += self.run_step(registry, partition, step).await?;
+            for (partition, backlog) in (0..).zip(&mut backlogs) {
+                let step = change.take_in_written(partition, backlog.next_step());
+                let left = self.run_step(registry, partition, step).await?;
+                backlog.after_step(left);
+                rows_left += left;
             }
             if rows_left <= ROWS_PER_STEP {
                 break;
@@ -358,18 +363,36 @@ fn is_another_worth_it(rows: usize, rows_before: usize, factor: usize) -> bool {
 /// So few rows may be left to the transaction, which takes a microsecond or more for each.
 const ROWS_LEFT: usize = 200;
 
-/// A partition takes in so many rows at once, which its calls wait one or two milliseconds for. As many may
-/// be left to the transaction: hundreds are written between two steps anyway.
+/// Each step makes a partition's list so much shorter, which its calls wait a millisecond or two for.
 const ROWS_PER_STEP: usize = 2000;
 
 /// Partitions take in what was written so many times before the transaction does the rest, however much that
-/// is: rows may change more quickly than they are taken in.
-const STEPS_MAX: usize = 500;
+/// is: some rows can only be taken in together.
+const STEPS_MAX: usize = 1000;
 
-/// The longer the list, the longer the steps, up to some milliseconds: otherwise it would grow where more is
-/// written between two.
-fn rows_per_step(rows_left: usize) -> usize {
-    (rows_left / 8).clamp(ROWS_PER_STEP, 4 * ROWS_PER_STEP)
+/// The written rows that a partition has not taken in yet.
+#[derive(Clone, Copy, Default)]
+struct Backlog {
+    /// After the last step.
+    left: Option<usize>,
+    /// Between the last two steps.
+    written: usize,
+}
+
+impl Backlog {
+    /// A step waits in the queue of calls, so a node that is overloaded writes many rows between two. Steps
+    /// of a fixed size would never catch up there, and leave it all to the transaction.
+    fn next_step(self) -> usize {
+        self.written + self.written / 2 + ROWS_PER_STEP
+    }
+
+    fn after_step(&mut self, left: usize) {
+        let before = self.left.replace(left);
+        // A list that has become empty does not tell how long it was.
+        if let (Some(before), 1..) = (before, left) {
+            self.written = (left + self.next_step()).saturating_sub(before).min(before.max(left));
+        }
+    }
 }
 
 /// What the schemas declare is compared with the data inside the transaction: before it, the data may not
@@ -394,6 +417,20 @@ impl Task for Start {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn steps_catch_up_however_much_is_written_between_them() {
+        for written in [0, 500, 50_000] {
+            let (mut backlog, mut left) = (Backlog::default(), 300_000_usize);
+            let has_caught_up = (0..STEPS_MAX).any(|_| {
+                assert!(backlog.next_step() <= 2 * written + ROWS_PER_STEP);
+                left = (left + written).saturating_sub(backlog.next_step());
+                backlog.after_step(left);
+                left == 0
+            });
+            assert!(has_caught_up, "{left} are left at {written} between two steps");
+        }
+    }
 
     #[test]
     fn rounds_end_where_the_same_rows_change_all_the_time() {

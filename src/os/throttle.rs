@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 /// Of one thread: the one that makes it and does the steps.
 pub(crate) struct Throttle {
     steps: u32,
+    rests: bool,
     /// Since the last rest, by the clock and on a processor.
     began: Instant,
     worked_before: Duration,
@@ -21,7 +22,12 @@ const REST: u32 = 4;
 
 impl Throttle {
     pub(crate) fn new() -> Throttle {
-        Throttle { steps: 0, began: clock::now(), worked_before: clock::thread_time() }
+        Throttle { steps: 0, rests: true, began: clock::now(), worked_before: clock::thread_time() }
+    }
+
+    /// For work that grows while it waits: it only lets others go first.
+    pub(crate) fn without_rests() -> Throttle {
+        Throttle { rests: false, ..Throttle::new() }
     }
 
     /// Called after each small step of the work, of a microsecond or so; rests now and then.
@@ -33,8 +39,10 @@ impl Throttle {
         self.steps = 0;
         let worked = clock::thread_time().saturating_sub(self.worked_before);
         if worked >= WORK {
-            std::thread::park_timeout(rest(worked, self.began.elapsed()));
-            *self = Throttle::new();
+            // Even the shortest nap lets those run who would wait for the end of this thread's time slice.
+            let rest = if self.rests { rest(worked, self.began.elapsed()) } else { Duration::ZERO };
+            std::thread::park_timeout(rest.max(Duration::from_micros(1)));
+            *self = Throttle { rests: self.rests, ..Throttle::new() };
         }
     }
 }
