@@ -68,8 +68,9 @@ pub const INPUTS_PER_LOOP_MAX: usize = 64;
 /// batches.
 pub const CALLS_PER_LOOP_MAX: usize = 768;
 
-/// Log batches on their way to disk. Two: one is being synced while the next one is filled.
-pub const LOG_BATCHES_IN_FLIGHT_MAX: usize = 2;
+/// Log batches of one executor on their way to disk. All that wait share the next sync; calls that find
+/// none left wait for the sync after that.
+pub const LOG_BATCHES_IN_FLIGHT_MAX: usize = 12;
 
 /// A request over the Kafka port: a producer's batches for all partitions together.
 pub const KAFKA_FRAME_BYTES_MAX: usize = 32 << 20;

@@ -115,8 +115,10 @@ impl Node {
         let requests = (shared.snapshot_requests.clone(), threads.snapshot_requests);
         let snapshots = SnapshotThread::start(source, files, growth, requests)?;
         let watchdog = shared.watchdog.start()?;
+        let board = shared.board.clone();
+        let syncs = move || board.log.lock().syncs;
         let memory =
-            MemoryThread::start(&config.memory, config.limits.memory_bytes, config.data_dir.clone())?;
+            MemoryThread::start(&config.memory, config.limits.memory_bytes, config.data_dir.clone(), syncs)?;
         shared.wait_until_leading(LEADING_MAX)?;
         directory.log_has_begun()?;
         let listeners = listeners.recovered();

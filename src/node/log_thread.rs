@@ -1,7 +1,7 @@
 //! The log thread: takes every batch that waits, writes them, syncs once, answers. The only thread that waits
 //! for the disk while replies wait for it.
 
-use super::{executor::Durable, executors::Executors, status_board::StatusBoard};
+use super::{executor::Durable, executors::Executors, linger::Linger, status_board::StatusBoard};
 use crate::os::clock;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use std::{
@@ -38,6 +38,7 @@ pub(crate) fn run(
     sync_every: Option<Duration>,
 ) -> Result<(), LogError> {
     let mut due = SyncDue { interval: sync_every, deadline: None };
+    let mut linger = Linger::default();
     loop {
         let first = match due.deadline {
             None => requests.recv().map_err(|_| RecvTimeoutError::Disconnected),
@@ -46,8 +47,13 @@ pub(crate) fn run(
         let mut waiting = Vec::new();
         match first {
             Ok(Request::Append(first)) => {
+                let began = clock::now();
                 waiting = write_round(&mut writer, first, &requests, &executors, &board)?;
-                due.appended(clock::now());
+                let ended = clock::now();
+                due.appended(ended);
+                if sync_every.is_none() {
+                    gather(&requests, linger.after_sync(began, ended));
+                }
             }
             Ok(request) => waiting.push(request),
             Err(RecvTimeoutError::Timeout) => {}
@@ -66,6 +72,19 @@ pub(crate) fn run(
                 Request::Lend(files) => drop(files.send(writer.lend()?)),
             }
         }
+    }
+}
+
+/// Lets requests pile up until then, as long as more keep coming: callers who wait for their replies before
+/// they call again would wait in vain.
+fn gather(requests: &Receiver<Request>, until: Instant) {
+    const LOOK_EVERY: Duration = Duration::from_micros(400);
+    let mut before = 0;
+    while let Some(left) = until.checked_duration_since(clock::now())
+        && requests.len() > before
+    {
+        before = requests.len();
+        std::thread::park_timeout(left.min(LOOK_EVERY));
     }
 }
 

@@ -7,6 +7,7 @@
 pub(crate) mod directory;
 pub(crate) mod executor;
 pub(crate) mod executors;
+mod linger;
 pub(crate) mod log_thread;
 pub(crate) mod mailbox;
 pub(crate) mod memory_provider;

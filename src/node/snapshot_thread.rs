@@ -144,6 +144,7 @@ impl SnapshotThread {
 impl Snapshots {
     fn run(&mut self, requests: &Receiver<Request>) {
         loop {
+            let before_bytes = self.appended_bytes();
             match requests.recv_timeout(LOOK_EVERY) {
                 Ok(Request::Stop) | Err(RecvTimeoutError::Disconnected) => return,
                 Ok(Request::Take(reply)) => {
@@ -157,15 +158,20 @@ impl Snapshots {
                     }
                 }
             }
-            self.make_spares();
+            self.make_spares(before_bytes);
         }
     }
 
     /// Segments that the log will go on in. Without them the log thread makes its own, and calls wait for it;
     /// so a disk without room for more is no trouble yet, and is left to those who write.
-    fn make_spares(&self) {
+    ///
+    /// To make one slows the log's syncs. So a node that has written much makes all that it keeps while it is
+    /// idle: while no more than `before_bytes` are appended.
+    fn make_spares(&self, before_bytes: u64) {
         let spares = &self.files.spares;
-        while spares.wanted() && !self.stop.is_stopped() && self.has_room_for(spares.segment_bytes()) {
+        let is_idle = || before_bytes > spares.segment_bytes() / 2 && self.appended_bytes() == before_bytes;
+        let is_wanted = || spares.wanted() || is_idle() && !spares.is_full();
+        while is_wanted() && !self.stop.is_stopped() && self.has_room_for(spares.segment_bytes()) {
             let mut pace = Pace::new(&self.source.config.snapshot, &self.stop);
             if let Err(error) = spares.make(&mut |bytes| pace.spend(bytes)) {
                 if !self.stop.is_stopped() {

@@ -112,10 +112,12 @@ const STEP_BYTES: usize = 2 << 20;
 
 impl MemoryThread {
     /// Starts the thread, if there is anything to do. `data_dir`: where the node is, for its limits.
+    /// `activity`: a number that changes while the node works.
     pub(crate) fn start(
         config: &MemoryConfig,
         memory_max: u64,
         data_dir: PathBuf,
+        activity: impl Fn() -> u64 + Send + 'static,
     ) -> Result<Option<MemoryThread>> {
         let first = HIGHEST.load(Ordering::Relaxed);
         if first == 0 {
@@ -128,7 +130,9 @@ impl MemoryThread {
             return Ok(None);
         }
         let (stop, stopped) = crossbeam::channel::bounded(1);
-        let run = move || Frontier { first, done: first, ahead_bytes, memory_max, data_dir }.run(&stopped);
+        let run = move || {
+            Frontier { first, done: first, ahead_bytes, memory_max, data_dir }.run(&stopped, activity)
+        };
         let thread = std::thread::Builder::new().name("memory".to_string()).spawn(run);
         Ok(Some(MemoryThread { stop, thread: thread.context("the memory thread could not be started")? }))
     }
@@ -209,14 +213,19 @@ struct Frontier {
 }
 
 impl Frontier {
-    fn run(&mut self, stopped: &Receiver<()>) {
+    fn run(&mut self, stopped: &Receiver<()>, activity: impl Fn() -> u64) {
         lower_priority();
+        let mut before = activity();
         while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(LOOK_EVERY) {
             let highest = HIGHEST.load(Ordering::Relaxed);
             let target = target(self.first, highest, self.ahead_bytes);
             self.done = self.done.max(highest) & !(STEP_BYTES - 1);
-            if self.done < target {
-                self.ask_up_to(target.min(self.done.saturating_add(self.room_bytes())));
+            let now = activity();
+            let steps = steps(self.done.saturating_sub(highest), target - highest, now == before);
+            before = now;
+            if steps > 0 {
+                let bytes = self.room_bytes().min(steps * STEP_BYTES);
+                self.done = populate(self.done, target.min(self.done.saturating_add(bytes)));
             }
         }
     }
@@ -225,11 +234,18 @@ impl Frontier {
         let room_bytes = usage::room_bytes(usage::usage(&self.data_dir), self.memory_max);
         usize::try_from(room_bytes).unwrap_or(usize::MAX)
     }
+}
 
-    fn ask_up_to(&mut self, target: usize) {
-        // A few steps at a time: allocations go on meanwhile, and whoever stops the node waits for the rest.
-        let next = self.done.saturating_add(16 * STEP_BYTES);
-        self.done = populate(self.done, target.min(next));
+/// How many steps to take before the next look, with so many bytes ready of so many that are wanted. A step
+/// takes a processor from calls for milliseconds, so a node that works lives on what it provided while it was
+/// idle, and then takes single steps for as long as these are enough.
+fn steps(ready_bytes: usize, wanted_bytes: usize, is_idle: bool) -> usize {
+    // Whoever stops the node waits for them.
+    const STEPS_MAX: usize = 16;
+    if ready_bytes < if is_idle { wanted_bytes } else { wanted_bytes / 16 } {
+        STEPS_MAX
+    } else {
+        usize::from(ready_bytes < wanted_bytes / 4)
     }
 }
 
@@ -267,6 +283,12 @@ mod tests {
         assert_eq!(target(1000, 1100, 500), 1300);
         assert_eq!(target(1000, 9000, 500), 9500);
         assert_eq!(target(1000, 900, 500), 900);
+    }
+
+    #[test]
+    fn a_node_that_works_asks_only_when_little_is_left() {
+        assert_eq!([256, 255, 0].map(|ready| steps(ready, 256, true)), [0, 16, 16]);
+        assert_eq!([255, 64, 63, 16, 15].map(|ready| steps(ready, 256, false)), [0, 0, 1, 1, 16]);
     }
 
     #[test]

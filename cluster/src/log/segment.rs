@@ -9,7 +9,7 @@ use crate::disk::{Disk, DiskFile, Pace, write_zeros};
 
 /// A spare is synced each time this much of it was zeroed, so that no single sync holds up the log's own for
 /// long.
-const SPARE_SYNC_BYTES: u64 = 4 << 20;
+const SPARE_SYNC_BYTES: u64 = 512 << 10;
 
 pub(super) fn segment_name(number: u64) -> String {
     format!("{number:016x}.log")

@@ -283,6 +283,12 @@ impl SpareMaker {
         self.spares.ready_count() < self.config.spares_kept.div_ceil(2)
     }
 
+    /// Whether the pool has all that is kept.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.spares.ready_count() >= self.config.spares_kept
+    }
+
     /// The size of one.
     #[must_use]
     pub fn segment_bytes(&self) -> u64 {

@@ -15,7 +15,7 @@ use crate::{
     tools::client::{ClientError, ServerAddress},
 };
 use std::{
-    sync::Arc,
+    sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
 
@@ -44,6 +44,16 @@ const LAST_REPLIES_MAX: Duration = Duration::from_secs(30);
 /// Microseconds since a driver began.
 struct Stopwatch(Instant);
 
+/// The first tick after a moment. All simulators wake at the same ticks, and send what has become due;
+/// its latency counts from when it was. To wake for each call would keep every processor from resting
+/// (docs/DESIGN.md, "Where does the tail come from?").
+fn at_tick(moment: Instant) -> Instant {
+    const TICK_US: u64 = 1_000;
+    static FIRST: LazyLock<Instant> = LazyLock::new(clock::now);
+    let since_us = moment.saturating_duration_since(*FIRST).as_micros() as u64 + 1;
+    *FIRST + Duration::from_micros(since_us.next_multiple_of(TICK_US))
+}
+
 impl Stopwatch {
     fn start() -> Stopwatch {
         Stopwatch(clock::now())
@@ -61,6 +71,7 @@ impl Stopwatch {
 impl Drive {
     /// Waits until then, but no longer than until the end; true: go on.
     fn wait_until(&self, moment: Instant) -> bool {
+        let moment = at_tick(moment);
         !self.stop.wait_until(stop::earlier(moment, self.end)) && !stop::has_passed(self.end)
     }
 
