@@ -69,7 +69,7 @@ pub(crate) struct TapsArgs {
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
     /// Cards that tap
-    #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(i32).range(100..=9_000_000))]
+    #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(i32).range(100..=20_000_000))]
     cards: i32,
     /// Which systems to compare, in this order
     #[arg(
@@ -150,7 +150,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, default_value_t = 10_000_000)]
     taps: u64,
     /// Cards that tap
-    #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(i32).range(100..=9_000_000))]
+    #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(i32).range(100..=20_000_000))]
     cards: i32,
     /// Seed of the tap stream
     #[arg(long, default_value_t = 1)]
@@ -167,7 +167,7 @@ impl NodeArgs {
 
 #[derive(Args)]
 pub(crate) struct SnapshotArgs {
-    /// Length of each of the four phases
+    /// Length of each phase; one with a change of the schema takes as long as the change
     #[arg(long, default_value_t = 10.0)]
     pub(crate) seconds: f64,
     #[command(flatten)]

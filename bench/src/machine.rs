@@ -1,6 +1,8 @@
 //! What /proc and the operating system tell about this machine and about running processes.
 
-use std::process::Command;
+use std::{os::unix::fs::FileExt as _, process::Command, time::Duration};
+
+use crate::clock;
 
 /// The kernel counts processor time in hundredths of a second, on every Linux that matters.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -26,6 +28,28 @@ pub(crate) fn compiler() -> String {
 pub(crate) fn load_average() -> f64 {
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split_whitespace().next().and_then(|word| word.parse().ok()).unwrap_or(0.0)
+}
+
+/// Waits until the disk has not stalled for some seconds, or a minute has passed. What the contender before
+/// has freed, a virtual machine gives back to its host bit by bit, and its disk may stand still meanwhile:
+/// the next contender must not be blamed for that.
+pub(crate) fn settle() -> std::io::Result<()> {
+    const STALL_NS: u64 = 25_000_000;
+    const CALM_NS: u64 = if cfg!(test) { 0 } else { 3_000_000_000 };
+    const LONGEST_NS: u64 = 60_000_000_000;
+    let file = tempfile::tempfile()?;
+    let start_ns = clock::now_ns();
+    let mut calm_from_ns = start_ns;
+    while clock::now_ns() < (calm_from_ns + CALM_NS).min(start_ns + LONGEST_NS) {
+        clock::pause(Duration::from_millis(10));
+        let before_ns = clock::now_ns();
+        file.write_all_at(&before_ns.to_le_bytes(), 0)?;
+        file.sync_data()?;
+        if clock::now_ns() - before_ns > STALL_NS {
+            calm_from_ns = clock::now_ns();
+        }
+    }
+    Ok(())
 }
 
 /// Resident memory of a process, bytes; 0 when it is gone.

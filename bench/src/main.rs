@@ -7,9 +7,13 @@ mod cards;
 mod cli;
 mod clock;
 mod contenders;
+mod installation;
+mod java;
 mod kafka;
 mod load;
 mod machine;
+#[path = "../../procedures/benches/many_rules/mod.rs"]
+mod many_rules;
 mod median;
 #[cfg(test)]
 mod mock;

@@ -38,8 +38,7 @@ of CARD_ALERT_EXPORT, `at_least_once`; its topic had exactly as many records as 
 acknowledged, sampled every 100 ms. To catch up: from the node's first answer after a start with a backlog.
 What is consumed is read by three groups, one after the other. The shorter stream fits into what a consumer of
 librdkafka may fetch ahead of its application (64 MiB, behind which it pauses for a second); the long one does not.
-Tollgate serves once memory for 250 bytes of each record and 16 log segments are there (`memory.ready_bytes`,
-`log.ready_segments`), with `net_core`; Apache Kafka is measured after as many records again have warmed it.
+Tollgate has its default settings; Apache Kafka is measured after as many records again have warmed it.
 ";
 
 /// How the figures of risk were come by.
@@ -320,23 +319,30 @@ pub(crate) fn snapshot(snapshot: &Snapshot) -> String {
 }
 
 pub(crate) fn schema(schema: &Schema) -> String {
-    let mut table =
-        Table::new(&["change", "took s", "transaction ms", "p50 ms", "p99 ms", "p99.9 ms", "max ms"]);
+    let mut table = Table::new(&[
+        "change",
+        "took s",
+        "transaction ms",
+        "p50 ms",
+        "p99 ms",
+        "p99.9 ms",
+        "max ms",
+        "generator late ms",
+    ]);
     for phase in &schema.phases {
         table.row(vec![
-            phase.statement.map_or("none".to_owned(), |statement| format!("`{statement}`")),
+            phase.change.clone(),
             format!("{:.2}", phase.change_s),
             format!("{:.2}", phase.transaction_ms),
             format!("{:.2}", phase.p50_ms),
             format!("{:.2}", phase.p99_ms),
             format!("{:.2}", phase.p999_ms),
             format!("{:.2}", phase.max_ms),
+            format!("{:.2}", phase.generator_late_ms),
         ]);
     }
-    let is_cut = schema.phases.iter().any(|phase| phase.outlasts_load);
-    let cut = if is_cut { " A change went on after the load had ended: give `--seconds` more." } else { "" };
     format!(
-        "{}\n{} cards; {} taps a second, {:.0} % of what the node can do.{cut}\n",
+        "{}\n{} cards; {} taps a second, {:.0} % of what the node can do. The latencies of a change are of the calls\nfrom its beginning until 0.2 s after its end.\n",
         table.text(),
         thousands(schema.cards as f64),
         thousands(schema.calls_per_s),

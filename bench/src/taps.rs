@@ -3,7 +3,7 @@
 use anyhow::Context;
 use serde::Serialize;
 
-use crate::contenders::{Contender, Kind, Options, Shape};
+use crate::contenders::{Contender, Kind, Options, Shape, aeron};
 use crate::load::closed_loop::{self, Closed};
 use crate::load::connection::Connection;
 use crate::load::open_loop::{self, Open};
@@ -13,7 +13,7 @@ use crate::transit::stream::TapStream;
 use crate::{clock, machine, verify};
 
 /// Calls of the one-at-a-time phase at most: enough for a median.
-const MAX_SINGLE_CALLS: u64 = 20_000;
+pub(crate) const MAX_SINGLE_CALLS: u64 = 20_000;
 
 /// What the command line decides.
 pub(crate) struct Plan {
@@ -70,6 +70,9 @@ pub(crate) struct Figures {
 
 /// Runs one contender through all phases, and stops it.
 pub(crate) fn run(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Figures> {
+    if kind == Kind::Aeron {
+        return aeron::run(plan);
+    }
     let name = kind.name();
     let mut contender = kind.start(options).with_context(|| format!("starting {name}"))?;
     eprintln!("{name}: {}; loading {} cards", contender.version(), plan.population.len());
@@ -82,6 +85,7 @@ pub(crate) fn run(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<
         verify::run(&*contender, plan.population, plan.seed, plan.verification_taps)
             .with_context(|| format!("verifying {name}"))?;
     }
+    machine::settle()?;
     measure(kind, plan, &*contender, load_seconds).with_context(|| format!("measuring {name}"))
 }
 

@@ -1,6 +1,7 @@
 //! The systems compared: each is started from its own binary in a fresh temporary directory, loaded with the
 //! same stations and cards, and stopped when dropped.
 
+pub(crate) mod aeron;
 pub(crate) mod null;
 pub(crate) mod postgres;
 pub(crate) mod process;
@@ -59,6 +60,8 @@ pub(crate) enum Kind {
     RedisAlways,
     /// PostgreSQL with synchronous_commit on.
     Postgres,
+    /// Aeron Cluster with one node that syncs its log, driven by its own Java client.
+    Aeron,
     /// A server that judges nothing: the generator's own limit.
     Null,
 }
@@ -74,6 +77,7 @@ impl Kind {
             Self::RedisEverysec => "redis-everysec",
             Self::RedisAlways => "redis-always",
             Self::Postgres => "postgres",
+            Self::Aeron => "aeron",
             Self::Null => "null",
         }
     }
@@ -85,15 +89,15 @@ impl Kind {
 
     /// Starts the system, empty.
     pub(crate) fn start(self, options: &Options) -> anyhow::Result<Box<dyn Contender>> {
-        const SPEED: Purpose = Purpose::Speed { ready_bytes: tollgate::READY_BYTES };
         Ok(match self {
-            Self::Tollgate => Box::new(tollgate::Tollgate::start(options, "sync", SPEED)?),
-            Self::TollgateAsync => Box::new(tollgate::Tollgate::start(options, "async", SPEED)?),
+            Self::Tollgate => Box::new(tollgate::Tollgate::start(options, "sync", Purpose::Speed)?),
+            Self::TollgateAsync => Box::new(tollgate::Tollgate::start(options, "async", Purpose::Speed)?),
             Self::Redis => Box::new(redis::Redis::start(Persistence::Off, Form::Packed)?),
             Self::RedisPlain => Box::new(redis::Redis::start(Persistence::Off, Form::Plain)?),
             Self::RedisEverysec => Box::new(redis::Redis::start(Persistence::EverySecond, Form::Packed)?),
             Self::RedisAlways => Box::new(redis::Redis::start(Persistence::Always, Form::Packed)?),
             Self::Postgres => Box::new(postgres::Postgres::start()?),
+            Self::Aeron => anyhow::bail!("Aeron takes no TCP connections; `aeron::run` measures it"),
             Self::Null => Box::new(null::Null::start()?),
         })
     }

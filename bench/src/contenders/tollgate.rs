@@ -14,8 +14,11 @@ use tempfile::TempDir;
 use super::process::{Server, find_binary, free_port};
 use super::{Contender, Options, Shape};
 use crate::clock;
+use crate::load::callers::{self, Calls};
+use crate::load::connection::Connection;
 use crate::transit::population::{Card, FARE_CENTS, Population, STATIONS};
 use crate::wire::Codec;
+use crate::wire::http::{HttpCodec, post};
 use crate::wire::volt::{Parameter, VoltCodec, call_reply, encode_call, login_reply, login_request};
 
 /// Calls sent before their replies are read while loading.
@@ -27,16 +30,11 @@ pub(crate) const START_LIMIT: Duration = Duration::from_secs(120);
 /// What a node is started for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// To be fast on a machine of its own: what it will write to is there before it serves, so much memory
-    /// and some segments of the log.
-    Speed { ready_bytes: u64 },
+    /// To have its speed measured, with the default settings.
+    Speed,
     /// To have its state measured: it takes snapshots only when asked.
     State,
 }
-
-/// Memory for as many calls as a measurement makes of a node that is as fast as this one.
-pub(crate) const READY_BYTES: u64 = 1 << 30;
-const READY_SEGMENTS: u32 = 16;
 
 /// Log growth that no measurement reaches.
 const NEVER_LOG_BYTES: u64 = 1 << 40;
@@ -50,7 +48,6 @@ pub(crate) struct Tollgate {
     http: SocketAddr,
     kafka: SocketAddr,
     durability: &'static str,
-    purpose: Purpose,
     version: String,
 }
 
@@ -80,20 +77,15 @@ impl Tollgate {
         if let Some(executors) = options.executors {
             writeln!(config, "executors = {executors}")?;
         }
-        writeln!(config, "net_core = {}", matches!(purpose, Purpose::Speed { .. }))?;
         writeln!(config, "durability = {durability:?}\n\n[listen]\nvolt = \"{volt}\"\nhttp = \"{http}\"")?;
         writeln!(config, "kafka = \"{kafka}\"")?;
         writeln!(config, "\n[kafka]\nauto_create_topics = true\ntopic_partitions = 8")?;
-        match purpose {
-            Purpose::Speed { ready_bytes } => {
-                writeln!(config, "\n[memory]\nready_bytes = {ready_bytes}")?;
-                writeln!(config, "\n[log]\nready_segments = {READY_SEGMENTS}")?;
-            }
-            Purpose::State => writeln!(config, "\n[snapshot]\nlog_bytes = {NEVER_LOG_BYTES}")?,
+        if purpose == Purpose::State {
+            writeln!(config, "\n[snapshot]\nlog_bytes = {NEVER_LOG_BYTES}")?;
         }
         std::fs::write(directory.path().join("tollgate.toml"), config)?;
         let server = launch(&binary, directory.path(), volt)?;
-        Ok(Self { server, directory, binary, volt, http, kafka, durability, purpose, version })
+        Ok(Self { server, directory, binary, volt, http, kafka, durability, version })
     }
 
     /// Starts the node again on the same directory; the old process must have ended.
@@ -120,16 +112,19 @@ impl Tollgate {
         self.server.kill()
     }
 
-    /// What carries out a statement of SQL, on whatever thread.
-    pub(crate) fn sql(&self, statement: &str) -> impl FnOnce() -> anyhow::Result<()> + Send + use<> {
-        let mut command = Command::new(&self.binary);
-        command.args(["sql", "--server", &self.volt.to_string(), statement]);
-        move || {
-            let output = command.output().context("starting tollgate sql")?;
-            let error = String::from_utf8_lossy(&output.stderr);
-            anyhow::ensure!(output.status.success(), "tollgate sql: {error}");
-            Ok(())
-        }
+    /// Carries out a statement of SQL.
+    pub(crate) fn sql(&self, statement: &str) -> anyhow::Result<()> {
+        let mut loader = Loader::new(self.connect()?);
+        loader.call("@AdHoc", &[Parameter::Text(statement)])?;
+        loader.finish()
+    }
+
+    /// Sends JSON to a path of the HTTP port, which has to accept it.
+    pub(crate) fn post(&self, path: &str, body: &str) -> anyhow::Result<()> {
+        let calls = Calls { per_second: None, seconds: 60.0, max_calls: 1 };
+        let connection = Connection::new(TcpStream::connect(self.http)?, Box::new(HttpCodec))?;
+        let answered = callers::run(&calls, &mut || post(path, body), &mut [connection], &mut |_, _| {})?;
+        answered.tally.first_failure.map_or(Ok(()), |failure| bail!("{path}: {failure}"))
     }
 
     /// How long the transaction of the last schema change took, in ms, by the node's own log.
@@ -179,12 +174,7 @@ fn launch(binary: &Path, directory: &Path, volt: SocketAddr) -> anyhow::Result<S
 
 impl Contender for Tollgate {
     fn version(&self) -> String {
-        let mut text = format!("{}, durability {}", self.version, self.durability);
-        if let Purpose::Speed { ready_bytes } = self.purpose {
-            let ready_mib = ready_bytes >> 20;
-            let _ = write!(text, ", net_core, {ready_mib} MiB and {READY_SEGMENTS} log segments ready");
-        }
-        text
+        format!("{}, durability {}", self.version, self.durability)
     }
 
     fn shape(&self) -> Shape {

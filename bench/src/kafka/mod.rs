@@ -20,7 +20,7 @@ mod sender;
 use crate::{
     contenders::{
         Contender as _, Options,
-        tollgate::{Purpose, READY_BYTES, Tollgate},
+        tollgate::{Purpose, Tollgate},
     },
     transit::population::Population,
 };
@@ -34,12 +34,9 @@ use std::net::SocketAddr;
 pub(crate) const VALUE_BYTES: u32 = 100;
 pub(crate) const PARTITIONS: u32 = 8;
 const CARDS: i32 = 500_000;
-/// Of memory, more than a record of a hundred bytes becomes.
-const RECORD_BYTES: u64 = 250;
 
-/// A node that has the memory for so many records before it serves.
-fn start(options: &Options, records: u64) -> anyhow::Result<Tollgate> {
-    Tollgate::start(options, "sync", Purpose::Speed { ready_bytes: READY_BYTES + records * RECORD_BYTES })
+fn start(options: &Options) -> anyhow::Result<Tollgate> {
+    Tollgate::start(options, "sync", Purpose::Speed)
 }
 
 /// A long stream has so many times the records. Librdkafka's consumer fetches ahead of its application until
@@ -48,9 +45,6 @@ fn start(options: &Options, records: u64) -> anyhow::Result<Tollgate> {
 const LONG: u64 = 3;
 const CONSUME: &str = "consume";
 const CONSUME_LONG: &str = "consume a long stream";
-
-/// Of work that writes a record each: two kinds of append, and recharges.
-const RECORDS_WRITTEN: u64 = 2 + LONG;
 
 /// What is measured, how often.
 pub(crate) struct Plan {
@@ -122,7 +116,7 @@ fn of_kafka(
 
 /// The figures, and how long an alert is. Latencies come first: nothing written before is in their way.
 fn of_tollgate(plan: &Plan, generator: &Generator, options: &Options) -> anyhow::Result<(Vec<Figure>, u32)> {
-    let mut node = start(options, RECORDS_WRITTEN * plan.records)?;
+    let mut node = start(options)?;
     let at: SocketAddr = node.kafka();
     let figure = |work, records_per_s| Figure::new("tollgate", work, plan.records, records_per_s);
     let population = Population { cards: CARDS };

@@ -58,8 +58,18 @@ pub(crate) fn run(
     next_tap: &mut dyn FnMut() -> Tap,
     connections: &mut [Connection],
 ) -> anyhow::Result<OpenResult> {
+    run_until(plan, &|| false, next_tap, connections)
+}
+
+/// The same, but no more calls are made once `is_over` says so.
+pub(crate) fn run_until(
+    plan: &Open,
+    is_over: &dyn Fn() -> bool,
+    next_tap: &mut dyn FnMut() -> Tap,
+    connections: &mut [Connection],
+) -> anyhow::Result<OpenResult> {
     let mut tally = Tally::new();
-    let calls = (plan.calls_per_s * plan.seconds) as u64;
+    let mut calls = (plan.calls_per_s * plan.seconds) as u64;
     let start_ns = now_ns();
     let schedule = Schedule::new(start_ns, plan.calls_per_s);
     let intended_ns = |call: u64| schedule.intended_ns(call);
@@ -73,6 +83,9 @@ pub(crate) fn run(
             let connection = tap.card_id as usize % connections.len();
             connections[connection].queue(sent, &tap);
             sent += 1;
+        }
+        if is_over() {
+            calls = sent;
         }
         max_in_flight = max_in_flight.max(sent - answered);
         interests.clear();

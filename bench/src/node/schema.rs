@@ -1,7 +1,7 @@
 //! `bench schema`: the slowest replies while the schema is changed under load, beside the same load without a
 //! change.
 
-use std::thread::JoinHandle;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -9,10 +9,10 @@ use serde::Serialize;
 
 use super::history::{self, Filled, History};
 use crate::clock;
-use crate::contenders::{Contender, Options};
+use crate::contenders::{Contender, Options, tollgate::Tollgate};
 use crate::load::closed_loop::Closed;
 use crate::load::open_loop::{self, Open};
-use crate::load::tally::Tally;
+use crate::{machine, many_rules};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Schema {
@@ -28,8 +28,7 @@ pub(crate) struct Schema {
 /// Latencies in ms.
 #[derive(Debug, Serialize)]
 pub(crate) struct Phase {
-    /// What was changed, `None`: nothing.
-    pub(crate) statement: Option<&'static str>,
+    pub(crate) change: String,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
     pub(crate) p999_ms: f64,
@@ -39,16 +38,54 @@ pub(crate) struct Phase {
     /// How long its transaction took, which all calls wait for. What else slows them down while it is
     /// prepared is in the latencies, together with all that the machine does to them.
     pub(crate) transaction_ms: f64,
-    /// Whether it went on after the load had ended, whose latencies then don't show all of it.
-    pub(crate) outlasts_load: bool,
+    /// How late the generator itself woke up at worst.
+    pub(crate) generator_late_ms: f64,
 }
 
-const STATEMENTS: [Option<&str>; 4] = [
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
     None,
-    Some("CREATE TABLE shops (id INTEGER NOT NULL, name VARCHAR(20), PRIMARY KEY (id))"),
-    Some("ALTER TABLE cards ADD COLUMN country VARCHAR(2) DEFAULT 'AT' NOT NULL"),
-    None,
+    Statement(&'static str),
+    /// A pack with so many rules is deployed.
+    Pack(usize),
+}
+
+const CHANGES: [Change; 5] = [
+    Change::None,
+    Change::Statement("CREATE TABLE shops (id INTEGER NOT NULL, name VARCHAR(20), PRIMARY KEY (id))"),
+    Change::Pack(1_000),
+    Change::Statement("ALTER TABLE cards ADD COLUMN country VARCHAR(2) DEFAULT 'AT' NOT NULL"),
+    Change::None,
 ];
+
+/// The load goes on for so long after a change, while the node tidies up.
+const AFTERMATH: Duration = Duration::from_millis(200);
+
+impl Change {
+    fn text(self) -> String {
+        match self {
+            Change::None => "none".to_owned(),
+            Change::Statement(statement) => format!("`{statement}`"),
+            Change::Pack(rules) => format!("a pack of {rules} rules"),
+        }
+    }
+
+    /// Makes the change; none takes `seconds`. How many seconds it took.
+    fn make(self, node: &Tollgate, seconds: f64) -> anyhow::Result<f64> {
+        let start_ns = clock::now_ns();
+        match self {
+            Change::None => clock::pause(Duration::from_secs_f64(seconds)),
+            Change::Statement(statement) => node.sql(statement)?,
+            Change::Pack(rules) => {
+                let files: BTreeMap<_, _> = many_rules::pack(rules).files.into_iter().collect();
+                node.post("/api/v1/packs/payments", &serde_json::json!({ "files": files }).to_string())?;
+            }
+        }
+        let took_s = (clock::now_ns() - start_ns) as f64 / 1e9;
+        clock::pause(AFTERMATH);
+        Ok(took_s)
+    }
+}
 
 /// `share`: of what the node can do, above 0 and at most 1.
 pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options) -> anyhow::Result<Schema> {
@@ -57,44 +94,27 @@ pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options
     let mut connections = history::connections(&node)?;
     let plan = Closed { window: node.shape().window, seconds: 3.0, max_calls: u64::MAX };
     let saturated = history::saturate(&plan, &mut stream, &mut connections)?.per_second();
-    let open = Open { calls_per_s: saturated * share, seconds };
+    let open = Open { calls_per_s: saturated * share, seconds: f64::INFINITY };
+    machine::settle()?;
     let mut phases = Vec::new();
-    for statement in STATEMENTS {
-        let change: Option<JoinHandle<anyhow::Result<f64>>> = statement.map(|statement| {
-            let sql = node.sql(statement);
-            std::thread::spawn(move || {
-                clock::pause(Duration::from_millis(500));
-                let start_ns = clock::now_ns();
-                sql()?;
-                Ok((clock::now_ns() - start_ns) as f64 / 1e9)
-            })
+    for change in CHANGES {
+        let (load, change_s) = std::thread::scope(|scope| {
+            let thread = scope.spawn(|| change.make(&node, seconds));
+            let is_over = || thread.is_finished();
+            let load = open_loop::run_until(&open, &is_over, &mut || stream.next_tap(), &mut connections)?;
+            anyhow::Ok((load, thread.join().expect("a change does not panic")?))
+        })?;
+        phases.push(Phase {
+            change: change.text(),
+            p50_ms: load.tally.latency_ms(0.5),
+            p99_ms: load.tally.latency_ms(0.99),
+            p999_ms: load.tally.latency_ms(0.999),
+            max_ms: load.tally.max_latency_ms(),
+            change_s,
+            transaction_ms: if change == Change::None { 0.0 } else { node.schema_transaction_ms()? },
+            generator_late_ms: load.latest_wake_ns as f64 / 1e6,
         });
-        let tally = open_loop::run(&open, &mut || stream.next_tap(), &mut connections)?.tally;
-        let outlasts_load = change.as_ref().is_some_and(|change| !change.is_finished());
-        let change_s = match change.map(JoinHandle::join) {
-            None => 0.0,
-            Some(changed) => {
-                changed.map_err(|_| anyhow::anyhow!("the thread that changed the schema panicked"))??
-            }
-        };
-        let transaction_ms = if statement.is_some() { node.schema_transaction_ms()? } else { 0.0 };
-        phases.push(Phase { change_s, transaction_ms, outlasts_load, ..Phase::new(statement, &tally) });
     }
     let cards = history.population.len() as u64;
     Ok(Schema { name: "schema", cards, calls_per_s: open.calls_per_s.round(), share, phases })
-}
-
-impl Phase {
-    fn new(statement: Option<&'static str>, tally: &Tally) -> Phase {
-        Phase {
-            statement,
-            p50_ms: tally.latency_ms(0.5),
-            p99_ms: tally.latency_ms(0.99),
-            p999_ms: tally.latency_ms(0.999),
-            max_ms: tally.max_latency_ms(),
-            change_s: 0.0,
-            transaction_ms: 0.0,
-            outlasts_load: false,
-        }
-    }
 }

@@ -2,11 +2,9 @@
 //! over HTTP, and rule engines in process.
 //!
 //! - [`service`]: `POST /api/v1/risk/assess`, compared with the published logic and timed;
-//! - [`engines`]: the same rules and windows on one thread each;
-//! - [`installation`]: what both are made of.
+//! - [`engines`]: the same rules and windows on one thread each.
 
 pub(crate) mod engines;
-mod installation;
 pub(crate) mod service;
 
 use std::collections::BTreeSet;

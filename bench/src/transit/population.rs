@@ -58,7 +58,7 @@ impl Card {
     }
 
     pub(crate) fn phone(&self) -> String {
-        format!("617{:07}", self.id)
+        format!("617{:07}", self.id % 10_000_000)
     }
 
     pub(crate) fn email(&self) -> String {

@@ -5,18 +5,17 @@ use std::{
     fmt::Write as _,
     fs,
     io::{BufWriter, Write as _},
-    path::{Path, PathBuf},
+    path::Path,
     process::Command,
 };
 
 use anyhow::Context as _;
-use tempfile::TempDir;
 
 use super::{
     Pass, Task,
     payments::{FIELDS, Payment, field_name},
 };
-use crate::{contenders::process::run, risk::installation};
+use crate::{contenders::process::run, java::Classes};
 
 const POM: &str = include_str!("java/pom.xml");
 const SOURCES: [(&str, &str); 4] = [
@@ -26,37 +25,20 @@ const SOURCES: [(&str, &str); 4] = [
     ("EsperStatements.java", include_str!("java/EsperStatements.java")),
 ];
 
-/// Compiled programs, and what they need.
+/// The compiled programs of the engines.
 pub(super) struct Java {
-    directory: TempDir,
-    class_path: String,
-    jars: PathBuf,
+    classes: Classes,
 }
 
 impl Java {
     pub(super) fn compile() -> anyhow::Result<Java> {
-        let jars = installation::jars("engines", POM)?;
-        let directory = tempfile::Builder::new().prefix("bench-java-").tempdir()?;
-        let class_path = format!("{}:{}/*", directory.path().display(), jars.display());
-        let mut javac = Command::new("javac");
-        javac.args(["-proc:none", "-cp", &class_path, "-d"]).arg(directory.path());
         let payment_class = payment_class();
-        for (name, text) in SOURCES.into_iter().chain([("Payment.java", payment_class.as_str())]) {
-            let path = directory.path().join(name);
-            fs::write(&path, text)?;
-            javac.arg(path);
-        }
-        run(&mut javac)?;
-        Ok(Java { directory, class_path, jars })
+        let sources = [&SOURCES[..], &[("Payment.java", payment_class.as_str())]].concat();
+        Ok(Java { classes: Classes::compile("engines", POM, &sources)? })
     }
 
-    /// The version in the name of a jar.
     pub(super) fn version_of(&self, jar: &str) -> anyhow::Result<String> {
-        let names = fs::read_dir(&self.jars)?.flatten().map(|entry| entry.file_name().into_string());
-        let version = names.flatten().find_map(|name| {
-            Some(name.strip_prefix(jar)?.strip_prefix('-')?.strip_suffix(".jar")?.to_owned())
-        });
-        version.with_context(|| format!("no {jar} in {}", self.jars.display()))
+        self.classes.version_of(jar)
     }
 
     /// Runs a program on all payments; `text` is what the engine compiles.
@@ -67,13 +49,13 @@ impl Java {
         task: &Task,
         seconds: f64,
     ) -> anyhow::Result<Vec<Pass>> {
-        let payments = self.directory.path().join("payments");
+        let payments = self.classes.directory.path().join("payments");
         write_payments(&payments, &task.payments).context("writing the payments")?;
-        let text_file = self.directory.path().join("text");
+        let text_file = self.classes.directory.path().join("text");
         fs::write(&text_file, text)?;
         let mut java = Command::new("java");
         // One thread works, so that the collector that takes no other is the fastest.
-        java.args(["-XX:+UseSerialGC", "-Xms2g", "-Xmx2g", "-cp", &self.class_path]);
+        java.args(["-XX:+UseSerialGC", "-Xms2g", "-Xmx2g", "-cp", &self.classes.class_path]);
         java.arg(format!("peers.{class}")).arg(payments);
         java.args([task.payments.len().to_string(), seconds.to_string()]).arg(text_file);
         run(&mut java)?.lines().map(pass).collect()

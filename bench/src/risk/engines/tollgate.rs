@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use anyhow::Context as _;
 use tollgate_procedures::rules::language::{
-    Compiler, Entity, EventHistory, ExpressionId, Facts, Names, Program, Variable,
+    Compiler, Entity, EventHistory, ExpressionId, Facts, Names, Observations, Program, Variable,
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -22,6 +22,10 @@ use super::{
     work::Work,
 };
 use crate::clock;
+
+/// The server's allocator: its rules run here as they do there.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const WORKS: [Work; 5] =
     [Work::Windows, Work::Rules(100), Work::Rules(1_000), Work::Decisions(100), Work::Decisions(1_000)];
@@ -109,7 +113,7 @@ impl Facts for Payments<'_> {
         until_us: i64,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        let _ = self.store.history(PAYMENTS, self.user).up_to(until_us).all(visit);
+        self.store.history(PAYMENTS, self.user).up_to(until_us).visit(visit);
     }
 
     fn is_listed(&self, _list: usize, _value: &Value) -> bool {
@@ -128,7 +132,9 @@ impl Engine for Tollgate {
 
     fn judge(&self, work: Work, task: &Task, seconds: f64) -> anyhow::Result<Vec<Pass>> {
         let (program, expressions) = self.compile(work, &task.rules)?;
-        let positions: Vec<i64> = (1..=expressions.len() as i64).collect();
+        let given = if matches!(work, Work::Rules(_)) { FIELDS } else { COLUMNS.len() };
+        let (mut event, mut seen, mut effects) =
+            (vec![Value::Null; given], Observations::default(), Vec::new());
         let until_ns = clock::now_ns() + (seconds * 1e9) as u64;
         let mut passes = Vec::new();
         while passes.is_empty() || clock::now_ns() < until_ns {
@@ -136,10 +142,23 @@ impl Engine for Tollgate {
             let began_ns = clock::now_ns();
             let mut sum = 0_i64;
             for (payment, number) in task.payments.iter().zip(1_i64..) {
-                let found = judge(&program, &expressions, &positions, work, &store, payment)?;
+                event
+                    .iter_mut()
+                    .zip(&payment.fields)
+                    .for_each(|(value, field)| *value = Value::BigInt(*field));
+                let at_us = payment.at_ms * 1000;
+                program.observe_into(
+                    &mut seen,
+                    &event,
+                    at_us,
+                    &Payments { store: &store, user: payment.user },
+                );
+                let found = judge(&program, &expressions, work, &event, at_us, &seen)?;
                 sum = sum.wrapping_add(number.wrapping_mul(found));
                 if !matches!(work, Work::Rules(_)) {
                     keep(&mut store, payment)?;
+                    effects.clear();
+                    store.drain_effects_into(&mut effects);
                 }
             }
             let seconds = (clock::now_ns() - began_ns) as f64 / 1e9;
@@ -153,26 +172,17 @@ impl Engine for Tollgate {
 fn judge(
     program: &Program,
     expressions: &[ExpressionId],
-    positions: &[i64],
     work: Work,
-    store: &Store,
-    payment: &Payment,
+    event: &[Value],
+    at_us: i64,
+    seen: &Observations,
 ) -> anyhow::Result<i64> {
-    let given = if matches!(work, Work::Rules(_)) { FIELDS } else { COLUMNS.len() };
-    let event = payment.fields.map(Value::BigInt);
-    let (event, at_us) = (&event[..given], payment.at_ms * 1000);
-    let seen = program.observe(event, at_us, &Payments { store, user: payment.user });
-    let mut sum = 0_i64;
-    if work == Work::Windows {
-        for (id, position) in expressions.iter().zip(positions) {
-            let value = program.value(*id, event, at_us, &seen)?;
-            sum = sum.wrapping_add(position.wrapping_mul(value.as_integer().unwrap_or(0)));
-        }
-        return Ok(sum);
+    if work != Work::Windows {
+        return Ok(program.judge(event, at_us, seen).hits().map(|hit| hit.position() as i64 + 1).sum());
     }
-    for hit in program.judge(event, at_us, &seen).hits() {
-        let position = expressions.binary_search(&hit).expect("all conditions are the rules'");
-        sum = sum.wrapping_add(positions[position]);
+    let mut sum = 0_i64;
+    for (id, position) in expressions.iter().zip(1..) {
+        sum += position * program.value(*id, event, at_us, seen)?.as_integer().unwrap_or(0);
     }
     Ok(sum)
 }
@@ -185,6 +195,5 @@ fn keep(store: &mut Store, payment: &Payment) -> anyhow::Result<()> {
     fixed[16..].copy_from_slice(&payment.fields[0].to_le_bytes());
     store.insert(PAYMENTS, RowRef { fixed: &fixed, tail: &[] })?;
     store.release_to(store.mark());
-    store.take_effects();
     Ok(())
 }

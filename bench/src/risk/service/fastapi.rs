@@ -17,8 +17,8 @@ use crate::{
         process::{Server, free_port, run},
         redis::{Persistence, Redis},
     },
+    installation,
     published_assessment::{BLOCKED_MERCHANT, BLOCKED_USER},
-    risk::installation,
     wire::resp::Form,
 };
 

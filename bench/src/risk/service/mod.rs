@@ -93,6 +93,7 @@ fn measure(name: &'static str, service: &dyn Service, plan: &Plan) -> anyhow::Re
     verification::run(&mut connect(service.address(), callers)?, plan.seed, plan.verified)
         .context("comparing answers")?;
 
+    machine::settle()?;
     let mut connections = connect(service.address(), callers)?;
     let mut next = requests.iter().cycle();
     let mut next_call = || next.next().expect("a cycle never ends").clone();

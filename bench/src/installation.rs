@@ -15,7 +15,7 @@ use crate::contenders::process::run;
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/bench-peers");
 
 /// An environment with the packages of a `requirements.txt`; the path is that of its directory.
-pub(super) fn python(name: &str, requirements: &str) -> anyhow::Result<PathBuf> {
+pub(crate) fn python(name: &str, requirements: &str) -> anyhow::Result<PathBuf> {
     once(name, requirements, |directory| {
         run(Command::new("python3").args(["-m", "venv"]).arg(directory))?;
         let list = directory.join("requirements.txt");
@@ -27,7 +27,7 @@ pub(super) fn python(name: &str, requirements: &str) -> anyhow::Result<PathBuf> 
 }
 
 /// A directory with the jars that a `pom.xml` names, and what they need.
-pub(super) fn jars(name: &str, pom: &str) -> anyhow::Result<PathBuf> {
+pub(crate) fn jars(name: &str, pom: &str) -> anyhow::Result<PathBuf> {
     once(name, pom, |directory| {
         let path = directory.join("pom.xml");
         fs::write(&path, pom)?;
@@ -51,7 +51,7 @@ fn once(
     if fs::read_to_string(&marker).is_ok_and(|found| found == wanted) {
         return Ok(directory);
     }
-    eprintln!("risk: installing {name}");
+    eprintln!("installing {name}");
     if directory.exists() {
         fs::remove_dir_all(&directory).with_context(|| format!("removing {}", directory.display()))?;
     }

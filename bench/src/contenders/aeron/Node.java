@@ -1,0 +1,37 @@
+package peers;
+
+import io.aeron.archive.Archive;
+import io.aeron.cluster.ClusteredMediaDriver;
+import io.aeron.cluster.ConsensusModule;
+import io.aeron.cluster.service.ClusteredServiceContainer;
+import io.aeron.driver.MediaDriver;
+import org.agrona.concurrent.BackoffIdleStrategy;
+import org.agrona.concurrent.IdleStrategy;
+
+/** Runs a cluster of one node until the standard input ends. System properties configure it. */
+public final class Node {
+    /** No thread spins, because there are more threads than cores: an idle one yields, then sleeps. */
+    static IdleStrategy idle() {
+        long parkNs = Long.getLong("bench.park.ns");
+        return new BackoffIdleStrategy(0, Long.getLong("bench.yields"), parkNs, parkNs);
+    }
+
+    static void fail(Throwable error) {
+        error.printStackTrace();
+        Runtime.getRuntime().halt(1);
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(error));
+        ClusteredMediaDriver.launch(
+            new MediaDriver.Context().sharedIdleStrategy(idle()).errorHandler(Throwable::printStackTrace),
+            new Archive.Context().idleStrategySupplier(Node::idle).errorHandler(Throwable::printStackTrace),
+            new ConsensusModule.Context().idleStrategySupplier(Node::idle)
+                .errorHandler(Throwable::printStackTrace));
+        ClusteredServiceContainer.launch(new ClusteredServiceContainer.Context()
+            .clusteredService(new TransitService()).idleStrategySupplier(Node::idle)
+            .errorHandler(Node::fail));
+        System.in.readAllBytes();
+        Runtime.getRuntime().halt(0);
+    }
+}

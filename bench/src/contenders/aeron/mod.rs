@@ -1,0 +1,127 @@
+//! Measures Aeron Cluster in the phases of [`crate::taps`]. Its own Java client sends and times the taps,
+//! because a bridge from TCP would be measured with it.
+
+mod cluster;
+mod messages;
+
+use anyhow::Context;
+
+use self::cluster::{Cluster, Pace, Phase};
+use super::Kind;
+use crate::taps::{Figures, MAX_SINGLE_CALLS, Plan};
+use crate::transit::population::{Population, STATIONS};
+use crate::transit::stream::TapStream;
+use crate::{clock, machine, verify};
+
+/// As many calls are in flight as Tollgate gets.
+const WINDOW: usize = 16_384;
+
+/// Loading and verifying end with their last message, not at a time.
+const UNTIMED: Pace = Pace::Closed { window: WINDOW, seconds: f64::MAX };
+
+/// Runs Aeron through all phases, and stops it.
+pub(crate) fn run(plan: &Plan) -> anyhow::Result<Figures> {
+    let mut cluster = Cluster::start().context("starting aeron")?;
+    eprintln!("aeron: {}; loading {} cards", cluster.version, plan.population.len());
+    let start_ns = clock::now_ns();
+    load(&mut cluster, plan.population)?;
+    let load_seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
+    eprintln!("aeron: verifying {} answers", plan.verification_taps);
+    verify::compare(plan.population, plan.seed, plan.verification_taps, |taps, on_reply| {
+        Ok(cluster.send(taps.iter().map(messages::tap), UNTIMED, on_reply)?.tally.counts)
+    })
+    .context("verifying aeron")?;
+    // A rehearsal of all phases warms the JIT. Loading again takes its taps back.
+    let rehearsal = measure(&mut cluster, plan, load_seconds).context("warming aeron up")?;
+    eprintln!("aeron: {} decisions/s while warming up", rehearsal.decisions_per_s);
+    load(&mut cluster, plan.population)?;
+    machine::settle()?;
+    measure(&mut cluster, plan, load_seconds).context("measuring aeron")
+}
+
+fn load(cluster: &mut Cluster, population: Population) -> anyhow::Result<()> {
+    let cards = population.all_cards().map(|card| messages::card(&card));
+    let rows = STATIONS.iter().map(messages::station).chain(cards);
+    cluster.send(rows, UNTIMED, &mut |_, _| {}).context("loading aeron")?;
+    Ok(())
+}
+
+fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Result<Figures> {
+    // A phase may end before its file does; the next one goes on with the first tap that was not sent.
+    let mut sent = 0;
+    let mut run_phase = |max_calls: u64, pace| -> anyhow::Result<Phase> {
+        let mut stream = TapStream::new(plan.seed, plan.population);
+        let taps = std::iter::repeat_with(|| stream.next_tap()).skip(sent).take(max_calls as usize);
+        let phase = cluster.send(taps.map(|tap| messages::tap(&tap)), pace, &mut |_, _| {})?;
+        sent += phase.calls as usize;
+        Ok(phase)
+    };
+    let window = plan.window.unwrap_or(WINDOW);
+    let saturated = run_phase(plan.max_taps, Pace::Closed { window, seconds: plan.seconds })?;
+    let counts = saturated.tally.counts;
+    let per_second = (counts.total() - counts.failed) as f64 * 1e9 / saturated.elapsed_ns;
+    let calls_per_s = plan.rate.unwrap_or(per_second / 2.0);
+    let half_calls = plan.max_taps.min((calls_per_s * plan.seconds) as u64);
+    let half = run_phase(half_calls, Pace::Open { calls_per_s })?;
+    let single_calls = MAX_SINGLE_CALLS.min(plan.max_taps);
+    let single = run_phase(single_calls, Pace::Closed { window: 1, seconds: plan.seconds.min(5.0) })?;
+    Ok(Figures {
+        name: Kind::Aeron.name(),
+        version: cluster.version.clone(),
+        connections: 1,
+        window,
+        runs: 1,
+        decisions_per_s: per_second.round(),
+        p50_ms: half.tally.latency_ms(0.5),
+        p99_ms: half.tally.latency_ms(0.99),
+        p999_ms: half.tally.latency_ms(0.999),
+        max_ms: half.tally.max_latency_ms(),
+        half_rate_per_s: calls_per_s.round(),
+        half_rate_max_in_flight: half.max_in_flight,
+        generator_late_ms: half.late_ns / 1e6,
+        single_p50_ms: single.tally.latency_ms(0.5),
+        single_p99_ms: single.tally.latency_ms(0.99),
+        accepted: counts.accepted,
+        rejected: counts.rejected,
+        fraud: counts.fraud,
+        errors: counts.failed + half.tally.counts.failed + single.tally.counts.failed,
+        generator_ns_per_call: saturated.client_ns / saturated.calls as f64,
+        contender_ns_per_call: saturated.node_ns / saturated.calls as f64,
+        half_generator_ns_per_call: half.client_ns / half.calls as f64,
+        half_contender_ns_per_call: half.node_ns / half.calls as f64,
+        load_seconds,
+        resident_mib: machine::resident_bytes(cluster.node_id()) >> 20,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::tally::Counts;
+    use crate::transit::judge::Judge;
+
+    #[test]
+    fn aeron_follows_the_rules_before_and_after_its_warm_up() {
+        let population = Population { cards: 100 };
+        let plan = Plan {
+            population,
+            seconds: 0.5,
+            seed: 1,
+            verification_taps: 5_000,
+            connections: None,
+            window: None,
+            max_taps: 3_000,
+            rate: None,
+        };
+        let figures = run(&plan).unwrap();
+        let Figures { accepted, rejected, fraud, errors: failed, .. } = figures;
+        let counts = Counts { accepted, rejected, fraud, failed };
+        let (mut stream, mut judge) = (TapStream::new(plan.seed, population), Judge::new(population));
+        let mut expected = Counts::default();
+        for _ in 0..counts.total() {
+            expected.add(judge.judge(&stream.next_tap()).0);
+        }
+        assert!(accepted > 0, "{figures:?}");
+        assert_eq!(counts, expected);
+    }
+}
