@@ -3,6 +3,7 @@
 
 mod cargo_test;
 mod librdkafka;
+mod release;
 mod steps;
 mod tools;
 mod tools_kafka;
@@ -18,6 +19,7 @@ usage: cargo xtask COMMAND
   librdkafka ADDRESS [NUMBER…]
                      librdkafka's own tests against a server: those of tests/kafka/librdkafka/tests.txt, or others
   ci                 formatting, clippy without warnings, then every test
+  release            the fastest server, target/dist/tollgate: two builds, the second guided by a profile of the first
 ";
 
 fn main() -> ExitCode {
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
         "test" => test(&mut steps, &arguments),
         "tools" => tools::install(&mut steps),
         "librdkafka" => librdkafka::run(&mut steps, &arguments),
+        "release" => release::run(&mut steps),
         "ci" => {
             steps.cargo("formatting", &["fmt", "--all", "--check"]);
             // Libraries that the product is built with are among them.

@@ -1,0 +1,70 @@
+//! The server as it is released: built once with counters, run on its own demos, and built again by what was
+//! counted, so that the compiler lays out and inlines for the paths that calls really take.
+
+use crate::steps::{Steps, Workspace, cargo, succeed};
+use anyhow::{Context as _, Result, ensure};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+/// What the counting server does: taps as they come under full load and one by one, then payments.
+const TRAINING: [&str; 3] = ["--rate 100000 --seconds 15", "--seconds 3", "payments --rate 5000 --seconds 8"];
+
+pub(crate) fn run(steps: &mut Steps<'_>) {
+    steps.step("a profile-guided build", |workspace, _| {
+        let merger = profile_merger()?;
+        let directory = workspace.target.join("dist");
+        if directory.exists() {
+            fs::remove_dir_all(&directory)?;
+        }
+        let (counts, profile) = (directory.join("counts"), directory.join("tollgate.profdata"));
+        let counting = build(workspace, &directory, "-Cprofile-generate", &counts)?;
+        train(&counting, &directory.join("data"))?;
+        succeed(Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&counts))?;
+        let server = directory.join("tollgate");
+        fs::copy(build(workspace, &directory, "-Cprofile-use", &profile)?, &server)?;
+        println!("the server is {}", server.display());
+        Ok(())
+    });
+}
+
+/// Builds the server with one more option of the compiler; where it is.
+fn build(workspace: &Workspace, directory: &Path, option: &str, path: &Path) -> Result<PathBuf> {
+    // Where a target is named, build scripts and macros do not get the option.
+    let target = rustc_says("host-tuple")?;
+    let given = std::env::var("RUSTFLAGS").unwrap_or_default();
+    let option = format!("{option}={}", path.display());
+    let flags: Vec<&str> = given.split_whitespace().chain([option.as_str()]).collect();
+    let mut cargo = cargo(workspace);
+    cargo.args(["build", "--release", "--target", &target]);
+    succeed(cargo.env("CARGO_TARGET_DIR", directory).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
+    Ok(directory.join(target).join("release/tollgate"))
+}
+
+fn train(server: &Path, data: &Path) -> Result<()> {
+    for arguments in TRAINING {
+        let mut demo = Command::new(server);
+        demo.current_dir(data.parent().context("the data is in a directory")?);
+        demo.arg("demo").args(arguments.split(' ')).arg("--data-dir").arg(data);
+        succeed(demo.args(["--volt-port", "0", "--http-port", "0", "--kafka-port", "0"]))?;
+        fs::remove_dir_all(data)?;
+    }
+    Ok(())
+}
+
+/// The `llvm-profdata` of the compiler's own LLVM: another version cannot read its counts.
+fn profile_merger() -> Result<PathBuf> {
+    let merger = Path::new(&rustc_says("target-libdir")?).with_file_name("bin").join("llvm-profdata");
+    if !merger.exists() {
+        succeed(Command::new("rustup").args(["component", "add", "llvm-tools"]))?;
+    }
+    Ok(merger)
+}
+
+fn rustc_says(what: &str) -> Result<String> {
+    let output = Command::new("rustc").args(["--print", what]).output().context("cannot start rustc")?;
+    ensure!(output.status.success(), "rustc --print {what} ended with {}", output.status);
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
