@@ -6,7 +6,7 @@ use crate::{
     abort::Abort,
     registry::{Registry, RegistryError},
     rules::{
-        self, CompiledCatalog, lists, paths,
+        self, CompiledCatalog, conflicts, lists, paths,
         policy::{ListUse, Ruleset},
     },
     tasks::Task,
@@ -67,10 +67,11 @@ impl SchemaChange {
         let mut after = (**registry.catalog()).clone();
         let warnings = ddl::change(&mut after, text)?;
         let change = SchemaChange::new(registry, registry.catalog().clone(), after, None, now_us)?;
+        conflicts::check_policies(&change.after)?;
         Ok((change, warnings))
     }
 
-    /// What a pack makes of the registry's catalogue: its tables get what they lack, and its rules replace
+    /// What a pack makes of the registry's catalogue: its tables get what it says anew, and its rules replace
     /// those it had.
     pub fn by_pack(
         registry: &Registry,
@@ -79,9 +80,12 @@ impl SchemaChange {
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let (declared, warnings) = rules::declare(pack)?;
         let before = registry.catalog().clone();
-        let after = ddl::declare(&before, &declared, &Declarations::new())?;
+        let in_force = before.packs.iter().find(|known| known.name == pack.name);
+        let known = in_force.map(|known| rules::declarations_in_force(&before, known)).unwrap_or_default();
+        let after = ddl::declare(&before, &declared, &known)?;
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
-        rules::check_tables(registry.catalog(), pack, &declared)?;
+        conflicts::check_tables(registry.catalog(), pack, &declared)?;
+        conflicts::check_policies(&change.after)?;
         Ok((change, warnings))
     }
 
@@ -112,11 +116,14 @@ impl SchemaChange {
         store: &Store,
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
-        let (declared, known) = (ddl::declarations(registry.declared()), declared_last(store));
+        let (declared, mut known) = (ddl::declarations(registry.declared()), declared_last(store));
         if declared == known {
             return Ok(None);
         }
         let before = store.catalog().clone();
+        // What a deployment has brought since the last start is not new.
+        let deployed = before.packs.iter().flat_map(|pack| rules::declarations_in_force(&before, pack));
+        known.extend(deployed.filter(|(name, text)| declared.get(name) == Some(text)));
         let after = ddl::declare(&before, registry.declared(), &known)?;
         SchemaChange::new(registry, before, after, Some(declared), now_us).map(Some)
     }

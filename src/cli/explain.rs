@@ -55,7 +55,7 @@ fn text(explained: &Json) -> String {
         Json::Null => String::new(),
         other => other.to_string(),
     };
-    let about = explained["about"].as_object().into_iter().flatten();
+    let about = explained["about"].as_object().into_iter().flatten().filter(|(_, key)| !key.is_null());
     let about: Vec<String> =
         about.map(|(name, _)| format!("{name} {}", of(&explained["about"], name))).collect();
     let mut text = format!("{}\n", of(explained, "sentence"));

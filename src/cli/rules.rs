@@ -31,8 +31,8 @@ pub(super) struct Rules {
 enum Command {
     /// Say what is wrong with packs, each error with its place, and what each rule costs
     Check(Folders),
-    /// Run the test cases of a pack, from its files *.test.toml
-    Test(Folder),
+    /// Run the test cases of packs, from their files *.test.toml
+    Test(Folders),
     /// Put a pack in force on a running server, in the place of the one of that name
     Deploy(Deploy),
 }
@@ -63,7 +63,7 @@ impl Rules {
     pub(super) fn run(self, registry: &Registry) -> Result<ExitCode> {
         match self.command {
             Command::Check(Folders { folders }) => check_together(registry, &folders),
-            Command::Test(Folder { folder }) => test(registry, &folder),
+            Command::Test(Folders { folders }) => test(registry, &folders),
             Command::Deploy(deploy) => deploy.run(),
         }
     }
@@ -116,10 +116,16 @@ fn check(registry: &Registry, folder: &Path) -> Result<Option<(Registry, PackDef
     Ok(checked.map(|registry| (registry, pack)))
 }
 
-fn test(registry: &Registry, folder: &Path) -> Result<ExitCode> {
-    let Some((registry, pack)) = check(registry, folder)? else { return Ok(ExitCode::FAILURE) };
-    let outcomes = cases::run(&registry, &pack)?;
-    if outcomes.is_empty() {
+fn test(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> {
+    let (mut with_packs, mut outcomes) = (None, Vec::new());
+    for folder in folders {
+        let Some((checked, pack)) = check(with_packs.as_ref().unwrap_or(registry), folder)? else {
+            return Ok(ExitCode::FAILURE);
+        };
+        outcomes.extend(cases::run(&checked, &pack)?);
+        with_packs = Some(checked);
+    }
+    if let ([], [.., folder]) = (&outcomes[..], folders) {
         bail!("{} has no test case: assess.test.toml has those of assess.toml", folder.display());
     }
     for outcome in &outcomes {

@@ -34,6 +34,8 @@ fn packs_are_checked_together() {
     assert!(together.code == 1 && together.out.contains("pack bonus declares the table"), "{together:?}");
     fs::remove_file(other.join("schema.sql")).unwrap();
     assert_eq!(run(directory.path(), &["rules", "check", bonus, "other"]).code, 0);
+    fs::copy(format!("{bonus}/claims.test.toml"), other.join("claims.test.toml")).unwrap();
+    assert_eq!(run(directory.path(), &["rules", "test", bonus, "other"]).code, 0);
 }
 
 #[test]

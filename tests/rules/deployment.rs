@@ -350,3 +350,12 @@ fn what_is_in_force_outlives_a_kill() {
     server.restart();
     check(&server, 5);
 }
+
+#[test]
+fn a_decision_is_explained_after_its_pack_is_dropped() {
+    let World { server, _directory } = start();
+    pay(&server, 77, LIMIT + 1);
+    assert!(server.connect().call("@AdHoc", &["DROP PACK limits".into()]).expect("an answer").is_success());
+    let explained = http::get(server.http, "/api/v1/decisions/77").expect("an answer");
+    assert_eq!(explained.json()["rules"][0]["hit"], true, "{}", explained.body);
+}

@@ -53,6 +53,7 @@ struct Event {
     every: Option<String>,
     body: Json,
     /// Members of the answer. What it does not name is not looked at.
+    #[serde(default)]
     expect: serde_json::Map<String, Json>,
 }
 
@@ -99,7 +100,7 @@ fn policy_of(registry: &Registry, pack: &PackDef, file: &str) -> Option<Arc<Poli
     let text = &pack.files.iter().find(|(name, _)| name == file)?.1;
     let name = toml::from_str::<toml::Table>(text).ok()?.get("policy")?.as_str()?.to_string();
     let policies = registry.named().filter_map(|registered| registered.procedure.policy.clone());
-    policies.into_iter().find(|policy| policy.name == name)
+    policies.into_iter().find(|policy| policy.name == name && policy.pack == pack.name)
 }
 
 fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), String> {

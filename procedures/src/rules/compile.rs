@@ -151,6 +151,9 @@ fn is_policy(file: &str) -> bool {
     file.ends_with(".toml") && !file.ends_with(TEST_SUFFIX)
 }
 
+/// The action for an event that could not be judged, unless the policy names another.
+const UNJUDGED: &str = "REVIEW";
+
 /// One policy under way.
 struct PolicyCompiler<'a> {
     surroundings: &'a Surroundings<'a>,
@@ -181,7 +184,7 @@ impl PolicyCompiler<'_> {
             return None;
         };
         let program = compiler.finish();
-        let otherwise = self.otherwise(scoring.is_some());
+        let otherwise = self.otherwise(scoring.is_some() || self.definition.score.is_some());
         let answer = self.answer(&event, scoring.is_some());
         self.limits(&mut event);
         let entities = self.paths(&event, entities, &program)?;
@@ -215,6 +218,7 @@ impl PolicyCompiler<'_> {
             program,
             scoring,
             otherwise,
+            past_deadline: self.past_deadline(),
             actions,
             publish,
             answer,
@@ -237,13 +241,17 @@ impl PolicyCompiler<'_> {
     }
 
     fn otherwise(&mut self, has_score: bool) -> String {
-        const UNJUDGED: &str = "REVIEW";
         let action = self.definition.otherwise.as_ref().and_then(|otherwise| otherwise.action.clone());
         if action.is_none() && !has_score {
             let at = self.definition.policy.span().start;
             self.findings.error(at, "what is done when no rule hits? Add [otherwise] with an action");
         }
         action.unwrap_or_else(|| UNJUDGED.to_string())
+    }
+
+    fn past_deadline(&self) -> String {
+        let otherwise = self.definition.otherwise.as_ref();
+        otherwise.and_then(|otherwise| otherwise.past_deadline.as_deref()).unwrap_or(UNJUDGED).to_string()
     }
 
     fn answer(&mut self, event: &EventColumns, has_score: bool) -> Vec<(String, Told)> {

@@ -16,7 +16,7 @@ pub struct Cost<'a> {
 }
 
 impl Policy {
-    /// The cost of each rule's condition.
+    /// The cost of each rule. What its texts show is read whether it hits or not.
     pub fn costs(&self) -> Vec<Cost<'_>> {
         let mut costs: Vec<Cost<'_>> = Vec::new();
         for rule in &self.rules {
@@ -30,14 +30,19 @@ impl Policy {
     }
 
     fn cost_of(&self, rule: &Rule) -> String {
+        let expressions =
+            [Some(rule.condition), rule.reason, rule.customer, rule.severity].into_iter().flatten();
         let reads: Vec<String> =
-            self.program.reads_of(rule.condition).into_iter().map(|read| self.describe(read)).collect();
+            self.program.reads_of(expressions).into_iter().map(|read| self.describe(read)).collect();
         if reads.is_empty() { "the event alone".to_string() } else { reads.join("; ") }
     }
 
     fn describe(&self, read: Read) -> String {
         let (entity, text) = match read {
-            Read::List(list) => return format!("a lookup in lists.{}", self.lists[list].name),
+            Read::List { list, is_nested } => {
+                let how_often = if is_nested { " for each row" } else { "" };
+                return format!("a lookup in lists.{}{how_often}", self.lists[list].name);
+            }
             Read::Row(entity) => (entity, format!("a lookup of the row of {}", self.entities[entity].name)),
             Read::History { entity, history, reach_us, rows, is_row_by_row, is_nested } => {
                 let extent = match (rows, reach_us) {

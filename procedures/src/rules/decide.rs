@@ -20,6 +20,7 @@ use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 use std::{borrow::Cow, sync::Arc};
 use tollgate_schema::{
+    catalog::ColumnDef,
     codec::{ParamReader, RawParam},
     dynamic,
     record::default_value,
@@ -180,12 +181,7 @@ impl Policy {
 
     /// The id of the decision about the event with that id.
     pub fn decision_id(&self, event: &str) -> DecisionId {
-        let mut hash = Sha256::new();
-        hash.update((self.event.table_name.len() as u64).to_le_bytes());
-        hash.update(&self.event.table_name);
-        hash.update(event);
-        let hash: [u8; 32] = hash.finalize().into();
-        *hash.first_chunk().expect("16 of 32 bytes")
+        decision_id(&self.event.table_name, event)
     }
 
     /// The decision about the same event, if it came before.
@@ -278,7 +274,7 @@ impl Policy {
         for (fill, column) in fills.iter().zip(&tx.store().catalog().table(table).columns) {
             values.push(match fill {
                 Fill::Value(position) => Cow::Borrowed(&decided.decision.event[*position]),
-                Fill::Told(told) => Cow::Owned(decided.as_column(*told, column.nullable)),
+                Fill::Told(told) => Cow::Owned(decided.as_column(*told, column)),
                 Fill::Default => Cow::Owned(default_value(column, now_us)),
             });
         }
@@ -336,11 +332,22 @@ impl Decided<'_> {
         })
     }
 
-    /// In a row, several texts are one.
-    fn as_column(&self, told: Told, is_nullable: bool) -> Value {
-        match self.tell_plain(told) {
-            Value::Null if !is_nullable => Value::from(""),
-            value => value,
+    /// In a row, several texts are one. Texts for people are cut to the column's width: an event must not
+    /// fail because it hits many rules. The stored decision has all of them.
+    fn as_column(&self, told: Told, column: &ColumnDef) -> Value {
+        match (self.tell_plain(told), column.column_type) {
+            (Value::Null, _) if !column.nullable => Value::from(""),
+            (Value::Varchar(mut text), Type::Varchar { max, in_bytes })
+                if told.is_list() || told == Told::Customer =>
+            {
+                let end = match in_bytes {
+                    true => text.floor_char_boundary(max as usize),
+                    false => text.char_indices().nth(max as usize).map_or(text.len(), |(at, _)| at),
+                };
+                text.truncate(end);
+                Value::Varchar(text)
+            }
+            (value, _) => value,
         }
     }
 
@@ -364,6 +371,16 @@ impl Decided<'_> {
             Told::ReplyMillis => Value::Null,
         }
     }
+}
+
+/// The id of the decision about an event of that table, by the event's own id.
+pub fn decision_id(table: &str, event: &str) -> DecisionId {
+    let mut hash = Sha256::new();
+    hash.update((table.len() as u64).to_le_bytes());
+    hash.update(table);
+    hash.update(event);
+    let hash: [u8; 32] = hash.finalize().into();
+    *hash.first_chunk().expect("16 of 32 bytes")
 }
 
 /// As it is shown, and asked for.

@@ -166,6 +166,8 @@ pub(super) struct LevelDefinition {
 #[serde(deny_unknown_fields)]
 pub(super) struct OtherwiseDefinition {
     pub(super) action: Option<String>,
+    /// The action for a caller whose deadline has passed.
+    pub(super) past_deadline: Option<String>,
     #[allow(dead_code, reason = "timed policies are checked, and not run yet")]
     pub(super) set: Option<toml::Table>,
 }

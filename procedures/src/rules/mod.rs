@@ -5,7 +5,8 @@
 //! - [`definition`] is what the files say, [`decision_table`] what a CSV file of rules says;
 //! - [`compile`] makes a [`policy`] of it, over the tables of a catalogue, and tells each error with its
 //!   place ([`finding`]); [`language`] compiles the expressions;
-//! - [`compiled_catalog`] passes on what is compiled, and [`paths`] lets no two packs have the same;
+//! - [`compiled_catalog`] passes on what is compiled, [`paths`] lets no two packs have the same, and
+//!   [`conflicts`] finds what else would keep rules from working;
 //! - [`decide`] is the procedure: it looks at the store through [`facts`], judges, and keeps a [`stored`]
 //!   decision;
 //! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
@@ -21,6 +22,7 @@ pub mod answer;
 pub mod cases;
 mod compile;
 mod compiled_catalog;
+pub(crate) mod conflicts;
 mod costs;
 mod decide;
 mod decision_table;
@@ -41,7 +43,7 @@ mod warnings;
 pub use compile::{CompiledPack, NAME_RULE, TEST_SUFFIX, compile, is_name, ruleset};
 pub use compiled_catalog::CompiledCatalog;
 pub use costs::Cost;
-pub use decide::hex;
+pub use decide::{decision_id, hex};
 pub use finding::Finding;
 pub use policy::Policy;
 
@@ -54,7 +56,7 @@ use crate::{
 use std::sync::Arc;
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicDef, TopicSource},
-    ddl::{self, DdlError, DdlWarning},
+    ddl::{self, DdlError, DdlWarning, Declarations},
 };
 
 /// What a pack gives a server.
@@ -105,28 +107,12 @@ pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), Regi
     Ok((declared, warnings))
 }
 
-/// Refuses a table that another pack declares, too: a start with both would, and a deployment of either would
-/// change the other's table. Packs that shared one before go on. `declared`: what the pack declares.
-pub(crate) fn check_tables(
-    before: &Catalog,
-    pack: &PackDef,
-    declared: &Catalog,
-) -> Result<(), RegistryError> {
-    let schemas =
-        before.packs.iter().filter_map(|known| Some((&known.name, ddl::parse(schema_of(known)).ok()?)));
-    let (own, others): (Vec<_>, Vec<_>) = schemas.partition(|(name, _)| **name == pack.name);
-    for table in &declared.tables {
-        let has_it = |(_, schema): &&(_, Catalog)| schema.find(&table.name).is_some();
-        if let (None, Some((other, _))) = (own.iter().find(has_it), others.iter().find(has_it)) {
-            let (kind, name) = (table.kind_word(), &table.name);
-            let message = format!(
-                "pack {other} declares the {kind} {name} already: give this one another name, or leave it out to use that one"
-            );
-            let found = vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)];
-            return Err(RegistryError::Pack { pack: pack.name.clone(), found });
-        }
-    }
-    Ok(())
+/// What a pack that is in force declared of its tables, as far as the data still has them.
+pub(crate) fn declarations_in_force(data: &Catalog, pack: &PackDef) -> Declarations {
+    let Ok(schema) = ddl::parse(schema_of(pack)) else { return Declarations::new() };
+    let (mut declared, present) = (ddl::declarations(&schema), ddl::declarations(data));
+    declared.retain(|name, _| present.contains_key(name));
+    declared
 }
 
 fn schema_of(pack: &PackDef) -> &str {

@@ -49,6 +49,8 @@ pub struct Policy {
     pub(super) scoring: Option<Scoring>,
     /// What is done when no rule with an action hits, or no score can be told.
     pub(super) otherwise: String,
+    /// What a caller is told to do whose deadline has passed.
+    pub(super) past_deadline: String,
     /// What its actions mean.
     pub(super) actions: Vec<(String, Outcome)>,
     /// A stream that gets a row for each decision, and what fills its columns.
@@ -296,7 +298,7 @@ pub struct Counters {
 pub const NO_SCORE: i16 = -1;
 
 /// The level that goes with it.
-const NO_LEVEL: &str = "UNKNOWN";
+pub(super) const NO_LEVEL: &str = "UNKNOWN";
 
 /// What came of an event. Its texts are the policy's own, unless they were put together or read again.
 #[derive(Clone, Debug, PartialEq)]
@@ -349,11 +351,11 @@ impl Policy {
         usize::from(self.rule_positions[condition.position()])
     }
 
-    /// What a caller is told who cannot wait for the rules: no score, and the action of `[otherwise]`.
+    /// What a caller is told who cannot wait for the rules.
     pub(super) fn fallback<'a>(&'a self, reason: &'a str) -> Judgement<'a> {
         Judgement {
-            outcome: self.outcome(&self.otherwise),
-            action: Cow::from(&self.otherwise),
+            outcome: self.outcome(&self.past_deadline),
+            action: Cow::from(&self.past_deadline),
             score: Some(NO_SCORE),
             level: Some(NO_LEVEL.into()),
             severity: None,
@@ -388,14 +390,15 @@ impl Policy {
         let (mut score, mut level) = (None, None);
         let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&self.otherwise);
         if let Some(scoring) = &self.scoring {
-            match scoring.score(hit(), i64::from(coverage)) {
-                NO_SCORE => {
-                    (score, level) = (Some(NO_SCORE), Some(NO_LEVEL.into()));
-                    reasons.push(self.what_is_missing(case).into());
-                }
-                known => {
-                    let reached = scoring.level(i64::from(known));
-                    (score, level) = (Some(known), Some(Cow::from(&reached.level)));
+            let known = scoring.score(hit());
+            let reached = scoring.level(i64::from(known));
+            if i64::from(coverage) >= scoring.coverage_min {
+                (score, level, action) = (Some(known), Some(Cow::from(&reached.level)), &reached.action);
+            } else {
+                (score, level) = (Some(NO_SCORE), Some(NO_LEVEL.into()));
+                reasons.push(self.what_is_missing(case).into());
+                // Nobody gets past the rules that hit by leaving out what others need.
+                if self.outcome(&reached.action) as u8 > self.outcome(action) as u8 {
                     action = &reached.action;
                 }
             }
@@ -435,10 +438,7 @@ impl Policy {
 }
 
 impl Scoring {
-    fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>, coverage: i64) -> i16 {
-        if coverage < self.coverage_min {
-            return NO_SCORE;
-        }
+    fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
         let (mut points, mut groups) = (0, [0; GROUPS_MAX]);
         for rule in hits {
             match rule.group {

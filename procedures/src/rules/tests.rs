@@ -242,4 +242,58 @@ fn a_decision_without_a_score_says_what_was_missing() {
     let answer = database.call("AssessPayment", located_nowhere).expect("a decision");
     assert_eq!(answer.get::<i16>("risk_score"), -1);
     assert_eq!(answer.get::<String>("reasons"), r#"["Missing: country"]"#);
+    assert_eq!(answer.get::<String>("decision"), "REVIEW");
+
+    database.put_on_list("blocked_users", &["u2".to_string()]).expect("a list");
+    let answer = database.call("AssessPayment", ("u2", "m1", "card", 5, "t2", "d1", 0i8, 0i8, 1i8));
+    assert_eq!(answer.expect("a decision").get::<String>("decision"), "REJECT", "what is known is enough");
+}
+
+#[test]
+fn a_deployment_changes_only_what_its_schema_says_anew() {
+    let registry = Registry::new().pack(&pack("payments")).expect("a sound pack");
+    let by_hand = "ALTER TABLE transactions ALTER USING TTL 900 DAYS ON COLUMN at;
+        ALTER TABLE transactions ALTER COLUMN label VARCHAR(99 BYTES)";
+    let registry =
+        registry.over(SchemaChange::by_ddl(&registry, by_hand, 0).expect("sound").0.after().clone());
+    let after = |from: &str, to: &str| {
+        let (registry, _) = check(&registry, &changed("schema.sql", from, to)).expect("a sound pack");
+        let table = registry.catalog().table(registry.catalog().find("transactions").expect("its table"));
+        let label = table.columns[table.column("label").expect("its column")].column_type;
+        let kept = language::span_text(table.ttl.as_ref().expect("its TTL").period_us);
+        format!("{} columns, {label}, {kept}", table.columns.len())
+    };
+    assert_eq!(after("-- Payments", "-- All payments"), "7 columns, VARCHAR(99 BYTES), 900d");
+    assert_eq!(after("  label  ", "  note INTEGER, label "), "8 columns, VARCHAR(99 BYTES), 900d");
+    assert_eq!(after("400 DAYS", "500 DAYS"), "7 columns, VARCHAR(99 BYTES), 500d");
+    assert_eq!(after("VARCHAR(16 BYTES)", "VARCHAR(120 BYTES)"), "7 columns, VARCHAR(120 BYTES), 900d");
+}
+
+#[test]
+fn what_would_keep_a_policy_from_its_work_is_refused() {
+    let registry = crate::transit::registry().pack(&pack("payments")).expect("a sound pack");
+    for (ddl, told) in [
+        ("DROP TOPIC transaction_topic", "needs the topic transaction_topic"),
+        (
+            "ALTER TABLE transactions ALTER COLUMN decision VARCHAR(4 BYTES)",
+            "BLOCK does not fit TRANSACTIONS.DECISION",
+        ),
+    ] {
+        let error = SchemaChange::by_ddl(&registry, ddl, 0).map(drop).expect_err(ddl).to_string();
+        assert!(error.contains(told), "{error}");
+    }
+    let rival = PackDef { name: "metro".to_string(), ..pack("transit") };
+    let found = check(&registry, &rival).map(drop).expect_err("only one is asked");
+    assert!(found[0].message.starts_with("ValidateEntry asks the rules of pack transit"), "{found:?}");
+    assert!(check(&registry, &pack("transit")).is_ok());
+}
+
+#[test]
+fn reasons_are_cut_to_their_column() {
+    let pack = changed("schema.sql", "VARCHAR(1024)", "VARCHAR(5)");
+    let mut database = Database::new(Registry::new().pack(&pack).expect("a sound pack"));
+    database.call("RISK_TAGS.insert", ("a", 2i8)).expect("a tag");
+    let answer = database.call("DecideTransaction", ("tx1", "a", 12_000)).expect("a decision");
+    let reasons: Vec<String> = serde_json::from_str(&answer.get::<String>("reasons")).expect("a list");
+    assert_eq!(database.table("decisions").rows[0][4], Value::from(&reasons[0][..5]));
 }

@@ -11,7 +11,7 @@ use super::{
     render::{pack_text, procedure_text, topic_text, whole_table_text},
     statement::{Column, CreateTable, Name, Statement},
 };
-use crate::catalog::{Catalog, PackDef, ProcedureDecl, TableDef, TableKind, TopicDef};
+use crate::catalog::{Catalog, PackDef, ProcedureDecl, TableDef, TableKind, TopicDef, Ttl};
 
 /// What schemas say of each table, stream, view, topic, procedure and pack: canonical DDL by kind and name.
 pub type Declarations = BTreeMap<String, String>;
@@ -54,7 +54,7 @@ pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> R
         places.push(read::statements(&present[&table_key(table)])?);
     }
     for table in declared.tables.iter().filter(|table| is_new(&table_key(table))) {
-        let statements = read::statements(&new[&table_key(table)])?;
+        let mut statements = read::statements(&new[&table_key(table)])?;
         match catalog.find(&table.name).map(usize::from) {
             None => places.push(statements),
             Some(place) if table.is_view() => {
@@ -62,7 +62,16 @@ pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> R
                 places[place] = Vec::new();
                 places.push(statements);
             }
-            Some(place) if matches!(table.kind, TableKind::Table(_)) => merge(&mut places[place], statements),
+            Some(place) if matches!(table.kind, TableKind::Table(_)) => {
+                let earlier = known.get(&table_key(table)).and_then(|text| super::parse(text).ok());
+                if let Some(earlier) = earlier.as_ref().and_then(|earlier| earlier.tables.first())
+                    && let [Statement::CreateTable(present), ..] = &places[place][..]
+                    && let [Statement::CreateTable(new), ..] = &mut statements[..]
+                {
+                    keep_alterations(present, (earlier, table), new);
+                }
+                merge(&mut places[place], statements);
+            }
             Some(place) => places[place] = statements,
         }
     }
@@ -89,6 +98,25 @@ pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> R
         }
     }
     Ok(builder.finish())
+}
+
+/// Columns and a TTL that are declared now as they were earlier stay as the data has them. Somebody may have
+/// altered them since, and to go back to a shorter TTL would delete rows.
+fn keep_alterations(present: &CreateTable, (earlier, now): (&TableDef, &TableDef), new: &mut CreateTable) {
+    let ttl = |table: &TableDef| {
+        table.ttl.clone().map(|ttl| (table.columns[ttl.column].name.clone(), Ttl { column: 0, ..ttl }))
+    };
+    if ttl(earlier) == ttl(now) {
+        new.ttl.clone_from(&present.ttl);
+    }
+    for column in &mut new.columns {
+        let name = &column.name.text;
+        let [earlier, now] = [earlier, now].map(|table| table.column(name).map(|at| &table.columns[at]));
+        let altered = present.columns.iter().find(|present| present.name.text == *name);
+        if let Some(altered) = altered.filter(|_| earlier == now) {
+            *column = Column { added: column.added, ..altered.clone() };
+        }
+    }
 }
 
 /// What the data's table is with the columns, keys and indexes that are declared now. It keeps those that are

@@ -20,6 +20,7 @@ use tollgate_procedures::{
     rules::{
         Policy,
         answer::iso,
+        decision_id,
         decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, KeptDecision, RulesetFind},
         explanation::{self, outcome_word},
         stored::{DecisionId, StoredDecision},
@@ -180,8 +181,13 @@ async fn find(
     registry: &Registry,
     text: &str,
 ) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {
-    let policies = registry.named().filter_map(|registered| registered.procedure.policy.as_ref());
-    let mut ids: Vec<DecisionId> = policies.map(|policy| policy.decision_id(text)).collect();
+    // A table outlives the policy that judged its events.
+    let tables = registry
+        .catalog()
+        .tables
+        .iter()
+        .filter(|table| table.partition_column.is_some() && !table.is_internal());
+    let mut ids: Vec<DecisionId> = tables.map(|table| decision_id(&table.name, text)).collect();
     ids.extend(u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32).map(u128::to_be_bytes));
     ids.sort_unstable();
     ids.dedup();

@@ -234,6 +234,18 @@ impl Program {
         *node
     }
 
+    /// The nodes that an expression of any kind evaluates.
+    pub(super) fn roots(&self, id: ExpressionId) -> Vec<NodeId> {
+        let value = |piece: &TemplatePiece| match piece {
+            TemplatePiece::Value(node) => Some(*node),
+            TemplatePiece::Text(_) => None,
+        };
+        match self.expression(id) {
+            Expression::Condition { node, .. } | Expression::Value(node) => vec![*node],
+            Expression::Template(pieces) => pieces.iter().filter_map(value).collect(),
+        }
+    }
+
     fn expression(&self, id: ExpressionId) -> &Expression {
         &self.expressions[id.0 as usize]
     }

@@ -25,8 +25,8 @@ pub struct HistoryWindow {
 /// One look at the store, which is what a condition costs: all else takes nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Read {
-    /// A lookup in the list at that position.
-    List(usize),
+    /// A lookup in the list at that position, once or for each row of a walk.
+    List { list: usize, is_nested: bool },
     /// A lookup of that entity's own row.
     Row(usize),
     /// A walk over rows of a history.
@@ -45,18 +45,19 @@ pub enum Read {
 }
 
 impl Program {
-    /// What a condition looks at, each once.
-    pub fn reads_of(&self, condition: ExpressionId) -> Vec<Read> {
+    /// What some expressions look at, each once.
+    pub fn reads_of(&self, expressions: impl Iterator<Item = ExpressionId>) -> Vec<Read> {
         let code = self.code();
-        let (mut open, mut visited) = (vec![self.condition(condition)], FxHashSet::default());
-        let mut reads = Vec::new();
+        let mut open: Vec<NodeId> = expressions.flat_map(|id| self.roots(id)).collect();
+        let (mut reads, mut visited) = (Vec::new(), FxHashSet::default());
         while let Some(node) = open.pop() {
             if !visited.insert(node) {
                 continue;
             }
             match code.node(node) {
                 Node::Observed(question) => open.push(code.questions[usize::from(*question)]),
-                Node::Listed { list, .. } => reads.push(Read::List(usize::from(*list))),
+                Node::Listed { list, .. } => reads
+                    .push(Read::List { list: usize::from(*list), is_nested: code.facet(node).levels > 0 }),
                 Node::EntityColumn { entity, .. } => reads.push(Read::Row(usize::from(*entity))),
                 Node::Aggregate(place) => {
                     let aggregate = &code.aggregates[*place as usize];

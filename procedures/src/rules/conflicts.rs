@@ -1,0 +1,103 @@
+//! What compiles and yet would not work beside the other packs and tables. A deployment or DDL that brings it
+//! about is refused. A start is not: it has to go on over the data of a version that let it through.
+
+use super::{
+    CompiledCatalog, Finding, Policy, SCHEMA_FILE,
+    compile::definitions_of,
+    finding::Findings,
+    policy::{Fill, NO_LEVEL, Told},
+    schema_of,
+};
+use crate::registry::RegistryError;
+use tollgate_schema::{
+    catalog::{Catalog, PackDef},
+    ddl,
+    value::{Value, convert},
+};
+
+/// Refuses a table that another pack declares, too: a start with both would, and a deployment of either would
+/// change the other's table. Packs that shared one before go on. `declared`: what the pack declares.
+pub(crate) fn check_tables(
+    before: &Catalog,
+    pack: &PackDef,
+    declared: &Catalog,
+) -> Result<(), RegistryError> {
+    let schemas =
+        before.packs.iter().filter_map(|known| Some((&known.name, ddl::parse(schema_of(known)).ok()?)));
+    let (own, others): (Vec<_>, Vec<_>) = schemas.partition(|(name, _)| **name == pack.name);
+    for table in &declared.tables {
+        let has_it = |(_, schema): &&(_, Catalog)| schema.find(&table.name).is_some();
+        if let (None, Some((other, _))) = (own.iter().find(has_it), others.iter().find(has_it)) {
+            let (kind, name) = (table.kind_word(), &table.name);
+            let message = format!(
+                "pack {other} declares the {kind} {name} already: give this one another name, or leave it out to use that one"
+            );
+            let found = vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)];
+            return Err(RegistryError::Pack { pack: pack.name.clone(), found });
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a catalogue in which a policy could not do its work.
+pub(crate) fn check_policies(after: &CompiledCatalog) -> Result<(), RegistryError> {
+    let mut asked: Vec<&Policy> = Vec::new();
+    for (pack, compiled) in after.packs() {
+        for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
+            let conflict = rival(policy, &asked).or_else(|| lost_topic(policy, after));
+            if let Some(message) = conflict.or_else(|| narrow_column(policy, after)) {
+                let mut found = Vec::new();
+                for (file, text, definition) in definitions_of(pack) {
+                    if *definition.policy.get_ref() == policy.name {
+                        Findings::new(file, text, &mut found).error(definition.policy.span().start, &message);
+                    }
+                }
+                return Err(RegistryError::Pack { pack: pack.name.clone(), found });
+            }
+            asked.extend(policy.is_asked.then_some(&**policy));
+        }
+    }
+    Ok(())
+}
+
+fn rival(policy: &Policy, asked: &[&Policy]) -> Option<String> {
+    let Policy { procedure, pack, .. } = asked.iter().find(|other| other.procedure == policy.procedure)?;
+    Some(format!(
+        "{procedure} asks the rules of pack {pack} already: to change them, deploy a folder called {pack}"
+    ))
+}
+
+fn lost_topic(policy: &Policy, catalog: &Catalog) -> Option<String> {
+    let name = &policy.kafka.as_ref()?.topic;
+    let is_there = catalog.topics.iter().any(|topic| topic.name.eq_ignore_ascii_case(name));
+    (!is_there).then(|| {
+        format!("the policy needs the topic {name}: to drop that, deploy the policy without [kafka]")
+    })
+}
+
+/// An action or a level that does not fit its column would fail just the events that get it.
+fn narrow_column(policy: &Policy, catalog: &Catalog) -> Option<String> {
+    let published = policy.publish.iter().map(|(stream, fills)| (*stream, fills));
+    for (table, fills) in published.chain([(policy.event.table, &policy.event.fills)]) {
+        let table = catalog.table(table);
+        for (column, fill) in table.columns.iter().zip(fills) {
+            let texts: Vec<&str> = match (fill, &policy.scoring) {
+                (Fill::Told(Told::Action), _) => policy.actions.iter().map(|(action, _)| &**action).collect(),
+                (Fill::Told(Told::Level), Some(scoring)) => {
+                    let levels = scoring.levels.iter().map(|level| &*level.level);
+                    levels.chain((scoring.coverage_min > 0).then_some(NO_LEVEL)).collect()
+                }
+                _ => continue,
+            };
+            if let Some(text) =
+                texts.iter().find(|text| convert(&Value::from(**text), column.column_type).is_err())
+            {
+                let (table, name, column_type) = (&table.name, &column.name, column.column_type);
+                return Some(format!(
+                    "{text} does not fit {table}.{name} as {column_type}: it needs a wider VARCHAR"
+                ));
+            }
+        }
+    }
+    None
+}
