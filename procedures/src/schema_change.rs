@@ -17,7 +17,7 @@ use tollgate_schema::{
     ddl::{self, DdlError, DdlWarning, Declarations},
     dynamic,
     record::decode_row,
-    store::{Frozen, Preparation, ReplacedTables, Store},
+    store::{Frozen, NextCatalog, Preparation, ReplacedTables, Store},
     value::Value,
 };
 
@@ -25,6 +25,8 @@ use tollgate_schema::{
 pub struct SchemaChange {
     before: Arc<Catalog>,
     after: CompiledCatalog,
+    /// The same, as the stores take it.
+    next: NextCatalog,
     /// What the schemas declare, if the change brings it into the data.
     declared: Option<Declarations>,
     now_us: i64,
@@ -106,7 +108,8 @@ impl SchemaChange {
             let message = format!("{message}; {} are allowed", ddl::DDL_BYTES_MAX);
             return Err(DdlError { line: 1, column: 1, message }.into());
         }
-        Ok(SchemaChange { before, after, declared, now_us, prepared: Vec::new(), rules })
+        let next = NextCatalog::from(&*after);
+        Ok(SchemaChange { before, after, next, declared, now_us, prepared: Vec::new(), rules })
     }
 
     /// What the registry's schemas declare and the data does not have yet; `None` if there is nothing.
@@ -186,9 +189,9 @@ impl Task for SchemaChange {
         for (partition, store) in stores.iter_mut().enumerate() {
             let changed = match self.prepared.get(partition) {
                 Some(prepared) => {
-                    store.change_catalog_prepared(&self.after, self.now_us, &mut lock(prepared))
+                    store.change_catalog_prepared(self.next.clone(), self.now_us, &mut lock(prepared))
                 }
-                None => store.change_catalog(&self.after, self.now_us),
+                None => store.change_catalog(self.next.clone(), self.now_us),
             };
             changed.map_err(|error| Abort::Row(error.message(&self.after)))?;
             if let Some(declared) = &self.declared {

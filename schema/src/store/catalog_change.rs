@@ -24,6 +24,7 @@ use super::{
 use crate::{
     catalog::{Catalog, TableDef, TableId, TableKind, ViewDef},
     ddl,
+    fingerprint::fingerprint,
     row::{RowBuf, RowRef},
     types::Type,
 };
@@ -117,27 +118,51 @@ enum IndexFate {
     New(Index),
 }
 
+/// A catalogue with what every partition needs of it. To write these texts takes longer than all else in a
+/// small change, so it is done once, and before the transaction that calls wait for.
+#[derive(Clone, Debug)]
+pub struct NextCatalog {
+    pub(super) catalog: Arc<Catalog>,
+    ddl: Arc<str>,
+    fingerprint: u32,
+}
+
+impl From<&Arc<Catalog>> for NextCatalog {
+    fn from(catalog: &Arc<Catalog>) -> NextCatalog {
+        NextCatalog {
+            catalog: catalog.clone(),
+            ddl: ddl::render(catalog).into(),
+            fingerprint: fingerprint(catalog),
+        }
+    }
+}
+
 impl Store {
     /// Goes on with another catalogue. `now_us`: the transaction's time, for columns that begin with it.
-    pub fn change_catalog(&mut self, catalog: &Arc<Catalog>, now_us: i64) -> Result<(), CatalogChangeError> {
-        self.change_catalog_with(catalog, now_us, BTreeMap::new())
+    pub fn change_catalog(
+        &mut self,
+        next: impl Into<NextCatalog>,
+        now_us: i64,
+    ) -> Result<(), CatalogChangeError> {
+        self.change_catalog_with(next.into(), now_us, BTreeMap::new())
     }
 
     /// `known`: tables and views as they will be.
     pub(super) fn change_catalog_with(
         &mut self,
-        catalog: &Arc<Catalog>,
+        next: NextCatalog,
         now_us: i64,
         known: BTreeMap<TableId, StoredTable>,
     ) -> Result<(), CatalogChangeError> {
         // Those that nobody took before.
         self.replaced.clear();
         let (undo_at, before) = (self.undo.end(), self.catalog.clone());
-        let replaced = self.go_on_with(catalog.clone(), known, now_us)?;
+        let replaced = self.go_on_with(next.catalog, known, now_us)?;
+        self.fingerprint = next.fingerprint.into();
         if self.is_recording {
             self.undo.push(Inverse::Catalog, 0, &[]);
             self.earlier_catalogs.push_back(EarlierCatalog { undo_at, catalog: before, replaced });
-            effect::push_catalog(now_us, &ddl::render(catalog), &mut self.effects);
+            effect::push_catalog(now_us, &next.ddl, &mut self.effects);
         } else {
             self.replaced.extend(replaced.into_values());
         }

@@ -42,7 +42,7 @@ mod view_row;
 mod write;
 mod written;
 
-pub use catalog_change::{CatalogChangeError, ReplacedTables};
+pub use catalog_change::{CatalogChangeError, NextCatalog, ReplacedTables};
 pub use effect::{EffectError, Malformed};
 pub use frozen::Frozen;
 pub use guard::Scope;

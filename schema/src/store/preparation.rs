@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    CatalogChangeError, Frozen, Store, WriteError,
+    CatalogChangeError, Frozen, NextCatalog, Store, WriteError,
     catalog_change::{
         RowsFate, StoredTable, counted_view, has_new_indexes, is_partitioned_alike, is_same_view, rows_fate,
         written_anew,
@@ -251,11 +251,12 @@ impl Store {
     /// or one that was used, is of no use, and no harm.
     pub fn change_catalog_prepared(
         &mut self,
-        after: &Arc<Catalog>,
+        after: impl Into<NextCatalog>,
         now_us: i64,
         preparation: &mut Preparation,
     ) -> Result<(), CatalogChangeError> {
-        if !preparation.is_for(&self.catalog, after, now_us) {
+        let after = after.into();
+        if !preparation.is_for(&self.catalog, &after.catalog, now_us) {
             return self.change_catalog(after, now_us);
         }
         preparation.take_in_rest(self)?;
