@@ -199,7 +199,7 @@ impl Member {
     pub(super) fn pump(&mut self) -> Vec<(PartitionId, RaftMessage)> {
         let up = self.up.as_mut().expect("it is up");
         // Fewer than a server has on their way, so that blocks often have to stay open.
-        let room = up.waiting.len() < limits::LOG_BATCHES_IN_FLIGHT_MAX / 4;
+        let room = up.waiting.len() < limits::LOG_BATCHES_IN_FLIGHT_MAX.min(2);
         let flushed = up.core.flush(room).unwrap_or_else(|e| panic!("member {}: {e}", self.id));
         if !flushed.log.is_empty() {
             up.waiting.push_back((flushed.log, flushed.acks));
