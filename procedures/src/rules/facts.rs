@@ -183,7 +183,6 @@ fn newest_first<'a>(
             Bound::Excluded(from.as_slice()),
             Bound::Included(to.as_slice()),
         );
-        let rows: Vec<RowRef<'a>> = rows.collect();
-        rows.into_iter().rev()
+        rows.backwards()
     }))
 }
