@@ -45,7 +45,8 @@ fn a_body_is_bounded_whether_its_length_is_told_or_not() {
 
     // Who reads nothing before all is sent gets the answer as well.
     let mut client = server.connect();
-    client.write(announced.replace("Length: ", "Length: 1").as_bytes());
+    let too_many = (limits::HTTP_BODY_BYTES_MAX + 1).to_string();
+    client.write(announced.replace(&too_many, &(12 << 20).to_string()).as_bytes());
     let part = vec![b' '; 1 << 20];
     (0..12).for_each(|_| client.write(&part));
     assert_eq!(client.read().error().0, 413);
