@@ -87,6 +87,13 @@ impl Ledger {
         moved
     }
 
+    /// Whether a part has another term or vote than the log knows of its group.
+    pub(super) fn is_new_vote(&self, part: &GroupAppend) -> bool {
+        let vote = |state: &HardState| (state.term, state.vote);
+        let known = self.groups.get(&part.group).and_then(|group| group.hard_state.as_ref()).map(vote);
+        part.hard_state.as_ref().is_some_and(|state| Some(vote(state)) != known)
+    }
+
     /// The oldest segment, if it is older than `open` and no group needs an entry in it.
     pub(super) fn oldest_unneeded(&self, open: u64) -> Option<u64> {
         let (&number, segment) = self.segments.first_key_value()?;

@@ -251,7 +251,7 @@ impl Storage for LogView {
         low: u64,
         high: u64,
         max_size: impl Into<Option<u64>>,
-        _context: GetEntriesContext,
+        context: GetEntriesContext,
     ) -> Result<Vec<Entry>> {
         if low <= self.start_index {
             return Err(Error::Store(StorageError::Compacted));
@@ -268,6 +268,8 @@ impl Storage for LogView {
         for index in low..high {
             let entry = if index >= first_recent {
                 self.recent[(index - first_recent) as usize].clone()
+            } else if context.can_async() && entries.len() == READ_BACK_ENTRIES_MAX {
+                break;
             } else {
                 self.read_back(index)?
             };
@@ -311,6 +313,9 @@ impl Storage for LogView {
             .ok_or(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
     }
 }
+
+/// One message to a follower that was away has so many entries from the disk: others wait while they are read.
+const READ_BACK_ENTRIES_MAX: usize = 64;
 
 /// What an entry costs in a message besides its data, at most.
 const ENTRY_WIRE_OVERHEAD_BYTES: usize = 32;

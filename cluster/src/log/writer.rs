@@ -111,8 +111,11 @@ impl LogWriter {
             return Ok(());
         }
         self.guarded(|writer| {
+            // A vote that a power cut forgets can be given again, and a term would have two leaders.
+            let must_sync = writer.config.durability == Durability::Sync
+                || batch.groups.iter().any(|part| writer.ledger.is_new_vote(part));
             writer.write_record(batch)?;
-            if writer.config.durability == Durability::Sync { writer.sync_open() } else { Ok(()) }
+            if must_sync { writer.sync_open() } else { Ok(()) }
         })
     }
 

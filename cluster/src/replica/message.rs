@@ -55,6 +55,24 @@ impl RaftMessage {
         self.0.from
     }
 
+    /// Whether it may carry entries, and so be long. Such messages have to keep their order.
+    #[must_use]
+    pub fn is_append(&self) -> bool {
+        self.0.msg_type == MessageType::MsgAppend
+    }
+
+    /// Whether it begins an election.
+    #[must_use]
+    pub fn is_candidacy(&self) -> bool {
+        self.0.msg_type == MessageType::MsgRequestPreVote
+    }
+
+    /// Whether the leader asks its receiver to take over.
+    #[must_use]
+    pub fn is_handover(&self) -> bool {
+        self.0.msg_type == MessageType::MsgTimeoutNow
+    }
+
     /// Appends the message's bytes to `buffer`.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
         self.0.write_to_vec(buffer).expect("writing a message into a vector has no failure");

@@ -15,7 +15,7 @@ mod start;
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType};
-use raft::{RawNode, SnapshotStatus, StateRole};
+use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
 use thiserror::Error;
 
 use crate::log::{LogStart, LogView, Membership, SnapshotMeta};
@@ -64,6 +64,10 @@ pub struct PeerProgress {
     pub matched: u64,
     /// Whether it was heard of lately.
     pub active: bool,
+    /// The next entry it will be sent.
+    pub next_index: u64,
+    /// It was offered a snapshot, and gets nothing else meanwhile.
+    pub awaits_snapshot: bool,
 }
 
 /// One member's part of one group.
@@ -85,6 +89,12 @@ pub struct Replica {
     reported_leader_term: Option<u64>,
     /// The term in which an entry of this member as leader was applied.
     led_and_applied_term: u64,
+    /// The last entry that the caller was given.
+    handed_out_index: u64,
+    /// The last of those that raft gave out too, which it does only when they are durable here.
+    durable_handed_out_index: u64,
+    /// What the caller reported as applied; raft is told as far as it is durable.
+    reported_applied_index: u64,
     members: Membership,
     appended_bytes: u64,
 }
@@ -113,6 +123,12 @@ impl Replica {
     #[must_use]
     pub fn ready_to_lead(&self) -> bool {
         self.is_leader() && self.led_and_applied_term == self.term()
+    }
+
+    /// Whether this member alone decides: no other could know better.
+    #[must_use]
+    pub fn is_sole_voter(&self) -> bool {
+        self.members.voters == [self.member] && self.members.voters_outgoing.is_empty()
     }
 
     /// The current term.
@@ -145,7 +161,31 @@ impl Replica {
         self.node.raft.raft_log.committed
     }
 
-    /// Index the caller reported as applied.
+    /// Index of the last entry that is durable here.
+    #[must_use]
+    pub fn durable_index(&self) -> u64 {
+        self.node.raft.raft_log.persisted
+    }
+
+    /// Index of the last entry that the caller was given to apply.
+    #[must_use]
+    pub fn handed_out_index(&self) -> u64 {
+        self.handed_out_index
+    }
+
+    /// Whether an append waits for the log's answer.
+    #[must_use]
+    pub fn waits_for_disk(&self) -> bool {
+        !self.outstanding.is_empty()
+    }
+
+    /// Whether leadership is being handed to another member.
+    #[must_use]
+    pub fn is_transferring(&self) -> bool {
+        self.node.raft.lead_transferee.is_some()
+    }
+
+    /// Index the caller reported as applied, as far as it is durable here.
     #[must_use]
     pub fn applied_index(&self) -> u64 {
         self.node.raft.raft_log.applied
@@ -186,6 +226,8 @@ impl Replica {
                 member,
                 matched: progress.matched,
                 active: progress.recent_active,
+                next_index: progress.next_idx,
+                awaits_snapshot: progress.state == ProgressState::Snapshot,
             })
             .collect();
         peers.sort_unstable_by_key(|peer| peer.member);
@@ -264,6 +306,14 @@ impl Replica {
         self.after_step();
     }
 
+    /// Stops believing in the leader, this member included, so that it votes without waiting for a timeout.
+    /// Term and vote stay, so nothing is lost if the leader is well after all.
+    pub fn forget_leader(&mut self) {
+        let term = self.term();
+        self.node.raft.become_follower(term, raft::INVALID_ID);
+        self.after_step();
+    }
+
     /// Hands leadership to another member; meanwhile proposals answer busy. Gives up after an election
     /// timeout.
     pub fn transfer_leader(&mut self, member: u64) {
@@ -306,6 +356,7 @@ impl Replica {
         while let Some(unpersisted) = self.outstanding.pop_up_to(ready_number) {
             self.node.on_persist_ready(unpersisted.up_to);
             if let Some(index) = unpersisted.snapshot_index {
+                self.durable_handed_out_index = self.durable_handed_out_index.max(index);
                 self.advance_applied(index);
             }
             self.released.messages.extend(unpersisted.messages);
@@ -316,9 +367,10 @@ impl Replica {
 
     /// The state machine has applied everything up to `index`.
     pub fn applied_to(&mut self, index: u64) {
+        self.reported_applied_index = index;
         self.advance_applied(index);
-        let index = self.applied_index();
-        self.node.mut_store().evict(index);
+        let durable_index = self.applied_index();
+        self.node.mut_store().evict(durable_index);
         if self.is_leader()
             && self.led_and_applied_term != self.term()
             && self.term_of(index) == Some(self.term())
@@ -330,7 +382,7 @@ impl Replica {
 
     fn advance_applied(&mut self, index: u64) {
         // An installed snapshot counts only once the log has it too; `persisted` comes back to it.
-        let index = index.min(self.node.raft.raft_log.persisted);
+        let index = index.min(self.durable_index()).min(self.durable_handed_out_index);
         if index > self.applied_index() {
             self.node.advance_apply_to(index);
         }
@@ -369,8 +421,7 @@ impl Replica {
 
     /// A lone voter needs no timeout to know that nobody else leads.
     fn campaign_if_alone(&mut self) {
-        let alone = self.members.voters == [self.member] && self.members.voters_outgoing.is_empty();
-        if alone && !self.is_leader() && self.applied_index() == self.committed_index() {
+        if self.is_sole_voter() && !self.is_leader() && self.applied_index() == self.committed_index() {
             self.campaign();
         }
     }

@@ -22,7 +22,7 @@ pub struct Outbox {
     pub appends: Vec<GroupAppend>,
     /// To be sent now; losing some is allowed.
     pub messages: Vec<RaftMessage>,
-    /// Committed and durable entries, in log order, without gap: to be applied, then `applied_to(index)`.
+    /// Committed entries, in log order, without gap: to be applied, then `applied_to(index)`.
     pub committed: Vec<CommittedEntry>,
     /// Changes of this member's role, in order.
     pub role_changes: Vec<RoleChange>,
@@ -33,7 +33,7 @@ pub struct Outbox {
     pub reads: Vec<ReadReady>,
 }
 
-/// An entry that every future leader has, and that is durable here.
+/// An entry that every future leader has: it is durable on a quorum, though perhaps not yet here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedEntry {
     /// Where it stands.

@@ -34,6 +34,10 @@ impl Outstanding {
         self.0.push_back(unpersisted);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn last_mut(&mut self) -> Option<&mut Unpersisted> {
         self.0.back_mut()
     }

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use protobuf::Message as _;
-use raft::eraftpb::{ConfChangeV2, Entry, EntryType};
-use raft::{ReadState, Ready};
+use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
+use raft::{GetEntriesContext, ReadState, Ready};
 
 use super::outbox::{CommittedEntry, EntryKind, Outbox, Position, ReadReady, RoleChange, SnapshotToInstall};
 use super::outstanding::Unpersisted;
@@ -25,9 +25,25 @@ impl Replica {
         } else if let Some(start) = self.new_start.take() {
             out.appends.push(self.append_of(0, Some(start), Vec::new()));
             progress = true;
+        } else {
+            progress |= self.hand_out_ahead_of_disk(out);
         }
         self.report_role(out);
         progress
+    }
+
+    /// Hands out what a quorum of other members has made durable while this one's disk is still at it, so
+    /// that one slow disk is in nobody's latency. A change of members waits for the disk, see `take_ready`.
+    fn hand_out_ahead_of_disk(&mut self, out: &mut Outbox) -> bool {
+        let (from, committed) = (self.handed_out_index, self.committed_index());
+        if committed <= from || from < self.durable_index() {
+            return false;
+        }
+        let log = &self.node.raft.raft_log;
+        let entries = log.slice(from + 1, committed + 1, None, GetEntriesContext::empty(false));
+        let entries = entries.expect("entries that are not durable are in memory").into_iter();
+        self.hand_out_new(entries.take_while(|entry| entry.entry_type == EntryType::EntryNormal), out);
+        self.handed_out_index > from
     }
 
     /// Hands out what waited for the disk.
@@ -82,7 +98,12 @@ impl Replica {
             return;
         };
         last.up_to = number;
-        last.messages.extend(persisted_messages);
+        // The answer to a heartbeat promises no entry, so a slow disk does not look like a dead member.
+        let is_free =
+            |message: &Message| !hold_messages && message.msg_type == MessageType::MsgHeartbeatResponse;
+        let (free, promises): (Vec<_>, Vec<_>) = persisted_messages.into_iter().partition(is_free);
+        out.messages.extend(free.into_iter().map(RaftMessage));
+        last.messages.extend(promises);
         if hold_messages {
             // A lone voter leads before its vote is durable; what it sends to learners must not outrun that.
             last.messages.extend(messages);
@@ -108,6 +129,7 @@ impl Replica {
         self.outstanding.drop_committed(); // all of it is in the snapshot
         self.released.committed.clear();
         let index = meta.index;
+        self.handed_out_index = index;
         out.snapshot_to_install = Some(SnapshotToInstall { meta, manifest: snapshot.data.clone() });
         index
     }
@@ -123,9 +145,18 @@ impl Replica {
         GroupAppend { group: self.group, ready_number: number, start, entries, hard_state: Some(hard_state) }
     }
 
+    /// Hands out what raft gave, unless the caller has it already.
     fn hand_out(&mut self, committed: Vec<Entry>, out: &mut Outbox) {
-        out.committed.reserve(committed.len());
+        let Some(last) = committed.last() else { return };
+        self.durable_handed_out_index = last.index;
+        self.advance_applied(self.reported_applied_index);
+        let known = self.handed_out_index;
+        self.hand_out_new(committed.into_iter().filter(|entry| entry.index > known), out);
+    }
+
+    fn hand_out_new(&mut self, committed: impl Iterator<Item = Entry>, out: &mut Outbox) {
         for entry in committed {
+            self.handed_out_index = entry.index;
             let position = Position { term: entry.term, index: entry.index };
             let entry = match entry.entry_type {
                 EntryType::EntryNormal if entry.data.is_empty() => {

@@ -97,7 +97,9 @@ pub fn check(recovered: &RecoveredGroup, snapshot: Option<&SnapshotMeta>) -> Res
     if index > log_end && snapshot.members.is_of_one() {
         return Err(StartError::SnapshotAhead { group, snapshot: index, log_end });
     }
-    match state.term_of(index).filter(|&log_term| log_term != snapshot_term) {
+    // A deposed leader's tail gives way to a snapshot that its successor sent.
+    let may_give_way = !snapshot.members.is_of_one() && index > state.hard_state.commit;
+    match state.term_of(index).filter(|&log_term| log_term != snapshot_term && !may_give_way) {
         Some(log_term) => Err(StartError::TermsDiffer { group, index, log_term, snapshot_term }),
         None => Ok(()),
     }
@@ -139,6 +141,9 @@ impl Replica {
             vote_unpersisted: None,
             reported_leader_term: None,
             led_and_applied_term: 0,
+            handed_out_index: begin.applied,
+            durable_handed_out_index: begin.applied,
+            reported_applied_index: begin.applied,
             members,
             appended_bytes: begin.entry_bytes,
         };
@@ -181,7 +186,7 @@ impl Begin {
         }
         let mut start = state.start.clone().expect("it was set above");
         let applied = applied_index(&start, snapshot);
-        if let Some(snapshot) = snapshot.filter(|snapshot| snapshot.index > state.last_index()) {
+        if let Some(snapshot) = snapshot.filter(|meta| state.term_of(meta.index) != Some(meta.term)) {
             // A snapshot was installed, and the power went before the log said so.
             start = start_at(snapshot);
             new_start = Some(start.clone());

@@ -422,3 +422,67 @@ proptest! {
         let _ = RaftMessage::decode(&Bytes::from(bytes));
     }
 }
+
+#[test]
+fn two_followers_commit_while_the_leader_s_disk_stands_still() {
+    let mut peers = trio();
+    let position = peers[0].replica.propose(block("a")).unwrap();
+    peers[0].poll();
+    for message in std::mem::take(&mut peers[0].out.messages) {
+        assert!(peers[0].blocks().is_empty(), "one disk is no quorum");
+        let follower = &mut peers[message.to() as usize - 1];
+        follower.replica.step(message).unwrap();
+        follower.settle();
+        for answer in std::mem::take(&mut follower.out.messages) {
+            peers[0].replica.step(answer).unwrap();
+        }
+        peers[0].poll();
+    }
+    assert_eq!(peers[0].blocks(), [b"a"]);
+    assert!(peers[0].replica.applied_index() < position.index, "the log may not be cut there yet");
+    peers[0].write();
+    assert_eq!(peers[0].blocks(), [b"a"], "it is handed out once");
+    assert_eq!(peers[0].replica.applied_index(), position.index);
+}
+
+#[test]
+fn a_vote_survives_a_power_cut_with_async_durability() {
+    let disk = FaultyDisk::new(2);
+    let durability = crate::log::Durability::Async;
+    let config = LogConfig { spares_at_open: 0, segment_bytes: 1 << 16, durability, ..LogConfig::default() };
+    let mut peers = [Peer::new(1, &[1, 2, 3]), Peer::of(&GroupConfig::new(GROUP, 2, vec![1, 2, 3]), disk)];
+    peers[1].writer = open(Arc::new(peers[1].disk.clone()), Path::new("log"), config).unwrap().writer;
+    peers[0].replica.campaign();
+    exchange(&mut peers);
+    let (_, recovered) = open_log(&peers[1].disk.after_crash(Keep::Durable, 1));
+    let kept = recovered.state.hard_state;
+    assert_eq!((kept.term, kept.vote), (peers[0].replica.term(), 1));
+}
+
+#[test]
+fn a_received_snapshot_replaces_a_deposed_leader_s_tail_after_a_power_cut() {
+    let mut peers = trio();
+    for text in ["a", "b", "c", "d"] {
+        peers[0].replica.propose(block(text)).unwrap();
+        peers[0].settle();
+    }
+    let deposed = &peers[0].replica;
+    let members = deposed.members().clone();
+    let received = SnapshotMeta { index: deposed.last_index() - 1, term: deposed.term() + 1, members };
+    let (_, recovered) = open_log(&peers[0].disk.after_crash(Keep::Durable, 0));
+    let config = GroupConfig::new(GROUP, 1, vec![1, 2, 3]);
+    let replica = Replica::new(&config, recovered, Some(&received), 1).unwrap();
+    assert_eq!((replica.last_index(), replica.term()), (received.index, received.term));
+}
+
+#[test]
+fn survivors_that_forget_the_leader_elect_without_a_tick() {
+    let mut peers = trio().split_off(1);
+    peers[0].replica.campaign();
+    exchange(&mut peers);
+    assert!(!peers[0].replica.is_leader(), "the other still believes in the leader");
+    peers.iter_mut().for_each(|peer| peer.replica.forget_leader());
+    peers[0].replica.campaign();
+    exchange(&mut peers);
+    assert!(peers[0].replica.ready_to_lead());
+}

@@ -34,6 +34,14 @@ fn raft_keeps_its_promises_through_crashes_partitions_and_lossy_messages() {
     assert!(leaders > 100, "{leaders} leaders");
 }
 
+/// The first never converged; in the second a deposed leader lost power right after it received a snapshot.
+#[test]
+fn seeds_that_once_failed() {
+    for seed in [1149, 2423] {
+        run(seed, 1500);
+    }
+}
+
 #[test]
 fn one_seed_gives_one_history() {
     for seed in [3, 4] {

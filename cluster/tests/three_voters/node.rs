@@ -138,7 +138,7 @@ impl Running {
     pub(crate) fn write(&mut self, rounds: usize) -> bool {
         let rounds = rounds.min(self.unwritten.len());
         let groups: Vec<_> = self.unwritten.drain(..rounds).flat_map(|batch| batch.groups).collect();
-        let last = groups.last().map_or(0, |part| part.ready_number);
+        let last = groups.iter().map(|part| part.ready_number).max().unwrap_or(0);
         if self.writer.append(&LogBatch { groups }).is_err() {
             return false;
         }
