@@ -5,7 +5,7 @@
 //! the server around them, in reading order:
 //! - [`server`] starts and stops everything; [`config`] says how, [`limits`] how much;
 //! - [`os`]: clock, memory, threads; `ports`: who comes in; `tls`: certificates;
-//! - [`node`]: the threads around the engine; `calls`: how calls get there;
+//! - [`node`]: the threads around the engine; [`peers`]: the other nodes; `calls`: how calls get there;
 //! - [`format`]: rows as messages, messages as parameters; `schema_registry`: their schemas; [`sql`]: ad
 //!   hoc queries; `export`: streams that leave for a Kafka cluster; [`backup`]: a running node's files
 //!   copied elsewhere, and back;
@@ -24,6 +24,7 @@ pub mod limits;
 pub mod node;
 pub mod os;
 mod packs;
+pub mod peers;
 mod ports;
 mod schema_registry;
 pub mod server;

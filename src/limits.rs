@@ -68,6 +68,34 @@ pub const INPUTS_PER_LOOP_MAX: usize = 64;
 /// batches.
 pub const CALLS_PER_LOOP_MAX: usize = 768;
 
+/// News of the log that an executor takes before it looks at its inputs.
+pub const NEWS_PER_LOOP_MAX: usize = 16;
+
+/// A follower has caught up while no more entries than this wait for its executors. One that catches up reads
+/// no more from its leader meanwhile.
+pub const FOLLOWER_BACKLOG_BYTES: usize = 8 << 20;
+
+/// A follower that commits depend on reads on up to this: it may be writing a whole table anew for a column.
+pub const FOLLOWER_BACKLOG_BYTES_MAX: usize = 1 << 30;
+
+/// A follower's executors are woken for so many bytes of entries; less waits for their next tick.
+pub const FOLLOWER_BYTES_WORTH_A_WAKE: usize = 256 << 10;
+
+/// Calls wait so long for a cluster to have a leader again; then they are refused until it has one.
+pub const LEADER_WAIT_MAX_MS: u64 = 3_000;
+
+/// A frame between nodes: a record of the log fits. Memory is taken as its bytes arrive.
+pub const PEER_FRAME_BYTES_MAX: usize = (1 << 30) + (1 << 20);
+
+/// What a peer may send before it has shown who it is.
+pub const PEER_GREETING_BYTES_MAX: usize = 256 << 10;
+
+/// Connections at the peers' port: each other node has up to three.
+pub const PEER_CONNECTIONS_MAX: usize = 256;
+
+/// Frames that wait for one connection to a peer; further ones are lost, and raft sends them again.
+pub const PEER_FRAMES_WAITING_MAX: usize = 1024;
+
 /// Log batches of one executor on their way to disk. All that wait share the next sync; calls that find
 /// none left wait for the sync after that.
 pub const LOG_BATCHES_IN_FLIGHT_MAX: usize = 12;

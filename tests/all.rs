@@ -5,6 +5,7 @@
 
 mod avro;
 mod backup;
+mod cluster;
 mod command_line;
 mod console;
 mod defects;

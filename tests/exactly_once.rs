@@ -3,19 +3,11 @@
 //! log in the test's own hands. A batch has a part in each partition, and each may refuse its part or never
 //! see it.
 
+use crate::support::engine::{self, ManualLog};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use std::{
     collections::BTreeMap,
-    path::Path,
     sync::{Arc, Mutex},
-};
-use tollgate::node::{
-    recover::{self, Recovery},
-    recovery_progress::RecoveryProgress,
-};
-use tollgate_cluster::{
-    disk::FaultyDisk,
-    log::{self, LogConfig},
 };
 use tollgate_engine::{
     call::{Arrival, Batch, Call, Form, PartitionId, ReplySink, Target},
@@ -80,51 +72,14 @@ impl ReplySink for Replies {
 struct Bench {
     core: Engine,
     registry: Arc<Registry>,
-    in_flight: Vec<(PartitionId, u64)>,
+    log: ManualLog,
     now_us: i64,
 }
 
 impl Bench {
     fn new(registry: Registry) -> Bench {
         let registry = Arc::new(registry);
-        let disk = FaultyDisk::new(1);
-        let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
-        let mut opened = log::open(Arc::new(disk.clone()), Path::new("log"), config).expect("an empty disk");
-        let catalog = registry.catalog().clone();
-        let recovery = Recovery {
-            initial: &catalog,
-            legacy: &Arc::default(),
-            disk: &disk,
-            snapshots: Path::new("snapshots"),
-            progress: &RecoveryProgress::default(),
-        };
-        let mut in_flight = Vec::new();
-        let mut place = |id| {
-            let settings = recover::group_config(id, 1, vec![1]);
-            let group = opened.take_group(u32::from(id));
-            let recovered = recovery.partition(id, group, &settings, 1);
-            let recovered = recovered.expect("a new partition");
-            in_flight.extend(recovered.first.acks);
-            Some(recovered.partition)
-        };
-        let places = (0..PARTITIONS).map(&mut place).collect();
-        let core = Engine::new(Arc::new(registry.clone().into()), Arc::new(Ring::new(PARTITIONS)), places);
-        let mut bench = Bench { core, registry, in_flight, now_us: 1 };
-        bench.settle();
-        bench
-    }
-
-    fn settle(&mut self) {
-        loop {
-            let flushed = self.core.flush(true).expect("nothing is wrong");
-            self.in_flight.extend(flushed.acks);
-            if self.in_flight.is_empty() {
-                return;
-            }
-            for (partition, number) in std::mem::take(&mut self.in_flight) {
-                self.core.persisted(partition, number);
-            }
-        }
+        Bench { core: engine::leading(&registry, PARTITIONS), registry, log: ManualLog::default(), now_us: 1 }
     }
 
     /// Runs a call, waits until it is committed, and gives its response frame.
@@ -153,7 +108,7 @@ impl Bench {
         self.now_us += 1;
         let batch = Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call] };
         self.core.run(&[batch], self.now_us);
-        self.settle();
+        self.log.settle(&mut self.core);
         replies.0.lock().expect("one thread").take().expect("an answer")
     }
 

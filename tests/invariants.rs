@@ -1,27 +1,20 @@
 //! Rules of the server's core that `ARCHITECTURE.md` numbers, one by one: partitions without threads and
 //! with the log in the test's own hands, so that "before" and "after" are what the test says.
 
-use std::{
-    path::Path,
-    sync::{Arc, Mutex},
-};
-use tollgate::{
-    node::{
-        recover::{self, Recovery},
-        recovery_progress::RecoveryProgress,
-    },
-    wire::volt::system::SystemError,
-};
+use crate::support::engine::{self, ManualLog};
+use std::sync::{Arc, Mutex};
+use tollgate::wire::volt::system::SystemError;
 use tollgate_cluster::{
-    disk::FaultyDisk,
-    log::{self, LogConfig},
+    consensus::{LogEvent, Tenure},
+    replica::{CommittedEntry, EntryKind, Position},
 };
 use tollgate_engine::{
     call::{Arrival, Batch, Call, Form, PartitionId, ReplySink, Target},
-    engine::{Engine, Flushed},
+    engine::{Engine, Freshness},
     failure::FailedCall,
+    limits,
     partition::FrozenAt,
-    replies::ReplyBatcher,
+    round,
 };
 use tollgate_procedures::{Abort, MultiTx, Procedure, Registry, Tx};
 use tollgate_schema::{
@@ -149,42 +142,15 @@ struct Bench {
     core: Engine,
     registry: Arc<Registry>,
     replies: Arc<Replies>,
-    in_flight: Vec<(PartitionId, u64)>,
+    log: ManualLog,
     calls: i64,
 }
 
 impl Bench {
-    /// Partitions whose groups have these voters; this is member 1.
-    fn new(voters: &[u64]) -> Bench {
+    fn new() -> Bench {
         let registry = Arc::new(registry());
-        let disk = FaultyDisk::new(1);
-        let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
-        let mut opened = log::open(Arc::new(disk.clone()), Path::new("log"), config).expect("an empty disk");
-        let catalog = registry.catalog().clone();
-        let recovery = Recovery {
-            initial: &catalog,
-            legacy: &Arc::default(),
-            disk: &disk,
-            snapshots: Path::new("snapshots"),
-            progress: &RecoveryProgress::default(),
-        };
-        let mut in_flight = Vec::new();
-        let mut place = |id| {
-            let settings = recover::group_config(id, 1, voters.to_vec());
-            let group = opened.take_group(u32::from(id));
-            let recovered = recovery.partition(id, group, &settings, 1);
-            let recovered = recovered.expect("a new partition");
-            in_flight.extend(recovered.first.acks);
-            Some(recovered.partition)
-        };
-        let places = (0..PARTITIONS).map(&mut place).collect();
-        let core = Engine::new(Arc::new(registry.clone().into()), Arc::new(Ring::new(PARTITIONS)), places);
-        let mut bench = Bench { core, registry, replies: Arc::default(), in_flight, calls: 0 };
-        while !bench.in_flight.is_empty() {
-            bench.log_is_done();
-            bench.flush();
-        }
-        bench
+        let core = engine::leading(&registry, PARTITIONS);
+        Bench { core, registry, replies: Arc::default(), log: ManualLog::default(), calls: 0 }
     }
 
     /// Runs a call with this argument, of a partition's own keys if it runs in one, as number `calls`.
@@ -215,18 +181,13 @@ impl Bench {
         self.core.run(&[Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call] }], now_us);
     }
 
-    fn flush(&mut self) -> Flushed {
-        let mut flushed = self.core.flush(true).expect("nothing is wrong");
-        self.in_flight.append(&mut flushed.acks.clone());
-        flushed.acks.clear();
-        flushed
+    fn flush(&mut self) {
+        self.core.flush(&mut self.log, true);
     }
 
-    /// The log has made durable all that it was given.
-    fn log_is_done(&mut self) {
-        for (partition, number) in std::mem::take(&mut self.in_flight) {
-            self.core.persisted(partition, number);
-        }
+    fn hear(&mut self, event: &LogEvent) {
+        self.core.hear(event).expect("nothing is wrong");
+        self.flush();
     }
 
     fn replies(&self) -> Vec<(i64, Status, Option<i64>)> {
@@ -235,11 +196,7 @@ impl Bench {
 
     /// Everything that is under way is done; the replies.
     fn settle(&mut self) -> Vec<(i64, Status, Option<i64>)> {
-        self.flush();
-        while !self.in_flight.is_empty() {
-            self.log_is_done();
-            self.flush();
-        }
+        self.log.settle(&mut self.core);
         self.replies()
     }
 }
@@ -248,7 +205,7 @@ const HERE: Target = Target::Partition(0);
 
 #[test]
 fn no_reply_leaves_before_its_block_is_durable() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = Bench::new();
     bench.call("Put", HERE, 7, 1000);
     assert_eq!(bench.replies(), [], "not before it is logged");
     bench.flush();
@@ -257,7 +214,7 @@ fn no_reply_leaves_before_its_block_is_durable() {
     bench.call("Count", HERE, 0, 1001);
     bench.flush();
     assert_eq!(bench.replies(), []);
-    bench.log_is_done();
+    bench.log.answer(&mut bench.core);
     bench.flush();
     assert_eq!(bench.replies(), [(1, Status::Success, Some(1000)), (2, Status::Success, Some(1))]);
     // With nothing under way there is nothing to wait for.
@@ -268,7 +225,7 @@ fn no_reply_leaves_before_its_block_is_durable() {
 
 #[test]
 fn transaction_times_increase_whatever_the_clock_does() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = Bench::new();
     for (id, clock_us) in [(1, 5000), (2, 5000), (3, 100), (4, 9000)] {
         bench.call("Put", HERE, id, clock_us);
     }
@@ -282,13 +239,12 @@ fn transaction_times_increase_whatever_the_clock_does() {
 
 #[test]
 fn a_transaction_over_all_partitions_is_one_record_of_the_log() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = Bench::new();
     bench.call("Put", Target::Partition(1), 1, 1000);
     bench.call("PutEverywhere", Target::All, 2, 1000);
-    let flushed = bench.flush();
-    let groups: Vec<u32> =
-        flushed.log.groups.iter().filter(|g| g.entry_count() > 0).map(|g| g.group).collect();
-    assert_eq!(groups, [0, 1], "the blocks of both, in the batch that becomes one record");
+    bench.flush();
+    let [LogEvent::Commit(entry)] = &bench.log.due[..] else { panic!("one entry, not {:?}", bench.log.due) };
+    assert_eq!(round::decode(&entry.data, PARTITIONS).unwrap().len(), 2, "it has the blocks of both");
     assert_eq!(bench.replies(), []);
     assert_eq!(bench.settle().len(), 2);
     // One that aborts has changed no partition.
@@ -303,15 +259,49 @@ fn a_transaction_over_all_partitions_is_one_record_of_the_log() {
 }
 
 #[test]
-fn a_cluster_refuses_transactions_over_all_partitions() {
-    let mut bench = Bench::new(&[1, 2, 3]);
-    bench.call("PutEverywhere", Target::All, 2, 1000);
-    assert_eq!(bench.settle(), [(1, Status::ServerUnavailable, None)]);
+fn a_read_waits_for_proof_of_leadership_and_writes_nothing() {
+    let mut bench = Bench::new();
+    bench.log.has_peers = true;
+    bench.call("Count", HERE, 0, 1000);
+    bench.call("Count", Target::Partition(1), 0, 1000);
+    bench.flush();
+    assert_eq!(bench.log.due, [LogEvent::Proof(1)]);
+    assert_eq!(bench.replies(), []);
+    assert_eq!(bench.settle().len(), 2);
+    bench.call("Count", HERE, 0, 1000);
+    bench.flush();
+    bench.hear(&LogEvent::TenureEnd);
+    assert_eq!(bench.replies(), [(3, Status::ServerUnavailable, None)]);
+}
+
+#[test]
+fn a_deposed_leader_says_unknown_only_when_it_does_not_know() {
+    let deposed = || {
+        let mut bench = Bench::new();
+        bench.call("PutEverywhere", Target::All, 1, 1000);
+        bench.flush();
+        bench.hear(&LogEvent::TenureEnd);
+        assert_eq!(bench.replies(), []);
+        bench
+    };
+    assert_eq!(deposed().settle(), [(1, Status::Success, Some(1))], "its successor commits it");
+    let mut overwritten = deposed();
+    let position = Position { term: 2, index: 1 };
+    overwritten.hear(&LogEvent::Commit(CommittedEntry {
+        position,
+        data: Default::default(),
+        kind: EntryKind::Empty,
+    }));
+    assert_eq!(overwritten.replies(), [(1, Status::ServerUnavailable, None)]);
+    let mut cut_off = deposed();
+    (0..limits::OUTCOME_TICKS_MAX).for_each(|_| cut_off.core.tick());
+    cut_off.flush();
+    assert_eq!(cut_off.replies(), [(1, Status::ResponseUnknown, None)]);
 }
 
 #[test]
 fn a_procedure_that_panics_is_rolled_back_and_answered() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = Bench::new();
     bench.call("PutAndPanic", HERE, 1, 1000);
     bench.call("PutThoughReadOnly", HERE, 2, 1000);
     bench.call("Count", HERE, 0, 1000);
@@ -321,7 +311,7 @@ fn a_procedure_that_panics_is_rolled_back_and_answered() {
 
 #[test]
 fn no_row_is_written_where_it_does_not_belong() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = Bench::new();
     let elsewhere = key_in(&Ring::new(PARTITIONS), 1, 0);
     let refused = |call| (call, Status::GracefulFailure, None);
     // Even a procedure that goes on as if nothing had happened does not commit.
@@ -348,11 +338,16 @@ fn no_row_is_written_where_it_does_not_belong() {
 
 #[test]
 fn a_frozen_view_is_published_once_it_is_committed() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = Bench::new();
     bench.call("Put", HERE, 1, 1000);
     let views: Arc<Mutex<Vec<FrozenAt>>> = Arc::default();
     let published = views.clone();
-    bench.core.freeze_all(&(Arc::new(move |view| published.lock().expect("one thread").push(view)) as _));
+    bench.core.freeze(
+        &mut bench.log,
+        Target::All,
+        Freshness::Latest,
+        &(Arc::new(move |view| published.lock().expect("one thread").push(view)) as _),
+    );
     bench.call("Put", HERE, 2, 1000);
     let table = bench.registry.catalog().find("t").expect("its table");
     let of_first = |views: &Mutex<Vec<FrozenAt>>| {
@@ -367,7 +362,7 @@ fn a_frozen_view_is_published_once_it_is_committed() {
 
 #[test]
 fn a_disk_that_stalls_makes_callers_wait_and_refuses_none() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = Bench::new();
     let calls = 10;
     for id in 0..calls {
         bench.call("PutMuch", HERE, id, 1000);
@@ -382,15 +377,14 @@ fn a_disk_that_stalls_makes_callers_wait_and_refuses_none() {
 /// meanwhile.
 #[test]
 fn no_call_runs_on_rows_that_lack_what_is_on_its_way() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = Bench::new();
     bench.call("Put", HERE, 7, 1000);
     bench.flush();
-    let mut reply_batcher = ReplyBatcher::default();
-    bench.core.partition_mut(0).expect("it is here").step_down(&mut reply_batcher);
-    reply_batcher.send();
+    bench.hear(&LogEvent::TenureEnd);
     bench.call("Put", HERE, 7, 1001);
     assert_eq!(bench.replies(), [(2, Status::ServerUnavailable, None)]);
     assert_eq!(bench.settle(), [(1, Status::Success, Some(1000))]);
+    bench.hear(&LogEvent::TenureStart(Tenure(2)));
     bench.call("Put", HERE, 7, 1002);
     bench.call("Count", HERE, 0, 1003);
     assert_eq!(bench.settle(), [(3, Status::GracefulFailure, None), (4, Status::Success, Some(1))]);

@@ -1,4 +1,4 @@
-//! A block: what the transactions of one partition changed between two cuts, as one entry of its raft group.
+//! A block: what the transactions of one partition changed between two cuts.
 //!
 //! | bytes | what |
 //! |---|---|
@@ -34,10 +34,9 @@ pub enum BlockError {
     Version(u8),
 }
 
-/// Starts a block in `out`; effects follow, then [`finish`].
+/// Starts a block at the end of `out`; effects follow, then [`finish`].
 pub fn begin(out: &mut Vec<u8>) {
-    out.clear();
-    out.resize(HEADER_BYTES, 0);
+    out.extend_from_slice(&[0; HEADER_BYTES]);
 }
 
 /// Fills in the header of what [`begin`] started.

@@ -1,6 +1,6 @@
-//! The partitions of one executor and everything that decides on them, without IO: batches, log answers and
-//! raft messages come in; replies, one log batch and raft messages come out. The server's executor and the
-//! simulator drive the same code.
+//! The partitions of one executor and everything that decides on them, without IO: batches and events of the
+//! replicated log come in; replies and rounds for that log come out. The server's executor and the simulator
+//! drive the same code.
 //!
 //! Runs on: whatever thread holds the executor. It never knows: sockets, files, clocks (time is an
 //! argument).
@@ -11,19 +11,21 @@ use super::{
     expiry::Retention,
     failure::{Failure, FailureKind},
     long_calls::{LongCalls, ShortProcedures},
-    partition::{self, CallOutcome, Fatal, Observer, Partition, Publish},
+    partition::{self, CallOutcome, Fatal, Observer, Partition, PartitionState, Publish, commit::Notice},
     prefetch::{Prefetcher, UpcomingCall},
     replies::ReplyBatcher,
+    round::{self, RoundWriter},
     running::Running,
 };
 use crate::limits;
 use std::{
+    collections::VecDeque,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
 use tollgate_cluster::{
-    log::LogBatch,
-    replica::{Outbox, RaftMessage, RoleChange},
+    consensus::{LogEvent, ProofRequest, ReplicatedLog, Tenure},
+    replica::{CommittedEntry, EntryKind},
 };
 use tollgate_procedures::{
     Abort, MultiTx, Registry, Results, SharedRegistry, procedure::Code, registry::Registered,
@@ -40,15 +42,16 @@ pub struct Engine {
     ring: Arc<Ring>,
     /// By partition number; `None` for those that other executors own.
     partitions: Vec<Option<Partition>>,
-    outbox: Outbox,
+    /// Log indexes of the rounds that were proposed here and are not committed.
+    rounds: VecDeque<u64>,
     reply_batcher: ReplyBatcher,
     pub counters: Counters,
     stopwatch: Option<Stopwatch>,
     running: Arc<Running>,
     /// `None`: every call runs where it is, however long it takes.
     long_calls: Option<LongCalls>,
-    /// What the log made durable of partitions that are away.
-    late_acks: Vec<(PartitionId, u64)>,
+    /// By partition: what happened to the log while it was away.
+    missed: Vec<Vec<Notice>>,
 }
 
 /// Partitions that leave with the one call that runs there.
@@ -60,16 +63,13 @@ pub struct LongCallRun {
 /// Nanoseconds on a clock of the shell's: only for what operators are shown.
 pub type Stopwatch = fn() -> u64;
 
-/// What a flush asks of the shell.
-#[derive(Default)]
-pub struct Flushed {
-    /// One record of the node log.
-    pub log: LogBatch,
-    /// Whom to answer once it is durable: partition and ready number.
-    pub acks: Vec<(PartitionId, u64)>,
-    pub messages: Vec<(PartitionId, RaftMessage)>,
-    /// Bytes of blocks that were committed meanwhile.
-    pub applied_bytes: u64,
+/// How new a frozen view has to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    /// It has everything that any node has answered so far. Only the leader can give one.
+    Latest,
+    /// It has what this node knows to be committed.
+    Local,
 }
 
 impl Engine {
@@ -84,17 +84,18 @@ impl Engine {
             let id = partition.id;
             partition.store_mut().set_home(ring.clone(), id);
         }
+        let missed = partitions.iter().map(|_| Vec::new()).collect();
         Engine {
             registry,
             ring,
             partitions,
-            outbox: Outbox::default(),
+            rounds: VecDeque::new(),
             reply_batcher: ReplyBatcher::default(),
             counters,
             stopwatch: None,
             running: Arc::default(),
             long_calls: None,
-            late_acks: Vec::new(),
+            missed,
         }
     }
 
@@ -117,10 +118,6 @@ impl Engine {
     /// The partitions that are here.
     pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
         self.partitions.iter().flatten()
-    }
-
-    pub(crate) fn partitions_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
-        self.partitions.iter_mut().flatten()
     }
 
     pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
@@ -194,7 +191,7 @@ impl Engine {
     /// A transaction over all partitions may have changed what tables there are: the calls after it go by
     /// procedures over these. Whether it has.
     fn follow_catalog(&self, registry: &Registry) -> bool {
-        let Some(partition) = self.partitions().next() else { return false };
+        let Some(partition) = self.partition(0) else { return false };
         let catalog = partition.store().catalog();
         let has_changed = !Arc::ptr_eq(catalog, registry.catalog());
         if has_changed {
@@ -269,16 +266,17 @@ impl Engine {
     }
 
     /// Partitions are back from a long call; the calls that waited for them.
-    pub fn take_back(&mut self, partitions: Vec<Partition>) -> Vec<Batch> {
+    pub fn take_back(&mut self, partitions: Vec<Partition>) -> Result<Vec<Batch>, Fatal> {
         let ids: Vec<PartitionId> = partitions.iter().map(|partition| partition.id).collect();
         self.take_in(partitions);
-        for (id, number) in self.late_acks.extract_if(.., |(id, _)| ids.contains(id)).collect::<Vec<_>>() {
-            self.persisted(id, number);
+        for &id in &ids {
+            let missed = std::mem::take(&mut self.missed[usize::from(id)]);
+            missed.into_iter().try_for_each(|notice| self.notify(id, notice))?;
         }
         let long_calls = self.long_calls.as_mut().expect("only who sends partitions away gets them back");
         let mut waiting: Vec<Batch> = ids.into_iter().flat_map(|id| long_calls.is_back(id)).collect();
         waiting.extend(long_calls.are_back());
-        waiting
+        Ok(waiting)
     }
 
     /// Whether a partition of this engine runs a long call elsewhere.
@@ -339,7 +337,7 @@ impl Engine {
             return refuse(batch, call, "the partition is not on this executor");
         };
         if !partition.serves() {
-            return refuse(batch, call, "this node does not lead the partition yet; please try again");
+            return refuse(batch, call, NOT_LEADER);
         }
         match call.form {
             Form::Parameters => partition.run(registered, batch, call, now_us, &self.running),
@@ -356,15 +354,16 @@ impl Engine {
         }
     }
 
-    /// Runs a call over all partitions: what it changes becomes one block in each, all in one record of the
-    /// log, so it is there entirely or not at all. Only on a node that is the sole voter of every group; a
-    /// cluster refuses it.
+    /// Runs a call over all partitions: what it changes becomes one block in each, all in one round,
+    /// so it is there entirely or not at all.
     fn run_multi(&mut self, registered: &Registered, batch: &Batch, call: &Call, now_us: i64) -> CallOutcome {
         let Code::Multi(code) = &registered.procedure.code else {
             unreachable!("the front end sends only procedures of all partitions here")
         };
-        if self.partitions.iter().any(|p| p.as_ref().is_none_or(|p| !p.serves() || !p.is_sole_voter())) {
-            return refuse(batch, call, "a transaction over all partitions needs all of them on this node");
+        let tenure = self.tenure();
+        if tenure.is_none() || self.partitions.iter().any(|p| p.as_ref().is_none_or(|p| p.tenure() != tenure))
+        {
+            return refuse(batch, call, NOT_LEADER);
         }
         let home = self.partitions[0].as_mut().expect("all partitions are here");
         if let Some(ran) = home.repeat(registered, batch, call) {
@@ -426,7 +425,7 @@ impl Engine {
             return CallOutcome::Interrupted;
         }
         // The reply depends on all partitions. Its home's block is made even if it is empty, and goes into
-        // the same record as theirs, behind all that they had before: when it is durable, so is everything
+        // the same round as theirs, behind all that they had before: when it is committed, so is everything
         // the reply saw.
         let home = self.partitions[0].as_mut().expect("all partitions are here");
         home.joined();
@@ -441,46 +440,143 @@ impl Engine {
         }
     }
 
-    /// The log says: what ready `number` of the partition asked for is durable.
-    pub fn persisted(&mut self, id: PartitionId, number: u64) {
-        match self.partition_mut(id) {
-            Some(partition) => partition.replica.persisted(number),
-            None => {
-                assert!(self.is_away(id), "answers go to the executor that owns the partition");
-                self.late_acks.push((id, number));
+    /// Takes the next event of the log. Replies leave with the next flush.
+    pub fn hear(&mut self, event: &LogEvent) -> Result<(), Fatal> {
+        match event {
+            LogEvent::Commit(entry) => self.commit(entry),
+            LogEvent::TenureStart(tenure) => self.notify_all(|_| Notice::TenureStart(*tenure)),
+            LogEvent::TenureEnd => {
+                self.rounds.clear();
+                self.notify_all(|_| Notice::TenureEnd)
             }
+            LogEvent::Proof(number) => self.notify_all(|_| Notice::Proof(*number)),
         }
     }
 
-    /// Cuts the open blocks (all or none of them, for a transaction over all partitions is in several) and
-    /// collects what the replicas want written, sent and applied. `room`: the log takes another batch.
-    pub fn flush(&mut self, room: bool) -> Result<Flushed, Fatal> {
-        let cut = room || self.partitions().any(Partition::is_full);
-        let mut flushed = Flushed::default();
-        for partition in self.partitions.iter_mut().flatten() {
-            if cut {
-                partition.cut(&mut self.reply_batcher);
-            }
-            poll(partition, &mut self.outbox, &mut self.reply_batcher, &mut flushed)?;
+    fn commit(&mut self, entry: &CommittedEntry) -> Result<(), Fatal> {
+        let index = entry.position.index;
+        self.rounds.pop_front_if(|own| *own == index);
+        let parts = match entry.kind {
+            EntryKind::Block => round::decode(&entry.data, self.ring.partitions()),
+            EntryKind::Empty | EntryKind::Members(_) => Ok(Vec::new()),
+        };
+        let mut parts = parts.map_err(|error| Fatal::Round { index, error })?.into_iter().peekable();
+        self.notify_all(|id| Notice::Commit(entry.position, parts.next_if(|part| part.partition == id)))
+    }
+
+    /// A partition goes on from another node's snapshot, unless it has come that far by itself.
+    pub fn install(&mut self, id: PartitionId, mut state: Box<PartitionState>) -> Result<(), Fatal> {
+        state.store.set_home(self.ring.clone(), id);
+        self.notify(id, Notice::Snapshot(state))
+    }
+
+    fn notify_all(&mut self, mut notice: impl FnMut(PartitionId) -> Notice) -> Result<(), Fatal> {
+        (0..self.ring.partitions()).try_for_each(|id| self.notify(id, notice(id)))
+    }
+
+    fn notify(&mut self, id: PartitionId, notice: Notice) -> Result<(), Fatal> {
+        if let Some(partition) = &mut self.partitions[usize::from(id)] {
+            return partition.hear(notice, &mut self.reply_batcher);
+        }
+        if self.is_away(id) {
+            self.missed[usize::from(id)].push(notice);
+        }
+        Ok(())
+    }
+
+    /// How many of its rounds wait for their commit.
+    pub fn rounds_in_flight(&self) -> usize {
+        self.rounds.len()
+    }
+
+    /// Whether calls may run in all of its partitions.
+    pub fn serves(&self) -> bool {
+        self.is_complete() && self.partitions().all(Partition::serves)
+    }
+
+    /// Whether every call that it took is answered.
+    pub fn is_settled(&self) -> bool {
+        self.is_complete() && self.partitions().all(Partition::is_settled)
+    }
+
+    /// The newest that a partition here has heard of. Those of another executor may not have yet.
+    fn tenure(&self) -> Option<Tenure> {
+        self.partitions().filter_map(Partition::tenure).max()
+    }
+
+    /// Cuts the open blocks (all or none of them, for a transaction over all partitions is in several), and
+    /// sends the replies that may leave. `room`: the log takes another round.
+    pub fn flush(&mut self, log: &mut dyn ReplicatedLog, room: bool) {
+        if room || self.partitions().any(Partition::is_full) {
+            self.cut(log);
         }
         self.reply_batcher.send();
-        Ok(flushed)
     }
 
-    /// Cuts every block and freezes every partition at this moment. Replies leave with the next flush.
-    pub fn freeze_all(&mut self, publish: &Publish) {
-        for partition in self.partitions.iter_mut().flatten() {
-            partition.cut(&mut self.reply_batcher);
-            partition.freeze(publish.clone());
+    fn cut(&mut self, log: &mut dyn ReplicatedLog) {
+        let Some(tenure) = self.tenure() else { return };
+        self.step_down(|own| own < tenure);
+        if self.cut_blocks(log, tenure).and_then(|()| self.cut_reads(log, tenure)).is_none() {
+            self.step_down(|_| true);
         }
     }
 
-    /// Cuts every block that is here (a transaction over several partitions is in several) and freezes one
-    /// partition. If it is not here, or does not lead, `publish` is dropped.
-    pub fn freeze(&mut self, id: PartitionId, publish: Publish) {
-        self.partitions.iter_mut().flatten().for_each(|partition| partition.cut(&mut self.reply_batcher));
-        if let Some(partition) = self.partition_mut(id).filter(|partition| partition.serves()) {
-            partition.freeze(publish);
+    fn step_down(&mut self, is_over: impl Fn(Tenure) -> bool) {
+        let deposed = self.partitions.iter_mut().flatten().filter(|p| p.tenure().is_some_and(&is_over));
+        deposed.for_each(|partition| partition.step_down(&mut self.reply_batcher));
+    }
+
+    /// `None`: the tenure is over.
+    fn cut_blocks(&mut self, log: &mut dyn ReplicatedLog, tenure: Tenure) -> Option<()> {
+        const HEADERS_BYTES: usize = 32;
+        let blocks = self.partitions().filter(|partition| partition.has_block());
+        let bytes: usize = blocks.map(|partition| HEADERS_BYTES + partition.open_effect_bytes()).sum();
+        if bytes == 0 {
+            return Some(());
+        }
+        let mut round = RoundWriter::new(self.ring.partitions(), bytes);
+        for partition in self.partitions.iter_mut().flatten().filter(|partition| partition.has_block()) {
+            partition.write_block(&mut round);
+        }
+        let position = log.propose(tenure, round.finish())?;
+        self.rounds.push_back(position.index);
+        for partition in self.partitions.iter_mut().flatten().filter(|partition| partition.has_block()) {
+            partition.proposed(position, &mut self.reply_batcher);
+        }
+        Some(())
+    }
+
+    /// One proof serves all partitions. `None`: the tenure is over.
+    fn cut_reads(&mut self, log: &mut dyn ReplicatedLog, tenure: Tenure) -> Option<()> {
+        if self.partitions().any(Partition::has_only_reads) {
+            let proof = log.prove(tenure)?;
+            for partition in self.partitions.iter_mut().flatten().filter(|p| p.has_only_reads()) {
+                partition.cut_reads(proof, &mut self.reply_batcher);
+            }
+        }
+        Some(())
+    }
+
+    /// Cuts every block and freezes those partitions at this moment. Nothing is published of one that is not
+    /// here, or can't give so fresh a view. Replies leave with the next flush.
+    pub fn freeze(
+        &mut self,
+        log: &mut dyn ReplicatedLog,
+        target: Target,
+        freshness: Freshness,
+        publish: &Publish,
+    ) {
+        self.cut(log);
+        let proof = match freshness {
+            Freshness::Latest => self.tenure().and_then(|tenure| log.prove(tenure)),
+            Freshness::Local => Some(ProofRequest::Needless),
+        };
+        let Some(proof) = proof else { return };
+        for partition in self.partitions.iter_mut().flatten() {
+            let is_wanted = target == Target::All || target == Target::Partition(partition.id);
+            if is_wanted && (freshness == Freshness::Local || partition.serves()) {
+                partition.freeze(publish.clone(), proof);
+            }
         }
     }
 
@@ -498,53 +594,24 @@ impl Engine {
         stay.for_each(|partition| partition.expire(now_us, keep));
     }
 
-    /// A raft tick for every group.
+    /// Time has passed.
     pub fn tick(&mut self) {
-        self.partitions_mut().for_each(|partition| partition.replica.tick());
+        self.partitions.iter_mut().flatten().for_each(|partition| partition.tick(&mut self.reply_batcher));
+    }
+
+    /// On a follower the procedures go by the tables of the first partition, so that they are compiled before
+    /// it has to take over.
+    pub fn follow_leader_s_catalog(&self) {
+        if self
+            .partition(0)
+            .is_some_and(|first| !first.serves() && !first.store().catalog().tables.is_empty())
+        {
+            self.follow_catalog(&self.registry.get_owned());
+        }
     }
 }
 
-/// Does what the replica wants until it wants nothing more.
-pub fn poll(
-    partition: &mut Partition,
-    outbox: &mut Outbox,
-    reply_batcher: &mut ReplyBatcher,
-    flushed: &mut Flushed,
-) -> Result<(), Fatal> {
-    while poll_once(partition, outbox, reply_batcher, flushed)? {}
-    Ok(())
-}
-
-/// Does a bounded part of what the replica wants; false: it wants nothing more.
-pub fn poll_once(
-    partition: &mut Partition,
-    outbox: &mut Outbox,
-    reply_batcher: &mut ReplyBatcher,
-    flushed: &mut Flushed,
-) -> Result<bool, Fatal> {
-    let wants_more = partition.replica.poll(outbox);
-    if wants_more {
-        if outbox.role_changes.drain(..).any(|change| matches!(change, RoleChange::SteppedDown { .. })) {
-            partition.step_down(reply_batcher);
-        }
-        if let Some(snapshot) = outbox.snapshot_to_install.take() {
-            return Err(Fatal::SnapshotFromPeer { partition: partition.id, index: snapshot.meta.index });
-        }
-        for entry in outbox.committed.drain(..) {
-            flushed.applied_bytes += entry.data.len() as u64;
-            partition.committed(entry, reply_batcher)?;
-        }
-        outbox.reads.clear();
-        flushed.messages.extend(outbox.messages.drain(..).map(|message| (partition.id, message)));
-        for append in outbox.appends.drain(..) {
-            if append.ready_number != 0 {
-                flushed.acks.push((partition.id, append.ready_number));
-            }
-            flushed.log.groups.push(append);
-        }
-    }
-    Ok(wants_more)
-}
+const NOT_LEADER: &str = "not applied: this node does not lead; please try again";
 
 fn refuse(batch: &Batch, call: &Call, text: &str) -> CallOutcome {
     let failure = Failure::new(FailureKind::Unavailable, text);

@@ -18,7 +18,7 @@ use tollgate_schema::{
 };
 
 /// How much is kept.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Retention {
     /// Rows of a stream, in each partition.
     pub stream_rows: u64,
@@ -28,7 +28,7 @@ pub struct Retention {
 }
 
 /// Rows of a stream that wait for an export go beyond [`Retention::stream_rows`], up to a limit.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct KeepForExport {
     pub export: String,
     /// In upper case.
@@ -38,6 +38,17 @@ pub struct KeepForExport {
 }
 
 impl Retention {
+    /// Keeps what the other one keeps, too.
+    pub fn widen(&mut self, other: &Retention) {
+        self.stream_rows = self.stream_rows.max(other.stream_rows);
+        self.sessions_us = self.sessions_us.max(other.sessions_us);
+        for export in &other.exports {
+            if !self.exports.contains(export) {
+                self.exports.push(export.clone());
+            }
+        }
+    }
+
     /// The first row of a stream that stays.
     fn first_of(&self, store: &Store, stream: TableId, next: u64) -> u64 {
         let name = &store.catalog().table(stream).name;

@@ -22,6 +22,8 @@ pub enum FailureKind {
     KeyReused,
     /// Nothing was wrong with it: it may be done another time, or on another node.
     Unavailable,
+    /// The node lost its majority before it learnt whether the call was committed.
+    OutcomeUnknown,
 }
 
 /// The parameter that does not fit.
@@ -32,7 +34,7 @@ pub struct WrongParameter {
     pub position: usize,
 }
 
-/// Why a call failed. The call has changed nothing.
+/// Why a call failed. The call has changed nothing, unless its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub kind: FailureKind,
@@ -74,7 +76,9 @@ impl Failure {
             FailureKind::Constraint => "CONSTRAINT VIOLATION",
             FailureKind::Interrupted => "TRANSACTION INTERRUPTED",
             FailureKind::Internal => "UNEXPECTED FAILURE",
-            FailureKind::KeyReused | FailureKind::Unavailable => return self.text.clone(),
+            FailureKind::KeyReused | FailureKind::Unavailable | FailureKind::OutcomeUnknown => {
+                return self.text.clone();
+            }
         };
         format!("VOLTDB ERROR: {kind}\n  {self}")
     }

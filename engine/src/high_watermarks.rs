@@ -179,6 +179,11 @@ impl PartitionHighWatermarks {
         WatermarkAdvance { streams, logs }
     }
 
+    /// The blocks that were cut and not told are rolled back: if they are committed after all, they are news.
+    pub(crate) fn roll_back(&mut self) {
+        self.streams.iter_mut().for_each(|stream| stream.seen = stream.ends.end(self.partition));
+    }
+
     /// That much is committed.
     pub(crate) fn tell(&self, grown: &WatermarkAdvance) {
         grown.streams.iter().for_each(|(stream, end)| stream.tell(self.partition, *end));

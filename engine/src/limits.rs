@@ -11,3 +11,7 @@ pub const SESSIONS_MAX: u64 = 250_000;
 
 /// Old sessions deleted in each partition at each tick.
 pub const SESSIONS_EXPIRED_PER_TICK_MAX: usize = 1_000;
+
+/// Ticks for which a node that no longer leads waits to hear what became of its last blocks: two seconds.
+/// Then their callers are told that the outcome is unknown.
+pub const OUTCOME_TICKS_MAX: u32 = 40;

@@ -1,8 +1,7 @@
-//! One partition: its rows, its raft group, the block that is being filled and the blocks that are on their
-//! way.
+//! One partition: its rows, the block that is being filled and the blocks that are on their way.
 //!
-//! A state machine without IO: calls, log answers and messages come in, replies and what the replica wants
-//! come out. The leader runs ahead of the commit, so:
+//! A state machine without IO: calls run here, and [`commit`] follows the replicated log. The leader runs
+//! ahead of the commit, so:
 //! - every reply, reads included, leaves only when the block its state came from is committed (invariant 1);
 //! - undo is kept until then; a leader that loses its term rolls back to exactly the committed prefix
 //!   (invariant 2);
@@ -12,22 +11,24 @@
 //!
 //! Runs on: whatever thread holds the executor.
 
+pub(crate) mod commit;
 pub(crate) mod ingest;
 
 use super::{
-    block::{self, Block},
+    block,
     call::{Batch, Call, PartitionId},
     expiry::{Expired, Expiry, Retention},
     failure::{Failure, FailureKind},
     high_watermarks::{HighWatermarks, PartitionHighWatermarks, WatermarkAdvance},
     idempotency::{self, CommittedCall, KeyState},
-    replies::{Replies, ReplyBatcher},
+    replies::Replies,
+    round::RoundError,
     running::Running,
 };
 use crate::limits;
 use tollgate_cluster::{
-    log::Membership,
-    replica::{CommittedEntry, EntryKind, Position, Replica},
+    consensus::{Digest, Tenure},
+    replica::Position,
 };
 use tollgate_procedures::{
     Abort, Results, Tx, builtin::logs, interrupt::Interrupted, procedure::Code, registry::Registered,
@@ -42,7 +43,6 @@ use tollgate_schema::{
 
 pub(crate) use ingest::Observer;
 
-use bytes::Bytes;
 use std::{
     collections::VecDeque,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -57,8 +57,8 @@ pub enum Fatal {
     Block { partition: PartitionId, index: u64, error: block::BlockError },
     #[error("partition {partition}, log index {index}: {error}")]
     Effects { partition: PartitionId, index: u64, error: EffectError },
-    #[error("partition {partition}: a peer sent a snapshot at {index}; this version cannot install one")]
-    SnapshotFromPeer { partition: PartitionId, index: u64 },
+    #[error("log index {index}: {error}")]
+    Round { index: u64, error: RoundError },
     #[error(
         "partition {partition}, log index {index}: the block was written for another schema \
          (fingerprint {found:#010x}, the rows have {expected:#010x})"
@@ -92,7 +92,8 @@ impl CallOutcome {
 /// One partition with the blocks that are not committed yet.
 pub struct Partition {
     pub id: PartitionId,
-    pub replica: Replica,
+    /// While calls may run here.
+    tenure: Option<Tenure>,
     store: Store,
     /// For blocks of before catalogues were part of the data.
     legacy: Arc<LegacyCatalogs>,
@@ -102,30 +103,36 @@ pub struct Partition {
     block_catalog: (Arc<Catalog>, u32),
     open: OpenBlock,
     pending: VecDeque<PendingBlock>,
+    /// Replies without a block of their own, by the proof of leadership that they wait for.
+    reads: VecDeque<(u64, Replies)>,
+    /// Ticks since the last tenure ended.
+    idle_ticks: u32,
     /// Undo reaches back to here: the end of the last committed block.
     committed: Mark,
     /// The store holds what `pending` and `open` say, beyond the committed prefix.
     ahead: bool,
-    applied_index: u64,
+    /// The last committed entry that the rows have.
+    applied: Position,
     last_timestamp_us: i64,
     freezes: Vec<PendingFreeze>,
     expiry: Expiry,
     ends: Option<PartitionHighWatermarks>,
+    /// Ends of logs that go with the next block, whether it writes them or not.
+    untold_logs: Vec<logs::LogEnd>,
     /// Sessions kept here, at most.
     pub sessions_max: u64,
     /// Result tables of the call that runs.
     tables: Vec<u8>,
-    /// Memory of a block that is done with.
-    spare_block: Vec<u8>,
+    /// Takes the views that the nodes compare.
+    pub comparer: Option<Publish>,
 }
-
-/// A block whose memory is kept; larger ones are rare.
-const SPARE_BLOCK_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 struct OpenBlock {
     replies: Replies,
     transactions: u32,
+    /// The nodes compare their copies behind it.
+    is_compared: bool,
 }
 
 struct PendingBlock {
@@ -141,8 +148,19 @@ pub struct FrozenAt {
     pub partition: PartitionId,
     pub position: Position,
     pub timestamp_us: i64,
-    pub members: Membership,
     pub rows: Frozen,
+}
+
+impl FrozenAt {
+    /// Reads all rows. Views are left out: they are made of the others.
+    pub fn digest(&self) -> Digest {
+        let tables = self.rows.catalog().tables.iter().zip(0..).filter(|(table, _)| !table.is_view());
+        Digest {
+            partition: u8::try_from(self.partition).expect("there are at most 256 partitions"),
+            index: self.position.index,
+            tables: tables.map(|(table, id)| (table.name.clone(), self.rows.table_digest(id))).collect(),
+        }
+    }
 }
 
 /// Takes a frozen view once it is committed.
@@ -151,52 +169,61 @@ pub type Publish = Arc<dyn Fn(FrozenAt) + Send + Sync>;
 struct PendingFreeze {
     frozen: FrozenAt,
     publish: Publish,
+    /// The proof of leadership that it still waits for.
+    proof: Option<u64>,
+}
+
+/// Committed rows of a partition: those of a snapshot, or none before the first entry.
+pub struct PartitionState {
+    pub store: Store,
+    pub position: Position,
+    pub timestamp_us: i64,
+}
+
+impl PartitionState {
+    /// Before the first entry of the log.
+    pub fn empty(store: Store) -> PartitionState {
+        PartitionState { store, position: Position { term: 0, index: 0 }, timestamp_us: 0 }
+    }
 }
 
 impl Partition {
-    /// `applied_index`, `timestamp_us`: where `store` stands (a snapshot's position, or 0).
-    pub fn new(
-        id: PartitionId,
-        store: Store,
-        replica: Replica,
-        legacy: Arc<LegacyCatalogs>,
-        applied_index: u64,
-        timestamp_us: i64,
-    ) -> Partition {
+    pub fn new(id: PartitionId, state: PartitionState, legacy: Arc<LegacyCatalogs>) -> Partition {
+        let PartitionState { store, position, timestamp_us } = state;
         let committed = store.mark();
         let expiry = Expiry::new(store.catalog());
         Partition {
             id,
-            replica,
+            tenure: None,
             legacy,
             catalog: store.catalog().clone(),
             block_catalog: (store.catalog().clone(), store.fingerprint()),
             store,
             open: OpenBlock::default(),
             pending: VecDeque::new(),
+            reads: VecDeque::new(),
+            idle_ticks: 0,
             committed,
             ahead: false,
-            applied_index,
+            applied: position,
             last_timestamp_us: timestamp_us,
             freezes: Vec::new(),
             expiry,
             ends: None,
+            untold_logs: Vec::new(),
             sessions_max: limits::SESSIONS_MAX,
             tables: Vec::new(),
-            spare_block: Vec::new(),
+            comparer: None,
         }
     }
 
-    /// Whether calls may run here now. Not while the rows lack what is on its way: blocks that were proposed,
-    /// then rolled back, and may still be committed.
+    /// Whether calls may run here now.
     pub fn serves(&self) -> bool {
-        self.replica.ready_to_lead() && (self.ahead || self.pending.is_empty())
+        self.tenure.is_some()
     }
 
-    /// Whether this member alone decides: no other could know better.
-    pub(crate) fn is_sole_voter(&self) -> bool {
-        let members = self.replica.members();
-        members.voters == [self.replica.member()] && members.voters_outgoing.is_empty()
+    pub(crate) fn tenure(&self) -> Option<Tenure> {
+        self.tenure
     }
 
     pub fn store(&self) -> &Store {
@@ -209,7 +236,7 @@ impl Partition {
     }
 
     pub fn applied_index(&self) -> u64 {
-        self.applied_index
+        self.applied.index
     }
 
     /// The next transaction's time: the clock's, but strictly increasing (invariant 5).
@@ -220,7 +247,7 @@ impl Partition {
 
     /// Whether nothing of it is on its way to the log or to a caller.
     pub(crate) fn is_settled(&self) -> bool {
-        self.pending.is_empty() && self.open.transactions == 0 && self.open.replies.is_empty()
+        self.pending.is_empty() && self.reads.is_empty() && !self.has_block() && self.open.replies.is_empty()
     }
 
     /// Runs one call and keeps its reply with the open block. `running`: where those who watch it see it.
@@ -380,153 +407,6 @@ impl Partition {
         self.store.effect_bytes()
     }
 
-    /// Proposes the open block. Replies without effects leave with the block before them, or at once if all
-    /// is committed and no other member could know better.
-    pub(crate) fn cut(&mut self, reply_batcher: &mut ReplyBatcher) {
-        if self.open.transactions == 0 && self.open.replies.is_empty() {
-            return;
-        }
-        if !self.serves() {
-            self.refuse_open(reply_batcher);
-            return;
-        }
-        if self.open.transactions == 0 && self.is_sole_voter() {
-            let replies = self.reopen(reply_batcher).replies;
-            match self.pending.back_mut() {
-                Some(last) => last.replies.append(replies),
-                None => reply_batcher.add(replies),
-            }
-            return;
-        }
-        let mut bytes = std::mem::take(&mut self.spare_block);
-        block::begin(&mut bytes);
-        self.store.drain_effects_into(&mut bytes);
-        let (catalog, fingerprint) = &self.block_catalog;
-        block::finish(&mut bytes, *fingerprint, self.last_timestamp_us, self.open.transactions);
-        if !Arc::ptr_eq(catalog, self.store.catalog()) {
-            block::changes_catalog(&mut bytes);
-            self.begin_block();
-        }
-        match self.replica.propose(Bytes::from(bytes)) {
-            Ok(position) => {
-                let OpenBlock { replies, .. } = self.reopen(reply_batcher);
-                let (end, grown) = (self.store.mark(), self.grown());
-                self.pending.push_back(PendingBlock { position, end, grown, replies });
-            }
-            // It was not appended anywhere: the state that came of it must go.
-            Err(_) => self.step_down(reply_batcher),
-        }
-    }
-
-    /// Begins the next open block and hands over this one.
-    fn reopen(&mut self, reply_batcher: &mut ReplyBatcher) -> OpenBlock {
-        let next = OpenBlock { replies: reply_batcher.spare(), ..OpenBlock::default() };
-        std::mem::replace(&mut self.open, next)
-    }
-
-    /// This member leads no longer (or never did): back to exactly the committed prefix (invariant 2).
-    pub fn step_down(&mut self, reply_batcher: &mut ReplyBatcher) {
-        if self.ahead {
-            self.store.rollback_to(self.committed);
-            self.begin_block();
-            self.ahead = false;
-        }
-        self.freezes.clear();
-        self.refuse_open(reply_batcher);
-    }
-
-    fn refuse_open(&mut self, reply_batcher: &mut ReplyBatcher) {
-        let open = std::mem::take(&mut self.open);
-        assert!(open.transactions == 0 || !self.ahead, "effects without a leader were rolled back");
-        let text = "not applied: this node does not lead the partition";
-        reply_batcher.add(open.replies.not_applied(text));
-    }
-
-    /// An entry of the group's log is committed and durable.
-    pub(crate) fn committed(
-        &mut self,
-        entry: CommittedEntry,
-        reply_batcher: &mut ReplyBatcher,
-    ) -> Result<(), Fatal> {
-        assert!(entry.position.index > self.applied_index, "entries are committed in order, once");
-        self.applied_index = entry.position.index;
-        if self.pending.front().is_some_and(|block| block.position == entry.position) {
-            let block = self.pending.pop_front().expect("it is the front");
-            if self.ahead {
-                self.store.release_to(block.end);
-                self.committed = block.end;
-                self.ends.iter().for_each(|ends| ends.tell(&block.grown));
-            } else {
-                self.apply(&entry)?;
-            }
-            reply_batcher.add(block.replies);
-        } else {
-            self.overwrite(entry.position, reply_batcher);
-            if entry.kind == EntryKind::Block {
-                self.apply(&entry)?;
-            }
-        }
-        if self.pending.is_empty() && self.open.transactions == 0 {
-            self.ahead = false;
-        }
-        self.replica.applied_to(entry.position.index);
-        self.reuse(entry.data);
-        self.publish_freezes();
-        Ok(())
-    }
-
-    /// Keeps the memory of a block that nobody needs any more for the next one.
-    fn reuse(&mut self, block: Bytes) {
-        if block.len() > self.spare_block.capacity()
-            && block.len() <= SPARE_BLOCK_BYTES_MAX
-            && block.is_unique()
-        {
-            self.spare_block = Vec::from(block);
-        }
-    }
-
-    /// Another leader's entry stands where ours stood: what we proposed there will never be.
-    fn overwrite(&mut self, position: Position, reply_batcher: &mut ReplyBatcher) {
-        while let Some(block) = self.pending.pop_front_if(|b| b.position.index <= position.index) {
-            assert!(!self.ahead, "a leader's own entries are not overwritten while it leads");
-            let text = "not applied: another node took over the partition before this was committed";
-            reply_batcher.add(block.replies.not_applied(text));
-        }
-    }
-
-    fn apply(&mut self, entry: &CommittedEntry) -> Result<(), Fatal> {
-        let (partition, index) = (self.id, entry.position.index);
-        let Block { catalog, timestamp_us, effects, .. } =
-            block::decode(&entry.data).map_err(|error| Fatal::Block { partition, index, error })?;
-        if catalog != self.store.fingerprint() {
-            self.take_legacy_catalog(catalog, index)?;
-        }
-        self.store.apply(&effects).map_err(|error| Fatal::Effects { partition, index, error })?;
-        self.last_timestamp_us = self.last_timestamp_us.max(timestamp_us);
-        self.committed = self.store.mark();
-        self.begin_block();
-        let grown = self.grown();
-        self.ends.iter().for_each(|ends| ends.tell(&grown));
-        Ok(())
-    }
-
-    /// The first versions said in a block only by its fingerprint that there was another catalogue.
-    #[cold]
-    fn take_legacy_catalog(&mut self, found: u32, index: u64) -> Result<(), Fatal> {
-        let (partition, expected) = (self.id, self.store.fingerprint());
-        let catalog = self.legacy.find(found);
-        let catalog = catalog.ok_or(Fatal::Catalog { partition, index, found, expected })?;
-        let taken = self.store.take_catalog(&catalog);
-        taken.map_err(|error| Fatal::CatalogChange { partition, index, error })
-    }
-
-    /// What is written next goes by the catalogue that there is now.
-    fn begin_block(&mut self) {
-        if !Arc::ptr_eq(&self.block_catalog.0, self.store.catalog()) {
-            self.block_catalog = (self.store.catalog().clone(), self.store.fingerprint());
-        }
-    }
-
     /// Expiry and readers go by the tables that there are now.
     fn follow_catalog(&mut self) {
         if Arc::ptr_eq(&self.catalog, self.store.catalog()) {
@@ -536,7 +416,8 @@ impl Partition {
         self.expiry.follow(&self.catalog);
         if let Some(ends) = &mut self.ends {
             ends.follow(&self.catalog);
-            logs::watch(&mut self.store);
+            // The block that changed the catalogue may have written logs before it did.
+            self.untold_logs = logs::watch(&mut self.store);
         }
     }
 
@@ -544,39 +425,24 @@ impl Partition {
     fn grown(&mut self) -> WatermarkAdvance {
         self.follow_catalog();
         let Some(ends) = &mut self.ends else { return WatermarkAdvance::default() };
-        let logs = logs::written(&mut self.store);
+        let mut logs = std::mem::take(&mut self.untold_logs);
+        logs.extend(logs::written(&mut self.store));
         ends.grown(|stream| self.store.stream_bounds(stream).1, logs)
     }
 
     /// From now on the committed ends of streams and logs are told there. Everything here must be committed.
     pub fn tell_high_watermarks(&mut self, shared: Arc<HighWatermarks>) {
         assert!(!self.ahead && self.open.transactions == 0, "what is not committed is not told");
+        self.ends = Some(PartitionHighWatermarks::new(shared, self.id, &self.catalog));
+        self.tell_all_high_watermarks();
+    }
+
+    fn tell_all_high_watermarks(&mut self) {
+        let Some(ends) = &mut self.ends else { return };
+        ends.follow(&self.catalog);
         let logs = logs::watch(&mut self.store);
-        let ends = self.ends.insert(PartitionHighWatermarks::new(shared, self.id, &self.catalog));
         let grown = ends.grown(|stream| self.store.stream_bounds(stream).1, logs);
         ends.tell(&grown);
-    }
-
-    /// Freezes the rows as they stand now; `publish` is called once the block they stand at is committed
-    /// (invariant 9). The open block must have been cut.
-    pub(crate) fn freeze(&mut self, publish: Publish) {
-        assert_eq!(self.open.transactions, 0, "a view stands at a block's end");
-        let position = match self.pending.back() {
-            Some(block) => block.position,
-            None => Position { term: self.replica.term(), index: self.applied_index },
-        };
-        let (partition, timestamp_us) = (self.id, self.last_timestamp_us);
-        let members = self.replica.members().clone();
-        let frozen = FrozenAt { partition, position, timestamp_us, members, rows: self.store.freeze() };
-        self.freezes.push(PendingFreeze { frozen, publish });
-        self.publish_freezes();
-    }
-
-    fn publish_freezes(&mut self) {
-        let applied = self.applied_index;
-        for freeze in self.freezes.extract_if(.., |f| f.frozen.position.index <= applied) {
-            (freeze.publish)(freeze.frozen);
-        }
     }
 
     /// What expiry did to each table with a TTL, but for the server's own.

@@ -65,7 +65,17 @@ impl Replies {
 
     /// What the replies say did not come to be: the same calls, none of which was done, and why.
     pub(crate) fn not_applied(self, text: &str) -> Replies {
-        let failure = Failure::new(FailureKind::Unavailable, text);
+        self.all_failed(&Failure::new(FailureKind::Unavailable, text))
+    }
+
+    /// The same calls, of which nobody here knows whether they were done.
+    pub(crate) fn unknown(self) -> Replies {
+        let text =
+            "the outcome is unknown: this node lost its majority before it heard that the call was committed";
+        self.all_failed(&Failure::new(FailureKind::OutcomeUnknown, text))
+    }
+
+    fn all_failed(self, failure: &Failure) -> Replies {
         let mut failed = Vec::new();
         for (part, range) in self.ranges() {
             let (sink, received_us) = (&part.sink, part.arrival.received_us);

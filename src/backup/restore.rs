@@ -128,14 +128,17 @@ impl<'a> Restorable<'a> {
         let config =
             LogConfig { durability: log::Durability::Async, spares_at_open: 0, ..LogConfig::default() };
         let mut writer = log::open(disk, directory, config)?.writer;
-        let bases = &self.plan.bases;
-        writer.append(&LogBatch { groups: bases.iter().map(|base| base.beginning.clone()).collect() })?;
-        let start_of = |group: u32| bases.get(group as usize)?.beginning.start().map(|start| start.index);
+        let beginnings = self.plan.beginnings();
+        writer.append(&LogBatch { groups: beginnings.clone() })?;
+        let start_of =
+            |group| beginnings.iter().find(|part| part.group == group)?.start().map(|start| start.index);
         let (mut log, mut outcome, mut reached) = (CopiedLog::default(), Ok(()), 0);
         for file in &self.chosen.segments {
             let mut visit = |sequence, parts: Vec<GroupAppend>| {
                 reached = sequence;
-                if sequence > self.plan.last_sequence || outcome.is_err() {
+                if !(self.plan.first_sequence..=self.plan.last_sequence).contains(&sequence)
+                    || outcome.is_err()
+                {
                     return;
                 }
                 let behind = |part: &GroupAppend| part.behind(start_of(part.group)?);

@@ -9,7 +9,7 @@
 use super::protocol::{self, FileState, Offer, OfferedFile, Request};
 use crate::{
     limits,
-    node::{executor::Input, executors::Executors},
+    node::{log_thread, replication::Replication},
     os::clock,
 };
 use anyhow::{Context, Result, bail};
@@ -21,6 +21,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tollgate_cluster::{
+    consensus::GROUP,
     disk::{Disk, DiskFile},
     log::{self, LogFiles},
     replica::FOUNDING_INDEX,
@@ -52,7 +53,8 @@ impl Source {
     /// Opens everything. What was answered before this was called is in it. `request`: what need not be sent.
     pub(crate) fn open(
         data_dir: &Path,
-        executors: &Executors,
+        partitions: u16,
+        replication: &Replication,
         cluster_start_ms: i64,
         disk: &dyn Disk,
         request: &Request,
@@ -69,9 +71,10 @@ impl Source {
             let taken_us = clock::wall_us();
             // Snapshots first: none is ahead of the log (invariant 24).
             let snapshots = open_snapshots(disk, &data_dir.join("snapshots"))?;
-            let log = lend_log(executors)?;
+            let log = lend_log(replication)?;
             let positions: Vec<_> = snapshots.iter().map(|found| (found.group, found.index)).collect();
-            if !covers(&log.starts, &positions) {
+            let start = log.starts.iter().find(|(group, _)| *group == GROUP).map_or(0, |&(_, index)| index);
+            if !covers(start, partitions, &positions) {
                 continue;
             }
             let (mut offered, mut files) = (Vec::new(), Vec::new());
@@ -87,7 +90,7 @@ impl Source {
             let offer = Offer {
                 version: protocol::VERSION,
                 taken_us,
-                partitions: executors.partitions(),
+                partitions,
                 cluster_start_ms,
                 identity,
                 schema,
@@ -149,17 +152,16 @@ fn open_snapshots(disk: &dyn Disk, directory: &Path) -> Result<Vec<SnapshotFile>
     Ok(found)
 }
 
-fn lend_log(executors: &Executors) -> Result<LogFiles> {
+fn lend_log(replication: &Replication) -> Result<LogFiles> {
     let (sender, files) = crossbeam::channel::bounded(1);
-    executors.tell(0, Input::LendLog(sender)).context("the node is stopping")?;
+    replication.ask_log(log_thread::Request::Lend(sender));
     files.recv_timeout(LEND_MAX).context("the log did not answer in time")
 }
 
-/// Whether there is a snapshot for each group whose log begins behind where the group did.
-fn covers(starts: &[(u32, u64)], snapshots: &[(u32, u64)]) -> bool {
-    starts.iter().all(|&(group, start)| {
-        start <= FOUNDING_INDEX || snapshots.iter().any(|&(of, index)| of == group && index >= start)
-    })
+/// Whether each partition has a snapshot that reaches the start of a log that was cut.
+fn covers(start: u64, partitions: u16, snapshots: &[(u32, u64)]) -> bool {
+    let reaches = |partition| snapshots.iter().any(|&(of, index)| of == partition && index >= start);
+    start <= FOUNDING_INDEX || (0..u32::from(partitions)).all(reaches)
 }
 
 /// A file, from where the backup's own copy of it ends, if it has one.
@@ -199,10 +201,10 @@ mod tests {
     use super::covers;
 
     #[test]
-    fn a_log_that_was_cut_needs_a_snapshot_of_each_group() {
-        assert!(covers(&[(0, 1), (1, 1)], &[]), "the log has all of it");
-        assert!(covers(&[(0, 7), (1, 1)], &[(0, 7)]));
-        assert!(covers(&[(0, 7)], &[(0, 3), (0, 9)]));
-        assert!(!covers(&[(0, 7)], &[(0, 6), (1, 9)]), "it was cut for one that was finished since");
+    fn a_log_that_was_cut_needs_a_snapshot_of_each_partition() {
+        assert!(covers(1, 2, &[]), "the log has all of it");
+        assert!(covers(7, 2, &[(0, 7), (1, 8)]));
+        assert!(covers(7, 1, &[(0, 3), (0, 9)]));
+        assert!(!covers(7, 2, &[(0, 6), (1, 9)]), "it was cut for one that was finished since");
     }
 }

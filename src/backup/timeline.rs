@@ -2,15 +2,17 @@
 //!
 //! The log has the changes of all partitions in one order, and a transaction over several of them in one
 //! record. So every beginning of it is a state that there was: that of a moment ends before the first change
-//! that came later.
+//! that came later. In a log of layout 1 each partition has a group of its own; since then all follow one.
 
 use super::Moment;
+use bytes::Bytes;
 use tollgate_cluster::{
-    log::{GroupAppend, LogStart, SnapshotMeta},
+    consensus::{FOUNDER, GROUP},
+    log::{GroupAppend, LogStart, Membership, SnapshotMeta},
     replica::FOUNDING_INDEX,
     snapshot::SnapshotHead,
 };
-use tollgate_engine::block;
+use tollgate_engine::{block, round};
 
 /// Why there is no state of a moment.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -21,6 +23,8 @@ pub(crate) enum Refusal {
     NoSnapshot(u32),
     #[error("record {0} of the log has what is no block: {1}")]
     Block(u64, block::BlockError),
+    #[error("record {0} of the log: {1}")]
+    Round(u64, round::RoundError),
 }
 
 /// Reads the log once, record by record.
@@ -28,6 +32,8 @@ pub(crate) struct Timeline {
     until_us: i64,
     /// Time of the last change so far, at or before `until_us`.
     moment_us: Option<i64>,
+    /// The record at which the log of all partitions began last; 0 in layout 1.
+    first_sequence: u64,
     last_sequence: u64,
     /// A later change was seen.
     ended: bool,
@@ -40,6 +46,7 @@ pub(crate) struct Timeline {
 }
 
 /// What there is of one partition.
+#[derive(Default)]
 struct Course {
     /// Usable ones, oldest first.
     snapshots: Vec<SnapshotHead>,
@@ -61,10 +68,21 @@ pub struct Plan {
     /// Time of the last change in it.
     pub moment_us: i64,
     pub earliest_us: i64,
-    /// The last record of the log that is in it.
+    /// The first and the last record of the log that are in it.
+    pub first_sequence: u64,
     pub last_sequence: u64,
     /// By partition.
     pub bases: Vec<Base>,
+}
+
+impl Plan {
+    /// What the log of each group begins with: it goes back as far as any of its partitions needs.
+    pub fn beginnings(&self) -> Vec<GroupAppend> {
+        let mut parts: Vec<_> = self.bases.iter().map(|base| base.beginning.clone()).collect();
+        parts.sort_by_key(|part| (part.group, part.start().map(|start| start.index)));
+        parts.dedup_by_key(|part| part.group);
+        parts
+    }
 }
 
 /// What a partition begins from.
@@ -88,19 +106,12 @@ impl Timeline {
             let mut snapshots: Vec<_> =
                 snapshots.iter().filter(|head| head.group == group).cloned().collect();
             snapshots.sort_by_key(|head| head.meta.index);
-            Course {
-                snapshots,
-                origin: None,
-                start_index: 0,
-                first_index: None,
-                last_index: 0,
-                vote: GroupAppend::default(),
-                from_us: None,
-            }
+            Course { snapshots, ..Course::default() }
         };
         Timeline {
             until_us: until_us.unwrap_or(i64::MAX),
             moment_us: None,
+            first_sequence: 0,
             last_sequence: 0,
             ended: false,
             seen_us: None,
@@ -112,10 +123,12 @@ impl Timeline {
 
     /// The next record.
     pub(crate) fn record(&mut self, sequence: u64, parts: &[GroupAppend]) {
-        for data in parts.iter().flat_map(GroupAppend::blocks) {
-            match block::decode(data) {
-                Ok(block) => self.seen_us = self.seen_us.max(Some(block.timestamp_us)),
-                Err(error) => drop(self.refusal.get_or_insert(Refusal::Block(sequence, error))),
+        if self.is_settled() {
+            return;
+        }
+        for part in parts {
+            if let Err(refusal) = part.blocks().try_for_each(|data| self.see(sequence, part.group, data)) {
+                self.refusal.get_or_insert(refusal);
             }
         }
         self.ended |= self.seen_us > Some(self.until_us);
@@ -124,10 +137,40 @@ impl Timeline {
             self.moment_us = self.seen_us;
         }
         for part in parts {
-            if let Some(course) = self.partitions.get_mut(part.group as usize) {
-                course.part(part, self.ended, self.seen_us);
+            // The log begins anew behind an upgrade, and behind snapshots of another node.
+            let is_anew = self.first_sequence == 0 || part.start().is_some_and(|start| start.reset);
+            if part.group == GROUP && is_anew {
+                self.first_sequence = sequence;
+                for course in &mut self.partitions {
+                    *course =
+                        Course { snapshots: std::mem::take(&mut course.snapshots), ..Course::default() };
+                }
+            }
+            for (partition, course) in (0..).zip(&mut self.partitions) {
+                if part.group == if self.first_sequence == 0 { partition } else { GROUP } {
+                    course.part(part, self.ended, self.seen_us);
+                }
             }
         }
+    }
+
+    /// Notes the times of the blocks in an entry.
+    fn see(&mut self, sequence: u64, group: u32, data: &Bytes) -> Result<(), Refusal> {
+        let blocks = if group == GROUP {
+            let parts = round::decode(data, self.partitions.len() as u16);
+            parts
+                .map_err(|error| Refusal::Round(sequence, error))?
+                .into_iter()
+                .map(|part| part.block)
+                .collect()
+        } else {
+            vec![data.clone()]
+        };
+        for block in &blocks {
+            let block = block::decode(block).map_err(|error| Refusal::Block(sequence, error))?;
+            self.seen_us = self.seen_us.max(Some(block.timestamp_us));
+        }
+        Ok(())
     }
 
     /// Time of the latest change that was read.
@@ -163,7 +206,13 @@ impl Timeline {
         // Without a change behind them, the snapshots are what there is.
         let snapshots_us = self.partitions.iter().zip(&bases).filter_map(newest).max();
         let moment_us = self.moment_us.max(snapshots_us).unwrap_or(earliest_us);
-        Ok(Plan { moment_us, earliest_us, last_sequence: self.last_sequence, bases })
+        Ok(Plan {
+            moment_us,
+            earliest_us,
+            first_sequence: self.first_sequence,
+            last_sequence: self.last_sequence,
+            bases,
+        })
     }
 }
 
@@ -226,12 +275,13 @@ impl Course {
             index + 1 >= first && index <= self.last_index && head.state_us <= until_us
         };
         let snapshot = self.snapshots.iter().rev().find(usable).map(|head| head.meta.clone());
-        let start = match &snapshot {
-            Some(SnapshotMeta { index, term, members }) => {
-                LogStart { reset: true, index: *index, term: *term, members: members.clone() }
-            }
-            None => self.origin.clone().expect("without a snapshot the log has its beginning"),
+        let (index, term) = match (&snapshot, &self.origin) {
+            (Some(meta), _) => (meta.index, meta.term),
+            (None, Some(origin)) => (origin.index, origin.term),
+            (None, None) => unreachable!("without a snapshot the log has its beginning"),
         };
+        // What is restored is a node alone, whatever cluster wrote it.
+        let start = LogStart { reset: true, index, term, members: Membership::of_voters(&[FOUNDER]) };
         Base { snapshot, beginning: self.vote.beginning(start) }
     }
 }

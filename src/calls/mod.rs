@@ -32,7 +32,9 @@ impl CallError {
                 use Refusal::{Busy, NoLeader, Stopping, WritesRefused};
                 matches!(refusal, WritesRefused(_) | NoLeader(_) | Busy | Stopping)
             }
-            CallError::Failed(failure) => failure.kind == FailureKind::Unavailable,
+            CallError::Failed(failure) => {
+                matches!(failure.kind, FailureKind::Unavailable | FailureKind::OutcomeUnknown)
+            }
         }
     }
 }

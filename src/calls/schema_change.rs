@@ -1,11 +1,16 @@
 //! Changes of the schema while the server runs, one at a time: planned here, done as a transaction over all
 //! partitions, then told to those who work on tables. Never knows: who asks.
 
-use super::{CallError, own, router::CallRouter};
+use super::{
+    CallError,
+    own::{self, Calls},
+    router::{CallRouter, Refusal},
+};
 use crate::{
     node::{
         executors::{Executors, FREEZE_MAX},
         memory_provider::MemoryProvider,
+        replication::Replication,
     },
     os::{
         clock,
@@ -16,7 +21,10 @@ use crate::{
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use tokio::sync::oneshot;
-use tollgate_engine::call::PartitionId;
+use tollgate_engine::{
+    call::PartitionId,
+    failure::{Failure, FailureKind},
+};
 use tollgate_procedures::{
     Abort, Registry, rules,
     schema_change::{PreparationStep, Replaced, SchemaChange, SchemaChangeError},
@@ -40,6 +48,7 @@ pub(crate) trait SchemaUser: Send + Sync {
 pub struct SchemaChanges {
     router: Arc<CallRouter>,
     executors: Executors,
+    replication: Replication,
     memory: MemoryProvider,
     users: Mutex<Vec<Weak<dyn SchemaUser>>>,
     one_at_a_time: tokio::sync::Mutex<()>,
@@ -62,11 +71,13 @@ impl SchemaChanges {
     pub(crate) fn new(
         router: Arc<CallRouter>,
         executors: Executors,
+        replication: Replication,
         memory: MemoryProvider,
     ) -> SchemaChanges {
         SchemaChanges {
             router,
             executors,
+            replication,
             memory,
             users: Mutex::default(),
             one_at_a_time: tokio::sync::Mutex::default(),
@@ -75,7 +86,9 @@ impl SchemaChanges {
 
     /// From now on it is asked and told, for as long as anybody else has it.
     pub(crate) fn tell(&self, user: Weak<dyn SchemaUser>) {
-        self.users.lock().push(user);
+        let mut users = self.users.lock();
+        users.retain(|known| known.strong_count() > 0);
+        users.push(user);
     }
 
     /// Changes the schema as the DDL says; what it says in vain. It goes on when whoever asked is gone: the
@@ -94,6 +107,11 @@ impl SchemaChanges {
         self.begin(Wanted::Pack { pack, only_over }).await
     }
 
+    /// Waits until the schema that this node goes by is known to be committed, and the latest.
+    pub(crate) async fn confirm(&self) -> Result<(), CallError> {
+        Self::run(Calls::in_need(&self.router), &self.router.registry(), Replaced::default()).await
+    }
+
     async fn begin(self: &Arc<Self>, wanted: Wanted) -> Result<Vec<String>, SchemaRefusal> {
         let changes = self.clone();
         tokio::spawn(async move { changes.change(wanted).await }).await.unwrap_or_else(|_| Err(failed()))
@@ -101,7 +119,7 @@ impl SchemaChanges {
 
     async fn change(&self, wanted: Wanted) -> Result<Vec<String>, SchemaRefusal> {
         let _turn = self.one_at_a_time.lock().await;
-        let began = clock::now();
+        let (began, tenure) = (clock::now(), self.replication.leadership().tenure);
         let users: Vec<_> = self.users.lock().iter().filter_map(Weak::upgrade).collect();
         let planner = Planner {
             registry: self.router.registry(),
@@ -117,9 +135,13 @@ impl SchemaChanges {
         if is_prepared {
             (rows_left, change) = self.catch_up(&registry, planner, change).await?;
         }
+        // What another leader wrote meanwhile may be missing from the preparation.
+        if self.replication.leadership().tenure != tenure {
+            return Err(CallError::from(Refusal::NoLeader(0)).into());
+        }
         let planned = clock::now();
         self.router.shared_registry().prepare(next);
-        self.run(&registry, change).await?;
+        Self::run(Calls::new(&self.router), &registry, change).await?;
         tracing::info!(
             prepared_ms = (planned - began).as_millis() as u64,
             transaction_us = planned.elapsed().as_micros() as u64,
@@ -127,7 +149,8 @@ impl SchemaChanges {
             "the schema was changed"
         );
         if is_prepared {
-            self.run(&registry, Replaced::default()).await?;
+            // The change is committed, whatever becomes of this: it only frees the old rows sooner.
+            let _ = Self::run(Calls::in_need(&self.router), &registry, Replaced::default()).await;
         }
         let registry = self.router.registry();
         beside(move || users.iter().for_each(|user| user.follow(&registry))).await?;
@@ -185,11 +208,18 @@ impl SchemaChanges {
     }
 
     /// Brings into the data what the server's schemas declare and it does not have yet. Nobody else calls
-    /// yet.
-    pub(crate) async fn by_schemas(&self) -> Result<(), CallError> {
+    /// yet. `are_newest`: no other node was given newer ones; else the data stays as it is, if the procedures
+    /// can run on it.
+    pub(crate) async fn by_schemas(&self, are_newest: bool) -> Result<(), CallError> {
         let registry = self.router.registry();
         let before = Arc::default();
-        self.run(&registry, Start { registry: registry.clone(), before: Arc::clone(&before) }).await?;
+        // A node that refuses writes has to be able to take over all the same.
+        Self::run(
+            Calls::in_need(&self.router),
+            &registry,
+            Start { registry: registry.clone(), are_newest, before: Arc::clone(&before) },
+        )
+        .await?;
         let (before, catalog) = (before.lock().clone(), self.router.registry().catalog().clone());
         let is_known = |name: &str| before.tables.is_empty() || before.find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_known(&table.name)) {
@@ -203,9 +233,18 @@ impl SchemaChanges {
         Ok(())
     }
 
-    async fn run(&self, registry: &Registry, task: impl Task + 'static) -> Result<(), CallError> {
+    async fn run(
+        mut calls: Calls<'_>,
+        registry: &Registry,
+        task: impl Task + 'static,
+    ) -> Result<(), CallError> {
         let ticket = registry.tasks().put(task);
-        let outcome = own::call(&self.router, None, RunShortTaskEverywhere { number: ticket.number() }).await;
+        let call = RunShortTaskEverywhere { number: ticket.number() };
+        let outcome = async {
+            let place = calls.add(None, &call)?;
+            calls.run().await?.take(place)
+        };
+        let outcome = outcome.await;
         // It may hold the rows of whole tables.
         let task = ticket.task();
         drop(ticket);
@@ -341,7 +380,9 @@ impl Planner {
         pause: &mut dyn FnMut(),
     ) -> Result<usize, SchemaRefusal> {
         let view = self.executors.freeze_one(partition, FREEZE_MAX);
-        let view = view.map_err(|error| SchemaRefusal::User(format!("{error:#}")))?;
+        let view = view.map_err(|error| {
+            CallError::Failed(Failure::new(FailureKind::Unavailable, format!("{error}; please try again")))
+        })?;
         change.prepare(partition, view.rows, pause).map_err(SchemaRefusal::User)
     }
 
@@ -399,6 +440,7 @@ impl Backlog {
 /// have all that its log says.
 struct Start {
     registry: Arc<Registry>,
+    are_newest: bool,
     /// The catalogue that was found.
     before: Arc<Mutex<Arc<Catalog>>>,
 }
@@ -406,6 +448,9 @@ struct Start {
 impl Task for Start {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         *self.before.lock() = stores[0].catalog().clone();
+        if !self.are_newest && self.registry.check(&stores[0].catalog().clone().into()).is_ok() {
+            return Ok(vec![0]);
+        }
         let change = SchemaChange::by_schemas(&self.registry, stores[0], clock::wall_us());
         match change.map_err(|error| Abort::Row(error.to_string()))? {
             Some(mut change) => change.run(stores),

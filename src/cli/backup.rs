@@ -26,6 +26,9 @@ pub(super) struct Backup {
     /// without it, as long as the last one said, or not at all
     #[arg(long, value_name = "TIME", value_parser = moment::duration)]
     keep: Option<Duration>,
+    /// Take what a node has although its cluster has no leader; acknowledged decisions may be missing
+    #[arg(long)]
+    without_leader: bool,
     #[command(flatten)]
     http: Http,
 }
@@ -36,9 +39,11 @@ impl Backup {
         let target = Directory::to_write(&self.dir)?;
         // What is there is read first, which may take long: a wrong address is told before.
         http::get(&self.http.http, "/api/v1/health")?;
+        let path =
+            format!("/api/v1/admin/backup{}", if self.without_leader { "?without-leader" } else { "" });
         let mut ask = |request: &crate::backup::protocol::Request| {
             let request = serde_json::to_vec(request)?;
-            let answer = http::post(&self.http.http, "/api/v1/admin/backup", &request)?;
+            let answer = http::post(&self.http.http, &path, &request)?;
             Ok(Box::new(answer) as Box<dyn std::io::Read>)
         };
         let keep_s = self.keep.map(|keep| keep.as_secs());

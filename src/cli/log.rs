@@ -4,7 +4,11 @@ use super::{
     options,
     output::{Grid, bytes_text, grouped, print_line},
 };
-use crate::node::recover;
+use crate::node::{
+    directory,
+    recover::{self, Blocks},
+    upgrade,
+};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use std::{
@@ -12,6 +16,7 @@ use std::{
     process::ExitCode,
 };
 use tollgate_cluster::{
+    consensus::GROUP,
     disk::{Disk, RealDisk},
     log::{self, LogReport, RecordSummary, RecoveredGroup, Sound},
     snapshot,
@@ -80,9 +85,8 @@ impl Inspect {
 impl Verify {
     fn run(self) -> Result<ExitCode> {
         let Sound { report, groups } = log::verify(&RealDisk, &log_directory(&self.dir)?)?;
-        let snapshots = self.dir.join("snapshots");
-        if snapshots.is_dir() {
-            groups.iter().try_for_each(|group| check_snapshot(group, &snapshots))?;
+        if self.dir.join("snapshots").is_dir() {
+            check_snapshots(&groups, &self.dir)?;
         }
         let (records, entries) = (grouped(report.records), grouped(report.entries));
         print_line(&format!(
@@ -96,13 +100,24 @@ impl Verify {
     }
 }
 
-/// Whether a group's newest whole snapshot and its log belong together.
-fn check_snapshot(group: &RecoveredGroup, snapshots: &Path) -> Result<()> {
-    let newest = snapshot::open_latest(&RealDisk, snapshots, group.group, u64::MAX)?;
+fn check_snapshots(groups: &[RecoveredGroup], data_dir: &Path) -> Result<()> {
+    let snapshots = data_dir.join("snapshots");
+    let Some(log) = groups.iter().find(|group| group.group == GROUP) else {
+        let check =
+            |own: &RecoveredGroup| check_snapshot(own.group, own, &upgrade::blocks_of(own), &snapshots);
+        return groups.iter().try_for_each(check);
+    };
+    let mut partitions = (0..).zip(recover::blocks_by_partition(log, directory::partitions(data_dir)?)?);
+    partitions.try_for_each(|(partition, blocks)| check_snapshot(partition, log, &blocks, &snapshots))
+}
+
+/// Whether a partition's newest whole snapshot and the log belong together.
+fn check_snapshot(partition: u32, log: &RecoveredGroup, blocks: &Blocks, snapshots: &Path) -> Result<()> {
+    let newest = snapshot::open_latest(&RealDisk, snapshots, partition, u64::MAX)?;
     for invalid in &newest.invalid {
         print_line(&format!("{invalid}; an older one and more of the log are used instead"))?;
     }
-    recover::check(group, newest.snapshot.as_ref().map(|snapshot| &snapshot.head))
+    recover::check(log, blocks, newest.snapshot.as_ref().map(|snapshot| &snapshot.head))
 }
 
 /// The directory itself, or its `log`.
@@ -134,7 +149,13 @@ fn record_text(record: &RecordSummary) -> String {
             text.push_str(&format!(", term {term}, vote {vote}, commit {commit}"));
         }
         for entry in &group.entries {
-            let kind = if entry.membership { "membership" } else { "block" };
+            let kind = if entry.membership {
+                "membership"
+            } else if group.group == GROUP {
+                "round"
+            } else {
+                "block"
+            };
             text.push_str(&format!(
                 "\n    entry {} (term {}): {kind}, {} bytes",
                 entry.index, entry.term, entry.data_bytes

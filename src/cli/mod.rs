@@ -4,6 +4,7 @@
 
 mod backup;
 mod call;
+mod cluster;
 mod demo;
 mod explain;
 mod export;
@@ -46,6 +47,7 @@ const EXAMPLES: &str = "\
 Examples:
   tollgate demo                                 a whole metro in one process
   tollgate demo payments                        payments, by rules that you change meanwhile
+  tollgate demo --nodes 3                       a cluster, whose nodes you kill meanwhile
   tollgate init                                 write a commented tollgate.toml
   tollgate serve --config tollgate.toml         start a server
   tollgate new my-store                         a project with procedures of your own
@@ -55,6 +57,7 @@ Examples:
   tollgate rules check packs/payments           what is wrong with rules of your own
   tollgate explain tx1001                       why a payment was refused
   tollgate status                               how the server is
+  tollgate cluster status                       who leads, and who keeps up
   tollgate simulate riders --rate 5000          taps, five thousand a second
   tollgate backup /backups/gate                 copy the state of a running node
 
@@ -72,6 +75,7 @@ enum Command {
     Rules(rules::Rules),
     Explain(explain::Explain),
     Status(status::Status),
+    Cluster(cluster::Cluster),
     Stream(stream::Stream),
     Export(export::Export),
     Simulate(simulate::Simulate),
@@ -149,6 +153,7 @@ fn run(command: Command, registry: Registry) -> Result<ExitCode> {
         Command::Rules(rules) => rules.run(&registry),
         Command::Explain(explain) => explain.run(),
         Command::Status(status) => status.run(),
+        Command::Cluster(cluster) => cluster.run(),
         Command::Stream(stream) => stream.run(),
         Command::Export(export) => export.run(),
         Command::Simulate(simulate) => simulate.run(),

@@ -1,7 +1,7 @@
 //! `tollgate serve`: a server until SIGINT or SIGTERM.
 
 use super::{options, output::log_fields};
-use crate::{config::Config, os::stop::Stop, packs, server::Node};
+use crate::{config::Config, os::stop::Stop, packs, peers::joining, server::Node};
 use anyhow::{Context, Result};
 use clap::Args;
 use std::{
@@ -15,7 +15,7 @@ use tollgate_procedures::Registry;
 use tracing_subscriber::EnvFilter;
 
 /// Start a server; Ctrl-C or SIGTERM stops it cleanly
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(super) struct Serve {
     /// The configuration; without it, tollgate.toml here if there is one, else the defaults
     #[arg(long, short, value_name = "FILE", value_parser = options::path())]
@@ -35,6 +35,12 @@ pub(super) struct Serve {
     /// Port for Kafka clients, in place of the configuration's; 0 picks a free one
     #[arg(long, value_name = "PORT")]
     kafka_port: Option<u16>,
+    /// This node's name in its cluster, in place of the configuration's cluster.name
+    #[arg(long)]
+    name: Option<String>,
+    /// By which name or address others reach this node, in place of the configuration's cluster.host
+    #[arg(long)]
+    host: Option<String>,
 }
 
 /// Read when no --config is given.
@@ -46,6 +52,9 @@ impl Serve {
         let config = self.config()?;
         let stop = Stop::on_signals()?;
         let registry = with_packs(with_schemas(registry, &config.schema)?, &config.packs)?;
+        if !joining::wait_for_cluster(&config, &registry, &stop)? {
+            return Ok(ExitCode::SUCCESS);
+        }
         let node = Node::start(config, Arc::new(registry))?;
         stop.wait();
         tracing::info!("stopping; a second signal ends the process at once");
@@ -53,7 +62,7 @@ impl Serve {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn config(&self) -> Result<Config> {
+    pub(super) fn config(&self) -> Result<Config> {
         let here = PathBuf::from(CONFIG_HERE);
         let file = self.config.as_ref().or_else(|| here.exists().then_some(&here));
         let mut config = file.map_or_else(|| Ok(Config::default()), |path| Config::read(path))?;
@@ -71,6 +80,8 @@ impl Serve {
         if let Some(port) = self.kafka_port {
             config.listen.kafka.set_port(port);
         }
+        config.cluster.name = self.name.clone().unwrap_or(config.cluster.name);
+        config.cluster.host = self.host.clone().unwrap_or(config.cluster.host);
         Ok(config)
     }
 }
@@ -121,6 +132,7 @@ mod tests {
             volt_port: Some(2),
             http_port: None,
             kafka_port: Some(3),
+            ..Serve::default()
         };
         let config = serve.config().unwrap();
         assert_eq!((config.data_dir, config.partitions), ("b".into(), 3));
@@ -137,8 +149,7 @@ mod tests {
         std::fs::write(&path, "").unwrap();
         let creates = |data_dir: PathBuf, create| {
             let (config, data_dir) = (Some(path.clone()), Some(data_dir));
-            let serve =
-                Serve { config, data_dir, create, volt_port: None, http_port: None, kafka_port: None };
+            let serve = Serve { config, data_dir, create, ..Serve::default() };
             serve.config().unwrap().create_data_dir
         };
         assert!(creates(temporary.path().join("data"), false));

@@ -123,10 +123,9 @@ fn state_text(status: &str, reasons: &[String]) -> String {
 fn reasons(health: &Json) -> Vec<String> {
     let list = |key: &str| health[key].as_array().into_iter().flatten();
     let refused = health["writes_refused"].as_str().map(|reason| format!("writes are refused: {reason}"));
-    let without_leader = list("partitions").filter(|partition| partition["leads"] == false);
-    let without_leader =
-        without_leader.map(|partition| format!("partition {} has no leader", partition["partition"]));
-    refused.into_iter().chain(without_leader).chain(list("long_calls").map(long_call_text)).collect()
+    let follows = list("partitions").any(|partition| partition["leads"] == false);
+    let role = follows.then(|| "this node does not lead (see `tollgate cluster status`)".to_string());
+    refused.into_iter().chain(role).chain(list("long_calls").map(long_call_text)).collect()
 }
 
 fn long_call_text(call: &Json) -> String {
@@ -374,7 +373,8 @@ mod tests {
             "partitions": [{ "partition": 0, "leads": true }, { "partition": 1, "leads": false }] });
         assert_eq!(
             health_text(&stuck, false),
-            "degraded: partition 1 has no leader; a call of Stuck from 10.0.0.1:5 has run in partition 3 for 12 s, and \
+            "degraded: this node does not lead (see `tollgate cluster status`); \
+             a call of Stuck from 10.0.0.1:5 has run in partition 3 for 12 s, and \
              can't be ended: nobody is answered there until it ends by itself or the node is restarted, up 1 min 3 s"
         );
         let recovering = json!({ "status": "recovering", "progress": { "blocks": 7, "of": null } });

@@ -1,12 +1,14 @@
 //! The server's configuration: `tollgate.toml`. Unknown keys are errors, so that a misspelt limit is not
 //! ignored.
 
+mod cluster;
 pub(crate) mod export;
 mod kafka;
 mod parse;
 pub(crate) mod schema_registry;
 pub(crate) mod units;
 
+pub use cluster::{ClusterConfig, PeerTlsConfig};
 pub use kafka::{
     ClientCertificateRule, KafkaConfig, Mechanism, Password, TlsConfig, TopicConfig, UserConfig,
 };
@@ -61,6 +63,7 @@ pub struct Config {
     #[serde(deserialize_with = "units::milliseconds")]
     pub sync_interval_ms: u64,
     pub listen: Listen,
+    pub cluster: ClusterConfig,
     pub http: HttpConfig,
     pub limits: Limits,
     pub sessions: SessionConfig,
@@ -198,6 +201,7 @@ impl Default for Config {
             durability: Durability::Sync,
             sync_interval_ms: 200,
             listen: Listen::default(),
+            cluster: ClusterConfig::default(),
             http: HttpConfig::default(),
             limits: Limits::default(),
             sessions: SessionConfig::default(),

@@ -77,7 +77,9 @@ impl ExactlyOnce {
         while !stop.is_stopped() {
             let Err(trouble) = self.session(stop) else { break };
             self.partition_export.restart();
-            if trouble.is_final() {
+            // A leader that was paused may fence its successor before it learns that it has one.
+            let is_passing = self.caller.node.is_in_cluster && matches!(trouble, Trouble::Fenced(_));
+            if trouble.is_final() && !is_passing {
                 return self.partition_export.facts.stops(&trouble.to_string());
             }
             self.wait_after(&trouble, stop);
@@ -100,13 +102,14 @@ impl ExactlyOnce {
             target::producer(&target::transactional_config(&self.export, 2 * COMMIT_ROWS, &self.id))?;
         let partition_exports = std::slice::from_mut(&mut self.partition_export);
         self.topics.find(&self.export, &self.caller, &producer, partition_exports, Some(PROGRESS_TOPIC))?;
+        // Only a leader is answered: one that was deposed is not to fence its successor.
+        self.partition_export.learn_position(&self.caller)?;
         if !self.fence(&producer, stop)? {
             return Ok(());
         }
         let Some(progress) = memory::read(&target::config(&self.export), &self.id, stop)? else {
             return Ok(());
         };
-        self.partition_export.learn_position(&self.caller)?;
         let (first, end) = self.partition_export.bounds(&self.caller)?;
         let (position, reset) = (self.partition_export.position, self.export.reset);
         let begin = verdict::beginning(progress, position, (first, end), reset)?;

@@ -107,7 +107,8 @@ impl ExportFacts {
                 }
             }
         }
-        assert!(self.0.set(partition_exports).is_ok(), "exports begin once");
+        // A node that leads once more counts on.
+        self.0.get_or_init(|| partition_exports);
     }
 
     fn all(&self) -> &[Arc<PartitionExportFacts>] {

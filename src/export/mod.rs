@@ -77,6 +77,8 @@ fn encoder(export: &ExportConfig, def: &TableDef) -> Result<Encoder> {
 pub struct SourceNode {
     /// Milliseconds since 1970; tells its rows from those of another cluster.
     pub cluster_start_ms: i64,
+    /// Another node may have exported a moment ago.
+    pub is_in_cluster: bool,
     pub router: Arc<CallRouter>,
     pub executors: Executors,
     pub high_watermarks: Arc<HighWatermarks>,

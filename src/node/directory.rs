@@ -22,7 +22,45 @@ struct Identity {
     cluster_start_ms: i64,
 }
 
-const VERSION: u32 = 1;
+/// Written once, when the node founds a cluster or joins one. No backup has it: what is restored is a node
+/// alone.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MemberIdentity {
+    /// Random, and never 0.
+    pub(crate) cluster: u64,
+    pub(crate) member: u64,
+    pub(crate) name: String,
+    /// Of the cluster that it joined.
+    pub(crate) cluster_start_ms: Option<i64>,
+}
+
+const MEMBER_IDENTITY: &str = "cluster.toml";
+
+impl MemberIdentity {
+    /// `None`: the directory belongs to no cluster.
+    pub(crate) fn read(directory: &Path) -> Result<Option<MemberIdentity>> {
+        let path = directory.join(MEMBER_IDENTITY);
+        let read = || anyhow::Ok(toml::from_str(&fs::read_to_string(&path)?)?);
+        path.try_exists()?.then(read).transpose().with_context(|| path.display().to_string())
+    }
+
+    /// Makes the directory if there is none. Fails if it has an identity, even one that came meanwhile.
+    pub(crate) fn write(&self, directory: &Path) -> Result<()> {
+        if !is_database(directory) {
+            create(directory)?;
+        }
+        let (draft, path) =
+            (directory.join(format!("member-{}", self.member)), directory.join(MEMBER_IDENTITY));
+        write(directory, &draft, &toml::to_string(self)?)?;
+        let linked = fs::hard_link(&draft, &path);
+        fs::remove_file(&draft)?;
+        linked.and_then(|()| File::open(directory)?.sync_all()).with_context(|| path.display().to_string())
+    }
+}
+
+/// In layout 1 each partition had a raft group of its own.
+const VERSION: u32 = 2;
 const IDENTITY: &str = "identity.toml";
 
 /// An open data directory; no other process has it open.
@@ -30,6 +68,7 @@ pub(crate) struct DataDirectory {
     path: PathBuf,
     is_new: bool,
     pub(crate) cluster_start_ms: i64,
+    pub(crate) member: Option<MemberIdentity>,
     // The lock lasts as long as the file is open.
     _lock: File,
 }
@@ -91,12 +130,15 @@ impl DataDirectory {
         private.with_context(|| format!("{} is not this user's own", path.display()))?;
         let lock = lock(&path)?;
         let is_new = path.join(NEW).exists() && !has_log(&path);
+        let member = MemberIdentity::read(&path)?;
+        check_member(config, member.as_ref(), is_new)?;
         if is_new {
-            make_identity(&path, config)?;
+            let joined_start_ms = member.as_ref().and_then(|member| member.cluster_start_ms);
+            write_identity(&path, config.partitions, joined_start_ms.unwrap_or(clock::wall_us() / 1000))?;
         }
         let Identity { version, partitions, cluster_start_ms } = read_identity(&path)?;
         ensure!(
-            version == VERSION,
+            (1..=VERSION).contains(&version),
             "{}: layout version {version}, this binary knows {VERSION}",
             path.display()
         );
@@ -113,7 +155,7 @@ impl DataDirectory {
              backup (`tollgate restore`, docs/BACKUP.md); if this database never served, remove {0} and make it again",
             path.display()
         );
-        Ok(DataDirectory { path, is_new, cluster_start_ms, _lock: lock })
+        Ok(DataDirectory { path, is_new, cluster_start_ms, member, _lock: lock })
     }
 
     /// Whether it never served.
@@ -121,8 +163,12 @@ impl DataDirectory {
         self.is_new
     }
 
-    /// The log has begun: from now on it must be there.
+    /// The log has begun: from now on it must be there, and it is of this layout.
     pub(crate) fn log_has_begun(&self) -> Result<()> {
+        let Identity { version, partitions, cluster_start_ms } = read_identity(&self.path)?;
+        if version < VERSION {
+            write_identity(&self.path, partitions, cluster_start_ms)?;
+        }
         match fs::remove_file(self.path.join(NEW)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => File::open(&self.path).and_then(|directory| directory.sync_all()),
@@ -150,7 +196,7 @@ pub(crate) fn legacy_schema(data_dir: &Path) -> Option<Arc<Catalog>> {
 }
 
 /// Under another name first, so that a crash leaves either none or all of it.
-fn write(directory: &Path, path: &Path, text: &str) -> Result<()> {
+pub(crate) fn write(directory: &Path, path: &Path, text: &str) -> Result<()> {
     let temporary = path.with_extension("tmp");
     let mut file = File::create(&temporary)?;
     file.write_all(text.as_bytes())?;
@@ -185,12 +231,34 @@ fn read_identity(directory: &Path) -> Result<Identity> {
     }
 }
 
-fn make_identity(directory: &Path, config: &Config) -> Result<()> {
-    let identity = Identity {
-        version: VERSION,
-        partitions: config.partitions,
-        cluster_start_ms: clock::wall_us() / 1000,
-    };
+/// How many partitions the database in a directory has.
+pub(crate) fn partitions(directory: &Path) -> Result<u16> {
+    Ok(read_identity(directory)?.partitions)
+}
+
+/// Whether a server ever ran on that directory.
+pub(crate) fn has_served(directory: &Path) -> bool {
+    has_log(directory) || directory.join(IDENTITY).exists() && !directory.join(NEW).exists()
+}
+
+/// A member's directory is used by that member only: two nodes with one vote could elect two leaders.
+fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) -> Result<()> {
+    let (path, name) = (config.data_dir.display(), &config.cluster.name);
+    match member {
+        Some(member) if member.name != *name => bail!(
+            "{path} is that of the node {:?} of a cluster, and cluster.name is {name:?}. A new node begins with an \
+             empty directory; a node alone is made from a backup (docs/CLUSTER.md)",
+            member.name
+        ),
+        None if is_new && config.cluster.is_on() => {
+            bail!("{path} has neither founded a cluster (`tollgate cluster init`) nor joined one")
+        }
+        _ => Ok(()),
+    }
+}
+
+fn write_identity(directory: &Path, partitions: u16, cluster_start_ms: i64) -> Result<()> {
+    let identity = Identity { version: VERSION, partitions, cluster_start_ms };
     write(directory, &directory.join(IDENTITY), &toml::to_string(&identity)?)
 }
 

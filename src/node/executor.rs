@@ -1,12 +1,12 @@
-//! An executor: what owns some of the partitions. In a round it takes the log's answers and the batches in
-//! its mailbox, runs them on its [`Engine`], sends what must be durable to the log thread and what is durable
-//! to the front ends. Never blocks on disk or socket.
+//! An executor: what owns some of the partitions. In a round it takes the log's news and the batches in
+//! its mailbox, runs them on its [`Engine`], proposes what they changed to the log and sends what is
+//! committed to the front ends. Never blocks on disk or socket.
 //!
 //! Runs on: whatever thread holds it.
 
 use super::{
+    backlog::EventBatch,
     executors::Executors,
-    log_thread::{self, Submission},
     mailbox::{Done, Mailbox, RunOn, Worker},
     status_board::StatusBoard,
     stream_slice::SliceRequest,
@@ -14,18 +14,18 @@ use super::{
     watchdog::Watchdog,
 };
 use crate::{limits, os::clock};
-use bytes::Bytes;
 use crossbeam::channel::Sender;
-use parking_lot::MutexGuard;
+use parking_lot::{MutexGuard, RwLock};
 use std::{sync::Arc, time::Duration};
-use tollgate_cluster::log::{LogFiles, SnapshotMeta};
+use tokio::sync::oneshot;
+use tollgate_cluster::consensus::ReplicatedLog;
 use tollgate_engine::{
     call::{Batch, PartitionId, Target},
-    engine::{Engine, Flushed, LongCallRun},
+    engine::{Engine, Freshness, LongCallRun},
     expiry::Retention,
     high_watermarks::HighWatermarks,
     long_calls::ShortProcedures,
-    partition::{Fatal, Partition, Publish},
+    partition::{Fatal, Partition, PartitionState, Publish},
 };
 
 /// What an executor is asked: a closed list.
@@ -39,6 +39,7 @@ pub enum Input {
     /// Freeze one partition of this executor's; the view is published once it is committed.
     Freeze {
         partition: PartitionId,
+        freshness: Freshness,
         publish: Publish,
     },
     /// Publish what operators are shown now, memory too, and say so.
@@ -50,14 +51,12 @@ pub enum Input {
     Advance {
         partition: PartitionId,
     },
-    /// Have the log thread lend the log's files, with all that was answered before.
-    LendLog(Sender<LogFiles>),
-    /// The partition's snapshot is durable; the log up to `cut` may go.
-    Compact {
+    /// Have all nodes compare their copies of the partition.
+    Compare {
         partition: PartitionId,
-        snapshot: SnapshotMeta,
-        cut: Option<SnapshotMeta>,
     },
+    /// Say whether that holds, once all that came before is taken.
+    Check(fn(&Engine) -> bool, oneshot::Sender<bool>),
     /// A long call is over: its partitions, with what it counted.
     Returned(Box<Engine>),
     /// Partitions of this executor's that were away for a call over all.
@@ -70,22 +69,22 @@ impl Input {
     fn partition(&self) -> Option<PartitionId> {
         match self {
             Input::Slice(request) => Some(request.wanted.partition),
-            Input::Freeze { partition, .. }
-            | Input::Advance { partition }
-            | Input::Compact { partition, .. } => Some(*partition),
+            Input::Freeze { partition, .. } | Input::Advance { partition } | Input::Compare { partition } => {
+                Some(*partition)
+            }
             _ => None,
         }
     }
 }
 
-/// What the log thread answers.
-pub struct Durable {
-    pub acks: Vec<(PartitionId, u64)>,
-    /// How many of this executor's submissions are done with it.
-    pub submissions: usize,
+/// What an executor is told of the replicated log, in order.
+pub enum News {
+    Log(Arc<EventBatch>),
+    /// Another node's snapshot of one of its partitions.
+    Snapshot(PartitionId, Box<PartitionState>),
 }
 
-/// Where an executor's inputs and the log's answers wait.
+/// Where an executor's inputs and the log's news wait.
 pub(crate) type ExecutorMailbox = Mailbox<Executor>;
 
 /// What the executors of a node share.
@@ -98,19 +97,19 @@ pub struct ExecutorContext {
     pub watchdog: Arc<Watchdog>,
     pub short_procedures: Arc<ShortProcedures>,
     /// What expiry goes by.
-    pub retention: Retention,
+    pub retention: Arc<RwLock<Retention>>,
+    /// Another node may lead.
+    pub is_in_cluster: bool,
 }
 
 /// One executor: the engine of its partitions, and the channels by which its results leave.
 pub struct Executor {
     number: usize,
     engine: Engine,
-    log: Sender<log_thread::Request>,
+    log: Box<dyn ReplicatedLog + Send>,
     /// The other executors' mailboxes, for the first one.
     others: Vec<Arc<ExecutorMailbox>>,
     context: Arc<ExecutorContext>,
-    /// Submissions the log has not answered.
-    in_flight: usize,
     /// Batches that were taken and are about to run together.
     gathered: Vec<Batch>,
     /// How many of them came from the mailbox, which has room for others then.
@@ -128,7 +127,7 @@ const MEMORY_TICKS: u64 = 20;
 
 impl Worker for Executor {
     type Input = Input;
-    type Answer = Durable;
+    type Answer = News;
 
     fn weight(input: &Input) -> usize {
         match input {
@@ -138,9 +137,7 @@ impl Worker for Executor {
     }
 
     fn step(&mut self, mailbox: &ExecutorMailbox) -> Result<Done, Fatal> {
-        while let Some(durable) = mailbox.answers.pop() {
-            self.take_durable(durable);
-        }
+        self.take_news(mailbox)?;
         if std::mem::take(&mut self.looks_again) {
             for input in std::mem::take(&mut self.postponed) {
                 self.take(mailbox, input)?;
@@ -158,10 +155,10 @@ impl Worker for Executor {
                 None => break,
             }
         }
-        self.run_gathered(mailbox)?;
-        self.flush(self.in_flight < limits::LOG_BATCHES_IN_FLIGHT_MAX)?;
-        self.begin_long_calls()?;
-        let is_done = self.stopping && self.in_flight == 0 && self.engine.is_complete();
+        self.run_gathered(mailbox);
+        self.flush(self.engine.rounds_in_flight() < limits::LOG_BATCHES_IN_FLIGHT_MAX);
+        self.begin_long_calls();
+        let is_done = self.stopping && self.engine.rounds_in_flight() == 0 && self.engine.is_complete();
         Ok(if is_done { Done::ForGood } else { Done::ForNow })
     }
 
@@ -169,7 +166,10 @@ impl Worker for Executor {
         self.ticks += 1;
         self.looks_again = !self.postponed.is_empty();
         self.engine.tick();
-        self.engine.expire(clock::wall_us(), &self.context.retention);
+        self.engine.expire(clock::wall_us(), &self.context.retention.read());
+        if self.context.is_in_cluster {
+            self.engine.follow_leader_s_catalog();
+        }
         self.context.board.publish(self.number, &self.engine, self.ticks.is_multiple_of(MEMORY_TICKS));
     }
 }
@@ -178,7 +178,7 @@ impl Executor {
     pub fn new(
         number: usize,
         mut engine: Engine,
-        log: Sender<log_thread::Request>,
+        log: Box<dyn ReplicatedLog + Send>,
         context: Arc<ExecutorContext>,
     ) -> Executor {
         engine.measure_by(clock::stopwatch_ns);
@@ -192,7 +192,6 @@ impl Executor {
             log,
             others,
             context,
-            in_flight: 0,
             gathered: Vec::new(),
             taken: 0,
             postponed: Vec::new(),
@@ -202,26 +201,19 @@ impl Executor {
         }
     }
 
-    fn take_durable(&mut self, durable: Durable) {
-        for (partition, number) in durable.acks {
-            self.engine.persisted(partition, number);
+    /// A follower that catches up always has news, and the thread that holds it has other work, too.
+    fn take_news(&mut self, mailbox: &ExecutorMailbox) -> Result<(), Fatal> {
+        for news in std::iter::from_fn(|| mailbox.answers.pop()).take(limits::NEWS_PER_LOOP_MAX) {
+            match news {
+                News::Log(batch) => batch.events.iter().try_for_each(|event| self.engine.hear(event))?,
+                News::Snapshot(partition, state) => self.engine.install(partition, state)?,
+            }
         }
-        self.in_flight -= durable.submissions;
-    }
-
-    fn flush(&mut self, room: bool) -> Result<(), Fatal> {
-        let flushed = self.engine.flush(room)?;
-        self.submit(flushed);
         Ok(())
     }
 
-    /// Gives the log what the replicas want written.
-    pub(crate) fn submit(&mut self, flushed: Flushed) {
-        if !flushed.log.is_empty() {
-            let submission = Submission { executor: self.number, batch: flushed.log, acks: flushed.acks };
-            // The log thread outlives the executors; if it is gone, the process is ending.
-            self.in_flight += usize::from(self.log.send(log_thread::Request::Append(submission)).is_ok());
-        }
+    fn flush(&mut self, room: bool) {
+        self.engine.flush(&mut *self.log, room);
     }
 
     /// Takes one input. Calls are only gathered, so that those of many small batches run as one.
@@ -243,17 +235,20 @@ impl Executor {
             }
             _ => {}
         }
-        self.run_gathered(mailbox)?;
+        self.run_gathered(mailbox);
         match input {
             Input::Calls(_) | Input::Slice(_) => unreachable!("they were taken above"),
             Input::FreezeAll(publish) => {
-                if !self.with_all(|engine| engine.freeze_all(&publish))? {
+                if !self.with_all(|engine, log| engine.freeze(log, Target::All, Freshness::Latest, &publish))
+                {
                     self.postponed.push(Input::FreezeAll(publish));
                 }
             }
             Input::Returned(guest) => self.take_back(*guest)?,
-            Input::Home(partitions) => self.welcome(partitions),
-            Input::Freeze { partition, publish } => self.engine.freeze(partition, publish),
+            Input::Home(partitions) => self.welcome(partitions)?,
+            Input::Freeze { partition, freshness, publish } => {
+                self.engine.freeze(&mut *self.log, Target::Partition(partition), freshness, &publish);
+            }
             Input::PublishFacts { done } => {
                 self.context.board.publish(self.number, &self.engine, true);
                 // Whoever asked may have given up.
@@ -265,13 +260,11 @@ impl Executor {
                     partition.joined();
                 }
             }
-            // If the log thread is gone, whoever asked hears of that.
-            Input::LendLog(files) => drop(self.log.send(log_thread::Request::Lend(files))),
-            Input::Compact { partition, snapshot, cut } => {
-                let partition = self.engine.partition_mut(partition).expect("its owner is asked");
-                partition.replica.set_snapshot(&snapshot, Bytes::new());
-                cut.iter().for_each(|cut| partition.replica.compact(cut));
+            Input::Compare { partition } => {
+                self.engine.partition_mut(partition).expect("its owner is asked").compare();
             }
+            // Whoever asked may have given up.
+            Input::Check(holds, answer) => _ = answer.send(holds(&self.engine)),
             Input::Stop => self.stopping = true,
         }
         Ok(())
@@ -281,23 +274,22 @@ impl Executor {
         self.gathered.iter().map(|batch| batch.calls.len()).sum()
     }
 
-    fn run_gathered(&mut self, mailbox: &ExecutorMailbox) -> Result<(), Fatal> {
+    fn run_gathered(&mut self, mailbox: &ExecutorMailbox) {
         if self.gathered.is_empty() {
-            return Ok(());
+            return;
         }
         let mut batches = std::mem::take(&mut self.gathered);
         mailbox.room.add_permits(std::mem::take(&mut self.taken));
         let now_us = clock::wall_us();
         if !Engine::wants_all(&batches) {
             self.engine.run(&batches, now_us);
-        } else if self.has_postponed_calls() || !self.with_all(|engine| engine.run(&batches, now_us))? {
+        } else if self.has_postponed_calls() || !self.with_all(|engine, _| engine.run(&batches, now_us)) {
             let over_all = batches.iter_mut().filter_map(take_calls_over_all);
             self.postponed.extend(over_all.map(Input::Calls));
             self.engine.run(&batches, now_us);
         }
         batches.clear();
         self.gathered = batches;
-        Ok(())
     }
 
     /// Whether calls over all partitions wait: those that come after them do, too.
@@ -307,17 +299,17 @@ impl Executor {
         has_some
     }
 
-    /// Does something with every partition of the node here, and cuts what was changed into one record of the
+    /// Does something with every partition of the node here, and cuts what was changed into one round of the
     /// log before the partitions go home. Nobody else holds the other executors meanwhile; nobody waits for
     /// this mailbox there. False: some partition is away, and nothing was done.
-    fn with_all(&mut self, work: impl FnOnce(&mut Engine)) -> Result<bool, Fatal> {
+    fn with_all(&mut self, work: impl FnOnce(&mut Engine, &mut dyn ReplicatedLog)) -> bool {
         assert_eq!(self.number, 0, "the first executor coordinates");
         let others = self.others.clone();
         let mut lenders: Vec<_> = others.iter().map(|mailbox| mailbox.visit()).collect();
         if !self.are_all_complete(&lenders) {
             drop(lenders);
             others.iter().for_each(|mailbox| mailbox.visited());
-            return Ok(false);
+            return false;
         }
         let mut homes = Vec::new();
         for lender in lenders.iter_mut().filter_map(|seat| seat.as_mut()) {
@@ -325,9 +317,9 @@ impl Executor {
             homes.push(partitions.iter().map(|partition| partition.id).collect::<Vec<_>>());
             self.engine.take_in(partitions);
         }
-        work(&mut self.engine);
+        work(&mut self.engine, &mut *self.log);
         if !homes.is_empty() {
-            self.flush(true)?;
+            self.flush(true);
         }
         for (lender, ids) in lenders.iter_mut().filter_map(|seat| seat.as_mut()).zip(homes) {
             lender.engine.take_in(self.engine.take_out(&ids));
@@ -335,7 +327,7 @@ impl Executor {
         drop(lenders);
         // Whoever brought work meanwhile found the executor taken.
         others.iter().for_each(|mailbox| mailbox.visited());
-        Ok(true)
+        true
     }
 
     fn are_all_complete(&self, lenders: &[MutexGuard<'_, Option<Executor>>]) -> bool {
@@ -344,15 +336,15 @@ impl Executor {
     }
 
     /// Has the long calls whose partitions have settled run on threads of their own.
-    fn begin_long_calls(&mut self) -> Result<(), Fatal> {
+    fn begin_long_calls(&mut self) {
         for departure in self.engine.depart() {
             self.send_away(departure);
         }
         if !self.engine.wants_to_depart_with_all() {
-            return Ok(());
+            return;
         }
         // What is under way is in the log before the partitions leave.
-        self.flush(true)?;
+        self.flush(true);
         let others = self.others.clone();
         let mut lenders: Vec<_> = others.iter().map(|mailbox| mailbox.visit()).collect();
         if self.are_all_complete(&lenders) {
@@ -363,7 +355,6 @@ impl Executor {
         }
         drop(lenders);
         others.iter().for_each(|mailbox| mailbox.visited());
-        Ok(())
     }
 
     /// Runs a long call on a thread of its own, or here if there can't be one.
@@ -386,7 +377,7 @@ impl Executor {
         }
     }
 
-    /// The partitions of a long call are back. What it changed in several becomes one record of the log
+    /// The partitions of a long call are back. What it changed in several becomes one round of the log
     /// before they go home.
     fn take_back(&mut self, mut guest: Engine) -> Result<(), Fatal> {
         self.engine.counters.add(&guest.counters);
@@ -394,12 +385,12 @@ impl Executor {
         let (own, others): (Vec<_>, Vec<_>) =
             guest.lend().into_iter().partition(|partition| executors.owner_of(partition.id) == self.number);
         let ids: Vec<PartitionId> = others.iter().map(|partition| partition.id).collect();
-        self.welcome(own);
+        self.welcome(own)?;
         if ids.is_empty() {
             return Ok(());
         }
         self.engine.take_in(others);
-        self.flush(true)?;
+        self.flush(true);
         for (mailbox, executor) in self.others.iter().zip(1..) {
             let at_home = |id: &PartitionId| executors.owner_of(*id) == executor;
             let ids: Vec<PartitionId> = ids.iter().copied().filter(at_home).collect();
@@ -408,8 +399,8 @@ impl Executor {
         Ok(())
     }
 
-    fn welcome(&mut self, partitions: Vec<Partition>) {
-        let waiting = self.engine.take_back(partitions);
+    fn welcome(&mut self, partitions: Vec<Partition>) -> Result<(), Fatal> {
+        let waiting = self.engine.take_back(partitions)?;
         self.gathered.extend(waiting);
         // Calls that were postponed came after those, and before all that is still to come.
         for input in std::mem::take(&mut self.postponed) {
@@ -419,6 +410,7 @@ impl Executor {
             }
         }
         self.looks_again = true;
+        Ok(())
     }
 }
 

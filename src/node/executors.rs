@@ -8,7 +8,11 @@ use super::{
 use crate::os::clock;
 use anyhow::Context;
 use std::{sync::Arc, time::Duration};
-use tollgate_engine::{call::PartitionId, partition::FrozenAt};
+use tollgate_engine::{
+    call::PartitionId,
+    engine::{Engine, Freshness},
+    partition::FrozenAt,
+};
 
 /// A handle to all executors of the node. Cheap to clone.
 #[derive(Clone)]
@@ -84,11 +88,36 @@ impl Executors {
 
     /// A committed view of one partition that has everything that was answered before this was called.
     pub fn freeze_one(&self, partition: PartitionId, longest: Duration) -> anyhow::Result<FrozenAt> {
+        self.freeze(partition, Freshness::Latest, longest)
+    }
+
+    /// A committed view of one partition.
+    pub fn freeze(
+        &self,
+        partition: PartitionId,
+        freshness: Freshness,
+        longest: Duration,
+    ) -> anyhow::Result<FrozenAt> {
         let (sender, view) = crossbeam::channel::bounded(1);
         let publish = Arc::new(move |frozen| drop(sender.try_send(frozen)));
-        let freeze = Input::Freeze { partition, publish };
+        let freeze = Input::Freeze { partition, freshness, publish };
         self.tell(self.owner_of(partition), freeze).context("the executor is gone")?;
         view.recv_timeout(longest).with_context(|| format!("partition {partition} did not answer in time"))
+    }
+
+    /// Waits until that has held of each engine.
+    pub async fn wait_for(&self, holds: fn(&Engine) -> bool) -> Result<(), ExecutorStopped> {
+        for executor in 0..self.count() {
+            loop {
+                let (answer, has_held) = tokio::sync::oneshot::channel();
+                self.tell(executor, Input::Check(holds, answer))?;
+                if has_held.await.map_err(|_| ExecutorStopped)? {
+                    break;
+                }
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        }
+        Ok(())
     }
 
     /// Has every executor publish its facts now, memory too. What came in time is published; the rest is as

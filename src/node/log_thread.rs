@@ -1,7 +1,7 @@
 //! The log thread: takes every batch that waits, writes them, syncs once, answers. The only thread that waits
 //! for the disk while replies wait for it.
 
-use super::{executor::Durable, executors::Executors, linger::Linger, status_board::StatusBoard};
+use super::{linger::Linger, status_board::StatusBoard};
 use crate::os::clock;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use std::{
@@ -9,31 +9,27 @@ use std::{
     time::{Duration, Instant},
 };
 use tollgate_cluster::log::{LogBatch, LogError, LogFiles, LogWriter};
-use tollgate_engine::call::PartitionId;
 
 /// What the log thread is asked: a closed list.
-pub enum Request {
-    Append(Submission),
+pub(crate) enum Request {
+    Append(LogBatch),
     /// Sync all that was appended so far, with async durability too, and say so.
     Sync(Sender<()>),
     /// Sync likewise, and lend the log's files to somebody who copies them.
     Lend(Sender<LogFiles>),
+    Stop,
 }
 
-/// One round of one executor.
-pub struct Submission {
-    pub executor: usize,
-    pub batch: LogBatch,
-    /// Whom to answer: partition and ready number.
-    pub acks: Vec<(PartitionId, u64)>,
-}
+/// No more is added to a record that has so much: a follower may get any amount at once.
+const RECORD_BYTES: usize = 64 << 20;
 
-/// Runs until nobody is left to ask. An error is final: nothing may be promised after a failed sync, so the
-/// process ends (invariant 14). `sync_every`: for a writer that does not sync each append itself.
+/// Runs until it is told to stop. `persisted` takes the ready number of each record. An error is final:
+/// nothing may be promised after a failed sync, so the process ends (invariant 14). `sync_every`: for a
+/// writer that does not sync each append itself.
 pub(crate) fn run(
     mut writer: LogWriter,
     requests: Receiver<Request>,
-    executors: Executors,
+    persisted: impl Fn(u64),
     board: Arc<StatusBoard>,
     sync_every: Option<Duration>,
 ) -> Result<(), LogError> {
@@ -48,7 +44,7 @@ pub(crate) fn run(
         match first {
             Ok(Request::Append(first)) => {
                 let began = clock::now();
-                waiting = write_round(&mut writer, first, &requests, &executors, &board)?;
+                waiting = write_round(&mut writer, first, &requests, &persisted, &board)?;
                 let ended = clock::now();
                 due.appended(ended);
                 if sync_every.is_none() {
@@ -70,6 +66,7 @@ pub(crate) fn run(
                 Request::Append(_) => unreachable!("it was written"),
                 Request::Sync(done) => drop(done.send(())),
                 Request::Lend(files) => drop(files.send(writer.lend()?)),
+                Request::Stop => return Ok(()),
             }
         }
     }
@@ -92,27 +89,20 @@ fn gather(requests: &Receiver<Request>, until: Instant) {
 /// a sync.
 fn write_round(
     writer: &mut LogWriter,
-    first: Submission,
+    mut batch: LogBatch,
     requests: &Receiver<Request>,
-    executors: &Executors,
+    persisted: &dyn Fn(u64),
     board: &StatusBoard,
 ) -> Result<Vec<Request>, LogError> {
-    let mut batch = first.batch;
     let mut waiting = Vec::new();
-    let mut done: Vec<Durable> =
-        (0..executors.count()).map(|_| Durable { acks: Vec::new(), submissions: 0 }).collect();
-    let mut note = |executor: usize, acks: Vec<(PartitionId, u64)>| {
-        done[executor].submissions += 1;
-        for ack in acks {
-            done[executors.owner_of(ack.0)].acks.push(ack);
-        }
-    };
-    note(first.executor, first.acks);
-    while let Ok(next) = requests.try_recv() {
+    let mut bytes = batch.data_bytes();
+    while bytes < RECORD_BYTES
+        && let Ok(next) = requests.try_recv()
+    {
         match next {
             Request::Append(next) => {
-                batch.groups.extend(next.batch.groups);
-                note(next.executor, next.acks);
+                bytes += next.data_bytes();
+                batch.groups.extend(next.groups);
             }
             request => waiting.push(request),
         }
@@ -120,14 +110,7 @@ fn write_round(
     let started = clock::now();
     writer.append(&batch)?;
     let took_us = started.elapsed().as_micros() as u64;
-    // Before the executors hear of it: they use the blocks' memory again, unless somebody else still holds
-    // it.
-    drop(batch);
-    for (mailbox, durable) in executors.mailboxes().iter().zip(done) {
-        if durable.submissions > 0 || !durable.acks.is_empty() {
-            mailbox.answer(durable);
-        }
-    }
+    persisted(batch.ready_number());
     let mut facts = board.log.lock();
     facts.stats = writer.stats();
     facts.syncs += 1;
@@ -162,7 +145,6 @@ impl SyncDue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::executor::ExecutorMailbox;
     use bytes::Bytes;
     use crossbeam::channel::unbounded;
     use std::path::Path;
@@ -180,20 +162,17 @@ mod tests {
             LogConfig { durability: log::Durability::Async, spares_at_open: 0, ..LogConfig::default() };
         let opened = log::open(Arc::new(disk.clone()), path, config.clone()).expect("an empty log");
         let (requests, queue) = unbounded();
-        let mailbox = Arc::new(ExecutorMailbox::new(Arc::default()));
-        let executors = Executors::new(vec![mailbox.clone()], 1);
+        let (answer, answers) = unbounded();
+        let persisted = move |number| answer.send(number).expect("somebody waits");
         let hour = Duration::from_secs(3600);
         let thread =
-            std::thread::spawn(move || run(opened.writer, queue, executors, Arc::default(), Some(hour)));
+            std::thread::spawn(move || run(opened.writer, queue, persisted, Arc::default(), Some(hour)));
         let append = |first_index| {
             let batch = LogBatch {
                 groups: vec![GroupAppend::of_blocks(0, 1, first_index, vec![Bytes::from_static(b"block")])],
             };
-            let submission = Submission { executor: 0, batch, acks: vec![(0, first_index)] };
-            requests.send(Request::Append(submission)).expect("it runs");
-            while mailbox.answers.pop().is_none() {
-                std::thread::yield_now();
-            }
+            requests.send(Request::Append(batch)).expect("it runs");
+            answers.recv().expect("an answer");
         };
         let survive = || {
             let after = Arc::new(disk.after_crash(Keep::Durable, 1));

@@ -53,6 +53,8 @@ pub enum RunOn {
     NetThread,
     /// The worker's own thread: the helper has enough to do.
     Owner,
+    /// The same, when it next wakes by itself: nobody waits for it.
+    NextTick,
 }
 
 /// The inputs of one worker, which are put in by many threads and done by whichever of them holds the worker.
@@ -116,9 +118,9 @@ impl<W: Worker> Mailbox<W> {
     }
 
     /// Puts an answer down. Who holds the executor sees it before the next input.
-    pub fn answer(&self, answer: W::Answer) {
+    pub fn answer(&self, answer: W::Answer, by: RunOn) {
         self.answers.push(answer);
-        self.call(RunOn::NetThread);
+        self.call(by);
     }
 
     fn call(&self, by: RunOn) {
@@ -128,6 +130,7 @@ impl<W: Worker> Mailbox<W> {
             return;
         }
         match by {
+            RunOn::NextTick => {}
             RunOn::NetThread if self.helper.call() => {}
             RunOn::NetThread | RunOn::Owner => self.wake_owner(),
         }
@@ -410,7 +413,7 @@ mod tests {
         for number in numbers {
             let by = only.unwrap_or(if rng.random() { RunOn::Owner } else { RunOn::NetThread });
             match rng.random_range(0..10) {
-                0 => mailbox.answer(number),
+                0 => mailbox.answer(number, by),
                 _ => assert!(mailbox.put(Some(number), by)),
             }
             if rng.random_ratio(1, 20) {

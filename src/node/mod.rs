@@ -1,9 +1,11 @@
 //! The threads around the engine: [`executor`]s with their [`mailbox`]es, [`log_thread`], [`snapshot_thread`]
 //! and [`watchdog`]; [`executors`], what others ask of them; [`status_board`], where they say how they are;
-//! the data [`directory`] and how it is [`recover`]ed.
+//! [`replication`], the log that they share, with its `backlog`; the data [`directory`] with its
+//! [`snapshot_files`], how it is [`recover`]ed, and the [`upgrade`] of an old one.
 //!
 //! It never knows: a protocol.
 
+mod backlog;
 pub(crate) mod directory;
 pub(crate) mod executor;
 pub(crate) mod executors;
@@ -13,8 +15,11 @@ pub(crate) mod mailbox;
 pub(crate) mod memory_provider;
 pub mod recover;
 pub mod recovery_progress;
+pub(crate) mod replication;
+pub mod snapshot_files;
 pub mod snapshot_thread;
 pub(crate) mod status_board;
 pub(crate) mod stream_slice;
 pub(crate) mod thread;
+pub(crate) mod upgrade;
 pub(crate) mod watchdog;

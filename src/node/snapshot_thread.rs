@@ -1,13 +1,15 @@
 //! The snapshot thread: when the log has grown enough, or when asked, it writes every partition's frozen rows
 //! to disk, then lets the log go that the snapshot before them made needless. Executors give it a few
-//! pointers and go on.
+//! pointers and go on. It also takes in the snapshots that were fetched from another node.
 
 use super::{
-    executor::Input,
+    executor::{Input, News},
     executors::{Executors, FREEZE_MAX},
     log_thread,
+    mailbox::RunOn,
     memory_provider::MemoryProvider,
-    recover,
+    replication::Replication,
+    snapshot_files::SnapshotFiles,
     status_board::StatusBoard,
     thread::{join, spawn},
 };
@@ -16,7 +18,6 @@ use crate::{
     os::{clock, stop::Stop, threads::lower_priority, usage},
 };
 use anyhow::{Context, Result};
-use bytes::Bytes;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use serde::Serialize;
 use std::{
@@ -26,18 +27,24 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant},
 };
-use tollgate_cluster::{
-    disk::{self, Disk},
-    log::{SnapshotMeta, SpareMaker},
-    replica::Position,
-    snapshot::{self, Kept, Snapshot, SnapshotError, SnapshotHead, SnapshotWriter},
-};
-use tollgate_engine::partition::FrozenAt;
+use tokio::sync::oneshot;
+use tollgate_cluster::{consensus::Consensus, log::SpareMaker, snapshot};
+use tollgate_engine::{call::PartitionId, engine::Freshness, partition::FrozenAt};
 use tollgate_schema::store::TableMemory;
 
-/// Asks for a snapshot now; the outcome comes back.
+/// What the snapshot thread is asked: a closed list.
 pub enum Request {
+    /// Take a snapshot now; the outcome comes back.
     Take(Sender<Result<SnapshotReport, String>>),
+    /// Say which partitions have no snapshot that reaches this index.
+    ListBehind(u64, oneshot::Sender<Vec<PartitionId>>),
+    /// Have a partition go on from a file of another node's, which has to reach the index.
+    Adopt {
+        partition: PartitionId,
+        index: u64,
+        file: PathBuf,
+        outcome: oneshot::Sender<Result<()>>,
+    },
     Stop,
 }
 
@@ -60,16 +67,8 @@ pub(crate) struct SnapshotSource {
     pub(crate) config: Arc<Config>,
     pub(crate) executors: Executors,
     pub(crate) board: Arc<StatusBoard>,
-}
-
-/// What it works on.
-pub(crate) struct SnapshotFiles {
-    pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) directory: PathBuf,
-    /// By partition.
-    pub(crate) kept: Vec<Kept>,
+    pub(crate) replication: Replication,
     pub(crate) spares: SpareMaker,
-    pub(crate) log: Sender<log_thread::Request>,
 }
 
 /// How much log there is that no snapshot holds.
@@ -117,7 +116,8 @@ impl SnapshotThread {
         (sender, requests): (Sender<Request>, Receiver<Request>),
     ) -> Result<SnapshotThread> {
         // Whatever ended the last process left it.
-        snapshot::remove_unfinished(&*files.disk, &files.directory)?;
+        snapshot::remove_unfinished(&*files.directory.disk, &files.directory.path)?;
+        source.replication.change(|consensus| files.report(consensus));
         let stop = Arc::new(Stop::default());
         let mut snapshots = Snapshots { source, stop: stop.clone(), files, growth };
         let thread = spawn("snapshot", move || {
@@ -151,9 +151,18 @@ impl Snapshots {
                     // Whoever asked may have gone.
                     let _ = reply.send(self.take().map_err(|error| format!("{error:#}")));
                 }
+                Ok(Request::ListBehind(index, reply)) => {
+                    let all = 0..self.source.config.partitions;
+                    let _ = reply.send(all.filter(|&id| self.files.newest_index(id) < index).collect());
+                }
+                Ok(Request::Adopt { partition, index, file, outcome }) => {
+                    let _ = outcome.send(self.adopt(partition, index, &file));
+                }
                 Err(RecvTimeoutError::Timeout) => {
                     let behind = self.growth.behind(self.appended_bytes());
-                    if behind > self.source.config.snapshot.log_bytes && self.take().is_err() {
+                    let is_due = behind > self.source.config.snapshot.log_bytes
+                        || self.source.replication.read(Consensus::needs_snapshots);
+                    if is_due && self.take().is_err() {
                         tracing::warn!("the log grows on until a snapshot succeeds");
                     }
                 }
@@ -168,7 +177,7 @@ impl Snapshots {
     /// To make one slows the log's syncs. So a node that has written much makes all that it keeps while it is
     /// idle: while no more than `before_bytes` are appended.
     fn make_spares(&self, before_bytes: u64) {
-        let spares = &self.files.spares;
+        let spares = &self.source.spares;
         let is_idle = || before_bytes > spares.segment_bytes() / 2 && self.appended_bytes() == before_bytes;
         let is_wanted = || spares.wanted() || is_idle() && !spares.is_full();
         while is_wanted() && !self.stop.is_stopped() && self.has_room_for(spares.segment_bytes()) {
@@ -234,24 +243,29 @@ impl Snapshots {
         for partition in 0..config.partitions {
             // From the freeze on, the executor copies each page it writes to that the snapshot still has.
             memory.provide(partition, TableMemory::copied_bytes);
-            let view = self.source.executors.freeze_one(partition, FREEZE_MAX)?;
+            let view = self.source.executors.freeze(partition, Freshness::Local, FREEZE_MAX)?;
             bytes += self.write_one(view)?;
         }
+        self.source.replication.change(|consensus| self.files.report(consensus));
         Ok(bytes)
+    }
+
+    fn adopt(&mut self, partition: PartitionId, index: u64, file: &Path) -> Result<()> {
+        let state = Box::new(self.files.adopt(partition, index, file)?);
+        let executors = &self.source.executors;
+        executors.mailboxes()[executors.owner_of(partition)]
+            .answer(News::Snapshot(partition, state), RunOn::Owner);
+        self.source.replication.change(|consensus| self.files.report(consensus));
+        Ok(())
     }
 
     fn write_one(&mut self, frozen: FrozenAt) -> Result<u64> {
         let frozen = self.at_its_own_position(frozen)?;
         self.sync_log()?;
-        let partition = frozen.partition;
+        let members =
+            self.source.replication.read(|consensus| consensus.members_at(frozen.position.index).clone());
         let mut pace = Pace::new(&self.source.config.snapshot, &self.stop);
-        let mut spend = |bytes| pace.spend(bytes);
-        let SnapshotFiles { disk, directory, kept, .. } = &mut self.files;
-        let written = write(disk, directory, frozen, clock::wall_us(), &mut spend)?;
-        let snapshot = written.head.meta;
-        let cut = kept[usize::from(partition)].finished(&**disk, directory, snapshot.clone())?;
-        self.tell_owner(partition, Input::Compact { partition, snapshot, cut })?;
-        Ok(written.file_bytes)
+        self.files.write(frozen, members, clock::wall_us(), &mut |bytes| pace.spend(bytes))
     }
 
     /// Makes the log durable as far as the view goes (invariant 24): with async durability a power cut could
@@ -259,55 +273,29 @@ impl Snapshots {
     fn sync_log(&self) -> Result<()> {
         if self.source.config.durability == Durability::Async {
             let (done, synced) = crossbeam::channel::bounded(1);
-            let asked = self.files.log.send(log_thread::Request::Sync(done));
-            asked.ok().and_then(|()| synced.recv().ok()).context("the log thread is gone")?;
+            self.source.replication.ask_log(log_thread::Request::Sync(done));
+            synced.recv().context("the log thread is gone")?;
         }
         Ok(())
     }
 
-    /// The view, or a later one if the partition has not changed since its last snapshot. At the same
+    /// The view, or a later one if the log has not grown since the partition's last snapshot. At the same
     /// position it would only take that snapshot's place, and the log would have to stay for the one before:
-    /// an idle partition would keep the log of all for ever.
+    /// an idle node would keep its log for ever.
     fn at_its_own_position(&self, frozen: FrozenAt) -> Result<FrozenAt> {
         let partition = frozen.partition;
-        if self.files.kept[usize::from(partition)].newest_index() != Some(frozen.position.index) {
+        if self.files.newest_index(partition) != frozen.position.index {
             return Ok(frozen);
         }
         self.tell_owner(partition, Input::Advance { partition })?;
         // A member that does not lead can't; then it writes the same snapshot anew.
-        Ok(self.source.executors.freeze_one(partition, FREEZE_MAX).unwrap_or(frozen))
+        Ok(self.source.executors.freeze(partition, Freshness::Local, FREEZE_MAX).unwrap_or(frozen))
     }
 
     fn tell_owner(&self, partition: u16, input: Input) -> Result<()> {
         let executors = &self.source.executors;
         executors.tell(executors.owner_of(partition), input).context("the executor is gone")
     }
-}
-
-/// Writes a view as a snapshot file, whole and durable.
-pub fn write(
-    disk: &Arc<dyn Disk>,
-    directory: &Path,
-    frozen: FrozenAt,
-    created_us: i64,
-    pace: &mut disk::Pace<'_>,
-) -> Result<Snapshot, SnapshotError> {
-    let Position { index, term } = frozen.position;
-    let head = SnapshotHead {
-        group: u32::from(frozen.partition),
-        meta: SnapshotMeta { index, term, members: frozen.members },
-        created_us,
-        state_us: frozen.timestamp_us,
-        manifest: Bytes::from(recover::manifest(frozen.rows.catalog())),
-    };
-    let mut writer = SnapshotWriter::create(disk.clone(), directory, &head, pace)?;
-    frozen.rows.write(&mut |kind, section| {
-        writer.section(kind)?;
-        writer.write(section)
-    })?;
-    // Frees the pages that the executor has replaced since.
-    drop(frozen.rows);
-    writer.finish()
 }
 
 /// Spreads writing over time, so that the log's syncs stay quick.
@@ -337,11 +325,13 @@ impl<'a> Pace<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::executor::ExecutorMailbox;
+    use crate::node::{executor::ExecutorMailbox, snapshot_files::SnapshotDirectory};
     use crossbeam::channel::bounded;
     use tollgate_cluster::{
-        disk::FaultyDisk,
-        log::{self, LogConfig, Membership},
+        consensus::{FOUNDER, GROUP, MemberConfig},
+        disk::{Disk, FaultyDisk},
+        log::{self, LogConfig},
+        replica::Position,
     };
     use tollgate_schema::{catalog::Catalog, store::Store};
 
@@ -351,14 +341,19 @@ mod tests {
         let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new("/snapshots"));
         disk.create_dir(directory).expect("a directory");
         let no_spares = LogConfig { spares_at_open: 0, ..LogConfig::default() };
-        let opened = log::open(disk.clone(), Path::new("/log"), no_spares).expect("an empty log");
+        let mut opened = log::open(disk.clone(), Path::new("/log"), no_spares).expect("an empty log");
         let mailbox = Arc::new(ExecutorMailbox::new(Arc::default()));
+        let (executors, (log, requests)) = (Executors::new(vec![mailbox], 1), bounded(0));
+        let alone = MemberConfig { member: FOUNDER, name: String::new(), recent_bytes_max: 0, seed: 1 };
+        let consensus = Consensus::new(alone, opened.take_group(GROUP)).expect("an empty log");
+        let (transport, _) = tokio::sync::mpsc::unbounded_channel();
         let source = SnapshotSource {
+            replication: Replication::new(FOUNDER, consensus, log, executors.clone(), transport),
+            spares: opened.writer.spare_maker(),
             config: Arc::new(Config { partitions: 1, durability, ..Config::default() }),
-            executors: Executors::new(vec![mailbox], 1),
+            executors,
             board: Arc::default(),
         };
-        let (log, requests) = bounded(0);
         let seen = disk.clone();
         let log_thread = std::thread::spawn(move || {
             let mut syncs = 0;
@@ -370,19 +365,13 @@ mod tests {
             }
             syncs
         });
-        let files = SnapshotFiles {
-            disk: disk.clone(),
-            directory: directory.to_path_buf(),
-            kept: vec![Kept::recovered(0, None)],
-            spares: opened.writer.spare_maker(),
-            log,
-        };
+        let place = SnapshotDirectory { disk: disk.clone(), path: directory.into(), legacy: Arc::default() };
+        let files = SnapshotFiles::new(place, vec![None]);
         let mut snapshots = Snapshots { source, stop: Arc::default(), files, growth: Growth::new(0) };
         let frozen = FrozenAt {
             partition: 0,
-            position: Position { term: 1, index: 1 },
+            position: Position { term: 2, index: 2 },
             timestamp_us: 0,
-            members: Membership::of_voters(&[1]),
             rows: Store::new(Arc::new(Catalog::default())).freeze(),
         };
         snapshots.write_one(frozen).expect("a snapshot");

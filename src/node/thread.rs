@@ -24,7 +24,8 @@ pub(crate) fn guarded<T, E: Display>(name: &str, work: impl FnOnce() -> Result<T
     done
 }
 
-struct EndOnPanic;
+/// Ends the process when it is dropped, so it is forgotten once the work is done.
+pub(super) struct EndOnPanic;
 
 impl Drop for EndOnPanic {
     fn drop(&mut self) {

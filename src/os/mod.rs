@@ -4,6 +4,7 @@
 //!
 //! It never knows: a database.
 
+pub(crate) mod child;
 pub mod clock;
 pub(crate) mod memory;
 pub(crate) mod open_files;

@@ -91,7 +91,8 @@ impl RecoveringListeners {
     }
 }
 
-fn bind(address: SocketAddr, key: &str) -> Result<TcpSocket> {
+/// Takes a port without listening on it yet. `key`: of the configuration.
+pub(crate) fn bind(address: SocketAddr, key: &str) -> Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.bind(address).with_context(|| taken(address, key))?;

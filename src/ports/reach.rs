@@ -23,6 +23,13 @@ pub(crate) fn declare(config: &Config, at: &Addresses) {
         Some(_) => tracing::warn!("insecure = true: {}", open_ports(config, at)),
         None => tracing::info!("{}", open_ports(config, at)),
     }
+    let cluster = &config.cluster;
+    if cluster.is_on() && !is_of_this_machine(cluster.listen) && !cluster.tls.is_on() {
+        tracing::warn!(
+            "whoever reaches {} can join the cluster and gets all data: set [cluster.tls]",
+            cluster.listen
+        );
+    }
 }
 
 fn is_of_this_machine(address: SocketAddr) -> bool {

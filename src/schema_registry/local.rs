@@ -39,6 +39,10 @@ impl LocalRegistry {
         }
     }
 
+    pub(super) fn forget(&self) {
+        *self.known.write() = None;
+    }
+
     pub(super) async fn answer(&self, request: Request) -> Result<Answer, SchemasError> {
         let request = Arc::new(request);
         let _alone = match request.method.as_str() {

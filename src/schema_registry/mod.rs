@@ -68,6 +68,13 @@ impl Schemas {
         }))
     }
 
+    /// Another node may have changed the rows: they are read again when they are next asked for.
+    pub(crate) fn forget(&self) {
+        if let Source::LocalRegistry(kept) = &self.0 {
+            kept.forget();
+        }
+    }
+
     /// Where the other registry is, if it is not this node's.
     pub(crate) fn elsewhere(&self) -> Option<&str> {
         match &self.0 {

@@ -7,10 +7,11 @@ use crate::{
     config::Config,
     export::{SourceNode, facts::ExportFacts},
     node::{
-        executors::Executors, memory_provider::MemoryProvider, snapshot_thread, status_board::StatusBoard,
-        watchdog::Watchdog,
+        executors::Executors, memory_provider::MemoryProvider, replication::Replication, snapshot_thread,
+        status_board::StatusBoard, watchdog::Watchdog,
     },
     os::{clock, process::CpuLoad},
+    peers::cluster::Cluster,
     ports::{listeners::Addresses, port::Ports},
     schema_registry::Schemas,
 };
@@ -18,7 +19,7 @@ use anyhow::Context;
 use crossbeam::channel::Sender;
 use std::{
     sync::{Arc, OnceLock},
-    time::{Duration, Instant},
+    time::Instant,
 };
 use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedures};
 use tollgate_procedures::SharedRegistry;
@@ -29,6 +30,9 @@ pub struct Shared {
     pub config: Arc<Config>,
     pub router: Arc<CallRouter>,
     pub executors: Executors,
+    pub replication: Replication,
+    /// `None`: this node is alone.
+    pub cluster: Option<Arc<Cluster>>,
     pub host_id: i32,
     pub build: &'static str,
     /// Milliseconds since 1970; the same as long as the cluster lives.
@@ -66,6 +70,7 @@ impl Shared {
         registry: Arc<SharedRegistry>,
         ring: Arc<Ring>,
         executors: Executors,
+        replication: Replication,
         snapshot_requests: Sender<snapshot_thread::Request>,
         cluster_start_ms: i64,
     ) -> anyhow::Result<Shared> {
@@ -81,11 +86,18 @@ impl Shared {
         Ok(Shared {
             ports: Ports::new(&config.limits),
             config,
-            schema_changes: Arc::new(SchemaChanges::new(router.clone(), executors.clone(), memory)),
+            schema_changes: Arc::new(SchemaChanges::new(
+                router.clone(),
+                executors.clone(),
+                replication.clone(),
+                memory,
+            )),
             router,
             board,
             executors,
-            host_id: 0,
+            host_id: host_id(replication.member()),
+            replication,
+            cluster: None,
             build: concat!("tollgate-", env!("CARGO_PKG_VERSION")),
             cluster_start_ms,
             started: clock::now(),
@@ -107,6 +119,7 @@ impl Shared {
     pub fn source(&self) -> SourceNode {
         SourceNode {
             cluster_start_ms: self.cluster_start_ms,
+            is_in_cluster: self.cluster.is_some(),
             router: self.router.clone(),
             executors: self.executors.clone(),
             high_watermarks: self.high_watermarks.clone(),
@@ -124,20 +137,9 @@ impl Shared {
             .context("the snapshot thread is gone")?;
         taken.recv().context("the snapshot thread is gone")
     }
+}
 
-    /// Waits until this node leads every partition, so that calls are taken. On a node alone that takes a
-    /// sync or two.
-    pub fn wait_until_leading(&self, longest: Duration) -> anyhow::Result<()> {
-        let deadline = clock::now() + longest;
-        let count = usize::from(self.config.partitions);
-        loop {
-            self.executors.refresh(deadline.saturating_duration_since(clock::now()));
-            let partitions = self.board.partitions();
-            if partitions.len() == count && partitions.iter().all(|partition| partition.leads) {
-                return Ok(());
-            }
-            anyhow::ensure!(clock::now() < deadline, "not every partition has a leader after {longest:?}");
-            std::thread::park_timeout(Duration::from_millis(1));
-        }
-    }
+/// VoltDB's number of a member: its hosts count from 0.
+pub(crate) fn host_id(member: u64) -> i32 {
+    (member as i32).wrapping_sub(1)
 }

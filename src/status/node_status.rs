@@ -10,6 +10,7 @@ use crate::{
     export::facts::PartitionExportStatus,
     node::status_board::{RecoveryFacts, SnapshotFacts},
     os::{clock, process, usage},
+    peers::report::ClusterReport,
     ports::port::{Port, Reason},
 };
 use serde::Serialize;
@@ -21,9 +22,10 @@ pub struct NodeStatus {
     pub timestamp_us: i64,
     pub version: &'static str,
     pub service: ServiceStatus,
+    pub cluster: Option<ClusterReport>,
     pub calls: CallStatus,
     pub storage: StorageStatus,
-    /// By export, stream and partition.
+    /// By export, stream and partition; only the leader exports.
     pub exports: Vec<PartitionExportStatus>,
     pub log: LogStatus,
     pub snapshots: SnapshotFacts,
@@ -105,9 +107,13 @@ impl NodeStatus {
             timestamp_us: clock::wall_us(),
             version: env!("CARGO_PKG_VERSION"),
             service: ServiceStatus::gather(shared),
+            cluster: shared.cluster.as_ref().map(|cluster| cluster.report()),
             calls: CallStatus::gather(shared),
             storage: StorageStatus::gather(shared),
-            exports: shared.exports.status(&shared.high_watermarks),
+            exports: match shared.replication.leadership().tenure {
+                Some(_) => shared.exports.status(&shared.high_watermarks),
+                None => Vec::new(),
+            },
             log: LogStatus::gather(shared),
             snapshots: shared.board.snapshots.lock().clone(),
             recovery: shared.board.recovery.lock().clone(),

@@ -4,6 +4,7 @@ use super::node::Shared;
 use crate::{
     node::{status_board::PartitionRole, watchdog::LongCall},
     os::clock,
+    peers::cluster::Cluster,
 };
 use serde::Serialize;
 
@@ -11,8 +12,8 @@ use serde::Serialize;
 pub struct ServiceStatus {
     pub state: ServiceState,
     pub uptime_s: u64,
-    /// It leads every partition, so calls are taken.
-    pub leads_all: bool,
+    /// Calls are taken: it leads, or keeps up with a leader.
+    pub is_ready: bool,
     pub partitions: Vec<PartitionRole>,
     /// Why, while they are.
     pub writes_refused: Option<String>,
@@ -25,12 +26,12 @@ pub struct ServiceStatus {
 pub enum ServiceState {
     /// The data is being read.
     Recovering,
-    /// Some partition has no leader yet.
+    /// There is no leader yet, or the node catches up.
     Starting,
     Ok,
     /// An operator had writes refused.
     Paused,
-    /// Writes are refused for another reason, a call can't be ended, or a partition lost its leader.
+    /// Writes are refused for another reason, a call can't be ended, or the node is cut off or behind.
     Degraded,
     Stopping,
 }
@@ -44,11 +45,13 @@ impl ServiceStatus {
         let uptime_s = clock::now().duration_since(shared.started).as_secs();
         let refused = shared.router.writes_refused();
         let is_paused = shared.router.is_paused();
-        let leads_all = partitions.len() == usize::from(shared.config.partitions)
-            && partitions.iter().all(|partition| partition.leads);
+        let cluster = shared.cluster.as_deref();
+        let is_ready = cluster.is_none_or(Cluster::is_ready);
         let long_calls = shared.watchdog.long_calls();
-        let state = match leads_all {
-            _ if shared.router.is_stopping() => ServiceState::Stopping,
+        let state = match is_ready {
+            _ if shared.router.is_stopping() || cluster.is_some_and(Cluster::is_drained) => {
+                ServiceState::Stopping
+            }
             false if uptime_s < STARTING_MAX_S => ServiceState::Starting,
             false => ServiceState::Degraded,
             true if refused.is_some() => ServiceState::Degraded,
@@ -57,6 +60,6 @@ impl ServiceStatus {
             true => ServiceState::Ok,
         };
         let writes_refused = refused.or_else(|| is_paused.then(|| "an operator paused it".to_string()));
-        ServiceStatus { state, uptime_s, leads_all, partitions, writes_refused, long_calls }
+        ServiceStatus { state, uptime_s, is_ready, partitions, writes_refused, long_calls }
     }
 }

@@ -13,7 +13,8 @@ mod tests;
 pub(crate) use error::{TlsError, TlsFault};
 
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig,
+    ClientConfig, ConfigBuilder, RootCertStore, ServerConfig,
+    client::WantsClientCert,
     crypto::{CryptoProvider, ring},
     server::{VerifierBuilderError, WebPkiClientVerifier, danger::ClientCertVerifier},
     version::{TLS12, TLS13},
@@ -66,11 +67,26 @@ pub(crate) fn server_config(
 
 /// For connections to a server whose certificate is of an authority in this file.
 pub(crate) fn client_config(authorities: &Path) -> Result<Arc<ClientConfig>, TlsError> {
+    Ok(Arc::new(client_builder(authorities)?.with_no_client_auth()))
+}
+
+/// The same for a server that asks who connects.
+pub(crate) fn mutual_client_config(
+    authorities: &Path,
+    certificate: &Path,
+    key: &Path,
+) -> Result<Arc<ClientConfig>, TlsError> {
+    let (chain, private_key) = (pem::certificates(certificate)?, pem::private_key(key)?);
+    let config = client_builder(authorities)?.with_client_auth_cert(chain, private_key);
+    config.map(Arc::new).map_err(|e| TlsFault::Key(e.to_string()).of(key))
+}
+
+fn client_builder(authorities: &Path) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
     let roots = roots(authorities)?;
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[&TLS13, &TLS12])
         .map_err(|e| TlsFault::Setup(e.to_string()).of(authorities))?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
+    Ok(builder.with_root_certificates(roots))
 }
 
 fn roots(authorities: &Path) -> Result<RootCertStore, TlsError> {

@@ -3,6 +3,7 @@
 //!
 //! It never knows: the inside of a server.
 
+pub mod audit;
 pub mod client;
 pub mod replay;
 pub mod simulate;

@@ -96,3 +96,18 @@ fn a_signal_ends_it_with_a_summary() {
         assert!(out.contains(" decisions in ") && out.contains("accepted"), "{out}");
     }
 }
+
+#[test]
+fn a_cluster_whose_leader_is_killed_by_a_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let keys = directory.path().join("keys");
+    std::fs::write(&keys, "k").unwrap();
+    let arguments =
+        "demo --nodes 3 --cards 100 --rate 300 --seconds 3 --json --volt-port 0 --http-port 0 --kafka-port 0";
+    let mut demo = super::command(directory.path(), &arguments.split(' ').collect::<Vec<_>>());
+    let ran = super::outcome(demo.stdin(std::fs::File::open(keys).unwrap()));
+    let summary = ran.json();
+    assert_eq!((ran.code, &summary["faults"], &summary["twice"]), (0, &1.into(), &0.into()), "{ran:?}");
+    assert!(summary["found"] == summary["acknowledged"] && summary["found"] != 0, "{ran:?}");
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "the nodes' folder is gone");
+}

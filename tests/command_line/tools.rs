@@ -304,5 +304,5 @@ fn log(site: &Site) {
     let verified = run(site.directory.path(), &["log", "verify", data]);
     assert!(verified.code == 0 && verified.out.starts_with("sound: "), "{verified:?}");
     let inspected = run(site.directory.path(), &["log", "inspect", data, "--records"]);
-    assert!(inspected.code == 0 && inspected.out.contains("block, "), "{inspected:?}");
+    assert!(inspected.code == 0 && inspected.out.contains("round, "), "{inspected:?}");
 }

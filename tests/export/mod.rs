@@ -5,7 +5,11 @@
 mod arrived;
 mod load;
 
-use crate::support::{KafkaBroker, Server, Settings, http, line, stream, wait};
+use crate::support::{
+    KafkaBroker, Server, Settings,
+    cluster::{Cluster, failovers},
+    http, line, stream, wait,
+};
 use arrived::{Arrived, arrived};
 use load::Load;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
@@ -20,16 +24,24 @@ const ROUNDS: u64 = 6;
 const STREAM: &str = "CARD_ALERT_EXPORT";
 const TOPIC: &str = "alerts";
 
-fn start(broker: &KafkaBroker, mode: &str) -> Server {
+fn settings(broker: &KafkaBroker, mode: &str) -> Settings {
     let export = format!(
         "[[export]]\nname = \"test\"\nbrokers = \"{}\"\nstreams = [\"card_alert_export\"]\n\
          topics = {{ card_alert_export = \"{TOPIC}\" }}\nmode = \"{mode}\"\n",
         broker.address
     );
-    let server = Server::with(&Settings { partitions: PARTITIONS, made: export, ..Settings::default() });
-    line::load(&server);
+    Settings { partitions: PARTITIONS, made: export, ..Settings::default() }
+}
+
+fn load_cards(server: &Server) {
+    line::load(server);
     let mut connection = server.connect();
     (1..=CARDS).for_each(|card| line::new_card(&mut connection, card, 1_000));
+}
+
+fn start(broker: &KafkaBroker, mode: &str) -> Server {
+    let server = Server::with(&settings(broker, mode));
+    load_cards(&server);
     server
 }
 
@@ -259,4 +271,30 @@ fn whoever_is_fenced_stops() {
     let error = lanes[1]["last_error"].to_string();
     assert!(error.contains("another exporter has taken over"), "{error}");
     assert!(lanes[0]["state"] == "running" && lanes[2]["state"] == "running", "{lanes:#?}");
+}
+
+#[test]
+fn exactly_once_is_once_whichever_node_leads() {
+    let Some(broker) = KafkaBroker::start() else { return };
+    let mut cluster = Cluster::start(&settings(&broker, "exactly_once"));
+    load_cards(&cluster.nodes[0]);
+    for round in 0..failovers() {
+        let leader = cluster.leader();
+        let load = Load::start(&cluster.nodes[(leader + 1) % 3], CARDS);
+        wait_until_rows_leave(&cluster.nodes[leader]);
+        if round % 2 == 1 {
+            cluster.fail_over();
+        } else {
+            // It wakes up amid a transaction, after its successor has begun.
+            cluster.nodes[leader].signal("-STOP");
+            cluster.wait_for_successor(leader);
+            wait_until_rows_leave(&cluster.nodes[(leader + 1) % 3]);
+            cluster.nodes[leader].signal("-CONT");
+        }
+        load.finish();
+    }
+    let leader = cluster.leader();
+    let server = &cluster.nodes[leader];
+    wait_until_even(server, stream::rows(server, STREAM).len() as u64);
+    check(server, &arrived(&broker, TOPIC, "read_committed"));
 }

@@ -56,6 +56,8 @@ tests![
     store_effects,
     store_sections,
     block,
+    round,
+    peer_frame,
     log_segments,
     snapshot_file,
     raft_message,

@@ -9,8 +9,17 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
-use tollgate::{product_registry, server::Node, tools::client::Connection};
+use tollgate::{
+    backup::{archive::Archive, restore::Restorable, target::Directory},
+    product_registry,
+    server::Node,
+    tools::client::Connection,
+};
 use tollgate_schema::value::Value;
+
+fn golden(name: &str) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)
+}
 
 /// Writes a copy that a server may change.
 fn copy(from: &Path, to: &Path) {
@@ -58,7 +67,7 @@ fn rows(node: &Node) -> String {
 fn a_data_directory_of_version_1_opens() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
-    copy(&PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/data-v1"), &data);
+    copy(&golden("data-v1"), &data);
     // What was recovered is found again, from what the first of the two starts wrote.
     for _ in 0..2 {
         let node = start(&data);
@@ -67,4 +76,38 @@ fn a_data_directory_of_version_1_opens() {
         node.take_snapshot().expect("it is asked").expect("it succeeds");
         node.stop();
     }
+}
+
+fn check_rows(data: &Path) {
+    let node = start(data);
+    expect_test::expect_file!["data-v1.rows"].assert_eq(&rows(&node));
+    node.stop();
+}
+
+#[test]
+fn an_upgrade_that_was_cut_short_goes_on() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [whole, cut] = ["whole", "cut"].map(|name| directory.path().join(name));
+    [&whole, &cut].into_iter().for_each(|data| copy(&golden("data-v1"), data));
+    start(&whole).stop();
+    // The first partition had its new snapshot, the second not yet.
+    let names = fs::read_dir(whole.join("snapshots")).unwrap().map(|entry| entry.unwrap().file_name());
+    let first = names
+        .map(|name| Path::new("snapshots").join(name))
+        .filter(|file| !cut.join(file).exists())
+        .min()
+        .unwrap();
+    fs::copy(whole.join(&first), cut.join(&first)).unwrap();
+    check_rows(&cut);
+}
+
+#[test]
+fn a_backup_of_layout_1_is_restored() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [backup, data] = ["backup", "data"].map(|name| directory.path().join(name));
+    copy(&golden("data-v1-backup"), &backup);
+    let target = Directory::to_read(&backup).unwrap();
+    let archive = Archive::open(&target).unwrap();
+    Restorable::verify(&archive, None, &mut ()).unwrap().write(&data, &mut ()).unwrap();
+    check_rows(&data);
 }

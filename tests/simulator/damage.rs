@@ -92,7 +92,7 @@ struct Bench {
 impl Bench {
     fn new(seed: u64) -> Bench {
         let ring = Arc::new(Ring::new(PARTITIONS));
-        let member = Member::new(1, vec![1], seed, Arc::new(workload::registry()), ring.clone());
+        let member = Member::new(1, seed, Arc::new(workload::registry()), ring.clone());
         let mut bench = Bench { member, ring, calls: 0 };
         bench.start();
         bench
@@ -115,23 +115,23 @@ impl Bench {
             let sink = self.member.up.as_ref().expect("it is up").inbox.clone();
             let batch = workload::batch(self.member.registry(), operation, number, target, sink);
             self.member.call(&batch, number);
-            self.member.pump();
+            self.member.pump(false);
         }
         self.calls += calls;
         self.settle();
     }
 
     fn snapshot(&mut self) {
-        self.member.freeze();
+        self.member.freeze(Target::All);
         self.settle();
     }
 
     /// Does everything that waits, until nothing does.
     fn settle(&mut self) {
         loop {
-            self.member.pump();
+            self.member.pump(false);
             self.member.write_snapshots().expect("the disk is well");
-            if self.member.up.as_ref().expect("it is up").waiting.is_empty() {
+            if self.member.up.as_ref().expect("it is up").actions.appends.is_empty() {
                 return;
             }
             self.member.write_log().expect("the disk is well");

@@ -13,6 +13,10 @@ pub(super) struct Faults {
     pub(super) cut_every_us: i64,
     pub(super) clock_jump_every_us: i64,
     pub(super) snapshot_every_us: i64,
+    /// A pause, a disk that stands still, a handover, a member that is removed or loses its disk.
+    pub(super) incident_every_us: i64,
+    /// Of a step, that the executor has not heard the log's news yet.
+    pub(super) executor_lag: u32,
     pub(super) disk_us: i64,
     /// Of a log write, that its sync or write fails or that the power goes in the middle of it.
     pub(super) disk_failure: u32,
@@ -30,7 +34,9 @@ impl Faults {
             crash_every_us: pick(rng, [1_500_000, 4_000_000, 12_000_000]),
             cut_every_us: pick(rng, [2_000_000, 6_000_000, 60_000_000]),
             clock_jump_every_us: pick(rng, [1_000_000, 10_000_000, 60_000_000]),
-            snapshot_every_us: pick(rng, [1_000_000, 5_000_000, 20_000_000]),
+            snapshot_every_us: pick(rng, [100_000, 700_000, 5_000_000]),
+            incident_every_us: pick(rng, [700_000, 2_000_000, 5_000_000]),
+            executor_lag: pick(rng, [0, 100, 600]),
             disk_us: pick(rng, [100, 1_000, 20_000]),
             disk_failure: pick(rng, [0, 1, 5]),
             damage: pick(rng, [0, 100, 500]),

@@ -1,9 +1,11 @@
-//! One node of the simulation: the server's core, log and recovery, with the threads' work done step by step.
+//! One node of the simulation: the server's engine, consensus, log and recovery, with the threads' work done
+//! step by step.
 
-use super::{damage, workload};
+use super::damage;
+use bytes::Bytes;
 use rand::{Rng as _, rngs::SmallRng};
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::BTreeSet,
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
@@ -11,29 +13,27 @@ use std::{
     },
 };
 use tollgate::{
-    limits,
     node::{
-        recover::{self, Recovery},
+        recover::Recovery,
         recovery_progress::RecoveryProgress,
-        snapshot_thread,
+        snapshot_files::{SnapshotDirectory, SnapshotFiles},
     },
     wire::volt::system::SystemError,
 };
 use tollgate_cluster::{
+    consensus::{Actions, Consensus, GROUP, LogEvent, MemberConfig, Now},
     disk::{Disk, FaultyDisk, Keep},
     log::{self, LogBatch, LogConfig, LogError, LogWriter},
-    replica::RaftMessage,
-    snapshot::{Kept, SnapshotError},
 };
 use tollgate_engine::{
-    call::{Arrival, Batch, PartitionId, ReplySink},
-    engine::{Engine, Flushed},
+    call::{Arrival, Batch, PartitionId, ReplySink, Target},
+    engine::{Engine, Freshness},
     failure::FailedCall,
-    partition::FrozenAt,
+    high_watermarks::HighWatermarks,
+    partition::{FrozenAt, Publish},
 };
 use tollgate_procedures::Registry;
 use tollgate_schema::{
-    catalog::Catalog,
     codec::{frame, response::Response},
     ring::Ring,
 };
@@ -82,46 +82,74 @@ impl ReplySink for Inbox {
 /// A member, up or down.
 pub(super) struct Member {
     pub(super) id: u64,
+    pub(super) name: String,
     pub(super) disk: FaultyDisk,
     pub(super) clock_offset_us: i64,
+    /// Until then its process does not run, and until then its disk does not answer.
+    pub(super) paused_until_us: i64,
+    pub(super) stalled_until_us: i64,
     /// Grows with every crash: what was meant for an earlier life is void.
     pub(super) life: u32,
     pub(super) up: Option<Up>,
-    voters: Vec<u64>,
     registry: Arc<Registry>,
     ring: Arc<Ring>,
-    catalog: Arc<Catalog>,
-    /// Snapshots that were damaged while it was down.
+    /// Snapshots that recovery can't fall back on.
     damaged: BTreeSet<PathBuf>,
+}
+
+/// Views that wait for a thread that reads them.
+#[derive(Default)]
+struct Views(Arc<Mutex<Vec<FrozenAt>>>);
+
+impl Views {
+    fn publish(&self) -> Publish {
+        let views = self.0.clone();
+        Arc::new(move |view| views.lock().expect("one thread").push(view))
+    }
+
+    fn take(&self) -> Vec<FrozenAt> {
+        std::mem::take(&mut *self.0.lock().expect("one thread"))
+    }
 }
 
 /// What a running member has.
 pub(super) struct Up {
     pub(super) core: Engine,
+    pub(super) consensus: Consensus,
+    /// Its appends wait for the log, its events for the engine, the rest for the world.
+    pub(super) actions: Actions,
     writer: LogWriter,
-    /// Rounds the log has not done.
-    pub(super) waiting: VecDeque<(LogBatch, Vec<(PartitionId, u64)>)>,
     /// A log write is under way.
     pub(super) disk_busy: bool,
     pub(super) inbox: Arc<Inbox>,
-    views: Arc<Mutex<Vec<FrozenAt>>>,
-    kept: Vec<Kept>,
+    pub(super) high_watermarks: Arc<HighWatermarks>,
+    to_write: Views,
+    to_compare: Views,
+    pub(super) snapshots: SnapshotFiles,
     /// Snapshots that were passed over when it started.
     pub(super) snapshots_refused: u64,
 }
 
 impl Member {
-    pub(super) fn new(
-        id: u64,
-        voters: Vec<u64>,
-        seed: u64,
-        registry: Arc<Registry>,
-        ring: Arc<Ring>,
-    ) -> Member {
-        let catalog = registry.catalog().clone();
-        let disk = FaultyDisk::new(seed);
-        let (clock_offset_us, life, up, damaged) = (0, 0, None, BTreeSet::new());
-        Member { id, disk, clock_offset_us, life, up, voters, registry, ring, catalog, damaged }
+    pub(super) fn new(id: u64, seed: u64, registry: Arc<Registry>, ring: Arc<Ring>) -> Member {
+        Member {
+            id,
+            name: format!("node-{id}"),
+            disk: FaultyDisk::new(seed),
+            clock_offset_us: 0,
+            paused_until_us: 0,
+            stalled_until_us: 0,
+            life: 0,
+            up: None,
+            registry,
+            ring,
+            damaged: BTreeSet::new(),
+        }
+    }
+
+    /// While it is down it gets an empty disk, and with it another member id.
+    pub(super) fn wipe(&mut self, id: u64) {
+        (self.id, self.disk, self.damaged) = (id, FaultyDisk::new(id), BTreeSet::new());
     }
 
     /// Recovers from the disk, as the server does.
@@ -133,38 +161,43 @@ impl Member {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let config =
             LogConfig { segment_bytes: 64 << 10, spares_at_open: 0, spares_kept: 1, ..LogConfig::default() };
-        let mut opened = log::open(disk, Path::new(LOG), config)
+        let mut opened = log::open(disk.clone(), Path::new(LOG), config)
             .unwrap_or_else(|e| panic!("member {} cannot open its log: {e}", self.id));
-        let mut first = Flushed::default();
-        let (mut places, mut kept, mut snapshots_refused) = (Vec::new(), Vec::new(), 0);
         let recovery = Recovery {
-            initial: &self.catalog,
-            legacy: &Arc::default(),
-            disk: &self.disk,
-            snapshots: Path::new(SNAPSHOTS),
+            partitions: PARTITIONS,
+            initial: self.registry.catalog().clone(),
+            snapshots: SnapshotDirectory { disk, path: SNAPSHOTS.into(), legacy: Arc::default() },
             progress: &RecoveryProgress::default(),
         };
-        for id in 0..PARTITIONS {
-            let group = opened.take_group(u32::from(id));
-            let settings = recover::group_config(id, self.id, self.voters.clone());
-            let seed = seed ^ (u64::from(id) << 32) ^ self.id;
-            let recovered = recovery.partition(id, group, &settings, seed);
-            let recovered = recovered
-                .unwrap_or_else(|e| panic!("member {}, partition {id} cannot recover: {e:#}", self.id));
-            first.log.groups.extend(recovered.first.log.groups);
-            first.acks.extend(recovered.first.acks);
-            places.push(Some(recovered.partition));
-            kept.push(recovered.kept);
-            snapshots_refused += recovered.snapshots_refused;
+        let log = opened.take_group(GROUP);
+        let state = recovery.run(&log, log.committed_index());
+        let mut state = state.unwrap_or_else(|e| panic!("member {} cannot recover: {e:#}", self.id));
+        // So little that followers are often sent what has to be read back.
+        let config =
+            MemberConfig { member: self.id, name: self.name.clone(), recent_bytes_max: 4 << 10, seed };
+        let mut consensus = Consensus::new(config, log).expect("the log is whole");
+        state.snapshots.report(&mut consensus);
+        let (to_compare, high_watermarks) = (Views::default(), Arc::new(HighWatermarks::new(PARTITIONS)));
+        for partition in &mut state.partitions {
+            partition.comparer = Some(to_compare.publish());
+            partition.tell_high_watermarks(high_watermarks.clone());
         }
-        let core = Engine::new(Arc::new(self.registry.clone().into()), self.ring.clone(), places);
-        let mut waiting = VecDeque::new();
-        if !first.log.is_empty() {
-            waiting.push_back((first.log, first.acks));
-        }
-        let (inbox, views) = (Arc::default(), Arc::default());
-        let (writer, disk_busy) = (opened.writer, false);
-        self.up = Some(Up { core, writer, waiting, disk_busy, inbox, views, kept, snapshots_refused });
+        let places = state.partitions.into_iter().map(Some).collect();
+        self.up = Some(Up {
+            core: Engine::new(Arc::new(self.registry.clone().into()), self.ring.clone(), places),
+            consensus,
+            actions: Actions::default(),
+            writer: opened.writer,
+            disk_busy: false,
+            inbox: Arc::default(),
+            high_watermarks,
+            to_write: Views::default(),
+            to_compare,
+            snapshots: state.snapshots,
+            snapshots_refused: state.report.snapshots_refused,
+        });
+        self.pump(false);
+        self.write_log().expect("the disk has no fault yet");
     }
 
     /// The process dies; the disk keeps what `keep` says of what was not synced.
@@ -186,66 +219,81 @@ impl Member {
         up.core.run(std::slice::from_ref(batch), now_us + self.clock_offset_us);
     }
 
-    /// Takes a message; a refused one changes nothing.
-    pub(super) fn step(&mut self, partition: PartitionId, message: RaftMessage) {
-        let up = self.up.as_mut().expect("it is up");
-        let partition = up.core.partition_mut(partition).expect("every member has every partition");
-        if let Err(error) = partition.replica.step(message) {
-            panic!("member {}: a peer's message was refused: {error}", self.id);
-        }
+    /// What it has while it runs, with its clocks set.
+    pub(super) fn at(&mut self, now_us: i64) -> Option<&mut Up> {
+        let up = self.up.as_mut().filter(|_| now_us >= self.paused_until_us)?;
+        up.consensus.set_time(Now { steady_us: now_us as u64, wall_us: now_us + self.clock_offset_us });
+        Some(up)
     }
 
-    /// Everything that can be done without the disk; what peers are to get.
-    pub(super) fn pump(&mut self) -> Vec<(PartitionId, RaftMessage)> {
+    /// Everything that can be done without the disk; returns what the engine heard. An executor that
+    /// `is_behind` goes on without the log's news.
+    pub(super) fn pump(&mut self, is_behind: bool) -> Vec<LogEvent> {
         let up = self.up.as_mut().expect("it is up");
+        up.consensus.poll(&mut up.actions);
+        let events = if is_behind { Vec::new() } else { std::mem::take(&mut up.actions.events) };
+        events
+            .iter()
+            .for_each(|event| up.core.hear(event).unwrap_or_else(|e| panic!("member {}: {e}", self.id)));
         // Fewer than a server has on their way, so that blocks often have to stay open.
-        let room = up.waiting.len() < limits::LOG_BATCHES_IN_FLIGHT_MAX.min(2);
-        let flushed = up.core.flush(room).unwrap_or_else(|e| panic!("member {}: {e}", self.id));
-        if !flushed.log.is_empty() {
-            up.waiting.push_back((flushed.log, flushed.acks));
+        let room = up.core.rounds_in_flight() < 2;
+        up.core.flush(&mut up.consensus, room);
+        for view in up.to_compare.take() {
+            up.consensus.publish_digest(view.digest()).expect("copies are equal at equal positions");
         }
-        flushed.messages
+        up.consensus.poll(&mut up.actions);
+        events
     }
 
     /// The log thread's step: everything that waits in one write and one sync.
     pub(super) fn write_log(&mut self) -> Result<(), LogError> {
         let up = self.up.as_mut().expect("it is up");
         up.disk_busy = false;
-        let mut batch = LogBatch::default();
-        let mut acks = Vec::new();
-        for (waiting, its_acks) in up.waiting.drain(..) {
-            batch.groups.extend(waiting.groups);
-            acks.extend(its_acks);
-        }
+        let batch = LogBatch { groups: std::mem::take(&mut up.actions.appends) };
         up.writer.append(&batch)?;
-        acks.into_iter().for_each(|(partition, number)| up.core.persisted(partition, number));
+        up.consensus.persisted(batch.ready_number());
         Ok(())
     }
 
-    /// Freezes all partitions; the views come when they are committed.
-    pub(super) fn freeze(&mut self) {
+    /// Freezes partitions for a snapshot; the views come when they are committed.
+    pub(super) fn freeze(&mut self, target: Target) {
         let up = self.up.as_mut().expect("it is up");
-        let views = up.views.clone();
-        up.core.freeze_all(&(Arc::new(move |view| views.lock().expect("one thread").push(view)) as _));
+        up.core.freeze(&mut up.consensus, target, Freshness::Local, &up.to_write.publish());
     }
 
     /// The snapshot thread's step: writes what was frozen and committed, and lets the log go. How many were
     /// written.
-    pub(super) fn write_snapshots(&mut self) -> Result<u32, SnapshotError> {
+    pub(super) fn write_snapshots(&mut self) -> anyhow::Result<u32> {
         let up = self.up.as_mut().expect("it is up");
-        let views = std::mem::take(&mut *up.views.lock().expect("one thread"));
         let mut written = 0;
-        for view in views {
-            let id = view.partition;
-            let (disk, directory) = (Arc::new(self.disk.clone()) as Arc<dyn Disk>, Path::new(SNAPSHOTS));
-            let snapshot = snapshot_thread::write(&disk, directory, view, 0, &mut |_| Ok(()))?.head.meta;
-            let cut = up.kept[usize::from(id)].finished(&*disk, directory, snapshot.clone())?;
-            let partition = up.core.partition_mut(id).expect("every member has every partition");
-            partition.replica.set_snapshot(&snapshot, Default::default());
-            cut.iter().for_each(|cut| partition.replica.compact(cut));
+        for view in up.to_write.take() {
+            let members = up.consensus.members_at(view.position.index).clone();
+            up.snapshots.write(view, members, 0, &mut |_| Ok(()))?;
+            up.snapshots.report(&mut up.consensus);
+            up.consensus.poll(&mut up.actions);
             written += 1;
         }
         Ok(written)
+    }
+
+    /// The file that it sends to a member that is behind.
+    pub(super) fn newest_snapshot(&self, partition: PartitionId) -> Option<Bytes> {
+        let name = self.up.as_ref()?.snapshots.directory.newest_name(partition).ok()?;
+        self.disk.read(&Path::new(SNAPSHOTS).join(name)).ok()
+    }
+
+    /// Goes on from another member's file. The engine must have heard all events.
+    pub(super) fn adopt(&mut self, partition: PartitionId, index: u64, bytes: &[u8]) -> anyhow::Result<()> {
+        let up = self.up.as_mut().expect("it is up");
+        let path = Path::new(SNAPSHOTS).join("fetched.part");
+        let file = self.disk.create(&path)?;
+        file.write_at(0, bytes).and_then(|()| file.sync())?;
+        let state = up.snapshots.adopt(partition, index, &path)?;
+        up.core.install(partition, Box::new(state)).expect("nothing is applied");
+        up.snapshots.report(&mut up.consensus);
+        // The log will not reach back to the snapshots before it.
+        self.damaged.extend(self.disk.files().into_iter().filter(|file| file.starts_with(SNAPSHOTS)));
+        Ok(())
     }
 
     pub(super) fn take_replies(&mut self) -> Vec<Reply> {
@@ -255,13 +303,11 @@ impl Member {
             .unwrap_or_default()
     }
 
-    pub(super) fn serves(&self, partition: PartitionId) -> bool {
-        self.up.as_ref().is_some_and(|up| up.core.partitions().any(|p| p.id == partition && p.serves()))
+    pub(super) fn serves(&self) -> bool {
+        self.up.as_ref().is_some_and(|up| up.core.serves())
     }
 
     pub(super) fn registry(&self) -> &Registry {
         &self.registry
     }
 }
-
-const _: fn() -> Registry = workload::registry;

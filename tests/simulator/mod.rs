@@ -1,5 +1,5 @@
-//! The whole node, or three of them, from one seed: the same core, replicas, log and recovery as the
-//! server's, over a simulated network, disks and clocks. A chaos phase, then everything heals and must
+//! The whole node, or three or five of them, from one seed: the same engine, consensus, log and recovery as
+//! the server's, over a simulated network, disks and clocks. A chaos phase, then everything heals and must
 //! converge.
 //!
 //! A failing seed is run again with `TOLLGATE_SEED=n cargo test simulator`; more seeds with
@@ -14,22 +14,21 @@ mod world;
 
 use world::{Report, World};
 
-/// Seeds of a usual run; `TOLLGATE_SEEDS` asks for more.
-const SEEDS: u64 = 8;
-
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
 }
 
-fn seeds() -> std::ops::Range<u64> {
+/// `usual`: how many, unless `TOLLGATE_SEEDS` says.
+fn seeds(usual: u64) -> std::ops::Range<u64> {
     match number("TOLLGATE_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("TOLLGATE_SEEDS").unwrap_or(SEEDS),
+        None => 0..number("TOLLGATE_SEEDS").unwrap_or(usual),
     }
 }
 
 fn run(members: usize, seed: u64) -> Report {
-    let report = World::new(members, seed).run();
+    let report = std::panic::catch_unwind(|| World::new(members, seed).run());
+    let report = report.unwrap_or_else(|_| panic!("seed {seed} fails with {members} members"));
     assert!(report.acknowledged > 0, "seed {seed}: nothing was acknowledged: {report:?}");
     report
 }
@@ -37,7 +36,7 @@ fn run(members: usize, seed: u64) -> Report {
 #[test]
 fn one_node_loses_nothing_it_acknowledged() {
     let (mut crashes, mut snapshots, mut refused) = (0, 0, 0);
-    for seed in seeds() {
+    for seed in seeds(12) {
         let report = run(1, seed);
         crashes += report.crashes;
         snapshots += report.snapshots;
@@ -49,19 +48,29 @@ fn one_node_loses_nothing_it_acknowledged() {
     );
 }
 
+fn run_cluster(members: usize, usual_seeds: u64) {
+    let reports: Vec<Report> = seeds(usual_seeds).map(|seed| run(members, seed)).collect();
+    let sum = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
+    let counts = [
+        ("acknowledged", sum(|report| report.acknowledged)),
+        ("not applied", sum(|report| report.not_applied)),
+        ("repeated", sum(|report| report.repeated)),
+        ("crashes", sum(|report| report.crashes)),
+        ("disks lost", sum(|report| report.wiped)),
+        ("snapshots fetched", sum(|report| report.fetched)),
+    ];
+    println!("{members} members, {} seeds: {counts:?}", reports.len());
+    assert!(reports.len() == 1 || counts.iter().all(|(_, count)| *count > 0), "the faults were there");
+}
+
 #[test]
 fn three_nodes_are_linearizable_and_end_equal() {
-    let (mut crashes, mut not_applied, mut repeated) = (0, 0, 0);
-    for seed in seeds() {
-        let report = run(3, seed);
-        repeated += report.repeated;
-        crashes += report.crashes;
-        not_applied += report.not_applied;
-    }
-    assert!(
-        crashes > 0 && not_applied > 0 && repeated > 0,
-        "the faults were there: {crashes} crashes, {not_applied} not applied, {repeated} repeated"
-    );
+    run_cluster(3, 40);
+}
+
+#[test]
+fn five_nodes_are_linearizable_and_end_equal() {
+    run_cluster(5, 10);
 }
 
 #[test]

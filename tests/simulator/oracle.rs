@@ -43,6 +43,7 @@ impl Seen {
             (Outcome::Done(_), Outcome::Aborted) | (Outcome::Aborted, Outcome::Done(_)) => {
                 panic!("operation {number}: {self:?}, now {outcome:?}")
             }
+            (_, Outcome::Unknown) => {}
             // Another attempt may still have come to something.
             (_, Outcome::NotApplied) => {
                 self.refused += 1;

@@ -62,7 +62,7 @@ fn append(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<i64, Abort> {
 }
 
 /// Adds a column to the counters or a table with a row, or takes one of those away. Everywhere else a change
-/// of the schema is a transaction over all partitions, which needs one node; here each group has its own.
+/// of the schema is a transaction over all partitions, as `everywhere` is; here each partition has its own.
 fn alter(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<(), Abort> {
     let now_us = Access::now_us(tx);
     let mut catalog = (**tx.store().catalog()).clone();

@@ -1,5 +1,7 @@
 //! The simulated world: one queue of events in virtual time, one generator of chance.
 
+mod incidents;
+
 use super::{
     faults::{Faults, chance},
     member::{Member, PARTITIONS},
@@ -7,24 +9,27 @@ use super::{
     workload::{self, KEYS, Operation},
 };
 use bytes::Bytes;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
 use std::{
     collections::BTreeMap,
     hash::{Hash, Hasher},
     sync::{Arc, atomic::Ordering},
 };
-use tollgate_cluster::{disk::Keep as KeepOnDisk, replica::RaftMessage};
-use tollgate_engine::{
-    call::{PartitionId, Target},
-    expiry::Retention,
+use tollgate_cluster::{
+    consensus::{FOUNDER, Frame, LogEvent, SnapshotOffer, TICK_MS},
+    disk::Keep as KeepOnDisk,
+    replica::CommittedEntry,
 };
+use tollgate_engine::{call::Target, expiry::Retention};
 use tollgate_schema::{codec::status::Status, ddl, record, ring::Ring, store::Store, value::Value};
 
 const CLIENTS: usize = 8;
-const TICK_US: i64 = 50_000;
+const TICK_US: i64 = TICK_MS as i64 * 1_000;
 const CHAOS_US: i64 = 12_000_000;
 /// After everything has healed, the members must agree and answer within this time.
 const LIVENESS_US: i64 = 20_000_000;
+/// A member that runs answers every call within this time, whatever happens to the others.
+const ANSWER_US: i64 = 5_000_000;
 const CLIENT_WAITS_US: i64 = 2_000_000;
 
 /// What a run came to; equal for equal seeds.
@@ -40,11 +45,16 @@ pub(super) struct Report {
     pub(super) refused: u64,
     /// Calls that were asked for again and got the answer that was stored.
     pub(super) repeated: u64,
+    /// Snapshots that came from another member.
+    pub(super) fetched: u64,
+    pub(super) wiped: u64,
 }
 
 enum Event {
     Tick(usize),
-    Deliver { to: usize, life: u32, partition: PartitionId, message: Bytes },
+    Deliver { to: usize, life: u32, from: u64, frame: Bytes },
+    Fetch { member: usize, life: u32, offer: SnapshotOffer },
+    Incident,
     Log { member: usize, life: u32 },
     Client(usize),
     Crash,
@@ -71,11 +81,19 @@ pub(super) struct World {
     faults: Faults,
     chaos: bool,
     members: Vec<Member>,
+    /// Id and name of those whose disks are lost.
+    former: Vec<(u64, String)>,
     /// Whether messages from one member to another pass.
     connected: Vec<Vec<bool>>,
     clients: Vec<Client>,
     next_operation: i64,
     history: BTreeMap<i64, Seen>,
+    /// What any member has heard to be committed, by index.
+    committed: BTreeMap<u64, CommittedEntry>,
+    /// Who led, by term.
+    leaders: BTreeMap<u64, u64>,
+    /// Since when each member owes an answer to each call.
+    owed: BTreeMap<(usize, i64), i64>,
     hasher: rustc_hash::FxHasher,
     report: Report,
     ring: Arc<Ring>,
@@ -87,11 +105,9 @@ impl World {
         let faults = Faults::swarm(&mut rng);
         let registry = Arc::new(workload::registry());
         let ring = Arc::new(Ring::new(PARTITIONS));
-        let voters: Vec<u64> = (1..=members as u64).collect();
-        let members: Vec<Member> = voters
-            .iter()
-            .map(|&id| Member::new(id, voters.clone(), seed ^ id, registry.clone(), ring.clone()))
-            .collect();
+        // The first one founds the cluster, and the others join it amid the chaos.
+        let new = |id| Member::new(id, seed ^ id, registry.clone(), ring.clone());
+        let members: Vec<Member> = (FOUNDER..).take(members).map(new).collect();
         let connected = vec![vec![true; members.len()]; members.len()];
         let mut world = World {
             now_us: 0,
@@ -101,10 +117,14 @@ impl World {
             faults,
             chaos: true,
             members,
+            former: Vec::new(),
             connected,
             clients: vec![Client::default(); CLIENTS],
             next_operation: 1,
             history: BTreeMap::new(),
+            committed: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            owed: BTreeMap::new(),
             hasher: rustc_hash::FxHasher::default(),
             report: Report::default(),
             ring,
@@ -115,8 +135,7 @@ impl World {
 
     fn prepare(&mut self) {
         for member in 0..self.members.len() {
-            let seed = self.rng.random();
-            self.members[member].start(seed);
+            self.restart(member);
             self.at(member as i64 * 1_000, Event::Tick(member));
         }
         for client in 0..CLIENTS {
@@ -125,6 +144,7 @@ impl World {
         let Faults { crash_every_us, cut_every_us, clock_jump_every_us, snapshot_every_us, .. } = self.faults;
         self.at(crash_every_us, Event::Crash);
         self.at(cut_every_us, Event::Cut);
+        self.at(self.faults.incident_every_us, Event::Incident);
         self.at(clock_jump_every_us, Event::ClockJump);
         self.at(snapshot_every_us, Event::Snapshot);
     }
@@ -138,10 +158,33 @@ impl World {
     pub(super) fn run(mut self) -> Report {
         self.run_until(CHAOS_US);
         self.heal();
-        self.run_until(CHAOS_US + LIVENESS_US);
+        // Long enough for what was under way to end.
+        self.run_until(CHAOS_US + CLIENT_WAITS_US);
+        let before = self.report.acknowledged;
+        self.run_while("the cluster is whole and answers", |world| {
+            !world.is_whole() || world.report.acknowledged < before + 20
+        });
         self.check();
         self.report.history = self.hasher.finish();
         self.report
+    }
+
+    fn run_while(&mut self, goal: &str, goes_on: impl Fn(&World) -> bool) {
+        let end_us = self.now_us + LIVENESS_US;
+        while goes_on(self) {
+            let views = || {
+                self.members.iter().map(|m| m.up.as_ref().map(|up| up.consensus.view())).collect::<Vec<_>>()
+            };
+            assert!(self.now_us < end_us, "after everything has healed, {goal}: {:#?}", views());
+            self.run_until(self.now_us + 4 * TICK_US);
+        }
+    }
+
+    /// Whether every member is a voter that has caught up, and knows of no other.
+    fn is_whole(&self) -> bool {
+        let mut views =
+            self.members.iter().map(|member| member.up.as_ref().map(|up| up.consensus.view().members));
+        views.all(|view| view.is_some_and(|nodes| nodes.len() == self.members.len() && nodes[0].is_caught_up))
     }
 
     fn run_until(&mut self, end_us: i64) {
@@ -156,15 +199,40 @@ impl World {
         self.now_us = end_us;
     }
 
+    /// Until when an event has to wait for its member's process, or for that one's disk.
+    fn held_until_us(&self, event: &Event) -> i64 {
+        match *event {
+            Event::Tick(member) | Event::Deliver { to: member, .. } => self.members[member].paused_until_us,
+            Event::Log { member, .. } | Event::Fetch { member, .. } => {
+                self.members[member].paused_until_us.max(self.members[member].stalled_until_us)
+            }
+            _ => 0,
+        }
+    }
+
     fn handle(&mut self, event: Event) {
+        let wait_us = self.held_until_us(&event) - self.now_us;
+        if wait_us > 0 {
+            return self.at(wait_us, event);
+        }
         match event {
             Event::Tick(member) => self.tick(member),
-            Event::Deliver { to, life, partition, message } => self.deliver(to, life, partition, &message),
-            Event::Log { member, life } => self.log(member, life),
+            Event::Deliver { to: member, life, .. }
+            | Event::Log { member, life }
+            | Event::Fetch { member, life, .. }
+                if self.members[member].up.is_none() || self.members[member].life != life => {}
+            Event::Deliver { to, from, frame, .. } => self.deliver(to, from, &frame),
+            Event::Fetch { member, offer, .. } => self.fetch(member, offer),
+            Event::Log { member, .. } => self.log(member),
             Event::Client(client) => self.client(client),
             Event::Restart(member) => self.restart(member),
             Event::Heal => self.connected.iter_mut().for_each(|row| row.fill(true)),
-            Event::Crash | Event::Cut | Event::ClockJump | Event::Snapshot if !self.chaos => {}
+            Event::Crash | Event::Cut | Event::ClockJump | Event::Snapshot | Event::Incident
+                if !self.chaos => {}
+            Event::Incident => {
+                self.incident();
+                self.at(self.faults.incident_every_us, Event::Incident);
+            }
             Event::Crash => {
                 let member = self.rng.random_range(0..self.members.len());
                 self.crash(member);
@@ -186,26 +254,89 @@ impl World {
     fn tick(&mut self, member: usize) {
         self.at(TICK_US, Event::Tick(member));
         let member_us = self.now_us + self.members[member].clock_offset_us;
-        if let Some(up) = &mut self.members[member].up {
+        let Some(up) = self.members[member].at(self.now_us) else { return };
+        up.consensus.tick();
+        // An executor ticks half as often, the snapshot thread looks twice a second.
+        let ticks = self.now_us / TICK_US;
+        if ticks % 2 == 0 {
             up.core.tick();
             let keep =
                 Retention { stream_rows: u64::MAX, sessions_us: 3600 * 1_000_000, exports: Vec::new() };
             up.core.expire(member_us, &keep);
-            self.pump(member);
+        }
+        if self.chaos && chance(&mut self.rng, 15) {
+            up.core.partition_mut(self.rng.random_range(0..PARTITIONS)).expect("it has all").compare();
+        }
+        if ticks % 20 == 0 && up.consensus.needs_snapshots() {
+            self.members[member].freeze(Target::All);
+        }
+        self.pump(member);
+    }
+
+    fn deliver(&mut self, to: usize, from: u64, frame: &Bytes) {
+        let up = self.members[to].at(self.now_us).expect("it runs");
+        up.consensus.receive(from, Frame::decode(frame).expect("as it was sent")).expect("no copy goes bad");
+        self.pump(to);
+    }
+
+    /// One partition's snapshot arrives, or the fetch ends.
+    fn fetch(&mut self, member: usize, offer: SnapshotOffer) {
+        self.hear(member, false);
+        let up = self.members[member].up.as_ref().expect("it is up");
+        let behind = (0..PARTITIONS).find(|&partition| up.snapshots.newest_index(partition) < offer.index);
+        let source = self.place_of(offer.member).filter(|&source| self.connected[source][member]);
+        if let Some((partition, source)) = behind.zip(source)
+            && let Some(file) = self.members[source].newest_snapshot(partition)
+            && self.members[member].adopt(partition, offer.index, &file).is_ok()
+        {
+            self.report.fetched += 1;
+            self.begin_fetch(member, offer);
+        } else {
+            let up = self.members[member].at(self.now_us).expect("it runs");
+            up.consensus.fetched(behind.is_none()).expect("no copy goes bad");
+        }
+        self.pump(member);
+    }
+
+    fn begin_fetch(&mut self, member: usize, offer: SnapshotOffer) {
+        let delay_us = self.rng.random_range(1..200_000);
+        self.at(delay_us, Event::Fetch { member, life: self.members[member].life, offer });
+    }
+
+    fn place_of(&self, id: u64) -> Option<usize> {
+        self.members.iter().position(|member| member.id == id)
+    }
+
+    /// Has a member's engine hear the log, and compares that with what the others have heard.
+    fn hear(&mut self, member: usize, is_behind: bool) {
+        let member = &mut self.members[member];
+        for event in member.pump(is_behind) {
+            if let LogEvent::Commit(entry) = event {
+                let first = self.committed.entry(entry.position.index).or_insert_with(|| entry.clone());
+                assert_eq!(*first, entry, "nothing that is committed changes");
+            }
+        }
+        let up = member.up.as_ref().expect("it is up");
+        if up.consensus.tenure().is_some() {
+            assert_eq!(
+                *self.leaders.entry(up.consensus.term()).or_insert(member.id),
+                member.id,
+                "a term has one leader"
+            );
+        } else if !is_behind {
+            let journal = member.registry().catalog().find("journal").expect("in the DDL");
+            for partition in up.core.partitions().filter(|partition| !partition.serves()) {
+                let told = up.high_watermarks.end(journal, partition.id);
+                assert_eq!(
+                    told,
+                    partition.store().stream_bounds(journal).1,
+                    "readers hear of every committed row"
+                );
+            }
         }
     }
 
-    fn deliver(&mut self, to: usize, life: u32, partition: PartitionId, message: &Bytes) {
-        if self.members[to].up.is_some() && self.members[to].life == life {
-            self.members[to].step(partition, RaftMessage::decode(message).expect("as it was sent"));
-            self.pump(to);
-        }
-    }
-
-    fn log(&mut self, member: usize, life: u32) {
-        if self.members[member].up.is_none() || self.members[member].life != life {
-            return;
-        }
+    fn log(&mut self, member: usize) {
         if self.chaos && chance(&mut self.rng, self.faults.disk_failure) {
             let next = self.members[member].disk.operations() + self.rng.random_range(1..4);
             match self.rng.random_bool(0.5) {
@@ -223,12 +354,14 @@ impl World {
     /// Lets a member do what it can, sends what it says, starts a log write if one is due, and takes its
     /// replies.
     fn pump(&mut self, member: usize) {
-        let messages = self.members[member].pump();
-        for (partition, message) in messages {
-            self.send(member, partition, &message);
-        }
+        let is_behind = self.chaos && chance(&mut self.rng, self.faults.executor_lag);
+        self.hear(member, is_behind);
+        let actions = &mut self.members[member].up.as_mut().expect("it is up").actions;
+        let (frames, fetch) = (std::mem::take(&mut actions.frames), actions.fetch.take());
+        frames.iter().for_each(|(to, frame)| self.send(member, *to, frame));
+        fetch.into_iter().for_each(|offer| self.begin_fetch(member, offer));
         let (life, up) = (self.members[member].life, self.members[member].up.as_mut().expect("it is up"));
-        if !up.disk_busy && !up.waiting.is_empty() {
+        if !up.disk_busy && !up.actions.appends.is_empty() {
             up.disk_busy = true;
             let disk_us = self.rng.random_range(1..=self.faults.disk_us * 2);
             self.at(disk_us, Event::Log { member, life });
@@ -241,10 +374,10 @@ impl World {
         }
     }
 
-    fn send(&mut self, from: usize, partition: PartitionId, message: &RaftMessage) {
-        let to = message.to() as usize - 1;
+    fn send(&mut self, from: usize, to: u64, frame: &Frame) {
+        let Some(to) = self.place_of(to) else { return };
         let mut bytes = Vec::new();
-        message.encode(&mut bytes);
+        frame.encode(&mut bytes);
         bytes.hash(&mut self.hasher);
         let copies = if self.chaos && chance(&mut self.rng, self.faults.duplication) { 2 } else { 1 };
         for _ in 0..copies {
@@ -255,7 +388,10 @@ impl World {
             let tail = if chance(&mut self.rng, 20) { self.faults.delay_tail } else { 1 };
             let delay_us = self.rng.random_range(1..=self.faults.delay_us * 2) * tail;
             let life = self.members[to].life;
-            self.at(delay_us, Event::Deliver { to, life, partition, message: Bytes::from(bytes.clone()) });
+            self.at(
+                delay_us,
+                Event::Deliver { to, life, from: self.members[from].id, frame: Bytes::from(bytes.clone()) },
+            );
         }
     }
 
@@ -271,6 +407,11 @@ impl World {
             [KeepOnDisk::Durable, KeepOnDisk::Subset, KeepOnDisk::Everything][self.rng.random_range(0..3)];
         let seed = self.rng.random();
         self.members[member].crash(keep, seed);
+        self.owed.retain(|&(debtor, _), _| debtor != member);
+        // Of a machine that lost power nobody hears.
+        if matches!(keep, KeepOnDisk::Everything) {
+            self.tell_gone(member);
+        }
         let down_us = self.rng.random_range(1_000..2_000_000);
         self.at(down_us, Event::Restart(member));
     }
@@ -287,6 +428,7 @@ impl World {
                 self.members[member].damage(&mut self.rng);
             }
             self.members[member].start(seed);
+            self.introduce_all();
             self.report.refused += self.members[member].up.as_ref().expect("it started").snapshots_refused;
             self.pump(member);
         }
@@ -304,10 +446,12 @@ impl World {
     }
 
     fn snapshot(&mut self) {
-        // A member that lags must not need a snapshot sent by its leader: that is not built yet.
-        if self.members.len() == 1 && self.members[0].up.is_some() {
-            self.members[0].freeze();
-            self.pump(0);
+        let member = self.rng.random_range(0..self.members.len());
+        // Partitions have snapshots at positions of their own.
+        let one = Target::Partition(self.rng.random_range(0..PARTITIONS));
+        if self.members[member].at(self.now_us).is_some() {
+            self.members[member].freeze(if self.rng.random() { one } else { Target::All });
+            self.pump(member);
         }
     }
 
@@ -338,26 +482,24 @@ impl World {
         let operation = match choice {
             0..65 => Operation::Append { key },
             65..95 => Operation::Read { key },
-            _ if self.members.len() == 1 => Operation::Everywhere,
-            _ => Operation::Read { key },
+            _ => Operation::Everywhere,
         };
         self.ask_somewhere(client, operation, None);
     }
 
     /// `again`: the number the operation has already.
     fn ask_somewhere(&mut self, client: usize, operation: Operation, again: Option<i64>) {
-        let (partition, target) = match operation {
-            Operation::Everywhere => (0, Target::All),
+        let target = match operation {
+            Operation::Everywhere => Target::All,
             Operation::Append { key } | Operation::Read { key } => {
-                let partition = self.ring.partition_of_int(key);
-                (partition, Target::Partition(partition))
+                Target::Partition(self.ring.partition_of_int(key))
             }
         };
-        // Clients mostly know the leader, and sometimes ask another.
-        let leader = (0..self.members.len()).find(|&m| self.members[m].serves(partition));
+        // Clients mostly ask a member that believes it leads, and sometimes another.
+        let leader = (0..self.members.len()).filter(|&m| self.members[m].serves()).choose(&mut self.rng);
         let anyone = self.rng.random_range(0..self.members.len());
         let member = leader.filter(|_| self.rng.random_bool(0.9)).unwrap_or(anyone);
-        if self.members[member].up.is_none() {
+        if self.members[member].at(self.now_us).is_none() {
             self.clients[client].last = again;
             return;
         }
@@ -375,6 +517,7 @@ impl World {
     fn ask(&mut self, client: usize, member: usize, operation: Operation, number: i64, target: Target) {
         self.clients[client].last = Some(number).filter(|&number| operation.is_keyed(number));
         self.clients[client].waits_for = Some((number, self.now_us));
+        self.owed.insert((member, number), self.now_us);
         let sink = self.members[member].up.as_ref().expect("it is up").inbox.clone();
         let batch = workload::batch(self.members[member].registry(), operation, number, target, sink);
         let now_us = self.now_us;
@@ -386,10 +529,15 @@ impl World {
         for reply in self.members[member].take_replies() {
             reply.hash(&mut self.hasher);
             let (number, status, answer) = reply;
+            let Member { paused_until_us, stalled_until_us, .. } = self.members[member];
+            let asked_us = self.owed.remove(&(member, number)).unwrap_or(self.now_us);
+            let waited_us = self.now_us - asked_us.max(paused_until_us).max(stalled_until_us);
+            assert!(waited_us <= ANSWER_US, "operation {number} was answered after {waited_us} us");
             let seen = self.history.get_mut(&number).expect("a reply to a call");
             let outcome = match (Status::from_code(status), answer) {
                 (Some(Status::Success), Some(value)) => Outcome::Done(value),
                 (Some(Status::ServerUnavailable), None) => Outcome::NotApplied,
+                (Some(Status::ResponseUnknown), None) => Outcome::Unknown,
                 (Some(Status::UserAbort), None) => Outcome::Aborted,
                 other => panic!("operation {number}: {other:?}"),
             };
@@ -419,12 +567,20 @@ impl World {
     fn check(&mut self) {
         // Clients stop; the log and the network come to rest.
         self.queue.retain(|_, event| !matches!(event, Event::Client(_)));
-        let end_us = self.now_us + LIVENESS_US;
-        self.run_until(end_us);
-        for partition in 0..PARTITIONS {
-            let leaders = self.members.iter().filter(|m| m.serves(partition)).count();
-            assert_eq!(leaders, 1, "partition {partition} has one leader after everything healed");
-        }
+        self.run_while("every call is answered and the members come to rest", |world| {
+            let applied = |member: &Member| {
+                member.up.as_ref().map(|up| up.core.partitions().map(|p| p.applied_index()).min())
+            };
+            let is_at_rest = |member: &Member| {
+                applied(member) == applied(&world.members[0])
+                    && member.up.as_ref().is_some_and(|up| up.core.is_settled())
+            };
+            let leaders = world.members.iter().filter(|member| member.serves()).count();
+            leaders != 1
+                || !world.owed.is_empty()
+                || !world.members.iter().all(is_at_rest)
+                || has_recent_rows(&world.members[0])
+        });
         let states: Vec<Vec<u64>> = self.members.iter().map(digests).collect();
         (0..self.members.len()).for_each(|member| self.count_repeated(member));
         assert!(states.iter().all(|s| *s == states[0]), "the members ended equal: {states:?}");
@@ -441,6 +597,10 @@ impl World {
 
 fn stores(member: &Member) -> impl Iterator<Item = &Store> {
     member.up.as_ref().expect("all are up").core.partitions().map(|partition| partition.store())
+}
+
+fn has_recent_rows(member: &Member) -> bool {
+    stores(member).any(|store| store.count(store.catalog().find("recent").expect("in the DDL")) > 0)
 }
 
 fn digests(member: &Member) -> Vec<u64> {

@@ -1,9 +1,12 @@
-//! What the tests share: a server in a directory of its own ([`server`]), HTTP by hand ([`http`]), the
-//! metro's line ([`line`]), a node in the test's process ([`node`]), streams ([`stream`]), a Kafka broker
-//! ([`kafka_broker`]), a client of the Kafka port ([`kafka_client`]), programs in other languages
-//! ([`programs`], [`programs_kafka`]), the limit of open files ([`files`]), what the published risk service
-//! answers ([`published_assessment`]), and the one place where a test waits ([`wait`]).
+//! What the tests share: a server in a directory of its own ([`server`]) or three ([`cluster`]), HTTP by hand
+//! ([`http`]), the metro's line ([`line`]), a node in the test's process ([`node`]) or only its [`engine`],
+//! streams ([`stream`]), a Kafka broker ([`kafka_broker`]), a client of the Kafka port ([`kafka_client`]),
+//! programs in other languages ([`programs`], [`programs_kafka`]), the limit of open files ([`files`]), what
+//! the published risk service answers ([`published_assessment`]), and the one place where a test waits
+//! ([`wait`]).
 
+pub(crate) mod cluster;
+pub(crate) mod engine;
 pub(crate) mod files;
 pub(crate) mod http;
 pub(crate) mod kafka_broker;

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tollgate::tools::client::Connection;
 
 /// How a server is started.
+#[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) partitions: u16,
     /// More of the configuration: keys before its tables.
@@ -50,6 +51,7 @@ impl Settings {
 pub(crate) struct Server {
     program: PathBuf,
     shell: &'static str,
+    pub(crate) arguments: Vec<String>,
     directory: TempDir,
     pub(crate) volt: SocketAddr,
     pub(crate) http: SocketAddr,
@@ -65,6 +67,13 @@ impl Server {
     }
 
     pub(crate) fn with(settings: &Settings) -> Server {
+        let mut server = Server::prepare(settings);
+        server.restart();
+        server
+    }
+
+    /// Writes its configuration, and does not start it.
+    pub(crate) fn prepare(settings: &Settings) -> Server {
         let directory = tempfile::tempdir().expect("a directory for the server");
         let [volt, http, kafka] = [(); 3].map(|()| free_address());
         let data = directory.path().join("data");
@@ -84,9 +93,9 @@ http = \"{http}\"
         fs::write(directory.path().join("tollgate.toml"), config).expect("the server's configuration");
         let (program, partitions) = (settings.program.clone(), settings.partitions);
         let shell = settings.shell;
-        let mut server = Server { program, shell, directory, volt, http, kafka, partitions, process: None };
-        server.restart();
-        server
+        let config = directory.path().join("tollgate.toml").display().to_string();
+        let arguments = vec!["serve".to_string(), "--config".to_string(), config];
+        Server { program, shell, arguments, directory, volt, http, kafka, partitions, process: None }
     }
 
     /// Writes one text for another into its configuration, for its next start.
@@ -100,6 +109,10 @@ http = \"{http}\"
     /// Starts the server on the data that is there, and waits until it says that it is well.
     pub(crate) fn restart(&mut self) {
         self.start_unwatched();
+        self.wait_until_well();
+    }
+
+    pub(crate) fn wait_until_well(&mut self) {
         let well = wait::until(|| {
             let ended = self.process.as_mut().expect("just started").try_wait().expect("a child of ours");
             if let Some(status) = ended {
@@ -117,7 +130,7 @@ http = \"{http}\"
             fs::OpenOptions::new().create(true).append(true).open(self.log_path()).expect("the server's log");
         let mut command = Command::new("sh");
         command.arg("-c").arg(format!("{}; exec \"$0\" \"$@\"", self.shell)).arg(&self.program);
-        command.arg("serve").arg("--config").arg(self.directory.path().join("tollgate.toml"));
+        command.args(&self.arguments);
         command.current_dir(self.directory.path()).stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a second handle of the log")).stderr(log);
         self.process = Some(command.spawn().expect("the server starts"));
@@ -137,15 +150,25 @@ http = \"{http}\"
 
     /// Asks it to stop, as systemd would, and waits until it has.
     pub(crate) fn stop(&mut self) -> ExitStatus {
+        self.signal("-TERM");
         let mut process = self.process.take().expect("the server runs");
-        let id = process.id().to_string();
-        let asked = Command::new("kill").args(["-TERM", &id]).status().expect("kill is there");
-        assert!(asked.success());
         let status = wait::until(|| process.try_wait().expect("a child of ours"));
         status.unwrap_or_else(|| {
             process.kill().expect("a child of ours");
             panic!("the server did not stop:\n{}", self.log())
         })
+    }
+
+    pub(crate) fn signal(&self, signal: &str) {
+        let sent = Command::new("kill").args([signal, &self.process_id().to_string()]).status();
+        assert!(sent.expect("kill is there").success());
+    }
+
+    /// The program with these arguments, beside the server's configuration.
+    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args(arguments).current_dir(self.directory.path());
+        command
     }
 
     /// Waits until it ends by itself.
@@ -190,7 +213,7 @@ impl Drop for Server {
 
 /// An address that nobody listens on, below the ports that the system gives to outgoing connections, so that
 /// it is still free after a restart. Each process of tests starts its search elsewhere.
-pub(super) fn free_address() -> SocketAddr {
+pub(crate) fn free_address() -> SocketAddr {
     const FIRST: u16 = 10_000;
     const COUNT: u16 = 20_000;
     static NEXT: AtomicU16 = AtomicU16::new(0);

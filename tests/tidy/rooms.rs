@@ -28,7 +28,7 @@ const CRATES: [(&str, &str, &[&str]); 8] = [
 
 /// The rooms of `src/`: each may use those before it. Front ends (`wire`) use what decides and what runs it,
 /// never the other way round.
-const ROOMS: [&str; 18] = [
+const ROOMS: [&str; 19] = [
     "limits",
     "format",
     "tls",
@@ -37,6 +37,7 @@ const ROOMS: [&str; 18] = [
     "os",
     "ports",
     "node",
+    "peers",
     "calls",
     "schema_registry",
     "sql",
@@ -122,7 +123,8 @@ fn every_crate_is_known_here_and_has_the_license_of_the_whole() {
 
 /// What decides: the same inputs give the same results, on any machine, in any year.
 fn decides(source: &Source) -> bool {
-    let directories = ["schema/src/", "procedures/src/", "cluster/src/replica/", "engine/src/"];
+    let directories =
+        ["schema/src/", "procedures/src/", "cluster/src/replica/", "cluster/src/consensus/", "engine/src/"];
     let files = ["src/export/progress.rs", "src/export/verdict.rs"];
     // Readers of streams wait for a high watermark: a lock and a list of wakers, which tokio's `Notify` is.
     // Compressors read and write memory through the traits that files have.

@@ -19,6 +19,7 @@ usage: cargo xtask COMMAND
   librdkafka ADDRESS [NUMBER…]
                      librdkafka's own tests against a server: those of tests/kafka/librdkafka/tests.txt, or others
   ci                 formatting, clippy without warnings, then every test
+  simulate [SEEDS]   the simulator with one, three and five nodes, optimised; 10000 seeds each unless told
   release            the fastest server, target/dist/tollgate: two builds, the second guided by a profile of the first
 ";
 
@@ -32,6 +33,23 @@ fn main() -> ExitCode {
         "test" => test(&mut steps, &arguments),
         "tools" => tools::install(&mut steps),
         "librdkafka" => librdkafka::run(&mut steps, &arguments),
+        "simulate" => {
+            let seeds = format!("env.TOLLGATE_SEEDS='{}'", arguments.first().map_or("10000", String::as_str));
+            steps.cargo(
+                "simulator",
+                &[
+                    "--config",
+                    &seeds,
+                    "test",
+                    "--release",
+                    "--test",
+                    "all",
+                    "--",
+                    "--nocapture",
+                    "simulator::",
+                ],
+            );
+        }
         "release" => release::run(&mut steps),
         "ci" => {
             steps.cargo("formatting", &["fmt", "--all", "--check"]);

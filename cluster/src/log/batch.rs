@@ -16,6 +16,12 @@ impl LogBatch {
         self.groups.is_empty()
     }
 
+    /// What its replica is answered with, if all parts are of one: the last part may wait for no answer.
+    #[must_use]
+    pub fn ready_number(&self) -> u64 {
+        self.groups.iter().map(|part| part.ready_number).max().unwrap_or(0)
+    }
+
     /// Bytes of entries' data, to bound a batch by.
     #[must_use]
     pub fn data_bytes(&self) -> usize {
@@ -67,10 +73,16 @@ impl GroupAppend {
         self.entries.iter().filter(is_block).map(|entry| &entry.data)
     }
 
-    /// Its entries behind `index`, if there are any, and nothing else.
+    /// Its entries behind `index`, if there are any, and nothing else. Changes of members become empty
+    /// entries, for what is restored from them is a node alone.
     #[must_use]
     pub fn behind(&self, index: u64) -> Option<Self> {
-        let entries: Vec<Entry> = self.entries.iter().filter(|entry| entry.index > index).cloned().collect();
+        let plain = |entry: &Entry| match entry.entry_type {
+            EntryType::EntryNormal => entry.clone(),
+            _ => Entry { index: entry.index, term: entry.term, ..Entry::default() },
+        };
+        let entries: Vec<Entry> =
+            self.entries.iter().filter(|entry| entry.index > index).map(plain).collect();
         (!entries.is_empty()).then(|| Self { group: self.group, entries, ..Self::default() })
     }
 
@@ -92,6 +104,13 @@ impl GroupAppend {
             hard_state,
             ..Self::default()
         }
+    }
+
+    /// A part that voids what the log has of a group, and has it begin at `start`, in that term.
+    #[must_use]
+    pub fn anew(group: u32, start: LogStart) -> Self {
+        let hard_state = HardState { term: start.term, ..HardState::default() };
+        Self { group, hard_state: Some(hard_state), ..Self::default() }.beginning(start)
     }
 
     /// A part with plain entries, for tools and tests that write a log without a replica.
@@ -154,6 +173,21 @@ impl Membership {
         [&self.voters, &self.voters_outgoing, &self.learners, &self.learners_next]
             .iter()
             .any(|set| set.contains(&member))
+    }
+
+    /// Whether `member` has a vote.
+    #[must_use]
+    pub fn has_voter(&self, member: u64) -> bool {
+        self.voters.contains(&member) || self.voters_outgoing.contains(&member)
+    }
+
+    /// Every member, in order.
+    #[must_use]
+    pub fn all(&self) -> Vec<u64> {
+        let mut all = [&self.voters[..], &self.voters_outgoing, &self.learners].concat();
+        all.sort_unstable();
+        all.dedup();
+        all
     }
 
     /// Whether the group has a single member: whatever it holds, it wrote itself.

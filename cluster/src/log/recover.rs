@@ -43,6 +43,18 @@ impl RecoveredGroup {
         self.state.last_index()
     }
 
+    /// Index of the last entry that is known to be committed; later ones may be, too.
+    #[must_use]
+    pub fn committed_index(&self) -> u64 {
+        self.state.hard_state.commit
+    }
+
+    /// The term of an entry, or of the start.
+    #[must_use]
+    pub fn term_of(&self, index: u64) -> Option<u64> {
+        self.state.term_of(index)
+    }
+
     /// (index, data) of each block behind the start, in order: of entries that are neither raft's own nor
     /// changes of members.
     pub fn blocks(&self) -> impl Iterator<Item = (u64, &Bytes)> {

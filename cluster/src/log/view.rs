@@ -314,7 +314,8 @@ impl Storage for LogView {
     }
 }
 
-/// One message to a follower that was away has so many entries from the disk: others wait while they are read.
+/// One message to a follower that was away has so many entries from the disk: others wait while they are
+/// read.
 const READ_BACK_ENTRIES_MAX: usize = 64;
 
 /// What an entry costs in a message besides its data, at most.

@@ -61,12 +61,6 @@ impl RaftMessage {
         self.0.msg_type == MessageType::MsgAppend
     }
 
-    /// Whether it begins an election.
-    #[must_use]
-    pub fn is_candidacy(&self) -> bool {
-        self.0.msg_type == MessageType::MsgRequestPreVote
-    }
-
     /// Whether the leader asks its receiver to take over.
     #[must_use]
     pub fn is_handover(&self) -> bool {

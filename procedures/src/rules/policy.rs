@@ -241,7 +241,7 @@ pub(super) struct Level {
 }
 
 /// First parts of the paths at which the server itself answers: a policy there would never be asked.
-const SERVER_PATHS: [&str; 19] = [
+const SERVER_PATHS: [&str; 20] = [
     "/api/v1/procedures",
     "/api/v1/streams",
     "/api/v1/decisions",
@@ -249,6 +249,7 @@ const SERVER_PATHS: [&str; 19] = [
     "/api/v1/lists",
     "/api/v1/exports",
     "/api/v1/health",
+    "/api/v1/cluster",
     "/api/v1/admin",
     "/api/1.0",
     "/api/2.0",

@@ -1,9 +1,7 @@
 //! Plans for many moments of random pasts, beside what a plain list of all changes says.
 
 use super::*;
-use bytes::Bytes;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
-use tollgate_cluster::log::Membership;
 
 const PARTITIONS: u16 = 3;
 

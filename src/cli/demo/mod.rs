@@ -1,6 +1,8 @@
 //! `tollgate demo`: a server in this process and the metro's simulators against its Volt and Kafka ports,
-//! with a live table. [`payments`] has payments and rules that can be changed in place of the metro.
+//! with a live table. [`payments`] has payments and rules that can be changed in place of the metro,
+//! [`cluster`] several nodes.
 
+mod cluster;
 mod exported;
 mod facts;
 mod node_facts;
@@ -51,6 +53,13 @@ use view::View;
 pub(super) struct Demo {
     #[command(subcommand)]
     other: Option<OtherDemo>,
+    /// Run a cluster of so many processes, each time a new one; the keys k, p and s kill, pause and slow its
+    /// leader
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(3..=7), conflicts_with_all = ["kafka", "window"])]
+    nodes: Option<u8>,
+    /// Have that happen by itself, every few seconds
+    #[arg(long, requires = "nodes")]
+    chaos: bool,
     /// Entries a second, or max
     #[arg(long, value_name = "N", default_value = "5000", value_parser = options::rate)]
     rate: Rate,
@@ -86,6 +95,7 @@ Ctrl-C or SIGTERM ends it cleanly, with a summary. The seconds count from when t
 Examples:
   tollgate demo
   tollgate demo payments
+  tollgate demo --nodes 3
   tollgate demo --kafka kafka-1:9092
   tollgate demo --rate 50000 --seconds 30 --json
   tollgate demo --data-dir /tmp/metro --volt-port 0 --http-port 0 --kafka-port 0 --cards 10000";
@@ -97,6 +107,10 @@ impl Demo {
     pub(super) fn run(self, registry: Registry) -> Result<ExitCode> {
         if let Some(OtherDemo::Payments(payments)) = self.other {
             return payments.run(registry);
+        }
+        if let Some(nodes) = self.nodes {
+            let Demo { rate, cards, data_dir, seconds, ports, chaos, json, .. } = self;
+            return cluster::ClusterDemo { nodes, rate, cards, data_dir, seconds, ports, chaos, json }.run();
         }
         // The table shows that an export waits.
         start_logging("warn,tollgate::export::facts=error");

@@ -20,7 +20,7 @@ pub enum ClientError {
     Login { server: ServerAddress, failure: LoginFailure },
     #[error("{server} does not speak {protocol} ({reason}); is it the right port?")]
     NotAServer { server: ServerAddress, protocol: &'static str, reason: String },
-    #[error("{server} refused the request: {reason}")]
+    #[error("{server} answers: {reason}")]
     Refused { server: ServerAddress, reason: String },
     #[error("the connection to {server} was lost: {error}")]
     Lost { server: ServerAddress, error: io::Error },

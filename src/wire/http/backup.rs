@@ -29,18 +29,27 @@ use tollgate_cluster::disk::RealDisk;
 
 pub(super) async fn send(
     State((shared, one)): State<(Arc<Shared>, OneAtATime)>,
+    uri: axum::http::Uri,
     body: Body,
 ) -> Result<Response, ApiError> {
     let request = body::read(body).await?;
     let request: Request =
         serde_json::from_slice(&request).map_err(|error| ApiError::malformed(error.to_string()))?;
     let permit = one.begin("another backup is being sent")?;
+    if let Some(cluster) = &shared.cluster
+        && !cluster.wait_until_level(uri.query() != Some("without-leader")).await
+    {
+        return Err(ApiError::unavailable(
+            "behind",
+            "this node may lack what the cluster has acknowledged: ask another one, or, if the majority is lost, say --without-leader",
+        ));
+    }
     // The net thread sends all of it beside the calls: slower than a snapshot, which it has nothing to do
     // with.
     let bytes_per_second = shared.config.snapshot.bytes_per_second.div_ceil(4);
     let opened = tokio::task::spawn_blocking(move || {
-        let Shared { config, executors, cluster_start_ms, .. } = &*shared;
-        Source::open(&config.data_dir, executors, *cluster_start_ms, &RealDisk, &request)
+        let Shared { config, replication, cluster_start_ms, .. } = &*shared;
+        Source::open(&config.data_dir, config.partitions, replication, *cluster_start_ms, &RealDisk, &request)
     });
     let source = match opened.await {
         Ok(source) => source.map_err(|error| ApiError::internal(format!("{error:#}")))?,

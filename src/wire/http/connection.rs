@@ -51,7 +51,8 @@ fn farewell() -> Bytes {
 
 /// What operators ask for, and get when there are places only for them.
 fn is_for_operators(path: &str) -> bool {
-    matches!(path, "/metrics" | "/api/v1/health" | "/api/v1/exports") || path.starts_with("/api/v1/admin/")
+    matches!(path, "/metrics" | "/api/v1/health" | "/api/v1/exports" | "/api/v1/cluster")
+        || path.starts_with("/api/v1/admin/")
 }
 
 async fn connection(stream: TcpStream, place: Place, router: TowerToHyperService<Router>) -> io::Result<()> {

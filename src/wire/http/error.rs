@@ -71,6 +71,7 @@ impl From<Failure> for ApiError {
             FailureKind::Parameter => (StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter"),
             FailureKind::Constraint => (StatusCode::CONFLICT, "constraint_violation"),
             FailureKind::Interrupted => (StatusCode::CONFLICT, "refused"),
+            FailureKind::OutcomeUnknown => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
             FailureKind::Internal => return ApiError::internal(text),
             FailureKind::Unavailable => return ApiError::unavailable("unavailable", text),
             FailureKind::KeyReused => {

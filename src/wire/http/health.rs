@@ -1,5 +1,5 @@
-//! `GET /api/v1/health`: whether this node can do its work. 200 when it leads every partition it has, else
-//! 503.
+//! `GET /api/v1/health`: whether this node can do its work. 200 when it leads or keeps up with a leader and
+//! is not drained, else 503.
 
 use crate::{
     node::{recovery_progress::RecoveryProgress, status_board::PartitionRole, watchdog::LongCall},
@@ -40,7 +40,7 @@ struct Recovery {
 
 pub(super) async fn show(State(shared): State<Arc<Shared>>) -> (StatusCode, Json<Health>) {
     let service = ServiceStatus::gather(&shared);
-    let serves = service.leads_all && service.state != ServiceState::Stopping;
+    let serves = service.is_ready && service.state != ServiceState::Stopping;
     let health = Health {
         status: service.state,
         timestamp_us: clock::wall_us(),

@@ -4,9 +4,10 @@
 //! In reading order: [`procedures`], a call, from [`parameters`] through [`call`] to [`results`];
 //! [`volt_json`], VoltDB's own form of the same; [`streams`]; [`policies`], the paths that policies have,
 //! [`decisions`], what they decided, [`packs`], their rules and lists; [`health`], [`metrics`], [`exports`],
-//! [`recovering`], [`admin`] and [`backup`] for operators; [`schemas`], the schema registry; [`openapi`], all
-//! of it described; [`console`], pages for people; [`error`], every refusal; [`pages`], which web pages may
-//! ask for any of it; [`body`] and [`connection`], what a peer may cost.
+//! [`recovering`], [`admin`], [`cluster`] and [`backup`] for operators; [`relay`], requests that go on to the
+//! leader; [`schemas`], the schema registry; [`openapi`], all of it described; [`console`], pages for people;
+//! [`error`], every refusal; [`pages`], which web pages may ask for any of it; [`body`] and [`connection`],
+//! what a peer may cost.
 //!
 //! Runs on: net threads. It never knows: rows, the log.
 
@@ -14,6 +15,7 @@ mod admin;
 mod backup;
 mod body;
 mod call;
+mod cluster;
 mod connection;
 mod console;
 mod decisions;
@@ -28,6 +30,7 @@ mod parameters;
 mod policies;
 mod procedures;
 pub(crate) mod recovering;
+mod relay;
 mod results;
 mod schemas;
 mod streams;
@@ -37,7 +40,7 @@ mod volt_json;
 
 use crate::{
     status::node::Shared,
-    wire::{kafka::server::KafkaFront, volt::server::Front},
+    wire::{kafka::server::KafkaPort, volt::server::Front},
 };
 use axum::{
     Router,
@@ -57,12 +60,12 @@ pub(crate) async fn serve(
     listener: tokio::net::TcpListener,
     shared: Arc<Shared>,
     front: Arc<Front>,
-    kafka_front: Arc<KafkaFront>,
+    kafka: Arc<KafkaPort>,
 ) {
-    connection::accept(listener, router(&shared, &front, kafka_front), shared.ports.http.clone()).await;
+    connection::accept(listener, router(&shared, &front, kafka), shared.ports.http.clone()).await;
 }
 
-fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka_front: Arc<KafkaFront>) -> Router {
+fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Router {
     let calls = Router::new()
         .route("/api/v1/procedures/{name}", post(procedures::call))
         .route("/api/v1/streams", get(streams::list))
@@ -77,6 +80,7 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka_front: Arc<KafkaFront>
         .route("/api/v1/exports", get(exports::show))
         .route("/api/v1/health", get(health::show))
         .route("/openapi.json", get(document))
+        .merge(cluster::routes())
         .merge(schemas::routes())
         .merge(console::routes())
         .fallback(policies::decide)
@@ -88,13 +92,17 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka_front: Arc<KafkaFront>
     let admin = Router::new()
         .route("/api/v1/admin/snapshot", post(admin::snapshot))
         .with_state((shared.clone(), admin::OneAtATime::default()));
-    let facts = (shared.clone(), kafka_front);
+    let facts = (shared.clone(), kafka);
     let metrics = Router::new().route("/metrics", get(metrics::show)).with_state(facts);
     let backup = Router::new()
         .route("/api/v1/admin/backup", post(backup::send))
         .with_state((shared.clone(), admin::OneAtATime::default()));
     let all = calls.merge(volt_json).merge(admin).merge(backup).merge(metrics);
-    let all = all.method_not_allowed_fallback(wrong_method);
+    let mut all = all.method_not_allowed_fallback(wrong_method);
+    if let Some(cluster) = &shared.cluster {
+        let relay = relay::Relay::new(cluster.clone(), shared.router.shared_registry());
+        all = all.layer(middleware::from_fn_with_state(relay, relay::route));
+    }
     let pages = Arc::new(Pages::new(&shared.config));
     all.layer(middleware::from_fn_with_state(pages, pages::guard))
 }

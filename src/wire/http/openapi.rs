@@ -7,7 +7,7 @@ use tollgate_procedures::{Kind, Procedure, Registry, parameter::Parameter};
 use tollgate_schema::types::Type;
 
 /// The fixed endpoints: method, path, what for.
-pub(super) const ENDPOINTS: [(&str, &str, &str); 21] = [
+pub(super) const ENDPOINTS: [(&str, &str, &str); 25] = [
     ("post", "/api/v1/procedures/{name}", "Call a procedure"),
     ("get", "/api/v1/streams", "The streams, with their offsets"),
     ("get", "/api/v1/streams/{name}", "Committed rows of a stream"),
@@ -21,6 +21,10 @@ pub(super) const ENDPOINTS: [(&str, &str, &str); 21] = [
     ("post", "/api/v1/lists/{name}", "Put entries on a list, or take them off"),
     ("get", "/api/v1/exports", "How far each export has come"),
     ("get", "/api/v1/health", "Whether this node can do its work"),
+    ("get", "/api/v1/cluster", "The nodes of the cluster, as this one sees them"),
+    ("post", "/api/v1/cluster/transfer", "Have another node lead"),
+    ("post", "/api/v1/cluster/remove", "Take a node out of the cluster"),
+    ("post", "/api/v1/admin/drain", "Have this node hand over and send its clients away"),
     ("post", "/api/v1/admin/snapshot", "Take a snapshot now"),
     ("post", "/api/v1/admin/backup", "The files of a backup, for `tollgate backup`"),
     ("get", "/metrics", "Metrics for Prometheus"),

@@ -51,7 +51,8 @@ pub(super) async fn guard(State(pages): State<Arc<Pages>>, request: Request, nex
 
 impl Pages {
     pub(super) fn new(config: &Config) -> Pages {
-        let names = config.listen.names.iter().map(|name| plain(name)).collect();
+        let names = config.listen.names.iter().chain([&config.cluster.host]).filter(|name| !name.is_empty());
+        let names = names.map(|name| plain(name)).collect();
         Pages { names, jsonp: config.http.jsonp }
     }
 

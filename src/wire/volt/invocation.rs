@@ -6,6 +6,8 @@ use tollgate_schema::codec::{CodecError, Cursor, ParamWriter, frame, value};
 pub const HANDLE_PUSH_TOPOLOGY: i64 = i64::MAX - 1;
 /// The handle of the list of procedures that the server sends unasked.
 pub const HANDLE_PUSH_PROCEDURES: i64 = i64::MAX - 2;
+/// The handle of the notice that the server is about to stop: Java's clients send no more calls to it.
+pub const HANDLE_STOP_NOTICE: i64 = i64::MAX - 3;
 
 /// The priority of a call that names none; 1 is served first, 8 last.
 pub const PRIORITY_DEFAULT: u8 = 4;

@@ -5,12 +5,16 @@ use super::{ACCEPTED, Decoder, said, sealed};
 use bytes::Bytes;
 use std::{path::Path, sync::Arc};
 use tollgate_cluster::{
+    consensus::{Beat, Digest, Frame, Impediment},
     disk::{Disk, FaultyDisk},
     log::{self, CopiedLog, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, SnapshotMeta},
     replica::{GroupConfig, Outbox, RaftMessage, Replica},
     snapshot::{self, SnapshotHead, SnapshotWriter},
 };
-use tollgate_engine::block;
+use tollgate_engine::{
+    block,
+    round::{self, RoundWriter},
+};
 
 pub(super) const BLOCK: Decoder = Decoder {
     name: "block",
@@ -39,6 +43,44 @@ pub(super) const BLOCK: Decoder = Decoder {
     words: &[],
     held_fixed: 64 << 10,
     held_times: 4,
+};
+
+pub(super) const ROUND: Decoder = Decoder {
+    name: "round",
+    target: |bytes| {
+        let decoded = round::decode(&Bytes::copy_from_slice(bytes), 4);
+        if let Ok(parts) = &decoded {
+            let mut again = RoundWriter::new(4, 0);
+            parts
+                .iter()
+                .for_each(|part| again.add(part.partition, part.is_compared, |out| out.extend(&part.block)));
+            assert_eq!(again.finish(), bytes, "a round is written as it was read");
+        }
+        said(decoded)
+    },
+    seeds: || {
+        let mut round = RoundWriter::new(4, 0);
+        (1..4).for_each(|partition| round.add(partition, partition == 2, |out| out.extend(b"a block")));
+        vec![round.finish().into()]
+    },
+    ..BLOCK
+};
+
+/// Raft's own frames have a decoder of their own.
+pub(super) const PEER_FRAME: Decoder = Decoder {
+    name: "peer_frame",
+    target: |bytes| said(Frame::decode(&Bytes::copy_from_slice(bytes))),
+    seeds: || {
+        let beat = Beat { impediment: Some(Impediment::Disk), members: vec![1, 2], ..Beat::default() };
+        let digest = Digest { partition: 1, index: 2, tables: vec![("CARDS".to_string(), 3)] };
+        let encode = |frame: Frame| {
+            let mut bytes = Vec::new();
+            frame.encode(&mut bytes);
+            bytes
+        };
+        [Frame::Beat(beat), Frame::Digest(digest)].map(encode).into()
+    },
+    ..RAFT_MESSAGE
 };
 
 fn write_file(disk: &FaultyDisk, path: &str, bytes: &[u8]) {

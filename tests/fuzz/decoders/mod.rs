@@ -34,7 +34,7 @@ impl Decoder {
 /// What a target says when there is nothing wrong.
 pub const ACCEPTED: &str = "accepted";
 
-pub const DECODERS: [Decoder; 30] = [
+pub const DECODERS: [Decoder; 32] = [
     volt::FRAMES,
     volt::LOGIN,
     volt::CALL,
@@ -55,6 +55,8 @@ pub const DECODERS: [Decoder; 30] = [
     store::EFFECTS,
     store::SECTIONS,
     cluster::BLOCK,
+    cluster::ROUND,
+    cluster::PEER_FRAME,
     cluster::LOG_SEGMENTS,
     cluster::SNAPSHOT_FILE,
     cluster::RAFT_MESSAGE,
@@ -72,7 +74,7 @@ pub const DECODERS: [Decoder; 30] = [
 /// # Panics
 /// If there is none.
 pub fn find(name: &str) -> &'static Decoder {
-    static DECODERS: [Decoder; 30] = self::DECODERS;
+    static DECODERS: [Decoder; 32] = self::DECODERS;
     DECODERS.iter().find(|decoder| decoder.name == name).expect("a decoder of that name")
 }
 

@@ -4,14 +4,15 @@ use super::exposition::{Exposition, Family};
 use crate::{
     limits,
     wire::kafka::server::{
-        KafkaFront,
+        KafkaPort,
         consumer_lag::{Committed, ConsumerLag},
     },
 };
 use std::time::Duration;
 
 /// Nothing is told while partitions do not answer: the rest of the metrics must not wait for them.
-pub(super) async fn read(front: &KafkaFront) -> ConsumerLag {
+pub(super) async fn read(port: &KafkaPort) -> ConsumerLag {
+    let Some(front) = port.front() else { return ConsumerLag::default() };
     let most = Duration::from_millis(limits::KAFKA_LAGS_MAX_MS);
     match tokio::time::timeout(most, front.lags()).await {
         Ok(Ok(lags)) => lags,

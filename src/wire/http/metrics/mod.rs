@@ -8,13 +8,14 @@ pub(super) mod tests;
 use crate::{
     export::facts::{ExportState, PartitionExportStatus},
     node::status_board::PartitionRole,
+    peers::report::ClusterReport,
     status::{
         calls::CallStatus,
         node::Shared,
         node_status::{LogStatus, NodeStatus, PortsStatus, ProcessStatus},
         storage::{StorageStatus, TableStatus},
     },
-    wire::kafka::server::{KafkaFront, consumer_lag::ConsumerLag},
+    wire::kafka::server::{KafkaPort, consumer_lag::ConsumerLag},
 };
 use axum::{
     extract::State,
@@ -24,13 +25,13 @@ use exposition::{Exposition, Family};
 use std::sync::Arc;
 
 /// What the metrics are made of.
-pub(super) type Facts = (Arc<Shared>, Arc<KafkaFront>);
+pub(super) type Facts = (Arc<Shared>, Arc<KafkaPort>);
 
 pub(super) async fn show(
-    State((shared, kafka_front)): State<Facts>,
+    State((shared, kafka_port)): State<Facts>,
 ) -> ([(HeaderName, &'static str); 1], String) {
     let content_type = (header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
-    let lags = kafka::read(&kafka_front).await;
+    let lags = kafka::read(&kafka_port).await;
     ([content_type], text(&NodeStatus::gather(&shared), &lags))
 }
 
@@ -39,6 +40,7 @@ fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
     calls(&mut out, &status.calls);
     tables(&mut out, &status.storage.tables);
     replication(&mut out, &status.service.partitions);
+    status.cluster.iter().for_each(|report| cluster(&mut out, report));
     streams(&mut out, &status.storage);
     exports(&mut out, &status.exports);
     kafka::write(&mut out, lags);
@@ -124,6 +126,16 @@ fn replication(out: &mut Exposition, partitions: &[PartitionRole]) {
     each().for_each(|(label, role)| leader.sample(&[("partition", label)], u8::from(role.leads)));
     let mut applied = out.gauge("tollgate_partition_applied_index", "Log index up to which rows stand.");
     each().for_each(|(label, role)| applied.sample(&[("partition", label)], role.applied_index));
+}
+
+fn cluster(out: &mut Exposition, report: &ClusterReport) {
+    out.gauge("tollgate_cluster_term", "Raft's term; it grows with each election.").value(report.term);
+    out.gauge("tollgate_cluster_has_leader", "1 if this node knows a leader.")
+        .value(u8::from(report.leader().is_some()));
+    out.gauge("tollgate_cluster_caught_up_voters", "Voters that are alive and keep up.")
+        .value(report.caught_up());
+    out.gauge("tollgate_cluster_compared_index", "Log index at which a majority last had this node's rows.")
+        .value(report.compared_index);
 }
 
 fn streams(out: &mut Exposition, storage: &StorageStatus) {

@@ -2,7 +2,7 @@
 
 use super::{
     admin,
-    front::{KafkaFront, NODE_ID},
+    front::KafkaFront,
     settings::{Settings, TOPIC_SETTINGS},
 };
 use crate::{
@@ -108,7 +108,7 @@ fn broker_settings(front: &KafkaFront) -> Vec<(&'static str, String)> {
     let kafka = &front.shared.config.kafka;
     vec![
         ("auto.create.topics.enable", kafka.auto_create_topics.to_string()),
-        ("broker.id", NODE_ID.to_string()),
+        ("broker.id", front.node_id().to_string()),
         ("default.replication.factor", "1".to_string()),
         ("delete.topic.enable", "true".to_string()),
         ("group.initial.rebalance.delay.ms", kafka.group_initial_rebalance_delay_ms.to_string()),

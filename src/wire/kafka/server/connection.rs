@@ -57,7 +57,9 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin + Send + 'static,
 {
-    let address = match front.shared.config.kafka.advertised_parts() {
+    let own = front.shared.cluster.as_ref().map(|cluster| &cluster.own.kafka_advertised);
+    let address = match own.map(|own| (&*own.host, own.port)).or(front.shared.config.kafka.advertised_parts())
+    {
         Some((host, port)) => Address { host: host.to_string(), port },
         None => Address { host: local.ip().to_string(), port: local.port() },
     };
@@ -66,14 +68,14 @@ where
     let place = Arc::new(place);
     let session = Session { front, address, place: place.clone(), login };
     let (due, outgoing) = channel(limits::KAFKA_REQUESTS_MAX);
-    let mut writer = tokio::spawn(write_responses(write, outgoing));
+    // The writer ends with this task, however that ends.
+    let mut writer = tokio::task::JoinSet::new();
+    writer.spawn(write_responses(write, outgoing));
     let outcome = read_requests(read, session, &due).await;
     drop(due);
     // Responses that are on their way still go out to a peer that closed only its sending half.
     let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
-    if tokio::time::timeout(stall_max, &mut writer).await.is_err() {
-        writer.abort();
-    }
+    let _ = tokio::time::timeout(stall_max, writer.join_next()).await;
     outcome
 }
 

@@ -102,7 +102,9 @@ async fn answer(
         Request::ApiVersions(_) => ApiVersionsResponse::new(ErrorCode::None).into(),
         Request::Metadata(request) => metadata::answer(front, request, version, address).await.into(),
         Request::DescribeCluster(request) => metadata::describe_cluster(front, &request, address).into(),
-        Request::FindCoordinator(request) => metadata::find_coordinator(request, version, address).into(),
+        Request::FindCoordinator(request) => {
+            metadata::find_coordinator(front, request, version, address).into()
+        }
         Request::Fetch(request) => fetch::answer(front, request, version).await.into(),
         Request::ListOffsets(request) => offsets::list(front, request).await.into(),
         Request::OffsetForLeaderEpoch(request) => offsets::leader_epochs(front, request).await.into(),

@@ -68,14 +68,23 @@ fn tls_of(config: &TlsConfig) -> anyhow::Result<Option<Arc<ServerConfig>>> {
     Ok(Some(tls::server_config(&config.certificate, &config.key, clients).context("[kafka.tls]")?))
 }
 
-/// Kafka's number of this node.
-pub(super) const NODE_ID: i32 = 1;
 /// Of every leader: a committed record is never cut off again, so no client needs to tell leaders apart.
 pub(super) const LEADER_EPOCH: i32 = 0;
 /// Producer ids taken at a time.
 const PRODUCER_IDS_AT_ONCE: i64 = 1000;
 
 impl KafkaFront {
+    /// Whether users and certificates can be read.
+    pub(crate) fn check_config(shared: &Shared) -> anyhow::Result<()> {
+        users(shared)?;
+        tls_of(&shared.config.kafka.tls).map(drop)
+    }
+
+    /// Kafka's number of this node.
+    pub(super) fn node_id(&self) -> i32 {
+        self.shared.replication.member() as i32
+    }
+
     /// Knows what is declared, and reads what was made before.
     pub(crate) async fn open(shared: Arc<Shared>) -> anyhow::Result<Arc<KafkaFront>> {
         let (config, registry) = (&shared.config, shared.router.registry());

@@ -1,8 +1,9 @@
-//! Metadata, DescribeCluster and FindCoordinator: which topics there are, and where. One node has it all.
+//! Metadata, DescribeCluster and FindCoordinator: which topics there are, and where. The leader has it all,
+//! and the other nodes are named so that clients find its successor.
 
 use super::{
     admin,
-    front::{KafkaFront, LEADER_EPOCH, NODE_ID},
+    front::{KafkaFront, LEADER_EPOCH},
     topics::Topic,
 };
 use crate::wire::kafka::protocol::{
@@ -41,14 +42,16 @@ pub(super) async fn answer(
         Some(topics) => topics.is_empty() && version == 0,
     };
     let with_operations = request.include_topic_authorized_operations;
+    let brokers = brokers(front, address);
+    let nodes: Vec<i32> = brokers.iter().map(|broker| broker.node_id).collect();
     let mut topics = Vec::new();
     if asks_all {
-        topics.extend(front.topics.all().iter().map(|topic| describe(topic, with_operations)));
+        topics.extend(front.topics.all().iter().map(|topic| describe(topic, &nodes, with_operations)));
     }
     for asked in request.topics.into_iter().flatten() {
         topics.push(match &asked.name {
             Some(name) => match front.topic_or_make(name, request.allow_auto_topic_creation).await {
-                Some(topic) => describe(&topic, with_operations),
+                Some(topic) => describe(&topic, &nodes, with_operations),
                 None => unknown(
                     asked.name.clone(),
                     asked.topic_id,
@@ -59,21 +62,15 @@ pub(super) async fn answer(
                 ),
             },
             None => match front.topics.with_id(&asked.topic_id) {
-                Some(topic) => describe(&topic, with_operations),
+                Some(topic) => describe(&topic, &nodes, with_operations),
                 None => unknown(None, asked.topic_id, ErrorCode::UnknownTopicId),
             },
         });
     }
-    let broker = MetadataResponseBroker {
-        node_id: NODE_ID,
-        host: address.host.clone(),
-        port: i32::from(address.port),
-        rack: None,
-    };
     MetadataResponse {
-        brokers: vec![broker],
+        brokers,
         cluster_id: Some(front.cluster_id()),
-        controller_id: NODE_ID,
+        controller_id: front.node_id(),
         topics,
         cluster_authorized_operations: operations(
             request.include_cluster_authorized_operations,
@@ -81,6 +78,16 @@ pub(super) async fn answer(
         ),
         ..MetadataResponse::default()
     }
+}
+
+/// This node first.
+fn brokers(front: &KafkaFront, own: &Address) -> Vec<MetadataResponseBroker> {
+    let broker =
+        |node_id, host, port: u16| MetadataResponseBroker { node_id, host, port: port.into(), rack: None };
+    let others = front.shared.cluster.iter().flat_map(|cluster| cluster.for_clients()).skip(1);
+    let others =
+        others.map(|node| broker(node.member as i32, node.kafka_advertised.host, node.kafka_advertised.port));
+    [broker(front.node_id(), own.host.clone(), own.port)].into_iter().chain(others).collect()
 }
 
 /// What a client that did not ask is told, too: nothing.
@@ -92,14 +99,15 @@ fn unknown(name: Option<String>, topic_id: [u8; 16], error: ErrorCode) -> Metada
     MetadataResponseTopic { error, name, topic_id, ..MetadataResponseTopic::default() }
 }
 
-fn describe(topic: &Topic, with_operations: bool) -> MetadataResponseTopic {
+/// `nodes`: the leader first.
+fn describe(topic: &Topic, nodes: &[i32], with_operations: bool) -> MetadataResponseTopic {
     let partition = |partition_index| MetadataResponsePartition {
         error: ErrorCode::None,
         partition_index,
-        leader_id: NODE_ID,
+        leader_id: nodes[0],
         leader_epoch: LEADER_EPOCH,
-        replica_nodes: vec![NODE_ID],
-        isr_nodes: vec![NODE_ID],
+        replica_nodes: nodes.to_vec(),
+        isr_nodes: nodes.to_vec(),
         offline_replicas: Vec::new(),
     };
     MetadataResponseTopic {
@@ -117,15 +125,16 @@ pub(super) fn describe_cluster(
     request: &DescribeClusterRequest,
     address: &Address,
 ) -> DescribeClusterResponse {
+    let described = |MetadataResponseBroker { node_id, host, port, .. }| DescribeClusterBroker {
+        broker_id: node_id,
+        host,
+        port,
+        ..DescribeClusterBroker::default()
+    };
     DescribeClusterResponse {
         cluster_id: front.cluster_id(),
-        controller_id: NODE_ID,
-        brokers: vec![DescribeClusterBroker {
-            broker_id: NODE_ID,
-            host: address.host.clone(),
-            port: i32::from(address.port),
-            ..DescribeClusterBroker::default()
-        }],
+        controller_id: front.node_id(),
+        brokers: brokers(front, address).into_iter().map(described).collect(),
         cluster_authorized_operations: operations(
             request.include_cluster_authorized_operations,
             CLUSTER_OPERATIONS,
@@ -137,6 +146,7 @@ pub(super) fn describe_cluster(
 
 /// Groups are coordinated here; transactions nowhere.
 pub(super) fn find_coordinator(
+    front: &KafkaFront,
     request: FindCoordinatorRequest,
     version: i16,
     address: &Address,
@@ -146,7 +156,7 @@ pub(super) fn find_coordinator(
     let coordinator = |key| match key_type {
         GROUP => Coordinator {
             key,
-            node_id: NODE_ID,
+            node_id: front.node_id(),
             host: address.host.clone(),
             port: i32::from(address.port),
             error: ErrorCode::None,

@@ -37,25 +37,95 @@ mod topics;
 
 pub(crate) use front::KafkaFront;
 
-use crate::{limits, ports::port::Place};
+use crate::{limits, os::clock, peers::cluster::Route, ports::port::Place, status::node::Shared};
 use bytes::Bytes;
 use std::{io, sync::Arc, time::Duration};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::watch,
+};
 use tokio_rustls::TlsAcceptor;
 
-/// Accepts connections until the task is ended; keeps groups and logs in order meanwhile.
-pub(crate) async fn serve(listener: TcpListener, front: Arc<KafkaFront>) {
-    let port = front.shared.ports.kafka.clone();
-    // Kafka's protocol has no words for whoever asked nothing: hanging up has its clients try again.
-    let accepting =
-        port.accept(listener, Bytes::new(), |stream, place| connection(stream, place, front.clone()));
-    let registering = schemas::register_all(&front);
-    tokio::join!(accepting, front.groups.run(&front.shared), retention::run(&front), registering);
+/// The port. The leader is the broker of every topic and the coordinator of every group; other nodes pass
+/// their connections on to it, byte for byte. A connection ends when the leader changes, which has its client
+/// ask for metadata again.
+pub(crate) struct KafkaPort {
+    shared: Arc<Shared>,
+    /// While this node leads.
+    front: watch::Sender<Option<Arc<KafkaFront>>>,
+}
+
+impl KafkaPort {
+    pub(crate) fn new(shared: Arc<Shared>) -> KafkaPort {
+        KafkaPort { shared, front: watch::Sender::default() }
+    }
+
+    /// Reads topics and groups, and keeps them in order until the port is closed.
+    pub(crate) async fn open(&self) -> anyhow::Result<()> {
+        self.front.send_replace(Some(KafkaFront::open(self.shared.clone()).await?));
+        tokio::spawn(self.while_open(|front| async move {
+            tokio::join!(
+                front.groups.run(&front.shared),
+                retention::run(&front),
+                schemas::register_all(&front)
+            );
+        }));
+        Ok(())
+    }
+
+    pub(crate) fn close(&self) {
+        self.front.send_replace(None);
+    }
+
+    pub(crate) fn front(&self) -> Option<Arc<KafkaFront>> {
+        self.front.borrow().clone()
+    }
+
+    /// Does something with the front that there is now, and gives it up when that is closed.
+    fn while_open<W, F>(&self, work: W) -> impl Future<Output = Option<F::Output>> + use<W, F>
+    where
+        W: FnOnce(Arc<KafkaFront>) -> F,
+        F: Future,
+    {
+        let mut fronts = self.front.subscribe();
+        let work = fronts.borrow_and_update().clone().map(work);
+        async move {
+            tokio::select! {
+                outcome = work? => Some(outcome),
+                _ = fronts.changed() => None,
+            }
+        }
+    }
+
+    /// Accepts connections until the task is ended.
+    pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
+        // Kafka's protocol has no words for whoever asked nothing: hanging up has its clients try again.
+        self.shared
+            .ports
+            .kafka
+            .accept(listener, Bytes::new(), |stream, place| self.clone().route(stream, place))
+            .await;
+    }
+
+    async fn route(self: Arc<Self>, mut stream: TcpStream, place: Place) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        socket2::SockRef::from(&stream).set_keepalive(true)?;
+        let since = clock::now();
+        while let Some(cluster) = &self.shared.cluster
+            && let Route::Leader(leader) = cluster.route().await.map_err(io::Error::other)?
+        {
+            let upstream = cluster.connect(leader, |profile| &profile.kafka, since).await;
+            let Some(mut upstream) = upstream.map_err(io::Error::other)? else { continue };
+            return tokio::select! {
+                copied = tokio::io::copy_bidirectional(&mut stream, &mut upstream) => copied.map(drop),
+                () = cluster.replaced(leader) => Ok(()),
+            };
+        }
+        self.while_open(|front| connection(stream, place, front)).await.unwrap_or(Ok(()))
+    }
 }
 
 async fn connection(stream: TcpStream, place: Place, front: Arc<KafkaFront>) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    socket2::SockRef::from(&stream).set_keepalive(true)?;
     let local = stream.local_addr()?;
     match front.tls.clone() {
         None => {

@@ -119,7 +119,7 @@ async fn forget_offsets(front: &KafkaFront, removal: &Removal) -> Result<(), Cal
 mod tests {
     use super::*;
     use crate::{config::Config, server::Node};
-    use std::{path::Path, time::Duration};
+    use std::path::Path;
     use tollgate_procedures::{
         Registry,
         builtin::{
@@ -138,9 +138,7 @@ mod tests {
         );
         let registry = Registry::new().schema("test", "CREATE TABLE t (a INTEGER);", []).expect("a schema");
         let node = Node::start(Config::parse(&text).expect("a configuration"), Arc::new(registry));
-        let node = node.expect("it starts");
-        node.shared.wait_until_leading(Duration::from_secs(60)).expect("it leads");
-        node
+        node.expect("it starts")
     }
 
     /// Calls a procedure of the server's own, from outside.

@@ -26,6 +26,7 @@ impl From<Failure> for SystemError {
             | FailureKind::Constraint
             | FailureKind::Interrupted
             | FailureKind::KeyReused => Status::GracefulFailure,
+            FailureKind::OutcomeUnknown => Status::ResponseUnknown,
             FailureKind::Internal => Status::UnexpectedFailure,
             FailureKind::Unavailable => Status::ServerUnavailable,
         };

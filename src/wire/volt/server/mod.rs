@@ -8,6 +8,7 @@ mod dispatch;
 mod failure;
 mod parameters;
 mod reader;
+mod relay;
 mod system;
 mod writer;
 
@@ -17,9 +18,13 @@ pub(crate) use system::{answer_alone, changes_nothing};
 
 use crate::{
     limits,
+    peers::cluster::Cluster,
     ports::port::{Place, Reason},
     status::{connections::ConnectionFacts, node::Shared},
-    wire::volt::login::{LoginFailure, LoginReply, LoginRequest},
+    wire::volt::{
+        invocation::HANDLE_STOP_NOTICE,
+        login::{LoginFailure, LoginReply, LoginRequest},
+    },
 };
 use bytes::BytesMut;
 use std::{io, sync::Arc, time::Duration};
@@ -27,8 +32,14 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
 };
-use tollgate_schema::codec::frame::{self, Frame};
+use tollgate_schema::codec::{
+    frame::{self, Frame},
+    response::{self, Tables},
+};
 use writer::ConnectionSink;
+
+/// Of a login, and of its reply.
+const LOGIN_BYTES_MAX: usize = 4096;
 
 /// Accepts connections until the task is ended.
 pub(crate) async fn serve(listener: TcpListener, front: Arc<Front>) {
@@ -77,7 +88,7 @@ async fn connection(mut stream: TcpStream, place: Place, front: Arc<Front>) -> i
     };
     let mut reply = Vec::new();
     match outcome {
-        Ok(()) => LoginReply {
+        Ok(_) => LoginReply {
             host_id: shared.host_id,
             connection_id: facts.id,
             cluster_start_ms: shared.cluster_start_ms,
@@ -102,6 +113,10 @@ async fn connection(mut stream: TcpStream, place: Place, front: Arc<Front>) -> i
     let (sink, outgoing) = ConnectionSink::new(shared.clone(), facts.clone());
     let mut writer = tokio::spawn(writer::write_replies(write_half, outgoing, sink.clone()));
     let finishing = Finishing(sink.clone());
+    let mut notice = tokio::task::JoinSet::new();
+    if let Some(cluster) = shared.cluster.clone().filter(|_| outcome.is_ok_and(knows_stop_notice)) {
+        notice.spawn(send_stop_notice(cluster, sink.clone()));
+    }
     let outcome = reader::read_calls(read_half, buffer, sink, &front, facts, &place).await;
     drop(finishing);
     // Replies that are on their way still go out to a peer that closed only its sending half.
@@ -112,13 +127,26 @@ async fn connection(mut stream: TcpStream, place: Place, front: Arc<Front>) -> i
     outcome
 }
 
-/// Reads the login frame; the user and password are not checked while security is off.
-async fn read_login(stream: &mut TcpStream, buffer: &mut BytesMut) -> io::Result<Result<(), LoginFailure>> {
-    const LOGIN_BYTES_MAX: usize = 4096;
+/// Java's clients log in with version 2 from 13 on. Simpler clients would take the notice for the answer to
+/// their call.
+fn knows_stop_notice(login_version: u8) -> bool {
+    login_version >= 2
+}
+
+async fn send_stop_notice(cluster: Arc<Cluster>, sink: Arc<ConnectionSink>) {
+    cluster.drained().await;
+    let mut notice = Vec::new();
+    response::write_success(&mut notice, HANDLE_STOP_NOTICE, Tables { count: 0, bytes: &[] });
+    sink.answer(notice, 0);
+}
+
+/// Reads the login frame and returns its version; the user and password are not checked while security is
+/// off.
+async fn read_login(stream: &mut TcpStream, buffer: &mut BytesMut) -> io::Result<Result<u8, LoginFailure>> {
     loop {
         match frame::split(buffer) {
             Ok(Frame::Whole { body, .. }) => {
-                let login = LoginRequest::read(body).map(|_| ());
+                let login = LoginRequest::read(body).map(|_| body[0]);
                 let taken = 4 + body.len();
                 let _ = buffer.split_to(taken);
                 return Ok(login);

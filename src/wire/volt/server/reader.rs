@@ -1,6 +1,6 @@
 //! The reading half of a connection: what one socket read brings becomes one batch for each executor.
 
-use super::{dispatch::Dispatcher, system::Front, writer::ConnectionSink};
+use super::{dispatch::Dispatcher, relay::Relay, system::Front, writer::ConnectionSink};
 use crate::{
     limits, node::mailbox::RunOn, os::clock, ports::port::Place, status::connections::ConnectionFacts,
 };
@@ -33,6 +33,7 @@ pub(super) async fn read_calls(
     buffer.extend_from_slice(&begun);
     drop(begun);
     let mut dispatcher = Dispatcher::new(front.clone(), sink.clone(), facts.clone());
+    let mut relay = front.shared.cluster.clone().map(|cluster| Relay::new(cluster, sink.clone()));
     let mut by = RunOn::NetThread;
     let mut full_reads = 0;
     loop {
@@ -42,7 +43,10 @@ pub(super) async fn read_calls(
             facts.bytes_read.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             let received_us = clock::stopwatch_us();
             place.called_at(received_us);
-            dispatcher.dispatch(bytes, by, received_us).await?;
+            match &mut relay {
+                Some(relay) => relay.dispatch(&mut dispatcher, bytes, by, received_us).await?,
+                None => dispatcher.dispatch(bytes, by, received_us).await?,
+            }
         }
         sink.room().await;
         if sink.is_closed() {

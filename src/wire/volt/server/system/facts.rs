@@ -3,23 +3,33 @@
 use super::front::Front;
 use crate::{
     config::Config,
-    status::{node::Shared, node_status::MachineStatus},
+    peers::profile::Profile,
+    status::{
+        node::{Shared, host_id},
+        node_status::MachineStatus,
+    },
     wire::volt::system::facts::{ClusterFacts, NodeFacts, ParamInfo, PartitionFacts, ProcedureInfo, Routing},
 };
 use std::net::{IpAddr, SocketAddr};
 use tollgate_procedures::{Kind, Registry, procedure::Procedure};
 
-/// Who leads what. This node is alone, so it leads everything, or will in a moment.
+/// Who leads what. Without a known leader it is this node, where calls wait for one.
 pub(super) fn topology(front: &Front) -> ClusterFacts {
     let shared = &front.shared;
-    let host = shared.host_id;
-    let partition = PartitionFacts { leader: host, replicas: vec![host] };
+    let host = shared.replication.leadership().other.map_or(shared.host_id, host_id);
+    let mut nodes = match &shared.cluster {
+        Some(cluster) => cluster.for_clients().into_iter().map(node_of).collect(),
+        None => vec![NodeFacts { host_id: host, ..NodeFacts::default() }],
+    };
+    nodes.sort_by_key(|node| node.host_id);
+    let partition =
+        PartitionFacts { leader: host, replicas: nodes.iter().map(|node| node.host_id).collect() };
     ClusterFacts {
         cluster_id: 0,
         start_ms: shared.cluster_start_ms,
         coordinator: host,
-        k_factor: 0,
-        nodes: vec![NodeFacts { host_id: host, ..NodeFacts::default() }],
+        k_factor: nodes.len().saturating_sub(1) as u16,
+        nodes,
         partitions: vec![partition; usize::from(shared.config.partitions)],
     }
 }
@@ -27,7 +37,28 @@ pub(super) fn topology(front: &Front) -> ClusterFacts {
 /// Everything of the cluster, as one client sees it. `local`: the address that client connected to, for that
 /// is one it can reach, whatever the node listens on.
 pub(super) fn cluster(front: &Front, local: SocketAddr) -> ClusterFacts {
-    ClusterFacts { nodes: vec![this_node(front, local)], ..topology(front) }
+    let mut cluster = topology(front);
+    let own = cluster.nodes.iter_mut().filter(|node| node.host_id == front.shared.host_id);
+    own.for_each(|node| *node = this_node(front, local));
+    cluster
+}
+
+/// What clients need to connect to a node.
+fn node_of(profile: Profile) -> NodeFacts {
+    NodeFacts {
+        host_id: host_id(profile.member),
+        hostname: profile.volt.host.clone(),
+        ip_address: profile.volt.host,
+        client_port: profile.volt.port,
+        admin_port: profile.volt.port,
+        http_port: profile.http.port,
+        kafka_port: profile.kafka.port,
+        internal_port: profile.peers.port,
+        build: format!("tollgate-{}", profile.version),
+        version: profile.version,
+        state: "RUNNING".to_string(),
+        ..NodeFacts::default()
+    }
 }
 
 fn this_node(front: &Front, local: SocketAddr) -> NodeFacts {
@@ -45,7 +76,7 @@ fn this_node(front: &Front, local: SocketAddr) -> NodeFacts {
         admin_port: local.port(),
         http_port: shared.addresses.get().map_or(0, |addresses| addresses.http.port()),
         kafka_port: shared.addresses.get().map_or(0, |addresses| addresses.kafka.port()),
-        internal_port: 0,
+        internal_port: shared.cluster.as_ref().map_or(0, |cluster| cluster.own.peers.port),
         version: env!("CARGO_PKG_VERSION").to_string(),
         build: shared.build.to_string(),
         start_ms: shared.started_ms,

@@ -27,7 +27,7 @@ pub(crate) struct Front {
     pub(super) initiated: Mutex<BTreeMap<(i64, ProcedureId), Calls>>,
 }
 
-/// How often a change of leaders is looked for.
+/// How often a change of procedures or members is looked for; a new leader is told at once.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Looks in an interval of latency and processor time: five seconds.
 const LOOKS_PER_INTERVAL: u32 = 20;
@@ -62,13 +62,17 @@ impl Front {
         let mut every = tokio::time::interval(LOOK_EVERY);
         let mut looks = 0;
         loop {
-            every.tick().await;
+            let replication = &self.shared.replication;
+            let known = replication.leadership().other;
+            tokio::select! {
+                _ = every.tick() => looks += 1,
+                _ = replication.wait_for(|now| now.other != known) => {}
+            }
             self.subscribers.tell_changes(
                 &facts::topology(&self),
                 &self.procedures(),
                 self.shared.router.ring(),
             );
-            looks += 1;
             if looks == LOOKS_PER_INTERVAL {
                 looks = 0;
                 self.shared.latency.end_interval(clock::wall_us() / 1000);

@@ -84,6 +84,12 @@ pub(crate) fn changes_nothing(name: &str, first: Option<&Value>) -> bool {
     }
 }
 
+/// Whether a node answers that procedure itself although another one leads.
+pub(super) fn is_about_this_node(name: &str) -> bool {
+    const OWN: [&str; 5] = ["@Ping", "@Subscribe", "@Statistics", "@SystemInformation", "@SnapshotSave"];
+    name.starts_with('@') && OWN.iter().any(|own| own.eq_ignore_ascii_case(name))
+}
+
 /// What is answered at once, or what has to be waited for.
 enum Answer {
     Now(Result<ResultTables, SystemError>),

@@ -23,7 +23,7 @@ use std::{sync::Arc, time::Duration};
 use tollgate_procedures::{parameter::is_null, schema_change::SchemaChangeError};
 use tollgate_schema::{
     catalog::Catalog,
-    codec::{ParamReader, frame::FRAME_BYTES_MAX},
+    codec::{ParamReader, frame::FRAME_BYTES_MAX, status::Status},
     ddl,
     types::VARCHAR_DEFAULT,
     value::Value,
@@ -66,9 +66,9 @@ pub(super) async fn answer(
         return Err(SystemError::graceful(format!("@AdHoc: {} statements, {most} are allowed", plans.len())));
     }
     let mut answered = ResultTables::new();
-    let mut done = 0;
+    let (mut done, mut has_written) = (0, false);
     for group in groups(plans) {
-        let statements = group.statements();
+        let (statements, writes) = (group.statements(), !matches!(group, Group::Read(_)));
         let outcome = match group {
             Group::Read(plans) => read::run(front, plans, catalog.clone(), longest(timeout_ms)).await,
             Group::Write(plans) => {
@@ -76,6 +76,12 @@ pub(super) async fn answer(
             }
             Group::Ddl(text) => change_schema(front, &text).await,
         };
+        // Clients send a call again that was "not applied", and a part of this one is.
+        let outcome = outcome.map_err(|error| match error.status {
+            Status::ServerUnavailable if has_written => SystemError::graceful(error.text),
+            _ => error,
+        });
+        has_written |= writes;
         answered = answered.and(outcome.map_err(|error| after(done, error))?);
         if answered.tables().bytes.len() > FRAME_BYTES_MAX - HEAD_BYTES_MAX {
             let text = "the results together are longer than 50 MiB: narrow them by WHERE or LIMIT";
@@ -141,7 +147,9 @@ async fn change_schema(front: &Front, text: &str) -> Result<ResultTables, System
     let refused =
         |reason: String| Err(SystemError::graceful(format!("[Ad Hoc DDL Input:1]: DDL Error: \"{reason}\"")));
     let difference = match ddl::difference(front.shared.router.registry().catalog(), text) {
-        Ok(None) => return Ok(ResultTables::status_ok()),
+        Ok(None) => {
+            return Ok(front.shared.schema_changes.confirm().await.map(|()| ResultTables::status_ok())?);
+        }
         Ok(Some(difference)) => difference,
         Err(error) => return refused(error.to_string()),
     };
@@ -154,6 +162,7 @@ async fn change_schema(front: &Front, text: &str) -> Result<ResultTables, System
         Err(SchemaRefusal::Change(SchemaChangeError::Ddl(error))) if error.message.contains(" already") => {
             refused(format!("{error}: {difference}"))
         }
+        Err(SchemaRefusal::Call(error)) if error.is_temporary() => Err(error.into()),
         Err(error) => refused(error.to_string()),
     }
 }

@@ -1,0 +1,298 @@
+//! When this node runs calls, when it gives way to another, and how a dead leader is replaced without waiting
+//! for a timeout. Durations are counted in ticks, so a process that was paused blames nobody for that time.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Beat, ChangeRefusal, Consensus, Impediment, LogEvent, TICK_MS, Tenure};
+
+/// A disk stands still when the log has not answered for so long.
+const DISK_STALL_TICKS: u64 = 500 / TICK_MS;
+/// A tenure ends when entries wait and none is committed for so long: callers are owed an answer.
+const NO_QUORUM_TICKS: u64 = 2_000 / TICK_MS;
+/// Clocks may differ by so much.
+const CLOCK_OFFSET_MAX_US: u64 = 500_000;
+/// A beat that was held up looks like a clock that is behind, but not for so long.
+const CLOCK_OFF_TICKS: u64 = 500 / TICK_MS;
+/// A handover that fails holds up calls for an election timeout, so one is tried only so often.
+const HANDOVER_EVERY_TICKS: u64 = 3_000 / TICK_MS;
+const CHANGES_KEPT: usize = 20;
+
+/// How this node came to lead. The times are milliseconds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaderChange {
+    /// Raft's term.
+    pub term: u64,
+    /// When the leader before was given up, in microseconds since 1970.
+    pub at_us: i64,
+    /// Why, for people.
+    pub reason: String,
+    /// From the last beat of the leader before until it was given up.
+    pub noticed_ms: u64,
+    /// From then until the election was won.
+    pub elected_ms: u64,
+    /// From then until the whole log was committed.
+    pub committed_ms: u64,
+    /// From then until calls were taken.
+    pub serving_ms: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Leadership {
+    /// The one that the partitions were told of, and its term as long as it is not given up.
+    tenure: Option<Tenure>,
+    tenure_term: Option<u64>,
+    tenures: u64,
+    disk_wait_ticks: u64,
+    commit_wait_ticks: u64,
+    clock_off_ticks: u64,
+    is_drained: bool,
+    is_short_of_space: bool,
+    next_handover_tick: u64,
+    /// The last member that was known to lead, with its term.
+    last_leader: Option<(u64, u64)>,
+    /// Since the leader's process is known to be gone: its term, and the tick.
+    vacancy: Option<(u64, u64)>,
+    /// The change that is under way, and when its last step was.
+    change: Option<(LeaderChange, u64)>,
+    changes: VecDeque<LeaderChange>,
+}
+
+impl Leadership {
+    pub(super) fn impediment(&self) -> Option<Impediment> {
+        let all = [
+            (self.clock_off_ticks >= CLOCK_OFF_TICKS, Impediment::Clock),
+            (self.disk_wait_ticks >= DISK_STALL_TICKS, Impediment::Disk),
+            (self.is_drained, Impediment::Drain),
+            (self.is_short_of_space, Impediment::Space),
+        ];
+        all.into_iter().find_map(|(is_there, impediment)| is_there.then_some(impediment))
+    }
+
+    /// Whether the disk has stood still for so long that no more is taken for it. Until then a leader that
+    /// handed over still learns what became of its last entries.
+    pub(super) fn is_disk_lost(&self) -> bool {
+        self.disk_wait_ticks >= 4 * DISK_STALL_TICKS
+    }
+
+    pub(super) fn disk_answered(&mut self) {
+        self.disk_wait_ticks = 0;
+    }
+
+    pub(super) fn log_advanced(&mut self) {
+        self.commit_wait_ticks = 0;
+    }
+}
+
+impl Consensus {
+    /// The tenure, while this node may run calls.
+    #[must_use]
+    pub fn tenure(&self) -> Option<Tenure> {
+        let state = &self.leadership;
+        state.tenure.filter(|_| state.tenure_term == Some(self.replica.term()) && self.may_lead())
+    }
+
+    /// Raft's term.
+    #[must_use]
+    pub fn term(&self) -> u64 {
+        self.replica.term()
+    }
+
+    /// The member that leads, as far as this one knows and hears it.
+    #[must_use]
+    pub fn leader(&self) -> Option<u64> {
+        self.replica.leader().filter(|&leader| self.is_alive(leader))
+    }
+
+    /// The last times that this node came to lead, oldest first.
+    pub fn leader_changes(&self) -> impl Iterator<Item = &LeaderChange> {
+        self.leadership.changes.iter()
+    }
+
+    /// From now on this node leads only if no other can.
+    pub fn drain(&mut self) {
+        self.leadership.is_drained = true;
+        self.send_beat();
+    }
+
+    /// Says whether this node would refuse writes.
+    pub fn set_short_of_space(&mut self, is_short: bool) {
+        self.leadership.is_short_of_space = is_short;
+    }
+
+    /// The voter that could take over at once: the one that is `wanted`, or the best.
+    pub fn successor(&self, wanted: Option<u64>) -> Result<u64, ChangeRefusal> {
+        if !self.replica.is_leader() {
+            return Err(ChangeRefusal::NotLeader);
+        }
+        // A disk that stands still with this one's, as on shared storage, is no better.
+        let is_stalled = self.leadership.impediment() == Some(Impediment::Disk);
+        let needed_index = if is_stalled { self.replica.durable_index() + 1 } else { 0 };
+        let able = self.replica.peers().into_iter().filter(|peer| {
+            wanted.is_none_or(|wanted| wanted == peer.member)
+                && self.replica.members().voters.contains(&peer.member)
+                && self.is_alive(peer.member)
+                && matches!(self.peers[&peer.member].beat, Beat { impediment: None, is_applying: false, .. })
+                && peer.matched >= self.commits.oldest().max(needed_index)
+        });
+        able.max_by_key(|peer| peer.matched).map(|peer| peer.member).ok_or(ChangeRefusal::NoSuccessor)
+    }
+
+    /// Ends the tenure and has that member take over. If it does not, another tenure begins here.
+    pub fn hand_over(&mut self, successor: u64) {
+        if self.replica.is_leader() {
+            self.leadership.next_handover_tick = self.ticks + HANDOVER_EVERY_TICKS;
+            self.leadership.tenure_term = None;
+            self.replica.transfer_leader(successor);
+        }
+    }
+
+    /// Nobody listens at a member's address, so its process has ended.
+    pub fn peer_is_gone(&mut self, member: u64) {
+        let Some(peer) = self.peers.get_mut(&member) else { return };
+        peer.is_gone = true;
+        self.replica.report_unreachable(member);
+        if self.replica.leader() == Some(member) {
+            self.replica.forget_leader();
+            self.leadership.vacancy = Some((self.replica.term(), self.ticks));
+            self.fill_vacancy();
+        }
+    }
+
+    /// The survivors ask for votes in turn, one each tick: two at once would split them.
+    fn fill_vacancy(&mut self) {
+        let Some((term, since)) = self.leadership.vacancy else { return };
+        let waited = (self.ticks - since) as usize;
+        if term != self.replica.term() || self.replica.leader().is_some() || waited > super::ELECTION_TICKS {
+            self.leadership.vacancy = None;
+            return;
+        }
+        let survivors = self.replica.members().voters.iter().filter(|&&voter| self.is_alive(voter));
+        // The first tick may come at once, so it is nobody's turn.
+        if waited != 1 && survivors.cycle().nth(waited.saturating_sub(1)) == Some(&self.replica.member()) {
+            self.replica.campaign();
+        }
+    }
+
+    pub(super) fn watch_leadership(&mut self) {
+        let count = |ticks: &mut u64, goes_on: bool| *ticks = if goes_on { *ticks + 1 } else { 0 };
+        let is_clock_off = self.is_clock_off();
+        let (replica, state) = (&self.replica, &mut self.leadership);
+        let waits_for_quorum = replica.is_leader()
+            && !replica.is_sole_voter()
+            && replica.handed_out_index() < replica.last_index();
+        count(&mut state.commit_wait_ticks, waits_for_quorum);
+        count(&mut state.disk_wait_ticks, replica.waits_for_disk());
+        count(&mut state.clock_off_ticks, is_clock_off);
+        self.fill_vacancy();
+        if self.replica.is_leader() && !self.replica.members().has_voter(self.replica.member()) {
+            self.replica.forget_leader();
+        }
+        if self.leadership.impediment().is_some()
+            && self.ticks >= self.leadership.next_handover_tick
+            && let Ok(successor) = self.successor(None)
+        {
+            // The successor is to know why.
+            self.send_beat();
+            self.hand_over(successor);
+        }
+    }
+
+    /// Whether a majority of the voters agrees on a time that is not this node's, or has done so and none has
+    /// agreed with this node since.
+    fn is_clock_off(&self) -> bool {
+        let voters = &self.replica.members().voters;
+        let heard =
+            voters.iter().filter_map(|voter| self.peers.get(voter)).filter(|p| p.is_alive(self.ticks));
+        let heard_count = heard.clone().count();
+        let far = heard.map(|peer| peer.clock_offset_us).filter(|us| us.unsigned_abs() > CLOCK_OFFSET_MAX_US);
+        let near = |us: i64| far.clone().filter(|other| other.abs_diff(us) <= CLOCK_OFFSET_MAX_US).count();
+        let stays_off = self.leadership.clock_off_ticks >= CLOCK_OFF_TICKS
+            && voters.len() > 1
+            && far.clone().count() == heard_count;
+        stays_off || far.clone().any(|us| near(us) > voters.len() / 2)
+    }
+
+    fn may_lead(&self) -> bool {
+        self.replica.is_leader()
+            && !self.replica.is_transferring()
+            && self.replica.members().has_voter(self.replica.member())
+            && self.leadership.commit_wait_ticks < NO_QUORUM_TICKS
+            && self.leadership.clock_off_ticks < CLOCK_OFF_TICKS
+    }
+
+    pub(super) fn end_tenure_if_over(&mut self, events: &mut Vec<LogEvent>) {
+        if self.tenure().is_none() && self.leadership.tenure.take().is_some() {
+            events.push(LogEvent::TenureEnd);
+        }
+    }
+
+    pub(super) fn start_tenure_if_due(&mut self, events: &mut Vec<LogEvent>) {
+        let has_all = self.replica.handed_out_index() == self.replica.last_index();
+        if self.leadership.tenure.is_some() || !self.may_lead() || !has_all || self.is_clock_off() {
+            return;
+        }
+        self.leadership.tenures += 1;
+        let tenure = Tenure(self.leadership.tenures);
+        self.leadership.tenure = Some(tenure);
+        self.leadership.tenure_term = Some(self.replica.term());
+        self.note_step(|change| &mut change.committed_ms);
+        events.push(LogEvent::TenureStart(tenure));
+    }
+
+    /// The node has begun to take calls.
+    pub fn note_serving(&mut self) {
+        self.note_step(|change| &mut change.serving_ms);
+        let (state, term) = (&mut self.leadership, self.replica.term());
+        state.changes.extend(state.change.take().map(|(change, _)| LeaderChange { term, ..change }));
+        if state.changes.len() > CHANGES_KEPT {
+            state.changes.pop_front();
+        }
+    }
+
+    pub(super) fn note_handover(&mut self, from: u64) {
+        let impediment = self.peers.get(&from).and_then(|peer| peer.beat.impediment);
+        let why = impediment.map_or(String::new(), |impediment| format!(": {impediment}"));
+        self.begin_change(format!("{} handed over{why}", self.name_of(from)), 0);
+    }
+
+    pub(super) fn note_leader(&mut self) {
+        let Some(leader) = self.replica.leader() else {
+            if self.leadership.change.is_none() {
+                self.note_loss();
+            }
+            return;
+        };
+        let now = Some((leader, self.replica.term()));
+        let is_new = std::mem::replace(&mut self.leadership.last_leader, now) != now;
+        if !self.replica.is_leader() {
+            self.leadership.change = None;
+        } else if is_new {
+            self.note_step(|change| &mut change.elected_ms);
+        }
+    }
+
+    fn note_loss(&mut self) {
+        let last = self.leadership.last_leader.map(|(member, _)| self.peers.get(&member));
+        let reason = match last {
+            None => "there was no leader when this node started".to_owned(),
+            Some(None) => "this node had lost its majority".to_owned(),
+            Some(Some(peer)) if peer.is_gone => format!("the process of {} ended", peer.name),
+            Some(Some(peer)) => format!("{} fell silent", peer.name),
+        };
+        let heard_at = last.flatten().and_then(|peer| peer.heard_at).unwrap_or(self.ticks);
+        self.begin_change(reason, (self.ticks - heard_at) * TICK_MS);
+    }
+
+    fn begin_change(&mut self, reason: String, noticed_ms: u64) {
+        let change = LeaderChange { at_us: self.now.wall_us, reason, noticed_ms, ..LeaderChange::default() };
+        self.leadership.change = Some((change, self.now.steady_us));
+    }
+
+    fn note_step(&mut self, field: impl FnOnce(&mut LeaderChange) -> &mut u64) {
+        if let Some((change, last_us)) = &mut self.leadership.change {
+            *field(change) += (self.now.steady_us - std::mem::replace(last_us, self.now.steady_us)) / 1000;
+        }
+    }
+}

@@ -1,0 +1,382 @@
+//! One node's part in the replicated log: everything that it decides about leaders, members and snapshots.
+//!
+//! All partitions share one raft group, so one entry can change any number of them, and one node leads them
+//! all. A node alone is a cluster of one. Frames, ticks and the log's answers come in; [`Actions`] come out.
+//! The server and the simulator drive the same code.
+//!
+//! In reading order: `frame` is what members send; `peer`, what is known of each; `leadership`, when this
+//! node leads and when it gives way; `members`, who joins and leaves; `snapshots`, how far the log is kept;
+//! `digests`, whether the copies are equal; `view`, all of it for others to look at.
+//!
+//! It never knows: addresses, what an entry means, threads, clocks.
+
+mod digests;
+mod frame;
+mod leadership;
+mod members;
+mod peer;
+mod snapshots;
+mod view;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use thiserror::Error;
+
+use crate::log::{GroupAppend, RecoveredGroup, SnapshotMeta};
+use crate::replica::{
+    CommittedEntry, EntryKind, FOUNDING_INDEX, GroupConfig, MessageError, Outbox, Position, RaftMessage,
+    Replica, StartError,
+};
+use peer::{Peer, RecentCommits};
+
+pub use frame::{Beat, Digest, Frame, FrameError, Impediment};
+pub use leadership::LeaderChange;
+pub use members::ChangeRefusal;
+pub use view::{ClusterView, MemberView, Role};
+
+/// The raft group of all partitions. The numbers below it were those of single partitions in the first
+/// layout of data directories.
+pub const GROUP: u32 = 256;
+/// The member id of a node alone, which it keeps when it founds a cluster.
+pub const FOUNDER: u64 = 1;
+/// How often [`Consensus::tick`] is to be called.
+pub const TICK_MS: u64 = 25;
+const BEAT_TICKS: u64 = 4;
+/// Silence ends in an election after half a second to a second.
+const ELECTION_TICKS: usize = 20;
+
+/// A time in which this node may run calls. One term can have several: a handover that fails ends one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Tenure(pub u64);
+
+/// What the partitions have to hear of, in this order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LogEvent {
+    /// The next entry is committed.
+    Commit(CommittedEntry),
+    /// This node leads, and the events before this one had every entry of its log.
+    TenureStart(Tenure),
+    /// What was proposed may still be committed; nothing more is taken.
+    TenureEnd,
+    /// This node still led when it was asked for the proof with this number, and for all before it.
+    Proof(u64),
+}
+
+/// The answer to whoever asks for proof that this node still leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProofRequest {
+    /// No other member could lead.
+    Needless,
+    /// [`LogEvent::Proof`] comes with this number, unless the tenure ends first.
+    Number(u64),
+}
+
+/// The replicated log, as those who run calls see it. `None` means that the tenure is over and nothing was
+/// done.
+pub trait ReplicatedLog {
+    /// Appends an entry. It is committed at that position or never.
+    fn propose(&mut self, tenure: Tenure, data: Bytes) -> Option<Position>;
+    /// Asks for proof that no other node has taken over, without an entry.
+    fn prove(&mut self, tenure: Tenure) -> Option<ProofRequest>;
+}
+
+/// What a node is to do. The caller empties the lists.
+#[derive(Debug, Default)]
+pub struct Actions {
+    /// To be made durable in this order; then [`Consensus::persisted`] with the largest ready number.
+    pub appends: Vec<GroupAppend>,
+    /// To be sent to those members; some may be lost.
+    pub frames: Vec<(u64, Frame)>,
+    /// For every partition.
+    pub events: Vec<LogEvent>,
+    /// To be fetched; then [`Consensus::fetched`].
+    pub fetch: Option<SnapshotOffer>,
+}
+
+/// A member has a snapshot of every partition that reaches an index, or further.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SnapshotOffer {
+    /// Who has them.
+    pub member: u64,
+    /// How far they reach at least.
+    pub index: u64,
+}
+
+/// What a node's two clocks say, in microseconds.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Now {
+    /// Since any moment; it never jumps.
+    pub steady_us: u64,
+    /// Since 1970.
+    pub wall_us: i64,
+}
+
+/// Why this node's copy must not be used any more.
+#[derive(Debug, Error, PartialEq, Eq)]
+pub enum BadCopy {
+    /// See [`MessageError::LostEntries`].
+    #[error(transparent)]
+    LostEntries(MessageError),
+    /// A majority has other rows.
+    #[error(
+        "table {table} of partition {partition} differs from that of the other nodes at log index {index}: keep \
+         this data directory for a report, and start the node with an empty one"
+    )]
+    Differs {
+        /// The partition.
+        partition: u8,
+        /// Where they were compared.
+        index: u64,
+        /// The first table that differs.
+        table: String,
+    },
+}
+
+/// Who a node is.
+#[derive(Debug, Clone)]
+pub struct MemberConfig {
+    /// Belongs to its data directory and ends with it. Only [`FOUNDER`] begins a log; any other waits until
+    /// a leader brings it in.
+    pub member: u64,
+    /// What operators call it. A new member with the name of a silent one takes that one's place.
+    pub name: String,
+    /// Bytes of applied entries that stay in memory for followers.
+    pub recent_bytes_max: usize,
+    /// Decides election timeouts.
+    pub seed: u64,
+}
+
+/// The state machine of one member.
+pub struct Consensus {
+    replica: Replica,
+    outbox: Outbox,
+    name: String,
+    now: Now,
+    ticks: u64,
+    peers: BTreeMap<u64, Peer>,
+    frames: Vec<(u64, Frame)>,
+    /// Recovery has applied the entries up to here.
+    recovered_index: u64,
+    proofs: u64,
+    is_applying: bool,
+    /// By what they are about.
+    warnings: BTreeMap<&'static str, String>,
+    commits: RecentCommits,
+    leadership: leadership::Leadership,
+    snapshots: snapshots::Snapshots,
+    digests: digests::Digests,
+}
+
+impl Consensus {
+    /// Starts from what the log holds. The partitions have every entry up to its committed index already.
+    pub fn new(config: MemberConfig, log: RecoveredGroup) -> Result<Consensus, StartError> {
+        let voters = if config.member == FOUNDER { vec![FOUNDER] } else { Vec::new() };
+        let settings = GroupConfig {
+            election_tick: ELECTION_TICKS,
+            heartbeat_tick: BEAT_TICKS as usize,
+            // The rows have changed by then: whoever sends too much is refused at the door.
+            uncommitted_bytes_max: u64::MAX,
+            messages_in_flight_max: 64,
+            recent_bytes_max: config.recent_bytes_max,
+            ..GroupConfig::new(GROUP, config.member, voters)
+        };
+        // The driver goes through the whole log once more, for the changes of members in it.
+        let start = log.start().filter(|start| start.index > FOUNDING_INDEX).cloned();
+        let start = start.map(|at| SnapshotMeta { index: at.index, term: at.term, members: at.members });
+        let recovered_index = log.committed_index();
+        let replica = Replica::new(&settings, log, start.as_ref(), config.seed)?;
+        Ok(Consensus {
+            snapshots: snapshots::Snapshots::new(&replica),
+            replica,
+            outbox: Outbox::default(),
+            name: config.name,
+            now: Now::default(),
+            ticks: 0,
+            peers: BTreeMap::new(),
+            frames: Vec::new(),
+            recovered_index,
+            proofs: 0,
+            is_applying: false,
+            warnings: BTreeMap::new(),
+            commits: RecentCommits::at(recovered_index),
+            leadership: leadership::Leadership::default(),
+            digests: digests::Digests::default(),
+        })
+    }
+
+    /// The transport knows a node of this cluster: from now on it is sent beats, and heard.
+    pub fn introduce(&mut self, member: u64, name: &str) {
+        name.clone_into(&mut self.peers.entry(member).or_default().name);
+    }
+
+    /// The transport has given up a node that is no member.
+    pub fn forget(&mut self, member: u64) {
+        self.peers.remove(&member);
+    }
+
+    /// Takes a frame of a node that was introduced.
+    pub fn receive(&mut self, from: u64, frame: Frame) -> Result<(), BadCopy> {
+        let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
+        match frame {
+            Frame::Beat(beat) => peer.hear(beat, self.ticks, self.now.wall_us),
+            Frame::Digest(digest) => self.compare(from, digest)?,
+            Frame::Raft(message) if message.from() != from => {}
+            Frame::Raft(message) if message.snapshot().is_some() => self.take_offer(message)?,
+            // They would pile up in memory; the leader sends them again.
+            Frame::Raft(message) if message.is_append() && self.leadership.is_disk_lost() => {}
+            Frame::Raft(message) => self.step(message)?,
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, message: RaftMessage) -> Result<(), BadCopy> {
+        if message.is_handover() {
+            self.note_handover(message.from());
+        }
+        match self.replica.step(message) {
+            Err(error @ MessageError::LostEntries { .. }) => return Err(BadCopy::LostEntries(error)),
+            Err(error) => tracing::warn!("{error}"),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    /// The log has made the append with this ready number durable, and all before it.
+    pub fn persisted(&mut self, ready_number: u64) {
+        self.leadership.disk_answered();
+        self.replica.persisted(ready_number);
+    }
+
+    /// [`TICK_MS`] have passed. A node without peers needs none.
+    pub fn tick(&mut self) {
+        self.ticks += 1;
+        self.replica.tick();
+        self.watch_leadership();
+        self.watch_offers();
+        if self.ticks.is_multiple_of(BEAT_TICKS) {
+            self.change_members();
+            self.commits.note(self.replica.committed_index());
+            self.send_beat();
+        }
+    }
+
+    fn send_beat(&mut self) {
+        self.broadcast(&Frame::Beat(self.beat()));
+    }
+
+    fn beat(&self) -> Beat {
+        Beat {
+            wall_us: self.now.wall_us,
+            committed_index: self.replica.committed_index(),
+            is_receiving: self.snapshots.is_receiving(),
+            is_applying: self.is_applying,
+            warnings: self.warnings.values().cloned().collect(),
+            impediment: self.leadership.impediment(),
+            members: self.tenure().map_or(Vec::new(), |_| self.replica.members().all()),
+        }
+    }
+
+    fn broadcast(&mut self, frame: &Frame) {
+        self.frames.extend(self.peers.keys().map(|&member| (member, frame.clone())));
+    }
+
+    /// Says whether the partitions are so far behind the log that this node could not take over at once.
+    pub fn set_applying(&mut self, is_applying: bool) {
+        self.is_applying = is_applying;
+    }
+
+    /// Has every node show a warning of this one's, or no longer. Whether that is news.
+    pub fn set_warning(&mut self, subject: &'static str, text: Option<&str>) -> bool {
+        let before = match text {
+            Some(text) => self.warnings.insert(subject, text.to_owned()),
+            None => self.warnings.remove(subject),
+        };
+        before.as_deref() != text
+    }
+
+    /// Says what time it is, before any other call.
+    pub fn set_time(&mut self, now: Now) {
+        self.now = now;
+    }
+
+    /// Adds what is to be done, after any other call.
+    pub fn poll(&mut self, actions: &mut Actions) {
+        actions.frames.append(&mut self.frames);
+        loop {
+            self.trim_log();
+            let wants_more = self.replica.poll(&mut self.outbox);
+            // Before a successor's entries: the partitions have to roll back first.
+            self.end_tenure_if_over(&mut actions.events);
+            self.empty_outbox(actions);
+            if !wants_more {
+                break;
+            }
+        }
+        self.note_leader();
+        self.start_tenure_if_due(&mut actions.events);
+        actions.fetch = self.snapshots.to_fetch.take().or(actions.fetch);
+    }
+
+    fn empty_outbox(&mut self, actions: &mut Actions) {
+        let Outbox { appends, messages, committed, role_changes, snapshot_to_install, reads } =
+            &mut self.outbox;
+        role_changes.clear();
+        actions.appends.append(appends);
+        if let Some(snapshot) = snapshot_to_install.take() {
+            self.snapshots.note_members(snapshot.meta.index, snapshot.meta.members);
+        }
+        let last_index = committed.last().map(|entry| entry.position.index);
+        for entry in committed.drain(..) {
+            if let EntryKind::Members(members) = &entry.kind {
+                self.snapshots.note_members(entry.position.index, members.clone());
+            }
+            if entry.position.index > self.recovered_index {
+                actions.events.push(LogEvent::Commit(entry));
+            }
+        }
+        if let Some(index) = last_index {
+            self.leadership.log_advanced();
+            self.replica.applied_to(index);
+        }
+        actions.events.extend(reads.drain(..).map(|read| read.context).max().map(LogEvent::Proof));
+        actions.frames.extend(messages.drain(..).map(|message| (message.to(), Frame::Raft(message))));
+    }
+
+    /// Whether that member, which may be this one, was heard of lately.
+    #[must_use]
+    pub fn is_alive(&self, member: u64) -> bool {
+        member == self.replica.member()
+            || self.peers.get(&member).is_some_and(|peer| peer.is_alive(self.ticks))
+    }
+
+    fn name_of(&self, member: u64) -> String {
+        match self.peers.get(&member) {
+            Some(peer) => peer.name.clone(),
+            None if member == self.replica.member() => self.name.clone(),
+            None => member.to_string(),
+        }
+    }
+}
+
+impl ReplicatedLog for Consensus {
+    fn propose(&mut self, tenure: Tenure, data: Bytes) -> Option<Position> {
+        let is_taken = self.tenure() == Some(tenure);
+        is_taken
+            .then(|| self.replica.propose(data).expect("a voter that leads and hands nothing over takes it"))
+    }
+
+    fn prove(&mut self, tenure: Tenure) -> Option<ProofRequest> {
+        if self.tenure() != Some(tenure) {
+            return None;
+        }
+        if self.replica.is_sole_voter() {
+            return Some(ProofRequest::Needless);
+        }
+        self.proofs += 1;
+        self.replica
+            .read_index(self.proofs)
+            .expect("a tenure begins after an entry of its term is committed");
+        Some(ProofRequest::Number(self.proofs))
+    }
+}

@@ -1,0 +1,38 @@
+//! Committed entries that some executor has not applied yet. A follower keeps them few: it has to apply them
+//! all before it can take over.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+use tollgate_cluster::consensus::LogEvent;
+
+#[derive(Clone, Default)]
+pub(super) struct Backlog(Arc<AtomicUsize>);
+
+/// Events that all executors share; they count until the last one has dropped them.
+pub struct EventBatch {
+    pub(super) events: Vec<LogEvent>,
+    bytes: usize,
+    backlog: Backlog,
+}
+
+impl Backlog {
+    pub(super) fn add(&self, events: Vec<LogEvent>) -> Arc<EventBatch> {
+        let bytes_of =
+            |event: &LogEvent| if let LogEvent::Commit(entry) = event { entry.data.len() } else { 0 };
+        let bytes = events.iter().map(bytes_of).sum();
+        self.0.fetch_add(bytes, Relaxed);
+        Arc::new(EventBatch { events, bytes, backlog: self.clone() })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+}
+
+impl Drop for EventBatch {
+    fn drop(&mut self) {
+        self.backlog.0.fetch_sub(self.bytes, Relaxed);
+    }
+}

@@ -1,0 +1,323 @@
+//! The cluster as the rest of the server holds it: where a call has to go, how leadership is handed over
+//! without a call being refused, and what operators are shown.
+
+use super::{
+    link::{Greeting, Introduction, Purpose},
+    profile::{Endpoint, Profile},
+    report::{ClusterReport, NodeReport},
+    roster::Roster,
+};
+use crate::{
+    limits,
+    node::{
+        executors::Executors,
+        replication::{Leadership, Replication},
+    },
+    os::clock,
+};
+use anyhow::Result;
+use parking_lot::Mutex;
+use std::{
+    path::Path,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+use tokio::{
+    net::TcpStream,
+    sync::{RwLock, RwLockReadGuard, watch},
+    time::{sleep, timeout, timeout_at},
+};
+use tollgate_cluster::consensus::{ChangeRefusal, Consensus, MemberView, Role, TICK_MS};
+use tollgate_engine::{engine::Engine, expiry::Retention};
+
+const LEADER_WAIT_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
+/// Before a handover, the calls that were taken have so long to be answered; new ones wait meanwhile.
+const SETTLE_MAX: Duration = Duration::from_millis(500);
+const TICK: Duration = Duration::from_millis(TICK_MS);
+
+/// This node among the others.
+pub struct Cluster {
+    pub(super) replication: Replication,
+    executors: Executors,
+    pub(crate) own: Profile,
+    /// Known once the cluster is founded.
+    pub(super) id: OnceLock<u64>,
+    start_ms: i64,
+    pub(super) roster: Mutex<Roster>,
+    /// Shared by the calls that are being taken here.
+    admission: RwLock<()>,
+    is_drained: watch::Sender<bool>,
+    is_stopping: AtomicBool,
+}
+
+/// Where a call goes.
+pub(crate) enum Route<'a> {
+    /// A handover waits while this is held.
+    Here(RwLockReadGuard<'a, ()>),
+    /// To the member that leads.
+    Leader(u64),
+}
+
+/// Why a call goes nowhere. Nothing of it was done.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum NoRoute {
+    #[error(
+        "not applied: this node knows no leader, perhaps it is cut off from the majority; please try again"
+    )]
+    NoLeader,
+    #[error("not applied: the leader can't be reached from this node ({0}); please try again")]
+    Unreachable(String),
+    #[error("not applied: this node is shutting down; please try another")]
+    Stopping,
+}
+
+/// What a caller is told whose call was passed on to a leader that has gone since.
+pub(crate) const LEADER_LOST: &str = "the outcome is unknown: the leader was lost before it answered";
+
+impl Cluster {
+    pub(crate) fn new(
+        mut own: Profile,
+        id: Option<u64>,
+        start_ms: i64,
+        data_dir: &Path,
+        replication: Replication,
+        executors: Executors,
+    ) -> Result<Cluster> {
+        let mut roster = Roster::read(data_dir)?;
+        roster.enter(&mut own);
+        let (id, roster) = (id.map(OnceLock::from).unwrap_or_default(), Mutex::new(roster));
+        let (admission, is_drained, is_stopping) = Default::default();
+        Ok(Cluster { replication, executors, own, id, start_ms, roster, admission, is_drained, is_stopping })
+    }
+
+    pub(super) fn greeting(&self, purpose: Purpose) -> Greeting {
+        let members = self.members();
+        let introduction = |&cluster| Introduction {
+            cluster,
+            cluster_start_ms: self.start_ms,
+            profile: self.own.clone(),
+            names_in_use: members
+                .iter()
+                .filter(|(view, _)| view.is_alive && view.role.is_member())
+                .map(|(view, _)| view.name.clone())
+                .collect(),
+            others: members.into_iter().skip(1).map(|(_, profile)| profile).collect(),
+        };
+        Greeting::new(purpose, self.id.get().map(introduction))
+    }
+
+    /// Where a call goes now. While there is no leader it waits, for as long as an election may take.
+    pub(crate) async fn route(&self) -> Result<Route<'_>, NoRoute> {
+        if self.is_stopping.load(Ordering::Relaxed) {
+            return Err(NoRoute::Stopping);
+        }
+        loop {
+            let admission = self.admission.read().await;
+            let vacant_since = match self.replication.leadership() {
+                Leadership { is_serving: true, .. } => return Ok(Route::Here(admission)),
+                Leadership { other: Some(leader), .. } => return Ok(Route::Leader(leader)),
+                Leadership { vacant_since, .. } => vacant_since,
+            };
+            drop(admission);
+            let led = self.replication.wait_for(|now| now.is_serving || now.other.is_some());
+            timeout_at((vacant_since + LEADER_WAIT_MAX).into(), led).await.map_err(|_| NoRoute::NoLeader)?;
+        }
+    }
+
+    /// Connects to a port of the leader, for a call that has waited since then. `None`: ask for the route
+    /// again, for that leader may just have died.
+    pub(crate) async fn connect(
+        &self,
+        leader: u64,
+        port: fn(&Profile) -> &Endpoint,
+        since: Instant,
+    ) -> Result<Option<TcpStream>, NoRoute> {
+        let address = self.roster.lock().get(leader).map(|profile| port(profile).to_string());
+        let address = address.ok_or(NoRoute::NoLeader)?;
+        let deadline = since + LEADER_WAIT_MAX;
+        let connect = async {
+            let stream = timeout_at(deadline.into(), TcpStream::connect(&address)).await??;
+            stream.set_nodelay(true).map(|()| stream)
+        };
+        let outcome = tokio::select! {
+            outcome = connect => outcome,
+            () = self.replaced(leader) => return Ok(None),
+        };
+        match outcome {
+            Ok(_) if clock::now() >= deadline => {
+                Err(NoRoute::Unreachable(format!("{address} takes no call")))
+            }
+            Ok(stream) => Ok(Some(stream)),
+            Err(error) if clock::now() >= deadline => {
+                Err(NoRoute::Unreachable(format!("{address}: {error}")))
+            }
+            Err(_) => {
+                self.pause_for(leader).await;
+                Ok(None)
+            }
+        }
+    }
+
+    /// Waits a moment before a leader that took no connection is tried again.
+    pub(crate) async fn pause_for(&self, leader: u64) {
+        let _ = timeout(TICK, self.replaced(leader)).await;
+    }
+
+    /// Ends when calls no longer go to that member.
+    pub(crate) async fn replaced(&self, leader: u64) {
+        self.replication.wait_for(|now| now.other != Some(leader)).await;
+    }
+
+    /// Ends when no more answers are to be expected of that leader. One that was only deposed still gives
+    /// them.
+    pub(crate) async fn lost(&self, leader: u64) {
+        loop {
+            self.replaced(leader).await;
+            let deadline = clock::now() + LEADER_WAIT_MAX;
+            // A leader that seemed silent because this node was slow is heard again in a moment.
+            sleep(4 * TICK).await;
+            while self.replication.leadership().other != Some(leader) {
+                if clock::now() >= deadline || !self.replication.read(|consensus| consensus.is_alive(leader))
+                {
+                    return;
+                }
+                sleep(TICK).await;
+            }
+        }
+    }
+
+    /// Has another node lead: the one that is `wanted`, or the best. Calls that were taken are answered
+    /// first; those that come meanwhile wait, and go to the successor. Must be run to its end.
+    pub(crate) async fn hand_over(&self, wanted: Option<u64>) -> Result<(), ChangeRefusal> {
+        let tenure = self.replication.leadership().tenure.ok_or(ChangeRefusal::NotLeader)?;
+        let successor = self.replication.read(|consensus| consensus.successor(wanted))?;
+        self.replication.set_serving(tenure, false);
+        let settle = async {
+            drop(self.admission.write().await);
+            self.executors.wait_for(Engine::is_settled).await
+        };
+        // What is still under way then is told whether it was applied.
+        let _ = timeout(SETTLE_MAX, settle).await;
+        self.replication.change(|consensus| consensus.hand_over(successor));
+        match self.route().await {
+            Ok(Route::Leader(_)) => Ok(()),
+            Ok(Route::Here(_)) | Err(_) => Err(ChangeRefusal::NoSuccessor),
+        }
+    }
+
+    /// Gives up leading, and asks clients to go elsewhere until the process ends. A leader without a
+    /// successor stays as it is.
+    pub(crate) async fn drain(&self) -> Result<(), ChangeRefusal> {
+        match self.hand_over(None).await {
+            Ok(()) | Err(ChangeRefusal::NotLeader) => {}
+            Err(refusal) => return Err(refusal),
+        }
+        self.replication.change(Consensus::drain);
+        self.is_drained.send_replace(true);
+        Ok(())
+    }
+
+    /// From now on no call is passed on: its answer might come too late.
+    pub(crate) fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_drained(&self) -> bool {
+        *self.is_drained.borrow()
+    }
+
+    /// Ends when the node is drained.
+    pub(crate) async fn drained(&self) {
+        let _ = self.is_drained.subscribe().wait_for(|is_drained| *is_drained).await;
+    }
+
+    /// Whether this node is a voter that keeps up with a leader, so that another one may be stopped.
+    pub(crate) fn is_ready(&self) -> bool {
+        let Leadership { is_serving, other, .. } = self.replication.leadership();
+        let is_level = || self.replication.read(Consensus::view).members[0].is_caught_up;
+        is_serving || other.is_some() && is_level()
+    }
+
+    /// Waits until the log here has all that any node which is heard had committed when this was called.
+    /// `needs_leader`: the leader has to be among them.
+    pub(crate) async fn wait_until_level(&self, needs_leader: bool) -> bool {
+        // By then a beat from before no longer counts, and a leader without a majority has given up.
+        sleep(Duration::from_millis(1_100)).await;
+        let view = || self.replication.read(Consensus::view);
+        if needs_leader && !view().members.iter().any(|node| node.role == Role::Leader) {
+            return false;
+        }
+        let wanted =
+            view().members.iter().filter(|node| node.is_alive).map(|node| node.committed_index).max();
+        let level = async {
+            while Some(view().durable_index) < wanted {
+                sleep(TICK).await;
+            }
+        };
+        timeout(LEADER_WAIT_MAX, level).await.is_ok()
+    }
+
+    /// This node, then every other that is a member or asks to be one, as far as its profile is known.
+    pub(crate) fn members(&self) -> Vec<(MemberView, Profile)> {
+        let views = self.replication.read(Consensus::view).members.into_iter();
+        let views = views.filter(|view| view.role != Role::Outsider || view.member == self.own.member);
+        let roster = self.roster.lock();
+        views.filter_map(|view| roster.get(view.member).cloned().map(|profile| (view, profile))).collect()
+    }
+
+    /// The nodes that clients should go to: this one, and the voters that are well.
+    pub(crate) fn for_clients(&self) -> Vec<Profile> {
+        let is_offered =
+            |view: &MemberView| view.member == self.own.member || view.is_alive && view.role.is_voter();
+        self.members().into_iter().filter(|(view, _)| is_offered(view)).map(|(_, profile)| profile).collect()
+    }
+
+    /// What any known node would keep: a leader whose file lacks an export must not trim its rows.
+    pub(crate) fn retention(&self) -> Retention {
+        let mut retention = self.own.settings.retention.clone();
+        self.roster.lock().all().for_each(|profile| retention.widen(&profile.settings.retention));
+        retention
+    }
+
+    /// Whether no node was given other schemas or packs after this one: it must not take those back.
+    pub(crate) fn has_newest_schemas(&self) -> bool {
+        let roster = self.roster.lock();
+        let newest = roster.all().max_by_key(|profile| profile.schemas_edition);
+        newest.is_none_or(|newest| newest.settings.has_schemas_of(&self.own.settings))
+    }
+
+    /// Has the log and `tollgate cluster status` say what is wrong with something, until nothing is.
+    pub(crate) fn warn(&self, subject: &'static str, text: Option<&str>) {
+        if self.replication.change(|consensus| consensus.set_warning(subject, text)) {
+            text.into_iter().for_each(|text| tracing::error!("{text}"));
+        }
+    }
+
+    pub(crate) fn report(&self) -> ClusterReport {
+        let (view, leader_changes) = self
+            .replication
+            .read(|consensus| (consensus.view(), consensus.leader_changes().cloned().collect()));
+        let roster = self.roster.lock();
+        let node = |view: MemberView| {
+            let profile = roster.get(view.member);
+            NodeReport {
+                version: profile.map(|profile| profile.version.clone()).unwrap_or_default(),
+                http: profile.map(|profile| profile.http.to_string()).unwrap_or_default(),
+                differs_in: profile
+                    .map(|other| other.settings.differences(&self.own.settings))
+                    .unwrap_or_default(),
+                view,
+            }
+        };
+        ClusterReport {
+            id: self.id.get().map(|id| format!("{id:016x}")),
+            term: view.term,
+            compared_index: view.compared_index,
+            nodes: view.members.into_iter().map(node).collect(),
+            leader_changes,
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! How a data directory comes to belong to a cluster. Founding is an operator's act; a node with an empty
+//! directory only ever joins, and under a member id that nobody had before.
+
+use super::{
+    link::{Connector, Greeting, Introduction, Purpose},
+    profile::DataSettings,
+};
+use crate::{
+    config::Config,
+    node::directory::{self, MemberIdentity},
+    os::{clock, stop::Stop},
+};
+use anyhow::{Result, bail, ensure};
+use std::time::Duration;
+use tollgate_cluster::consensus::FOUNDER;
+use tollgate_procedures::Registry;
+
+const ASK_EVERY: Duration = Duration::from_millis(250);
+/// A node that has just lost its disk is still thought alive, but not at so many attempts.
+const NAME_ATTEMPTS_MAX: u32 = 8;
+
+/// Makes this node the first of a new cluster, with whatever data it has. A server that runs on the
+/// directory notices it within a second.
+pub(crate) fn found(config: &Config) -> Result<()> {
+    config.check_cluster()?;
+    ensure!(
+        config.cluster.is_on(),
+        "cluster.name is not set: docs/CLUSTER.md has the configuration of a node"
+    );
+    let directory = &config.data_dir;
+    ensure!(
+        MemberIdentity::read(directory)?.is_none(),
+        "{} belongs to a cluster already",
+        directory.display()
+    );
+    if let Ok(seed) = ask_seeds(config)? {
+        bail!(
+            "the seed {} belongs to a cluster already: a node that starts with an empty directory joins it",
+            seed.profile.name
+        );
+    }
+    // TOML's numbers have a sign.
+    let (cluster, name) = (clock::entropy() >> 1 | 1, config.cluster.name.clone());
+    MemberIdentity { cluster, member: FOUNDER, name, cluster_start_ms: None }.write(directory)
+}
+
+/// Returns when the node can start: at once, unless it is to be one of a cluster and its directory is empty.
+/// False: it was told to stop before that.
+pub(crate) fn wait_for_cluster(config: &Config, registry: &Registry, stop: &Stop) -> Result<bool> {
+    config.check_cluster()?;
+    let (directory, mut told, mut name_attempts) = (&config.data_dir, None, 0);
+    while config.cluster.is_on()
+        && !directory::has_served(directory)
+        && MemberIdentity::read(directory)?.is_none()
+    {
+        match ask_seeds(config)? {
+            Ok(seed) if seed.names_in_use.contains(&config.cluster.name) => {
+                name_attempts += 1;
+                ensure!(
+                    name_attempts < NAME_ATTEMPTS_MAX,
+                    "another node is called {} and runs: give this one a cluster.name of its own",
+                    config.cluster.name
+                );
+            }
+            Ok(seed) => return join(config, registry, &seed).map(|()| true),
+            Err(answers) if told.as_ref() == Some(&answers) => {}
+            Err(answers) => {
+                tracing::info!(
+                    "waiting for a cluster to join; `tollgate cluster init` on one node founds it{answers}"
+                );
+                told = Some(answers);
+            }
+        }
+        if stop.wait_until(clock::now() + ASK_EVERY) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()> {
+    let differences = DataSettings::new(config, registry).differences(&seed.profile.settings);
+    ensure!(
+        differences.is_empty(),
+        "this node can't join, for it differs from {} in {}: give it the same program and configuration",
+        seed.profile.name,
+        differences.join(", ")
+    );
+    // It is also Kafka's broker id and VoltDB's host id, which have 31 bits.
+    let member = FOUNDER + 1 + clock::entropy() % (i32::MAX as u64 - FOUNDER);
+    tracing::info!(member, "joining the cluster of {}", seed.profile.name);
+    let (name, cluster_start_ms) = (config.cluster.name.clone(), Some(seed.cluster_start_ms));
+    MemberIdentity { cluster: seed.cluster, member, name, cluster_start_ms }.write(&config.data_dir)
+}
+
+/// The first seed that belongs to a cluster, or what each of them answered.
+fn ask_seeds(config: &Config) -> Result<Result<Introduction, String>> {
+    let connector = Connector::new(&config.cluster.tls)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut answers = String::new();
+    for seed in &config.cluster.seeds {
+        match runtime.block_on(connector.connect(seed, &Greeting::new(Purpose::Nothing, None))) {
+            Ok((_, Greeting { sender: Some(introduction), .. })) => return Ok(Ok(introduction)),
+            Ok(_) => answers += &format!("; {seed} belongs to none"),
+            Err(error) => answers += &format!("; {seed}: {error}"),
+        }
+    }
+    Ok(Err(answers))
+}

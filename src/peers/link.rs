@@ -1,0 +1,193 @@
+//! A connection between two nodes: TLS if it is configured, messages with their length before them, and the
+//! greeting by which each end says who it is (docs/FORMAT.md, "Between nodes").
+
+use super::profile::Profile;
+use crate::{
+    config::PeerTlsConfig,
+    limits,
+    tls::{self, ClientCertificates},
+};
+use anyhow::{Context, Result};
+use bytes::{Buf, Bytes, BytesMut};
+use rustls::pki_types::ServerName;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use socket2::{SockRef, TcpKeepalive};
+use std::{io, time::Duration};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    net::TcpStream,
+    time::timeout,
+};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tollgate_engine::call::PartitionId;
+
+/// Of greetings and frames.
+const PROTOCOL: u32 = 1;
+/// Connecting and greeting take no longer.
+const GREETING_MAX: Duration = Duration::from_secs(2);
+/// The system gives up a connection whose other end takes nothing for so long. It would else wait longer and
+/// longer between its attempts, and a cable that is back would not be noticed.
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
+const READ_BYTES: usize = 256 << 10;
+
+/// The first message in each direction.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Greeting {
+    protocol: u32,
+    pub(super) purpose: Purpose,
+    /// `None`: the node belongs to no cluster.
+    pub(super) sender: Option<Introduction>,
+}
+
+/// A node of a cluster, and the others that it knows.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Introduction {
+    pub(super) cluster: u64,
+    pub(super) cluster_start_ms: i64,
+    pub(super) profile: Profile,
+    pub(super) others: Vec<Profile>,
+    /// Of the members that are alive.
+    pub(super) names_in_use: Vec<String>,
+}
+
+/// What follows the greetings.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Purpose {
+    Nothing,
+    /// From the node that connected.
+    Frames,
+    /// The newest one of a partition, to the node that connected.
+    Snapshot(PartitionId),
+}
+
+impl Greeting {
+    pub(super) fn new(purpose: Purpose, sender: Option<Introduction>) -> Greeting {
+        Greeting { protocol: PROTOCOL, purpose, sender }
+    }
+}
+
+/// Makes links, in both directions.
+pub(super) struct Connector(Option<(TlsAcceptor, TlsConnector)>);
+
+impl Connector {
+    pub(super) fn new(config: &PeerTlsConfig) -> Result<Connector> {
+        let PeerTlsConfig { certificate, key, ca } = config;
+        let read = || -> Result<_> {
+            let server =
+                tls::server_config(certificate, key, ClientCertificates::Required { authorities: ca })?;
+            Ok((server.into(), tls::mutual_client_config(ca, certificate, key)?.into()))
+        };
+        config.is_on().then(read).transpose().map(Connector).context("[cluster.tls]")
+    }
+
+    /// Connects to `host:port`, and returns the other end's greeting.
+    pub(super) async fn connect(&self, address: &str, own: &Greeting) -> io::Result<(Link, Greeting)> {
+        let connect = async {
+            let stream = tuned(TcpStream::connect(address).await?)?;
+            let Some((_, tls)) = &self.0 else { return Link::greet(Box::new(stream), own).await };
+            let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+            let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
+            Link::greet(Box::new(tls.connect(name, stream).await?), own).await
+        };
+        timeout(GREETING_MAX, connect).await?
+    }
+
+    pub(super) async fn accept(&self, stream: TcpStream, own: &Greeting) -> io::Result<(Link, Greeting)> {
+        let accept = async {
+            match (&self.0, tuned(stream)?) {
+                (Some((tls, _)), stream) => Link::greet(Box::new(tls.accept(stream).await?), own).await,
+                (None, stream) => Link::greet(Box::new(stream), own).await,
+            }
+        };
+        timeout(GREETING_MAX, accept).await?
+    }
+}
+
+fn tuned(stream: TcpStream) -> io::Result<TcpStream> {
+    stream.set_nodelay(true)?;
+    let socket = SockRef::from(&stream);
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(UNACKNOWLEDGED_MAX))?;
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
+    Ok(stream)
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+pub(super) struct Link {
+    stream: Box<dyn Stream>,
+    buffer: BytesMut,
+}
+
+/// Appends the message that `write` makes, with its length.
+pub(super) fn put_message(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    out.extend_from_slice(&[0; 4]);
+    let start = out.len();
+    write(out);
+    let length = u32::try_from(out.len() - start).expect("a message is no longer than a record of the log");
+    out[start - 4..start].copy_from_slice(&length.to_le_bytes());
+}
+
+pub(super) fn invalid(reason: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
+}
+
+impl Link {
+    async fn greet(stream: Box<dyn Stream>, own: &Greeting) -> io::Result<(Link, Greeting)> {
+        let mut link = Link { stream, buffer: BytesMut::new() };
+        link.send_json(own).await?;
+        match link.receive_json::<Greeting>().await? {
+            other @ Greeting { protocol: PROTOCOL, .. } => Ok((link, other)),
+            other => Err(invalid(format!("it speaks protocol {}, this node {PROTOCOL}", other.protocol))),
+        }
+    }
+
+    /// Sends what [`put_message`] made.
+    pub(super) async fn send(&mut self, messages: &[u8]) -> io::Result<()> {
+        self.stream.write_all(messages).await?;
+        self.stream.flush().await
+    }
+
+    pub(super) async fn send_json(&mut self, value: &impl Serialize) -> io::Result<()> {
+        let (json, mut message) = (serde_json::to_vec(value)?, Vec::new());
+        put_message(&mut message, |out| out.extend(json));
+        self.send(&message).await
+    }
+
+    pub(super) async fn receive_json<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+        serde_json::from_slice(&self.receive(limits::PEER_GREETING_BYTES_MAX).await?).map_err(invalid)
+    }
+
+    /// Waits for the next message. Nothing is lost if the wait is given up.
+    pub(super) async fn receive(&mut self, bytes_max: usize) -> io::Result<Bytes> {
+        loop {
+            if let Some(message) = self.buffered(bytes_max)? {
+                return Ok(message);
+            }
+            // Entries share this memory as long as they are kept, so it is filled before more is taken.
+            if self.buffer.capacity() == self.buffer.len() {
+                self.buffer.reserve(READ_BYTES.max(self.buffer.len()));
+            }
+            if self.stream.read_buf(&mut self.buffer).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+
+    /// The next message, if all of it has been read.
+    pub(super) fn buffered(&mut self, bytes_max: usize) -> io::Result<Option<Bytes>> {
+        let Some((length, rest)) = self.buffer.split_first_chunk() else { return Ok(None) };
+        let length = u32::from_le_bytes(*length) as usize;
+        if length > bytes_max {
+            return Err(invalid(
+                "what it sends is no node's: is that its cluster.listen, with the same [cluster.tls]?",
+            ));
+        }
+        Ok((length <= rest.len()).then(|| {
+            self.buffer.advance(4);
+            self.buffer.split_to(length).freeze()
+        }))
+    }
+}

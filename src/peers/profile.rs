@@ -1,0 +1,110 @@
+//! What a node says of itself to the others: where it is, and what its own files say about the data.
+
+use crate::{config::Config, ports::listeners::Addresses};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, fmt, net::SocketAddr};
+use tollgate_engine::expiry::Retention;
+use tollgate_procedures::Registry;
+use tollgate_schema::ddl;
+
+/// One node. It stays the same as long as its process runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Profile {
+    pub(crate) member: u64,
+    pub(crate) name: String,
+    pub(crate) version: String,
+    pub(crate) peers: Endpoint,
+    pub(crate) volt: Endpoint,
+    pub(crate) http: Endpoint,
+    pub(crate) kafka: Endpoint,
+    /// What Kafka clients are told.
+    pub(crate) kafka_advertised: Endpoint,
+    pub(crate) settings: DataSettings,
+    /// Grows whenever a node starts with other schemas or packs than it had, beyond that of all others.
+    pub(crate) schemas_edition: u64,
+}
+
+/// A port of a host whose name is looked up at each use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Endpoint {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Endpoint { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+impl Profile {
+    pub(crate) fn new(
+        member: u64,
+        config: &Config,
+        registry: &Registry,
+        ports: Addresses,
+        peers: SocketAddr,
+    ) -> Profile {
+        let host = &config.cluster.host;
+        let at = |address: SocketAddr| Endpoint {
+            host: if host.is_empty() { address.ip().to_string() } else { host.clone() },
+            port: address.port(),
+        };
+        let advertised =
+            config.kafka.advertised_parts().map(|(host, port)| Endpoint { host: host.to_string(), port });
+        Profile {
+            member,
+            name: config.cluster.name.clone(),
+            version: env!("CARGO_PKG_VERSION").to_string(),
+            peers: at(peers),
+            volt: at(ports.volt),
+            http: at(ports.http),
+            kafka: at(ports.kafka),
+            kafka_advertised: advertised.unwrap_or_else(|| at(ports.kafka)),
+            settings: DataSettings::new(config, registry),
+            schemas_edition: 0,
+        }
+    }
+}
+
+/// The parts of a configuration that have to be the same on all nodes, but while they are restarted one by
+/// one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DataSettings {
+    pub(crate) retention: Retention,
+    /// Of each part, by what operators call it. No password is in any.
+    checksums: BTreeMap<String, u32>,
+}
+
+const SCHEMAS: &str = "schema and packs";
+
+impl DataSettings {
+    pub(crate) fn new(config: &Config, registry: &Registry) -> DataSettings {
+        let exports =
+            config.export.iter().map(|e| (&e.name, &e.streams, e.mode, e.format, &e.topic_prefix, &e.topics));
+        let users: Vec<_> = config.users.iter().map(|user| &user.name).collect();
+        let parts = [
+            ("partitions", config.partitions.to_string()),
+            (SCHEMAS, ddl::render(registry.declared())),
+            ("limits.stream_rows", config.limits.stream_rows.to_string()),
+            ("[sessions]", format!("{} {}", config.sessions.keep_hours, config.sessions.rows)),
+            ("[[export]]", format!("{:?}", exports.collect::<Vec<_>>())),
+            ("[[kafka.topics]]", format!("{:?}", config.kafka.topics)),
+            ("[[users]]", format!("{users:?} {:?}", config.kafka.sasl)),
+        ];
+        let checksums = parts.map(|(name, text)| (name.to_string(), crc32c::crc32c(text.as_bytes())));
+        DataSettings { retention: config.retention(), checksums: checksums.into() }
+    }
+
+    /// The parts in which two differ.
+    pub(crate) fn differences(&self, other: &DataSettings) -> Vec<String> {
+        let differs =
+            |name: &&String| other.checksums.get(*name).is_some_and(|sum| *sum != self.checksums[*name]);
+        self.checksums.keys().filter(differs).cloned().collect()
+    }
+
+    pub(crate) fn has_schemas_of(&self, other: &DataSettings) -> bool {
+        self.checksums.get(SCHEMAS) == other.checksums.get(SCHEMAS)
+    }
+}

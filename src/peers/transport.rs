@@ -1,0 +1,374 @@
+//! The peers' thread: it ticks the consensus and carries its frames. No procedure and no snapshot runs here.
+//!
+//! A node opens two connections to each other one and only writes to them: one for entries, one for what is
+//! small and urgent, so that a large round holds up no beat. Frames that find no connection are lost.
+
+use super::{
+    cluster::Cluster,
+    link::{self, Connector, Greeting, Link, Purpose},
+    roster::Roster,
+    transfer::Transfers,
+};
+use crate::{
+    config::Config,
+    limits,
+    node::{
+        directory::MemberIdentity,
+        replication::TransportTask,
+        snapshot_files::SnapshotDirectory,
+        snapshot_thread,
+        thread::{guarded, join, spawn},
+    },
+    os::{clock, threads},
+    ports::listeners,
+};
+use anyhow::{Context, Result};
+use crossbeam::channel::Sender;
+use parking_lot::{Mutex, RwLock};
+use std::{
+    collections::BTreeMap,
+    io::{self, ErrorKind},
+    sync::Arc,
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+use tokio::{
+    net::{TcpListener, TcpSocket, TcpStream},
+    sync::{Semaphore, mpsc, oneshot},
+    time::{MissedTickBehavior, interval, sleep},
+};
+use tollgate_cluster::consensus::{Consensus, Frame, SnapshotOffer, TICK_MS};
+use tollgate_engine::expiry::Retention;
+
+const REDIAL_AFTER: Duration = Duration::from_millis(100);
+const UPKEEP_EVERY: Duration = Duration::from_millis(500);
+/// A node that is no member is forgotten when it was not heard at so many upkeeps.
+const STRANGER_UPKEEPS_MAX: u32 = 10;
+/// Frames are put together up to this size before they are written.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// What the thread works with.
+pub(crate) struct TransportParts {
+    pub(crate) config: Arc<Config>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) socket: TcpSocket,
+    pub(crate) tasks: mpsc::UnboundedReceiver<TransportTask>,
+    pub(crate) snapshots: SnapshotDirectory,
+    pub(crate) snapshot_requests: Sender<snapshot_thread::Request>,
+    /// What expiry goes by; it follows the profiles.
+    pub(crate) retention: Arc<RwLock<Retention>>,
+}
+
+/// Its thread's handle.
+pub(crate) struct PeersThread {
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+struct Transport {
+    config: Arc<Config>,
+    cluster: Arc<Cluster>,
+    connector: Connector,
+    transfers: Transfers,
+    retention: Arc<RwLock<Retention>>,
+    /// By member: the urgent connection, then that for entries.
+    queues: Mutex<BTreeMap<u64, [mpsc::Sender<Frame>; 2]>>,
+}
+
+impl PeersThread {
+    pub(crate) fn start(parts: TransportParts) -> Result<PeersThread> {
+        let TransportParts { config, cluster, socket, tasks, snapshots, snapshot_requests, retention } =
+            parts;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let listener = runtime.block_on(async { socket.listen(listeners::BACKLOG) });
+        let listener = listener.with_context(|| listeners::taken(config.cluster.listen, "cluster.listen"))?;
+        let transport = Arc::new(Transport {
+            connector: Connector::new(&config.cluster.tls)?,
+            transfers: Transfers {
+                snapshots,
+                snapshot_requests,
+                bytes_per_second: config.snapshot.bytes_per_second,
+            },
+            config,
+            cluster,
+            retention,
+            queues: Mutex::default(),
+        });
+        let (stop, stopped) = oneshot::channel();
+        let thread = spawn("peers", move || {
+            threads::short_slices();
+            runtime.block_on(async {
+                transport.follow_roster();
+                tokio::spawn(transport.clone().listen(listener));
+                tokio::spawn(transport.clone().keep_up());
+                tokio::spawn(transport.clone().greet_seeds());
+                tokio::spawn(transport.clone().tick());
+                tokio::spawn(transport.dispatch(tasks));
+                // Ends when told to, or when the node is dropped.
+                let _ = stopped.await;
+            });
+            runtime.shutdown_background();
+            Ok(())
+        })?;
+        Ok(PeersThread { stop, thread })
+    }
+
+    pub(crate) fn stop(self, deadline: Instant) {
+        drop(self.stop);
+        join(self.thread, deadline);
+    }
+}
+
+impl Transport {
+    async fn tick(self: Arc<Self>) {
+        let mut every = interval(Duration::from_millis(TICK_MS));
+        // After a pause of this process the peers' frames come first: they were not silent.
+        every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            every.tick().await;
+            let replication = &self.cluster.replication;
+            replication.change(|consensus| {
+                consensus.set_applying(replication.backlog_bytes() >= limits::FOLLOWER_BACKLOG_BYTES);
+                consensus.tick();
+            });
+        }
+    }
+
+    async fn dispatch(self: Arc<Self>, mut tasks: mpsc::UnboundedReceiver<TransportTask>) {
+        while let Some(task) = tasks.recv().await {
+            match task {
+                TransportTask::Send(member, frame) => {
+                    if let Some(queues) = self.queues.lock().get(&member) {
+                        let _ = queues[usize::from(frame.is_bulk())].try_send(frame);
+                    }
+                }
+                TransportTask::Fetch(offer) => drop(tokio::spawn(self.clone().fetch(offer))),
+            }
+        }
+    }
+
+    /// Connects to every node of the roster that there is no connection to.
+    fn follow_roster(self: &Arc<Self>) {
+        let roster = self.cluster.roster.lock().clone();
+        for profile in roster.all().filter(|profile| profile.member != self.cluster.own.member) {
+            self.cluster.replication.change(|consensus| consensus.introduce(profile.member, &profile.name));
+            let connect = |is_urgent| {
+                let (queue, frames) = mpsc::channel(limits::PEER_FRAMES_WAITING_MAX);
+                tokio::spawn(self.clone().keep_sending(profile.member, is_urgent, frames));
+                queue
+            };
+            self.queues.lock().entry(profile.member).or_insert_with(|| [true, false].map(connect));
+        }
+        *self.retention.write() = self.cluster.retention();
+    }
+
+    /// The member that greets so, if it is another node of this cluster.
+    fn recognise(self: &Arc<Self>, greeting: Greeting) -> Option<u64> {
+        let sender = greeting.sender.filter(|sender| Some(&sender.cluster) == self.cluster.id.get())?;
+        let member =
+            Some(sender.profile.member).filter(|&member| member != self.cluster.own.member && member != 0)?;
+        self.cluster.roster.lock().learn(sender.profile, sender.others);
+        self.follow_roster();
+        Some(member)
+    }
+
+    async fn dial(self: &Arc<Self>, member: u64, purpose: Purpose) -> io::Result<Link> {
+        let address = self.cluster.roster.lock().get(member).map(|profile| profile.peers.to_string());
+        let address = address.ok_or(ErrorKind::NotFound)?;
+        let (link, greeting) = self.connector.connect(&address, &self.cluster.greeting(purpose)).await?;
+        if self.recognise(greeting) != Some(member) {
+            return Err(io::Error::new(ErrorKind::ConnectionRefused, "another data directory answers there"));
+        }
+        Ok(link)
+    }
+
+    /// Keeps one connection to a member until that is forgotten.
+    async fn keep_sending(self: Arc<Self>, member: u64, is_urgent: bool, mut frames: mpsc::Receiver<Frame>) {
+        let node = self.cluster.roster.lock().get(member).map(|profile| profile.name.clone());
+        let mut was_reached = None;
+        while !frames.is_closed() {
+            let next_attempt = clock::now() + REDIAL_AFTER;
+            let dialled = self.dial(member, Purpose::Frames).await;
+            let is_news = is_urgent && was_reached.replace(dialled.is_ok()) != Some(dialled.is_ok());
+            // What has waited is out of date.
+            while frames.try_recv().is_ok() {}
+            match dialled {
+                Ok(link) => {
+                    is_news.then(|| tracing::info!(node, member, "a node is reached"));
+                    let ended = send_frames(link, &mut frames).await;
+                    tracing::debug!(node, ?ended, "a connection to a node ended");
+                }
+                Err(error) => {
+                    is_news.then(|| tracing::warn!(node, member, %error, "a node can't be reached"));
+                    if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) {
+                        self.cluster.replication.change(|consensus| consensus.peer_is_gone(member));
+                    }
+                }
+            }
+            tokio::time::sleep_until(next_attempt.into()).await;
+        }
+    }
+
+    async fn listen(self: Arc<Self>, listener: TcpListener) {
+        let places = Arc::new(Semaphore::new(limits::PEER_CONNECTIONS_MAX));
+        while let Ok(place) = places.clone().acquire_owned().await {
+            let Ok((stream, from)) = listener.accept().await else {
+                // Out of file descriptors, most likely: it passes when connections end.
+                sleep(REDIAL_AFTER).await;
+                continue;
+            };
+            let transport = self.clone();
+            tokio::spawn(async move {
+                let ended = transport.serve(stream).await;
+                tracing::debug!(%from, ?ended, "a connection of a node ended");
+                drop(place);
+            });
+        }
+    }
+
+    /// Nothing but the greeting is read of whoever is no node of this cluster.
+    async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<()> {
+        let (link, greeting) =
+            self.connector.accept(stream, &self.cluster.greeting(Purpose::Nothing)).await?;
+        match (greeting.purpose, self.recognise(greeting)) {
+            (Purpose::Frames, Some(member)) => self.receive_frames(member, link).await,
+            (Purpose::Snapshot(partition), Some(_)) => self.transfers.send(partition, link).await,
+            (Purpose::Nothing, _) | (_, None) => Ok(()),
+        }
+    }
+
+    async fn receive_frames(&self, member: u64, mut link: Link) -> Result<()> {
+        let mut frames = Vec::new();
+        // A node that was forgotten has to greet again.
+        while self.queues.lock().contains_key(&member) {
+            frames.push(Frame::decode(&link.receive(limits::PEER_FRAME_BYTES_MAX).await?)?);
+            while let Some(next) = link.buffered(limits::PEER_FRAME_BYTES_MAX)? {
+                frames.push(Frame::decode(&next)?);
+            }
+            while frames[0].is_bulk() && self.has_enough_entries() {
+                sleep(Duration::from_millis(1)).await;
+            }
+            let receive = |consensus: &mut Consensus| {
+                frames.drain(..).try_for_each(|frame| consensus.receive(member, frame))
+            };
+            guarded("peers", || self.cluster.replication.change(receive));
+            // A connection that always has more must leave room for ticks and beats.
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    fn has_enough_entries(&self) -> bool {
+        let replication = &self.cluster.replication;
+        let bytes = replication.backlog_bytes();
+        bytes >= limits::FOLLOWER_BACKLOG_BYTES_MAX
+            || bytes >= limits::FOLLOWER_BACKLOG_BYTES && replication.read(Consensus::is_behind)
+    }
+
+    async fn fetch(self: Arc<Self>, offer: SnapshotOffer) {
+        let fetch_all = async {
+            for partition in self.transfers.partitions_behind(offer.index).await? {
+                let link = self.dial(offer.member, Purpose::Snapshot(partition)).await?;
+                self.transfers.receive(partition, offer, link).await?;
+            }
+            anyhow::Ok(())
+        };
+        let outcome =
+            fetch_all.await.inspect_err(|error| tracing::warn!("snapshots are fetched again: {error:#}"));
+        guarded("peers", || self.cluster.replication.change(|consensus| consensus.fetched(outcome.is_ok())));
+    }
+
+    /// The seeds say where the others are now. They are asked each second while a node is missing.
+    async fn greet_seeds(self: Arc<Self>) {
+        for second in 0_u64.. {
+            let nodes = self.cluster.replication.read(Consensus::view).members;
+            if second.is_multiple_of(30) || nodes.len() == 1 || nodes.iter().any(|node| !node.is_alive) {
+                let mut warning = None;
+                for seed in &self.config.cluster.seeds {
+                    let answer = self.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
+                    let Ok((_, greeting)) = answer else { continue };
+                    if greeting
+                        .sender
+                        .as_ref()
+                        .is_some_and(|seed| Some(&seed.cluster) != self.cluster.id.get())
+                    {
+                        warning = Some(format!(
+                            "the seed {seed} belongs to another cluster, with other data: only a node with an empty directory joins"
+                        ));
+                    }
+                    self.recognise(greeting);
+                }
+                self.cluster.warn("seeds", warning.as_deref());
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn keep_up(self: Arc<Self>) {
+        let (mut written, mut unheard) = (Roster::default(), BTreeMap::new());
+        loop {
+            self.forget_strangers(&mut unheard);
+            let roster = self.cluster.roster.lock().clone();
+            if roster != written || self.cluster.id.get().is_none() {
+                let (transport, news) = (self.clone(), (roster != written).then(|| roster.clone()));
+                match tokio::task::spawn_blocking(move || transport.visit_directory(news)).await {
+                    Ok(Err(error)) => {
+                        tracing::warn!("what is known of the cluster is not on disk: {error:#}")
+                    }
+                    _ => written = roster,
+                }
+            }
+            sleep(UPKEEP_EVERY).await;
+        }
+    }
+
+    /// Keeps the roster, and looks whether an operator has founded the cluster.
+    fn visit_directory(&self, roster: Option<Roster>) -> Result<()> {
+        let data_dir = &self.config.data_dir;
+        if let Some(identity) = MemberIdentity::read(data_dir)?
+            && self.cluster.id.set(identity.cluster).is_ok()
+        {
+            tracing::info!("the cluster is founded: other nodes can join");
+        }
+        roster.map_or(Ok(()), |roster| roster.write(data_dir))
+    }
+
+    /// `unheard`: for how many upkeeps each node has been neither a member nor alive.
+    fn forget_strangers(&self, unheard: &mut BTreeMap<u64, u32>) {
+        let nodes = self.cluster.replication.read(Consensus::view).members;
+        let known: Vec<u64> = self.queues.lock().keys().copied().collect();
+        // A node that is behind does not know who is a member by now.
+        let strangers = known
+            .into_iter()
+            .filter(|&id| nodes[0].is_caught_up && nodes.iter().all(|node| node.member != id));
+        *unheard =
+            strangers.map(|member| (member, unheard.get(&member).map_or(1, |count| count + 1))).collect();
+        for (&member, _) in unheard.iter().filter(|&(_, &count)| count >= STRANGER_UPKEEPS_MAX) {
+            self.queues.lock().remove(&member);
+            self.cluster.roster.lock().forget(member);
+            self.cluster.replication.change(|consensus| consensus.forget(member));
+            *self.retention.write() = self.cluster.retention();
+        }
+    }
+}
+
+async fn send_frames(mut link: Link, frames: &mut mpsc::Receiver<Frame>) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    loop {
+        let first = tokio::select! {
+            frame = frames.recv() => frame,
+            // The other end sends nothing: this ends when its process does.
+            ended = link.receive(0) => return ended.map(drop),
+        };
+        let Some(first) = first else { return Ok(()) };
+        link::put_message(&mut bytes, |out| first.encode(out));
+        while bytes.len() < WRITE_BYTES
+            && let Ok(next) = frames.try_recv()
+        {
+            link::put_message(&mut bytes, |out| next.encode(out));
+        }
+        link.send(&bytes).await?;
+        bytes.clear();
+        bytes.shrink_to(8 * WRITE_BYTES);
+    }
+}

@@ -1,0 +1,128 @@
+//! What only the leader does: it brings in the schemas, coordinates Kafka's groups and topics, and exports.
+//! All that these know is rows, so each tenure begins by reading them, as a node alone does at its start.
+
+use crate::{
+    export::{self, Exports},
+    node::thread::guarded,
+    os::clock,
+    status::node::Shared,
+    wire::kafka::server::{KafkaFront, KafkaPort},
+};
+use anyhow::{Context, Result};
+use parking_lot::Mutex;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tollgate_cluster::consensus::{Consensus, Tenure};
+use tollgate_engine::engine::Engine;
+use tollgate_procedures::schema_change::SchemaChange;
+use tollgate_schema::store::Store;
+
+const UNFIT_SCHEMAS: &str = "the data cannot go on with the server's schemas";
+
+pub(super) struct LeaderDuties {
+    shared: Arc<Shared>,
+    pub(super) kafka: Arc<KafkaPort>,
+    exports: Mutex<Option<Exports>>,
+}
+
+/// Finds out at a follower's start what would else show only when it has to take over.
+pub(super) fn check(shared: &Shared, store: &Store) -> Result<()> {
+    KafkaFront::check_config(shared)?;
+    if !has_newest_schemas(shared) || store.catalog().tables.is_empty() {
+        return Ok(());
+    }
+    let change = SchemaChange::by_schemas(&shared.router.registry(), store, clock::wall_us());
+    match change.context(UNFIT_SCHEMAS)? {
+        Some(change) => export::check(&shared.config.export, change.after()),
+        None => export::check(&shared.config.export, store.catalog()),
+    }
+}
+
+fn has_newest_schemas(shared: &Shared) -> bool {
+    shared.cluster.as_ref().is_none_or(|cluster| cluster.has_newest_schemas())
+}
+
+impl LeaderDuties {
+    pub(super) fn new(shared: Arc<Shared>) -> Arc<LeaderDuties> {
+        Arc::new(LeaderDuties {
+            kafka: Arc::new(KafkaPort::new(shared.clone())),
+            shared,
+            exports: Mutex::default(),
+        })
+    }
+
+    /// Waits for a tenure other than that one, and takes up the duties. Returns it when clients are served,
+    /// or when it has ended before that. An error is one of the configuration.
+    pub(super) async fn begin(&self, last: Option<Tenure>) -> Result<Tenure> {
+        let replication = &self.shared.replication;
+        let tenure = replication.wait_for(|now| now.tenure > last).await.tenure.expect("it was waited for");
+        let outcome = tokio::select! {
+            outcome = self.take_over(tenure) => outcome,
+            _ = replication.wait_for(|now| now.tenure != Some(tenure)) => return Ok(tenure),
+        };
+        if replication.read(Consensus::tenure) == Some(tenure) && !self.shared.router.is_stopping() {
+            outcome?;
+            replication.change(Consensus::note_serving);
+            replication.set_serving(tenure, true);
+        }
+        Ok(tenure)
+    }
+
+    async fn take_over(&self, tenure: Tenure) -> Result<()> {
+        let shared = &self.shared;
+        shared.executors.wait_for(Engine::serves).await?;
+        let brought_in = shared.schema_changes.by_schemas(has_newest_schemas(shared)).await;
+        if !self.tolerate(tenure, "the schema stays as it was", brought_in.context(UNFIT_SCHEMAS))? {
+            shared.schema_changes.by_schemas(false).await.context(UNFIT_SCHEMAS)?;
+        }
+        shared.router.registry().path_warnings().for_each(|warning| tracing::warn!("{warning}"));
+        shared.schemas.forget();
+        self.tolerate(tenure, "the Kafka port is closed while it leads", self.kafka.open().await)?;
+        self.tolerate(tenure, "nothing is exported while it leads", self.start_exports()).map(drop)
+    }
+
+    /// What keeps a node alone from starting must not end a leader: its successors have the same files, and
+    /// would end one after the other. Whether the step has succeeded.
+    fn tolerate(&self, tenure: Tenure, consequence: &'static str, outcome: Result<()>) -> Result<bool> {
+        let still_leads = self.shared.replication.read(Consensus::tenure) == Some(tenure);
+        let Some(cluster) = self.shared.cluster.as_ref().filter(|_| still_leads) else {
+            return outcome.map(|()| true);
+        };
+        let warning = outcome.err().map(|error| format!("{consequence}: {error:#}"));
+        cluster.warn(consequence, warning.as_deref());
+        Ok(warning.is_none())
+    }
+
+    fn start_exports(&self) -> Result<()> {
+        let (config, registry) = (&self.shared.config, self.shared.router.registry());
+        export::check(&config.export, registry.catalog())?;
+        self.shared.exports.begin(&config.export, registry.catalog(), config.partitions);
+        *self.exports.lock() = Some(Exports::start(&config.export, &self.shared.source())?);
+        Ok(())
+    }
+
+    /// Takes up the duties and lays them down, as leadership comes and goes.
+    pub(super) async fn follow_leadership(self: Arc<Self>) {
+        let mut last = None;
+        loop {
+            let begun = self.begin(last).await;
+            last = Some(guarded("net", || begun));
+            tracing::info!("this node leads");
+            self.shared.replication.wait_for(|now| !now.is_serving).await;
+            tracing::info!("this node no longer leads");
+            self.kafka.close();
+            if let Some(exports) = self.exports.lock().take() {
+                // They may be waiting for their target, and the next tenure does not wait for them.
+                tokio::task::spawn_blocking(move || exports.stop(clock::now() + Duration::from_secs(60)));
+            }
+        }
+    }
+
+    /// Sends no more rows, and keeps how far each export came.
+    pub(super) fn stop_exports(&self, deadline: Instant) {
+        let exports = self.exports.lock().take();
+        exports.into_iter().for_each(|exports| exports.stop(deadline));
+    }
+}

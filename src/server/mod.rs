@@ -1,0 +1,526 @@
+//! The threads of a server process around the state machines: recovery, executors, the log thread, snapshots,
+//! front ends, shutdown. IO lives here and in `wire`; decisions don't.
+
+mod leader;
+
+use crate::{
+    config::{Config, Durability},
+    export::ExportedStreams,
+    limits,
+    node::{
+        directory::DataDirectory,
+        executor::{Executor, ExecutorContext, ExecutorMailbox, Input},
+        executors::Executors,
+        log_thread,
+        mailbox::{Helper, RunOn},
+        recover::{NodeState, Recovery},
+        recovery_progress::RecoveryProgress,
+        replication::Replication,
+        snapshot_files::SnapshotDirectory,
+        snapshot_thread::{Growth, SnapshotReport, SnapshotSource, SnapshotThread},
+        status_board::RecoveryFacts,
+        thread::{join, spawn},
+        upgrade,
+        watchdog::WatchdogThread,
+    },
+    os::{
+        clock,
+        memory::MemoryThread,
+        open_files,
+        threads::{self, Processors},
+        usage,
+    },
+    peers::{
+        cluster::Cluster,
+        comparer,
+        profile::Profile,
+        transport::{PeersThread, TransportParts},
+    },
+    ports::{
+        listeners::{self, Addresses, Listeners},
+        reach,
+    },
+    status::{node::Shared, node_status::NodeStatus},
+    wire::{self, volt::server::Front},
+};
+use anyhow::{Context, Result};
+use crossbeam::channel::{Receiver, unbounded};
+use leader::LeaderDuties;
+use parking_lot::RwLock;
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Weak},
+    thread::JoinHandle,
+    time::Duration,
+};
+use tokio::{
+    net::{TcpListener, TcpSocket},
+    runtime::Handle,
+    sync::mpsc,
+};
+use tollgate_cluster::{
+    consensus::{Actions, Consensus, FOUNDER, MemberConfig},
+    disk::RealDisk,
+    log::{self, LogBatch, LogWriter},
+};
+use tollgate_engine::{engine::Engine, expiry::Retention, partition::Partition};
+use tollgate_procedures::{Registry, SharedRegistry};
+use tollgate_schema::{fingerprint::LegacyCatalogs, ring::Ring};
+
+/// A node alone that does not lead by then has a disk that does not answer.
+const LEADING_MAX: Duration = Duration::from_secs(60);
+
+/// A running server.
+pub struct Node {
+    pub(crate) shared: Arc<Shared>,
+    pub volt_address: SocketAddr,
+    pub http_address: SocketAddr,
+    pub kafka_address: SocketAddr,
+    threads: Threads,
+    net: NetThread,
+    duties: Arc<LeaderDuties>,
+    _exported: Arc<ExportedStreams>,
+    // Held as long as the server runs: one server per directory.
+    _directory: DataDirectory,
+}
+
+struct NetThread {
+    runtime: Handle,
+    stop: tokio::sync::oneshot::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Node {
+    /// Recovers what the data directory holds and starts serving. Returns when calls can be taken; a node of
+    /// a cluster may not have a leader for them yet.
+    pub fn start(config: Config, registry: Arc<Registry>) -> Result<Node> {
+        let started = clock::now();
+        registry.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        config.check_cluster()?;
+        reach::check(&config)?;
+        open_files::allow_all(&config);
+        open_files::keep_private();
+        let directory = DataDirectory::open(&config)?;
+        let listeners = Listeners::bind(&config.listen, config.net_core)?;
+        let addresses = listeners.addresses()?;
+        let peers = config
+            .cluster
+            .is_on()
+            .then(|| listeners::bind(config.cluster.listen, "cluster.listen"))
+            .transpose()?;
+        reach::declare(&config, &addresses);
+        let progress = Arc::new(RecoveryProgress::default());
+        let told = progress.clone();
+        let listeners = listeners.meanwhile(async move |http| tell_recovery(http, told).await)?;
+        if !directory.is_new() {
+            tracing::info!("recovering what is in {}", config.data_dir.display());
+        }
+        let data = recover(&config, &registry, &directory, &progress)?;
+        let (shared, threads) = Threads::start(config, &registry, &directory, data, addresses, peers)?;
+        let duties = LeaderDuties::new(shared.clone());
+        let exported = Arc::new(ExportedStreams(shared.config.clone()));
+        let user: Weak<ExportedStreams> = Arc::downgrade(&exported);
+        shared.schema_changes.tell(user);
+        let listeners = listeners.recovered();
+        if shared.cluster.is_none() {
+            // Rows are read through the executors' own threads: nobody helps them yet.
+            listeners.runtime.block_on(async {
+                let leading = tokio::time::timeout(
+                    LEADING_MAX,
+                    shared.replication.wait_for(|now| now.tenure.is_some()),
+                );
+                leading.await.context(
+                    "the log's disk does not answer, or the data is a cluster's and its cluster.toml is lost",
+                )?;
+                duties.begin(None).await
+            })?;
+        } else if directory.member.is_none() {
+            tracing::warn!(
+                "this node has data of its own and serves alone: `tollgate cluster init` lets others join it"
+            );
+        }
+        shared.executors.refresh(LEADING_MAX);
+        let net = start_net(listeners, shared.clone(), threads.helper.clone(), duties.clone())?;
+        let Addresses { volt: volt_address, http: http_address, kafka: kafka_address } = addresses;
+        let recovery_ms = started.elapsed().as_millis() as u64;
+        shared.board.recovery.lock().ms = recovery_ms;
+        tracing::info!(%volt_address, %http_address, %kafka_address, recovery_ms, "serving");
+        Ok(Node {
+            shared,
+            volt_address,
+            http_address,
+            kafka_address,
+            threads,
+            net,
+            duties,
+            _exported: exported,
+            _directory: directory,
+        })
+    }
+
+    /// Has a snapshot of every partition taken and waits for it. An error means that nobody could be asked.
+    pub fn take_snapshot(&self) -> Result<Result<SnapshotReport, String>> {
+        self.shared.take_snapshot()
+    }
+
+    pub fn status(&self) -> NodeStatus {
+        NodeStatus::gather(&self.shared)
+    }
+
+    /// Takes no more calls, finishes and makes durable what was taken, and ends every thread. What takes
+    /// longer than [`STOPPING_MAX`] is left behind: whatever it was at, nobody was told that it is done.
+    /// A node of a cluster is drained first.
+    pub fn stop(self) {
+        let Node { shared, threads, net, duties, .. } = self;
+        if let Some(cluster) = &shared.cluster {
+            net.runtime.block_on(drain(cluster, &shared));
+        }
+        let deadline = clock::now() + STOPPING_MAX;
+        threads.snapshots.ask_to_stop();
+        threads.watchdog.ask_to_stop();
+        duties.stop_exports(deadline);
+        shared.router.stop();
+        shared.cluster.iter().for_each(|cluster| cluster.stop());
+        let _ = net.stop.send(());
+        join(net.thread, deadline);
+        threads.snapshots.stop(deadline);
+        threads.memory.into_iter().for_each(MemoryThread::stop);
+        for mailbox in shared.executors.mailboxes() {
+            mailbox.put(Input::Stop, RunOn::Owner);
+        }
+        threads.executors.into_iter().for_each(|thread| join(thread, deadline));
+        threads.watchdog.stop(deadline);
+        threads.peers.into_iter().for_each(|peers| peers.stop(deadline));
+        shared.replication.ask_log(log_thread::Request::Stop);
+        join(threads.log, deadline);
+        tracing::info!("stopped");
+    }
+}
+
+/// How long a node takes to stop, whatever runs.
+const STOPPING_MAX: Duration = Duration::from_millis(1_500);
+/// Before that, a node of a cluster gives its clients so long to leave.
+const DRAIN_MAX: Duration = Duration::from_secs(3);
+const LAST_ANSWERS_MAX: Duration = Duration::from_millis(300);
+
+/// Hands over, and passes calls on until the clients have left.
+async fn drain(cluster: &Cluster, shared: &Shared) {
+    if cluster.drain().await.is_err() {
+        return tracing::warn!("the leader stops, and no other node could take over");
+    }
+    let deadline = clock::now() + DRAIN_MAX;
+    let has_clients = || shared.ports.volt.open() + shared.ports.http.open() > 0;
+    while has_clients() && shared.replication.leadership().other.is_some() && clock::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// What a data directory holds, ready to be worked on.
+struct NodeData {
+    state: NodeState,
+    member: u64,
+    consensus: Consensus,
+    writer: LogWriter,
+}
+
+/// Followers that are less behind than this are sent their entries from memory.
+const RECENT_LOG_BYTES: usize = 64 << 20;
+
+fn recover(
+    config: &Config,
+    registry: &Registry,
+    directory: &DataDirectory,
+    progress: &RecoveryProgress,
+) -> Result<NodeData> {
+    let legacy =
+        LegacyCatalogs::new(directory.legacy_schema().into_iter().chain([registry.declared().clone()]));
+    let snapshots =
+        SnapshotDirectory { disk: Arc::new(RealDisk), path: directory.snapshots(), legacy: Arc::new(legacy) };
+    // The first transaction brings the schemas in.
+    let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
+    let (mut writer, log) = upgrade::open_log(&directory.log(), &log_config(config), &recovery)?;
+    // All that a node alone has written is committed as soon as it leads.
+    let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
+    let state = recovery.run(&log, through_index)?;
+    let member = directory.member.as_ref().map_or(FOUNDER, |identity| identity.member);
+    let recent_bytes_max = if config.cluster.is_on() { RECENT_LOG_BYTES } else { 0 };
+    let name = config.cluster.name.clone();
+    let mut consensus =
+        Consensus::new(MemberConfig { member, name, recent_bytes_max, seed: clock::entropy() }, log)?;
+    // The log has to be there before this member promises anything, so that its loss is noticed.
+    let mut first = Actions::default();
+    consensus.poll(&mut first);
+    assert!(first.events.is_empty(), "nothing new is committed before the log has answered");
+    let batch = LogBatch { groups: first.appends };
+    writer.append(&batch).and_then(|()| writer.sync())?;
+    directory.log_has_begun()?;
+    consensus.persisted(batch.ready_number());
+    Ok(NodeData { state, member, consensus, writer })
+}
+
+/// Every thread but the front ends'.
+struct Threads {
+    helper: Arc<Helper>,
+    executors: Vec<JoinHandle<()>>,
+    log: JoinHandle<()>,
+    snapshots: SnapshotThread,
+    watchdog: WatchdogThread,
+    memory: Option<MemoryThread>,
+    peers: Option<PeersThread>,
+}
+
+impl Threads {
+    /// `peers`: the port for other nodes, in a cluster.
+    fn start(
+        config: Config,
+        registry: &Registry,
+        directory: &DataDirectory,
+        data: NodeData,
+        addresses: Addresses,
+        peers: Option<TcpSocket>,
+    ) -> Result<(Arc<Shared>, Threads)> {
+        let NodeData { state: NodeState { partitions, snapshots: files, report }, member, consensus, writer } =
+            data;
+        let ring = Arc::new(Ring::new(config.partitions));
+        let helper = Arc::new(Helper::default());
+        let mailboxes = (0..config.executor_count()).map(|_| Arc::new(ExecutorMailbox::new(helper.clone())));
+        let executors = Executors::new(mailboxes.collect(), config.partitions);
+        let ((to_log, log_requests), (to_snapshots, snapshot_requests)) = (unbounded(), unbounded());
+        let (to_transport, tasks) = mpsc::unbounded_channel();
+        let replication = Replication::new(member, consensus, to_log, executors.clone(), to_transport);
+        // Until the schemas are brought into the data, only the server itself calls.
+        let procedures = Arc::new(SharedRegistry::from(registry.without_tables()));
+        let start_ms = directory.cluster_start_ms;
+        let mut shared = Shared::new(
+            config,
+            procedures,
+            ring,
+            executors.clone(),
+            replication.clone(),
+            to_snapshots.clone(),
+            start_ms,
+        )?;
+        let (config, board) = (shared.config.clone(), shared.board.clone());
+        let _ = shared.addresses.set(addresses);
+        if let Some(socket) = &peers {
+            let own = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
+            let id = directory.member.as_ref().map(|identity| identity.cluster);
+            let cluster =
+                Cluster::new(own, id, start_ms, &config.data_dir, replication.clone(), executors.clone())?;
+            shared.cluster = Some(Arc::new(cluster));
+            leader::check(&shared, partitions[0].store())?;
+        }
+        let retention = shared.cluster.as_deref().map_or_else(|| config.retention(), Cluster::retention);
+        let retention = Arc::new(RwLock::new(retention));
+        *board.recovery.lock() =
+            RecoveryFacts { ms: 0, blocks: report.blocks, snapshots_refused: report.snapshots_refused };
+        let transport = peers.zip(shared.cluster.clone()).map(|(socket, cluster)| TransportParts {
+            config: config.clone(),
+            cluster,
+            socket,
+            tasks,
+            snapshots: files.directory.clone(),
+            snapshot_requests: to_snapshots.clone(),
+            retention: retention.clone(),
+        });
+        let spares = writer.spare_maker();
+        let source =
+            SnapshotSource { config: config.clone(), executors, board: board.clone(), replication, spares };
+        let (growth, syncs) = (Growth::new(report.log_bytes), move || board.log.lock().syncs);
+        let threads = Threads {
+            helper,
+            log: start_log(&shared, writer, log_requests)?,
+            executors: start_executors(&shared, partitions, retention)?,
+            snapshots: SnapshotThread::start(source, files, growth, (to_snapshots, snapshot_requests))?,
+            watchdog: shared.watchdog.start()?,
+            memory: MemoryThread::start(
+                &config.memory,
+                config.limits.memory_bytes,
+                config.data_dir.clone(),
+                syncs,
+            )?,
+            peers: transport.map(PeersThread::start).transpose()?,
+        };
+        Ok((Arc::new(shared), threads))
+    }
+}
+
+fn start_log(
+    shared: &Shared,
+    writer: LogWriter,
+    requests: Receiver<log_thread::Request>,
+) -> Result<JoinHandle<()>> {
+    let (replication, board, config) =
+        (shared.replication.clone(), shared.board.clone(), shared.config.clone());
+    board.log.lock().stats = writer.stats();
+    spawn("log", move || {
+        threads::short_slices();
+        if config.net_core {
+            threads::keep_to(Processors::Others);
+        }
+        let persisted = |number| replication.change(|consensus| consensus.persisted(number));
+        Ok(log_thread::run(writer, requests, persisted, board, config.sync_every())?)
+    })
+}
+
+fn start_executors(
+    shared: &Shared,
+    mut partitions: Vec<Partition>,
+    retention: Arc<RwLock<Retention>>,
+) -> Result<Vec<JoinHandle<()>>> {
+    let Shared { config, executors, replication, router, .. } = shared;
+    let compare_every = Duration::from_millis(config.cluster.compare_every_ms);
+    let comparer = || comparer::start(replication.clone(), executors.clone(), compare_every);
+    let comparer = config.cluster.is_on().then(comparer).transpose()?;
+    for partition in &mut partitions {
+        partition.sessions_max = config.sessions.rows;
+        partition.comparer.clone_from(&comparer);
+        partition.tell_high_watermarks(shared.high_watermarks.clone());
+    }
+    let engines = deal(partitions, executors.count(), &router.shared_registry(), &router.shared_ring());
+    let context = Arc::new(ExecutorContext {
+        executors: executors.clone(),
+        board: shared.board.clone(),
+        high_watermarks: shared.high_watermarks.clone(),
+        watchdog: shared.watchdog.clone(),
+        short_procedures: shared.short_procedures.clone(),
+        retention,
+        is_in_cluster: config.cluster.is_on(),
+    });
+    let start = |(number, engine): (usize, Engine)| {
+        let (mailbox, net_core) = (executors.mailboxes()[number].clone(), config.net_core);
+        mailbox.seat(Executor::new(number, engine, Box::new(replication.clone()), context.clone()));
+        spawn("executor", move || {
+            // The net thread helps the first executor before any other: its owner works where there is room.
+            if net_core && number > 0 {
+                threads::keep_to(Processors::Others);
+            }
+            Ok(mailbox.work(Duration::from_millis(limits::TICK_MS))?)
+        })
+    };
+    engines.into_iter().enumerate().map(start).collect()
+}
+
+/// Partition p goes to executor `p % count`.
+fn deal(
+    partitions: Vec<Partition>,
+    count: usize,
+    registry: &Arc<SharedRegistry>,
+    ring: &Arc<Ring>,
+) -> Vec<Engine> {
+    let total = partitions.len();
+    let mut places: Vec<Vec<Option<Partition>>> =
+        (0..count).map(|_| (0..total).map(|_| None).collect()).collect();
+    for partition in partitions {
+        let id = usize::from(partition.id);
+        places[id % count][id] = Some(partition);
+    }
+    places.into_iter().map(|places| Engine::new(registry.clone(), ring.clone(), places)).collect()
+}
+
+fn log_config(config: &Config) -> log::LogConfig {
+    let durability = match config.durability {
+        Durability::Sync => log::Durability::Sync,
+        Durability::Async => log::Durability::Async,
+    };
+    let defaults = log::LogConfig::default();
+    log::LogConfig {
+        segment_bytes: config.log.segment_bytes,
+        durability,
+        spares_kept: defaults.spares_kept.max(config.log.ready_segments),
+        spares_at_open: config.log.ready_segments,
+    }
+}
+
+/// Has the HTTP port, and the log, say how far recovery is.
+async fn tell_recovery(http: &TcpListener, progress: Arc<RecoveryProgress>) {
+    tokio::select! {
+        () = wire::http::recovering::serve(http, progress.clone()) => {}
+        () = progress.log() => {}
+    }
+}
+
+/// Serves the ports on one thread, which helps the executors, too.
+fn start_net(
+    listeners: Listeners,
+    shared: Arc<Shared>,
+    helper: Arc<Helper>,
+    duties: Arc<LeaderDuties>,
+) -> Result<NetThread> {
+    let net_core = shared.config.net_core;
+    let addresses = listeners.addresses()?;
+    let Listeners { runtime, volt, http, kafka } = listeners;
+    let (volt, kafka) = {
+        let _context = runtime.enter();
+        let volt = volt
+            .listen(listeners::BACKLOG)
+            .with_context(|| listeners::taken(addresses.volt, "listen.volt"))?;
+        let kafka = kafka.listen(listeners::BACKLOG);
+        (volt, kafka.with_context(|| listeners::taken(addresses.kafka, "listen.kafka"))?)
+    };
+    let handle = runtime.handle().clone();
+    let (stop, stopped) = tokio::sync::oneshot::channel();
+    let thread = spawn("net", move || {
+        threads::short_slices();
+        if net_core {
+            threads::keep_to(Processors::First);
+        }
+        runtime.block_on(async move {
+            let front = Front::new(shared.clone());
+            let executors = shared.executors.clone();
+            let help = tokio::spawn(async move { helper.help(executors.mailboxes()).await });
+            let front_watch = tokio::spawn(front.clone().watch());
+            let volt = tokio::spawn(wire::volt::server::serve(volt, front.clone()));
+            let http = tokio::spawn(wire::http::serve(http, shared.clone(), front, duties.kafka.clone()));
+            let kafka = tokio::spawn(duties.kafka.clone().serve(kafka));
+            if shared.cluster.is_some() {
+                tokio::spawn(duties.follow_leadership());
+            }
+            let watch = tokio::spawn(watch_usage(shared.clone()));
+            // Ends when told to, or when the node is dropped.
+            let _ = stopped.await;
+            volt.abort();
+            http.abort();
+            kafka.abort();
+            // Nothing more is passed on; what was, a moment ago, gets its answer.
+            if shared.replication.leadership().other.is_some() {
+                tokio::time::sleep(LAST_ANSWERS_MAX).await;
+            }
+            watch.abort();
+            front_watch.abort();
+            help.abort();
+        });
+        // Replies on their way get a moment; then connections are cut.
+        runtime.shutdown_timeout(Duration::from_millis(200));
+        Ok(())
+    })?;
+    Ok(NetThread { runtime: handle, stop, thread })
+}
+
+async fn watch_usage(shared: Arc<Shared>) {
+    let mut every = tokio::time::interval(Duration::from_millis(500));
+    loop {
+        every.tick().await;
+        check_usage(&shared);
+    }
+}
+
+/// Looks once what the process uses, and has the router take or refuse writes.
+fn check_usage(shared: &Arc<Shared>) {
+    let limits = &shared.config.limits;
+    let before = shared.router.writes_refused();
+    let now = usage::verdict(
+        usage::usage(&shared.config.data_dir),
+        limits.memory_bytes,
+        limits.disk_free_bytes,
+        before.is_some(),
+    );
+    if before.is_some() != now.is_some() {
+        match &now {
+            Some(reason) => tracing::error!(%reason, "writes are refused"),
+            None => tracing::info!("writes are admitted again"),
+        }
+        shared.replication.change(|consensus| consensus.set_short_of_space(now.is_some()));
+        shared.router.refuse_writes(now);
+    }
+}

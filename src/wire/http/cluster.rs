@@ -1,0 +1,102 @@
+//! `/api/v1/cluster`: how the nodes are, and what operators change about them. Each change answers with the
+//! report as it is then.
+
+use super::{body, error::ApiError};
+use crate::{
+    calls::router::Refusal,
+    peers::{cluster::Cluster, report::ClusterReport},
+    status::node::Shared,
+};
+use axum::{
+    Json, Router,
+    body::Body,
+    extract::State,
+    http::StatusCode,
+    routing::{get, post},
+};
+use serde::Deserialize;
+use std::sync::Arc;
+use tollgate_cluster::consensus::ChangeRefusal;
+
+type Answer = Result<Json<ClusterReport>, ApiError>;
+
+pub(super) fn routes() -> Router<Arc<Shared>> {
+    Router::new()
+        .route("/api/v1/cluster", get(show))
+        .route("/api/v1/cluster/transfer", post(transfer))
+        .route("/api/v1/cluster/remove", post(remove))
+        .route("/api/v1/admin/drain", post(drain))
+}
+
+fn cluster(shared: &Shared) -> Result<Arc<Cluster>, ApiError> {
+    let alone = || {
+        ApiError::new(
+            StatusCode::CONFLICT,
+            "refused",
+            "this node is alone: its configuration has no cluster.name (docs/CLUSTER.md)",
+        )
+    };
+    shared.cluster.clone().ok_or_else(alone)
+}
+
+async fn show(shared: State<Arc<Shared>>) -> Answer {
+    Ok(Json(cluster(&shared)?.report()))
+}
+
+async fn transfer(shared: State<Arc<Shared>>, body: Body) -> Answer {
+    let cluster = cluster(&shared)?;
+    let wanted = named_member(&cluster, body).await?;
+    if wanted != Some(cluster.own.member) {
+        // It goes on when whoever asked is gone.
+        tokio::spawn(async move { cluster.hand_over(wanted).await })
+            .await
+            .map_err(|_| Refusal::Stopping)??;
+    }
+    show(shared).await
+}
+
+async fn remove(shared: State<Arc<Shared>>, body: Body) -> Answer {
+    let member = named_member(&*cluster(&shared)?, body).await?;
+    let member = member.ok_or_else(|| ApiError::parameter("node", "name the node that is to leave"))?;
+    shared.replication.change(|consensus| consensus.remove(member))?;
+    show(shared).await
+}
+
+async fn drain(shared: State<Arc<Shared>>) -> Answer {
+    let cluster = cluster(&shared)?;
+    tokio::spawn(async move { cluster.drain().await }).await.map_err(|_| Refusal::Stopping)??;
+    show(shared).await
+}
+
+/// The member that `{"node": "name"}` means, if the body names one.
+async fn named_member(cluster: &Cluster, body: Body) -> Result<Option<u64>, ApiError> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Named {
+        node: Option<String>,
+    }
+    let body = body::read(body).await?;
+    let named = serde_json::from_slice::<Named>(if body.is_empty() { b"{}" } else { &body });
+    let Some(name) = named.map_err(|error| ApiError::malformed(error.to_string()))?.node else {
+        return Ok(None);
+    };
+    let nodes = cluster.report().nodes.into_iter().map(|node| node.view);
+    let members: Vec<_> = nodes.filter(|node| node.role.is_member()).collect();
+    // While a node takes the place of its lost namesake, the name is still the lost one's.
+    let found = members.iter().filter(|node| node.name == name).min_by_key(|node| node.is_alive);
+    let names: Vec<&str> = members.iter().map(|node| node.name.as_str()).collect();
+    let unknown =
+        || ApiError::parameter("node", format!("no member has that name; there are {}", names.join(", ")));
+    found.map(|node| Some(node.member)).ok_or_else(unknown)
+}
+
+impl From<ChangeRefusal> for ApiError {
+    fn from(refusal: ChangeRefusal) -> ApiError {
+        match refusal {
+            ChangeRefusal::NotLeader | ChangeRefusal::Busy => {
+                ApiError::unavailable("busy", refusal.to_string())
+            }
+            _ => ApiError::new(StatusCode::CONFLICT, "refused", refusal.to_string()),
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Requests that came to a node which does not lead: they are passed on to the leader's port. When the leader
+//! is lost before it answers, a read or a call with an idempotency key goes to its successor, which gives the
+//! one answer; any other is told that its outcome is unknown.
+
+use super::{body, error::ApiError};
+use crate::{
+    calls::router::Refusal,
+    os::clock,
+    peers::cluster::{Cluster, LEADER_LOST, NoRoute, Route},
+};
+use axum::{
+    body::Body,
+    extract::{Request, State},
+    http::{HeaderValue, Method, StatusCode, Version, header, request::Parts},
+    middleware::Next,
+    response::Response,
+};
+use bytes::Bytes;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tollgate_engine::failure::{Failure, FailureKind};
+use tollgate_procedures::{Registry, SharedRegistry};
+
+/// A connection is not used again after it was idle for so long: the leader may be about to close it.
+const IDLE_MAX: Duration = Duration::from_secs(1);
+const IDLE_CONNECTIONS_MAX: usize = 256;
+/// A request that may be repeated is, while it is younger than this.
+const REPEAT_MAX: Duration = Duration::from_secs(3);
+
+/// The connections to the leader.
+pub(super) struct Relay {
+    cluster: Arc<Cluster>,
+    registry: Arc<SharedRegistry>,
+    /// With their member, and since when they are idle; the youngest last.
+    idle: Mutex<Vec<(u64, Instant, SendRequest<Body>)>>,
+}
+
+/// Whether a node answers that path itself although another one leads.
+fn is_about_this_node(path: &str) -> bool {
+    matches!(path, "/" | "/metrics" | "/api/v1/health" | "/api/v1/cluster" | "/console")
+        || path.starts_with("/api/v1/admin/")
+        || path.starts_with("/console/")
+}
+
+/// Whether doing it twice is the same as doing it once. Only procedures and policies know idempotency keys.
+fn may_be_repeated(request: &Parts, registry: &Registry) -> bool {
+    let path = request.uri.path();
+    let takes_key = path.starts_with("/api/v1/procedures/") || registry.find_path(path).is_some();
+    request.method == Method::GET || takes_key && request.headers.contains_key("idempotency-key")
+}
+
+pub(super) async fn route(
+    State(relay): State<Arc<Relay>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    if is_about_this_node(request.uri().path()) {
+        return Ok(next.run(request).await);
+    }
+    let (parts, body) = request.into_parts();
+    let mut response = relay.answer(&parts, body::read(body).await?.into(), next).await?;
+    if relay.cluster.is_drained() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    Ok(response)
+}
+
+impl Relay {
+    pub(super) fn new(cluster: Arc<Cluster>, registry: Arc<SharedRegistry>) -> Arc<Relay> {
+        Arc::new(Relay { cluster, registry, idle: Mutex::default() })
+    }
+
+    async fn answer(self: &Arc<Self>, parts: &Parts, body: Bytes, next: Next) -> Result<Response, ApiError> {
+        let unknown = || ApiError::from(Failure::new(FailureKind::OutcomeUnknown, LEADER_LOST));
+        let since = clock::now();
+        let mut may_be_done = false;
+        loop {
+            let request = Request::from_parts(parts.clone(), Body::from(body.clone()));
+            match self.attempt(request, next.clone(), since).await {
+                // "Not applied" would be true of this attempt only.
+                Ok(Some(response)) if may_be_done && response.status() == StatusCode::SERVICE_UNAVAILABLE => {
+                    return Err(unknown());
+                }
+                Ok(Some(response)) => return Ok(response),
+                Ok(None) if may_be_repeated(parts, &self.registry.get()) && since.elapsed() < REPEAT_MAX => {
+                    may_be_done = true
+                }
+                Err(NoRoute::Stopping) if !may_be_done => return Err(Refusal::Stopping.into()),
+                Err(no_route) if !may_be_done => {
+                    return Err(ApiError::unavailable("no_leader", no_route.to_string()));
+                }
+                Ok(None) | Err(_) => return Err(unknown()),
+            }
+        }
+    }
+
+    /// `None`: it was sent, and the leader was lost.
+    async fn attempt(
+        self: &Arc<Self>,
+        mut request: Request,
+        next: Next,
+        since: Instant,
+    ) -> Result<Option<Response>, NoRoute> {
+        loop {
+            let leader = match self.cluster.route().await? {
+                Route::Leader(leader) => leader,
+                Route::Here(admission) => {
+                    // A handover waits neither for a reader that waits for rows, nor for the request for it.
+                    let is_long = ["/api/v1/streams/", "/api/v1/cluster/"]
+                        .iter()
+                        .any(|long| request.uri().path().starts_with(long));
+                    let _admission = (!is_long).then_some(admission);
+                    return Ok(Some(next.run(request).await));
+                }
+            };
+            let Some(mut sender) = self.connection_to(leader, since).await? else { continue };
+            prepare(&mut request);
+            match sender.try_send_request(request).await.map_err(|mut error| error.take_message()) {
+                Ok(mut response) => {
+                    response.headers_mut().remove(header::CONNECTION);
+                    response.headers_mut().remove(header::TRANSFER_ENCODING);
+                    tokio::spawn(self.clone().keep(leader, sender));
+                    return Ok(Some(response.map(Body::new)));
+                }
+                Err(Some(unsent)) => request = unsent,
+                Err(None) => return Ok(None),
+            }
+        }
+    }
+
+    /// `None`: the route may have changed.
+    async fn connection_to(&self, leader: u64, since: Instant) -> Result<Option<SendRequest<Body>>, NoRoute> {
+        let mut idle = std::iter::from_fn(|| self.idle.lock().pop());
+        if let Some((.., sender)) =
+            idle.find(|(to, since, sender)| *to == leader && since.elapsed() < IDLE_MAX && sender.is_ready())
+        {
+            return Ok(Some(sender));
+        }
+        let Some(stream) = self.cluster.connect(leader, |profile| &profile.http, since).await? else {
+            return Ok(None);
+        };
+        let Ok((sender, connection)) = http1::handshake(TokioIo::new(stream)).await else { return Ok(None) };
+        let cluster = self.cluster.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = connection => {}
+                () = cluster.lost(leader) => {}
+            }
+        });
+        Ok(Some(sender))
+    }
+
+    /// Keeps a connection for the next request, once its answer is through.
+    async fn keep(self: Arc<Self>, leader: u64, mut sender: SendRequest<Body>) {
+        if sender.ready().await.is_ok() && self.idle.lock().len() < IDLE_CONNECTIONS_MAX {
+            self.idle.lock().push((leader, clock::now(), sender));
+        }
+    }
+}
+
+/// Takes away what was about the client's connection. This node has judged whose page asks; to the leader
+/// it is a program.
+fn prepare(request: &mut Request) {
+    *request.version_mut() = Version::HTTP_11;
+    let headers = request.headers_mut();
+    for name in
+        ["connection", "transfer-encoding", "content-length", "expect", "upgrade", "origin", "sec-fetch-site"]
+    {
+        headers.remove(name);
+    }
+    headers.insert(header::HOST, HeaderValue::from_static("localhost"));
+}

@@ -1,0 +1,120 @@
+//! Schemas, rules, topics, groups and backups: nothing of them is in one node's memory or file alone.
+
+use super::{CARDS, load, sql};
+use crate::support::{
+    Server, Settings,
+    cluster::{Cluster, ask, failovers, report},
+    http, programs, wait,
+};
+use rdkafka::{
+    ClientConfig, Message,
+    consumer::{BaseConsumer, CommitMode, Consumer},
+    producer::{BaseProducer, BaseRecord, Producer},
+};
+use serde_json::{Value as Json, json};
+use std::{collections::BTreeSet, fs, time::Duration};
+use tollgate_schema::value::Value;
+
+fn post(node: &Server, path: &str, body: &Json) -> Json {
+    let reply = http::post(node.http, path, "application/json", &body.to_string()).unwrap();
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    reply.json()
+}
+
+#[test]
+fn tables_rules_and_message_schemas_go_from_leader_to_leader_and_into_a_backup() {
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[1]);
+    ask(
+        &cluster.nodes[2],
+        &["rules", "deploy", concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus")],
+    );
+    for (round, leader) in ["0", "1", "2", "0"].into_iter().enumerate() {
+        cluster.leader();
+        let node = &cluster.nodes[1];
+        ask(node, &["cluster", "transfer", leader]);
+        // The device is in another partition than most players.
+        let claim = json!({ "player_id": round, "claim_id": round.to_string(), "bonus": "welcome", "device_id": "d" });
+        assert_eq!(
+            post(node, "/api/v1/bonus/claims", &claim)["action"],
+            if round == 0 { "GRANT" } else { "REFUSE" }
+        );
+        sql(node, &format!("ALTER TABLE cards ADD COLUMN c{round} INTEGER DEFAULT 1"));
+        assert_eq!(http::get(node.http, "/subjects").unwrap().json().as_array().unwrap().len(), round);
+        post(node, &format!("/subjects/s{round}/versions"), &json!({ "schema": "\"int\"" }));
+    }
+    cluster.fail_over();
+    // The founder's log has the changes of members, a joiner's begins behind another node's snapshots.
+    for node in &cluster.nodes[..2] {
+        ask(node, &["backup", "copy"]);
+        let mut restored = Server::prepare(&Settings::default());
+        programs::run(node.command(&["restore", "copy", "--data-dir"]).arg(restored.data_directory()));
+        restored.restart();
+        assert_eq!(sql(&restored, "SELECT SUM(c3) FROM cards"), Some(Value::BigInt(CARDS.into())));
+    }
+}
+
+#[test]
+fn a_leader_with_older_files_takes_back_nothing_and_one_with_unfit_files_goes_on() {
+    let mut cluster =
+        Cluster::prepare(3, &Settings { keys: "schema = [\"own.sql\"]", ..Settings::default() });
+    let declare = |node: &Server, name: &str| {
+        let ddl = format!("CREATE TABLE own (id INTEGER NOT NULL, name {name}, PRIMARY KEY (id));");
+        fs::write(node.data_directory().with_file_name("own.sql"), ddl).unwrap();
+    };
+    cluster.nodes.iter().for_each(|node| declare(node, "VARCHAR(2)"));
+    cluster.found();
+    assert!(cluster.nodes[1].stop().success());
+    declare(&cluster.nodes[1], "VARCHAR(20)");
+    cluster.nodes[1].restart();
+    for leader in ["1", "2"] {
+        cluster.leader();
+        ask(&cluster.nodes[0], &["cluster", "transfer", leader]);
+        sql(&cluster.nodes[0], &format!("INSERT INTO own VALUES ({leader}, 'longer than two')"));
+    }
+    assert_eq!(report(&cluster.nodes[1]).nodes[1].differs_in, ["schema and packs"]);
+
+    // The two rows have one name.
+    assert!(cluster.nodes[1].stop().success());
+    declare(&cluster.nodes[1], "VARCHAR(20) UNIQUE");
+    cluster.nodes[1].restart();
+    cluster.leader();
+    ask(&cluster.nodes[0], &["cluster", "transfer", "1"]);
+    assert_eq!(sql(&cluster.nodes[0], "SELECT COUNT(*) FROM own"), Some(Value::BigInt(2)));
+    let warnings = report(&cluster.nodes[1]).nodes[0].view.warnings.concat();
+    assert!(warnings.starts_with("the schema stays as it was"), "{warnings}");
+}
+
+#[test]
+fn a_producer_and_a_consumer_group_go_on_across_failovers() {
+    const RECORDS: usize = 100;
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[0]);
+    let mut config = ClientConfig::new();
+    config
+        .set("bootstrap.servers", cluster.nodes[1].kafka.to_string())
+        .set("reconnect.backoff.max.ms", "200");
+    let producer: BaseProducer =
+        config.clone().set("enable.idempotence", "true").set("batch.num.messages", "5").create().unwrap();
+    config.set("group.id", "alerts").set("auto.offset.reset", "earliest").set("enable.auto.commit", "false");
+    let consumer: BaseConsumer = config.create().unwrap();
+    consumer.subscribe(&["CARD_ALERT_EXPORT"]).unwrap();
+    let (mut read, failovers) = (BTreeSet::new(), failovers());
+    for round in 1..=failovers {
+        for card in (1..=CARDS).cycle().take(RECORDS) {
+            producer.send(BaseRecord::<(), _>::to("RECHARGE").payload(&format!("{card},1,4"))).unwrap();
+        }
+        cluster.fail_over();
+        producer.flush(wait::PATIENCE).unwrap();
+        let has_all = wait::until(|| {
+            while let Some(Ok(alert)) = consumer.poll(Duration::ZERO) {
+                assert!(read.insert((alert.partition(), alert.offset())), "an alert is read once");
+            }
+            (read.len() >= round * RECORDS && consumer.commit_consumer_state(CommitMode::Sync).is_ok())
+                .then_some(())
+        });
+        assert!(has_all.is_some(), "{} alerts in round {round}", read.len());
+    }
+    let cents = i64::from(CARDS) * 100_000 + (failovers * RECORDS) as i64;
+    assert_eq!(sql(&cluster.nodes[2], "SELECT SUM(balance) FROM cards"), Some(Value::BigInt(cents)));
+}

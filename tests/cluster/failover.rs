@@ -1,0 +1,98 @@
+//! What callers are told while the leader is killed, paused, stopped or left alone.
+
+use super::{load, sql, tap, verify, wait_for_decisions};
+use crate::support::{
+    Server, Settings,
+    cluster::{Cluster, ask, failovers, report},
+    http,
+    programs::{self, Java},
+    wait,
+};
+use std::{
+    io::{BufRead, BufReader},
+    process::Stdio,
+};
+use tollgate_schema::{codec::status::Status, value::Value};
+
+#[test]
+fn no_acknowledged_decision_is_lost_changed_or_made_twice() {
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[1]);
+    let audit = tap(&cluster);
+    for _ in 0..failovers() {
+        wait_for_decisions(&audit);
+        cluster.fail_over();
+    }
+    let leader = cluster.leader();
+    cluster.nodes[leader].signal("-STOP");
+    cluster.wait_for_successor(leader);
+    wait_for_decisions(&audit);
+    cluster.nodes[leader].signal("-CONT");
+    let explained = ask(&cluster.nodes[(leader + 1) % 3], &["cluster", "explain"]);
+    assert!(explained.contains("fell silent"), "{explained}");
+    cluster.nodes.iter_mut().for_each(Server::kill);
+    cluster.nodes.iter_mut().for_each(Server::start_unwatched);
+    wait_for_decisions(&audit);
+    verify(audit, &mut cluster);
+    let are_compared = || cluster.nodes.iter().all(|node| report(node).compared_index > 0);
+    wait::until(|| are_compared().then_some(())).expect("the copies are found equal");
+}
+
+#[test]
+fn a_call_with_a_key_has_one_answer_and_a_minority_gives_none() {
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[0]);
+    let enter = |node: &Server, key: &str| {
+        let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {key}");
+        let body = r#"{"parameters": [1, 1700000000000, 4, 1, 0]}"#;
+        http::post_with(node.http, "/api/v1/procedures/ValidateEntry", &headers, body).unwrap()
+    };
+    let answer = |node: &Server, key| {
+        wait::until(|| Some(enter(node, key)).filter(|reply| reply.status == 200)).unwrap().body
+    };
+    let leader = cluster.leader();
+    let [second, third] = [1, 2].map(|offset| (leader + offset) % 3);
+    let first_answer = answer(&cluster.nodes[second], "a");
+    // The next call is sent to it, and it never answers.
+    cluster.nodes[leader].signal("-STOP");
+    assert_ne!(answer(&cluster.nodes[second], "b"), first_answer);
+    assert_eq!(answer(&cluster.nodes[third], "a"), first_answer);
+    cluster.nodes[leader].signal("-CONT");
+    let leader = cluster.leader();
+    assert_eq!(sql(&cluster.nodes[leader], "SELECT COUNT(*) FROM card_events"), Some(Value::BigInt(2)));
+
+    (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].kill());
+    let alone = &cluster.nodes[leader];
+    let read = alone.connect().call("CARDS.select", &[Value::Integer(1)]).unwrap();
+    assert_eq!(read.status, Status::ServerUnavailable, "it might be out of date");
+    let refused = enter(alone, "c");
+    assert_eq!((refused.status, &refused.json()["error"]["code"]), (503, &"no_leader".into()));
+    assert_eq!(http::get(alone.http, "/api/v1/health").unwrap().status, 503);
+    assert_eq!(http::post(alone.http, "/api/v1/admin/backup", "application/json", "{}").unwrap().status, 503);
+    ask(alone, &["backup", "copy", "--without-leader"]);
+}
+
+#[test]
+fn java_s_client_finds_the_other_nodes_and_outlives_all_of_them() {
+    let sources = programs::java_sources("tests/java/cluster");
+    let Some(java) = Java::compile(programs::JAVA_CLIENT_VERSIONS[0], &sources) else { return };
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[0]);
+    let mut command = java.start("RollingRestart");
+    command.arg(cluster.nodes[1].volt.port().to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut client = command.spawn().unwrap();
+    let mut lines = BufReader::new(client.stdout.take().unwrap()).lines().map(Result::unwrap);
+    for node in 0..3 {
+        assert_eq!(lines.next().as_deref(), Some("connected to all"));
+        assert!(cluster.nodes[node].stop().success());
+        cluster.nodes[node].restart();
+        cluster.leader();
+    }
+    drop(client.stdin.take());
+    let last = lines.last().unwrap();
+    assert!(client.wait().unwrap().success());
+    let Some(Value::BigInt(rows)) = sql(&cluster.nodes[0], "SELECT COUNT(*) FROM card_events") else {
+        panic!()
+    };
+    assert_eq!(last, format!("{rows} done, failures: []"));
+}

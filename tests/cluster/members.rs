@@ -1,0 +1,139 @@
+//! Nodes that join, lose their disks and leave; and those that may not join.
+
+use super::{CARDS, load, sql, tap, verify, wait_for_decisions};
+use crate::support::{
+    Server, Settings,
+    cluster::{Cluster, ask, report},
+    programs,
+    server::free_address,
+    wait,
+};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use std::{fs, path::Path};
+use tollgate_schema::value::Value;
+
+fn wait_for_words(node: &Server, words: &str) {
+    wait::until(|| node.log().contains(words).then_some(())).unwrap_or_else(|| panic!("no {words:?}"));
+}
+
+fn refusal(node: &Server, arguments: &[&str]) -> String {
+    let output = node.command(arguments).output().unwrap();
+    assert!(!output.status.success(), "{arguments:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[test]
+fn one_node_grows_to_three_loses_a_disk_and_has_one_replaced_under_load() {
+    let mut alone = Server::start();
+    load(&alone);
+    assert!(alone.stop().success());
+    let mut cluster = Cluster::prepare(4, &Settings::default());
+    let audit = tap(&cluster);
+    let mut fourth = cluster.nodes.pop().unwrap();
+    fs::rename(alone.data_directory(), cluster.nodes[0].data_directory()).unwrap();
+    cluster.nodes[0].restart();
+    wait_for_decisions(&audit);
+    cluster.nodes[1..].iter_mut().for_each(Server::start_unwatched);
+    wait_for_words(&cluster.nodes[1], "belongs to none");
+    programs::run(&mut cluster.nodes[0].command(&["cluster", "init"]));
+    assert_eq!(ask(&cluster.nodes[0], &["cluster", "add", "2"]), "2 has caught up and votes\n");
+    cluster.leader();
+    assert!(refusal(&fourth, &["cluster", "init"]).contains("belongs to a cluster already"));
+    assert!(refusal(&fourth, &["serve", "--name", "2"]).contains("another node is called 2"));
+
+    let founder = report(&cluster.nodes[0]).nodes[0].view.member;
+    cluster.nodes[0].kill();
+    fs::rename(cluster.nodes[0].data_directory(), alone.data_directory()).unwrap();
+    assert!(refusal(&alone, &["serve"]).contains("is that of the node \"0\" of a cluster"));
+    cluster.nodes[0].restart();
+    assert_ne!(report(&cluster.nodes[0]).nodes[0].view.member, founder);
+
+    let leader = cluster.leader();
+    fourth.start_unwatched();
+    ask(&cluster.nodes[(leader + 1) % 3], &["cluster", "replace", &leader.to_string(), "3"]);
+    cluster.nodes[leader] = fourth;
+    cluster.leader();
+    assert_eq!(ask(&cluster.nodes[0], &["cluster", "transfer", "3"]), "3 leads\n");
+    wait_for_decisions(&audit);
+    verify(audit, &mut cluster);
+}
+
+#[test]
+fn two_founders_are_told_of_each_other() {
+    let mut cluster = Cluster::prepare(2, &Settings::default());
+    cluster.nodes.iter().for_each(|node| drop(programs::run(&mut node.command(&["cluster", "init"]))));
+    cluster.nodes.iter_mut().for_each(Server::restart);
+    for node in &cluster.nodes {
+        wait_for_words(node, "belongs to another cluster");
+        refusal(node, &["cluster", "status", "--http", &node.http.to_string()]);
+    }
+}
+
+/// A certificate for the loopback address and its authority, in a directory; the configuration for them.
+fn certificates(directory: &Path) -> String {
+    let mut authority = CertificateParams::new(Vec::new()).unwrap();
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    let key = KeyPair::generate().unwrap();
+    let certificate =
+        CertificateParams::new(["127.0.0.1".to_string()]).unwrap().signed_by(&key, &authority).unwrap();
+    let files = [("certificate", certificate.pem()), ("key", key.serialize_pem()), ("ca", authority.pem())];
+    files.iter().for_each(|(name, pem)| fs::write(directory.join(name), pem).unwrap());
+    files.map(|(name, _)| format!("tls.{name} = {:?}\n", directory.join(name))).concat()
+}
+
+#[test]
+fn only_a_node_with_a_certificate_and_the_same_settings_joins() {
+    let [own, foreign] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut cluster =
+        Cluster::prepare(3, &Settings { made: certificates(own.path()), ..Settings::default() });
+    let mut stranger = cluster.nodes.pop().unwrap();
+    cluster.found();
+    load(&cluster.nodes[1]);
+    stranger.change_config("partitions = 4", "partitions = 5");
+    assert!(refusal(&stranger, &["serve"]).contains("in partitions"));
+    // It believes the cluster's certificates; the cluster does not believe its own.
+    certificates(foreign.path());
+    fs::copy(own.path().join("ca"), foreign.path().join("ca")).unwrap();
+    stranger.change_config(own.path().to_str().unwrap(), foreign.path().to_str().unwrap());
+    stranger.start_unwatched();
+    wait_for_words(&stranger, "waiting for a cluster");
+    assert!(stranger.stop().success() && !stranger.data_directory().exists());
+}
+
+/// Plain processes stand for the pods: each has an address of its own on the loopback network.
+#[test]
+fn the_stateful_set_s_commands_make_a_cluster() {
+    let manifest = include_str!("../../examples/kubernetes/tollgate.yaml");
+    let config = manifest.split_once("tollgate.toml: |\n").unwrap().1.split("---").next().unwrap();
+    let arguments = manifest.split_once("args: [").unwrap().1.split(']').next().unwrap();
+    let peers = free_address().port().to_string();
+    let prepare = |pod: usize| {
+        let mut node = Server::prepare(&Settings::default());
+        let address = format!("127.0.0.1{pod}");
+        [&mut node.volt, &mut node.http].into_iter().for_each(|port| port.set_ip(address.parse().unwrap()));
+        let local = |text: &str| {
+            let text = text.replace("$(POD_NAME)", &format!("tollgate-{pod}")).replace("/etc/tollgate/", "");
+            let text = (0..3).fold(text, |text, pod| {
+                text.replace(&format!("tollgate-{pod}.tollgate"), &format!("127.0.0.1{pod}"))
+            });
+            let ports = [("21212", node.volt), ("8080", node.http), ("9092", node.kafka)];
+            let text = ports.iter().fold(text, |text, (usual, own)| {
+                text.replace(&format!("0.0.0.0:{usual}"), &format!("{address}:{}", own.port()))
+            });
+            text.replace("0.0.0.0", &address)
+                .replace(":3021", &format!(":{peers}"))
+                .replace("/var/lib/tollgate/", "")
+        };
+        fs::write(node.data_directory().with_file_name("tollgate.toml"), local(config)).unwrap();
+        node.arguments = serde_json::from_str(&format!("[{}]", local(arguments))).unwrap();
+        node.start_unwatched();
+        node
+    };
+    let mut cluster = Cluster { nodes: (0..3).map(prepare).collect() };
+    let first = &cluster.nodes[0];
+    programs::run(first.command(&["cluster", "init"]).args(&first.arguments[1..]));
+    cluster.leader();
+    load(&cluster.nodes[2]);
+    assert_eq!(sql(&cluster.nodes[1], "SELECT COUNT(*) FROM cards"), Some(Value::BigInt(CARDS.into())));
+}

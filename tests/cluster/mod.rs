@@ -1,0 +1,40 @@
+//! Real processes that are one cluster: what clients see while nodes die and fall silent ([`failover`]), how
+//! nodes come and go ([`members`]), and that what the leader alone does goes on at its successor
+//! ([`duties`]).
+
+mod duties;
+mod failover;
+mod members;
+
+use crate::support::{Server, cluster::Cluster, line, wait};
+use tollgate::tools::audit::Audit;
+use tollgate_schema::value::Value;
+
+const CARDS: i32 = 20;
+
+fn load(node: &Server) {
+    line::load(node);
+    let mut connection = node.connect();
+    (1..=CARDS).for_each(|card| line::new_card(&mut connection, card, 100_000));
+}
+
+/// Taps through every node.
+fn tap(cluster: &Cluster) -> Audit {
+    let ports: Vec<_> = cluster.nodes.iter().map(|node| node.volt.into()).collect();
+    Audit::start(&ports, 300.0, CARDS)
+}
+
+fn wait_for_decisions(audit: &Audit) {
+    let wanted = audit.seen().acknowledged + 30;
+    wait::until(|| (audit.seen().acknowledged >= wanted).then_some(())).expect("taps are decided");
+}
+
+fn verify(mut audit: Audit, cluster: &mut Cluster) {
+    let leader = cluster.leader();
+    let findings = audit.verify(&cluster.nodes[leader].volt.into()).unwrap();
+    assert!(findings.is_sound() && findings.found > 0, "{findings:?}");
+}
+
+fn sql(node: &Server, text: &str) -> Option<Value> {
+    line::succeed(&mut node.connect(), "@AdHoc", &[Value::Varchar(text.to_string())])
+}

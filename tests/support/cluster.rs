@@ -1,0 +1,79 @@
+//! Three servers that are one cluster, called "0", "1" and "2".
+
+use super::{Server, Settings, http, programs, server::free_address, wait};
+use tollgate::peers::report::{ClusterReport, Role};
+
+pub(crate) struct Cluster {
+    pub(crate) nodes: Vec<Server>,
+}
+
+impl Cluster {
+    /// Writes the configurations of so many nodes. They compare their copies every second, and one that
+    /// differs ends.
+    pub(crate) fn prepare(count: usize, settings: &Settings) -> Cluster {
+        let seeds: Vec<String> = (0..count).map(|_| free_address().to_string()).collect();
+        let node = |(name, listen): (usize, &String)| {
+            let made = format!(
+                "[log]\nsegment_bytes = \"1MiB\"\n[memory]\nahead_bytes = 0\n[cluster]\nname = \"{name}\"\n\
+                 listen = {listen:?}\nseeds = {seeds:?}\ncompare_every_ms = \"1s\"\n{}",
+                settings.made
+            );
+            Server::prepare(&Settings { made, ..settings.clone() })
+        };
+        Cluster { nodes: seeds.iter().enumerate().map(node).collect() }
+    }
+
+    pub(crate) fn start(settings: &Settings) -> Cluster {
+        let mut cluster = Cluster::prepare(3, settings);
+        cluster.found();
+        cluster
+    }
+
+    /// Starts the nodes, founds the cluster at the first, and waits until it is whole.
+    pub(crate) fn found(&mut self) {
+        self.nodes.iter_mut().for_each(Server::start_unwatched);
+        programs::run(&mut self.nodes[0].command(&["cluster", "init"]));
+        self.leader();
+    }
+
+    /// Waits until all nodes keep up and there is no other member; the one that leads.
+    pub(crate) fn leader(&mut self) -> usize {
+        self.nodes.iter_mut().for_each(Server::wait_until_well);
+        let leads = |report: ClusterReport| {
+            report.nodes[0].view.role == Role::Leader
+                && [report.caught_up(), report.nodes.len()] == [self.nodes.len(); 2]
+        };
+        let leader = wait::until(|| self.nodes.iter().position(|node| leads(report(node))));
+        leader.unwrap_or_else(|| panic!("{:#?}", self.nodes.iter().map(report).collect::<Vec<_>>()))
+    }
+
+    /// Kills the leader, and starts it again when another one has taken over.
+    pub(crate) fn fail_over(&mut self) {
+        let leader = self.leader();
+        self.nodes[leader].kill();
+        self.wait_for_successor(leader);
+        self.nodes[leader].restart();
+    }
+
+    pub(crate) fn wait_for_successor(&self, former: usize) {
+        let other = &self.nodes[(former + 1) % self.nodes.len()];
+        let is_replaced =
+            || report(other).leader().is_some_and(|leader| leader.view.name != former.to_string());
+        wait::until(|| is_replaced().then_some(())).expect("another node takes over");
+    }
+}
+
+pub(crate) fn report(node: &Server) -> ClusterReport {
+    serde_json::from_value(http::get(node.http, "/api/v1/cluster").expect("it runs").json())
+        .expect("a report")
+}
+
+/// Runs a command that asks a node over HTTP; what it printed.
+pub(crate) fn ask(node: &Server, arguments: &[&str]) -> String {
+    programs::run(node.command(arguments).args(["--http", &node.http.to_string()]))
+}
+
+/// How often a test kills the leader; `TOLLGATE_FAILOVERS` asks for more.
+pub(crate) fn failovers() -> usize {
+    std::env::var("TOLLGATE_FAILOVERS").map_or(3, |count| count.parse().expect("a number"))
+}

@@ -1,0 +1,63 @@
+//! An engine without threads, and its log in the test's own hands.
+
+use bytes::Bytes;
+use std::sync::Arc;
+use tollgate_cluster::{
+    consensus::{LogEvent, ProofRequest, ReplicatedLog, Tenure},
+    replica::{CommittedEntry, EntryKind, Position},
+};
+use tollgate_engine::{
+    engine::Engine,
+    partition::{Partition, PartitionState},
+};
+use tollgate_procedures::Registry;
+use tollgate_schema::{ring::Ring, store::Store};
+
+/// Empty partitions that lead in term 1.
+pub(crate) fn leading(registry: &Arc<Registry>, partitions: u16) -> Engine {
+    let empty = || PartitionState::empty(Store::new(registry.catalog().clone()));
+    let places = (0..partitions).map(|id| Some(Partition::new(id, empty(), Arc::default()))).collect();
+    let mut engine = Engine::new(Arc::new(registry.clone().into()), Arc::new(Ring::new(partitions)), places);
+    engine.hear(&LogEvent::TenureStart(Tenure(1))).unwrap();
+    engine
+}
+
+/// Commits and proves when it is told to.
+#[derive(Default)]
+pub(crate) struct ManualLog {
+    pub(crate) has_peers: bool,
+    /// What the engine has asked for and not heard of.
+    pub(crate) due: Vec<LogEvent>,
+    requests: u64,
+}
+
+impl ManualLog {
+    pub(crate) fn answer(&mut self, engine: &mut Engine) {
+        self.due.drain(..).for_each(|event| engine.hear(&event).unwrap());
+    }
+
+    /// Everything that is under way is done.
+    pub(crate) fn settle(&mut self, engine: &mut Engine) {
+        engine.flush(self, true);
+        self.answer(engine);
+        engine.flush(self, true);
+    }
+}
+
+impl ReplicatedLog for ManualLog {
+    fn propose(&mut self, tenure: Tenure, data: Bytes) -> Option<Position> {
+        self.requests += 1;
+        let position = Position { term: tenure.0, index: self.requests };
+        self.due.push(LogEvent::Commit(CommittedEntry { position, data, kind: EntryKind::Block }));
+        Some(position)
+    }
+
+    fn prove(&mut self, _tenure: Tenure) -> Option<ProofRequest> {
+        if !self.has_peers {
+            return Some(ProofRequest::Needless);
+        }
+        self.requests += 1;
+        self.due.push(LogEvent::Proof(self.requests));
+        Some(ProofRequest::Number(self.requests))
+    }
+}
