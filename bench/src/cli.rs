@@ -48,6 +48,8 @@ pub(crate) enum Command {
     /// Records through the Kafka port beside Apache Kafka: appended, carried out, read, soon and in bulk;
     /// exported
     Kafka(KafkaArgs),
+    /// Three nodes beside one: what they cost, and what clients see when one fails
+    Cluster(ClusterArgs),
     /// Payments judged by the systems that Tollgate's rules replace: a service over HTTP, engines in process
     Risk(RiskArgs),
     /// Published card payments through the rules of the pack `cards`, compared with a count without any
@@ -163,6 +165,18 @@ impl NodeArgs {
     pub(crate) fn history(&self) -> History {
         History { population: Population { cards: self.cards }, seed: self.seed, taps: self.taps }
     }
+}
+
+#[derive(Args)]
+pub(crate) struct ClusterArgs {
+    /// How often the leader is killed; it is paused a fifth as often
+    #[arg(long, default_value_t = 50)]
+    pub(crate) kills: usize,
+    /// How long the leader's disk stands still
+    #[arg(long, default_value_t = 30.0)]
+    pub(crate) stall_seconds: f64,
+    #[command(flatten)]
+    pub(crate) phases: SnapshotArgs,
 }
 
 #[derive(Args)]

@@ -6,6 +6,7 @@
 mod cards;
 mod cli;
 mod clock;
+mod cluster;
 mod contenders;
 mod installation;
 mod java;
@@ -34,7 +35,7 @@ use std::path::Path;
 use clap::Parser;
 use serde::Serialize;
 
-use crate::cli::{Cli, Command, Output, RESULTS_PATH, SchemaArgs, TapsArgs};
+use crate::cli::{Cli, ClusterArgs, Command, Output, RESULTS_PATH, SchemaArgs, TapsArgs};
 use crate::transit::stream::TapStream;
 
 fn main() -> anyhow::Result<()> {
@@ -66,6 +67,16 @@ fn main() -> anyhow::Result<()> {
             let figures = kafka::run(&plan, &args.tollgate.options())?;
             let lines: Vec<&kafka::Figure> = figures.iter().collect();
             publish(&output, "kafka", &lines, &report::kafka(&figures))
+        }
+        Command::Cluster(ClusterArgs { kills, stall_seconds, phases }) => {
+            let plan = cluster::Plan {
+                history: phases.node.history(),
+                seconds: phases.seconds,
+                kills,
+                stall_seconds,
+            };
+            let figures = cluster::run(&plan, &phases.node.tollgate.options())?;
+            publish(&output, "cluster", &figures.iter().collect::<Vec<_>>(), &cluster::text(&figures))
         }
         Command::Risk(args) => run_risk(&args.plan(), &output),
         Command::Cards(args) => {

@@ -16,8 +16,9 @@ use crate::risk;
 use crate::taps::Figures;
 
 /// Sections of the results file, in its order.
-const SECTIONS: [(&str, &str); 8] = [
+const SECTIONS: [(&str, &str); 9] = [
     ("taps", "ValidateEntry beside its peers"),
+    ("cluster", "Three nodes beside one"),
     ("limits", "What the machine allows"),
     ("memory", "Memory"),
     ("recovery", "Recovery"),

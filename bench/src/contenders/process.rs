@@ -106,14 +106,19 @@ impl Server {
         Ok(())
     }
 
-    /// Asks for an orderly end with `signal` and waits; kills when it takes too long.
+    /// Sends a signal, unless the process has ended.
     #[allow(unsafe_code, reason = "std offers only SIGKILL")]
-    pub(crate) fn stop(&mut self, signal: i32) {
+    pub(crate) fn signal(&mut self, signal: i32) {
         if let Ok(Some(_)) = self.child.try_wait() {
             return;
         }
         // SAFETY: kill(2) touches no memory of ours, and the id is our own child's, not yet reaped.
         unsafe { libc::kill(self.child.id() as libc::pid_t, signal) };
+    }
+
+    /// Asks for an orderly end with `signal` and waits; kills when it takes too long.
+    pub(crate) fn stop(&mut self, signal: i32) {
+        self.signal(signal);
         let child = &mut self.child;
         if !clock::wait_until(STOP_LIMIT, || matches!(child.try_wait(), Ok(Some(_)))) {
             // Nothing more can be done about a process that survives SIGKILL.

@@ -49,6 +49,8 @@ pub(crate) struct Tollgate {
     kafka: SocketAddr,
     durability: &'static str,
     version: String,
+    /// For the next start.
+    pub(crate) environment: Vec<(&'static str, PathBuf)>,
 }
 
 impl Tollgate {
@@ -84,13 +86,23 @@ impl Tollgate {
             writeln!(config, "\n[snapshot]\nlog_bytes = {NEVER_LOG_BYTES}")?;
         }
         std::fs::write(directory.path().join("tollgate.toml"), config)?;
-        let server = launch(&binary, directory.path(), volt)?;
-        Ok(Self { server, directory, binary, volt, http, kafka, durability, version })
+        let server = launch(&binary, directory.path(), volt, &[])?;
+        Ok(Self {
+            server,
+            directory,
+            binary,
+            volt,
+            http,
+            kafka,
+            durability,
+            version,
+            environment: Vec::new(),
+        })
     }
 
     /// Starts the node again on the same directory; the old process must have ended.
     pub(crate) fn restart(&mut self) -> anyhow::Result<()> {
-        self.server = launch(&self.binary, self.directory.path(), self.volt)?;
+        self.server = launch(&self.binary, self.directory.path(), self.volt, &self.environment)?;
         Ok(())
     }
 
@@ -105,6 +117,18 @@ impl Tollgate {
         let file = std::fs::OpenOptions::new().append(true).open(&path);
         file.and_then(|mut file| file.write_all(lines.as_bytes()))
             .with_context(|| format!("writing to {}", path.display()))
+    }
+
+    /// Makes the node the first of a cluster.
+    pub(crate) fn found_cluster(&self) -> anyhow::Result<()> {
+        super::process::run(
+            Command::new(&self.binary).args(["cluster", "init"]).current_dir(self.directory.path()),
+        )
+        .map(drop)
+    }
+
+    pub(crate) fn signal(&mut self, signal: i32) {
+        self.server.signal(signal);
     }
 
     /// Ends the node as a crash would.
@@ -164,8 +188,14 @@ impl Tollgate {
     }
 }
 
-fn launch(binary: &Path, directory: &Path, volt: SocketAddr) -> anyhow::Result<Server> {
+fn launch(
+    binary: &Path,
+    directory: &Path,
+    volt: SocketAddr,
+    environment: &[(&str, PathBuf)],
+) -> anyhow::Result<Server> {
     let mut command = Command::new(binary);
+    command.envs(environment.iter().cloned());
     command.arg("serve").arg("--config").arg(directory.join("tollgate.toml"));
     let mut server = Server::start(&mut command, &directory.join("tollgate.log"))?;
     server.wait_for_port(volt, START_LIMIT)?;

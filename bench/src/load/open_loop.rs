@@ -8,6 +8,7 @@ use super::connection::Connection;
 use super::poll;
 use super::tally::Tally;
 use crate::clock::now_ns;
+use crate::transit::judge::Outcome;
 use crate::transit::stream::Tap;
 
 /// The generator sends calls and looks for replies this often. A wait for it is a part of a call's latency,
@@ -49,6 +50,8 @@ pub(crate) struct OpenResult {
     /// Longest time that the generator woke up after it had wanted to: a large one means that the machine was
     /// busy with something else, or stood still, and that the slowest latencies are not the contender's.
     pub(crate) latest_wake_ns: u64,
+    /// Longest time without a decision.
+    pub(crate) longest_silence_ns: u64,
 }
 
 /// Runs the phase; every call is answered when it returns. Handles are the calls' numbers in the phase, from
@@ -75,6 +78,7 @@ pub(crate) fn run_until(
     let intended_ns = |call: u64| schedule.intended_ns(call);
     let (mut sent, mut answered, mut max_in_flight, mut latest_wake_ns) = (0u64, 0u64, 0u64, 0u64);
     let mut last_heard_ns = start_ns;
+    let (mut last_decision_ns, mut longest_silence_ns) = (start_ns, 0);
     let mut interests = Vec::new();
     while answered < calls {
         let mut now = now_ns();
@@ -100,6 +104,10 @@ pub(crate) fn run_until(
             if interest.readable() {
                 let replies = connection.receive(&mut |handle, reply| {
                     tally.reply(&reply, now.saturating_sub(intended_ns(handle)));
+                    longest_silence_ns = longest_silence_ns.max(now - last_decision_ns);
+                    if reply.outcome != Outcome::Failed {
+                        last_decision_ns = now;
+                    }
                 })?;
                 answered += replies as u64;
                 last_heard_ns = now;
@@ -111,7 +119,7 @@ pub(crate) fn run_until(
             sent - answered
         );
     }
-    Ok(OpenResult { schedule, tally, max_in_flight, latest_wake_ns })
+    Ok(OpenResult { schedule, tally, max_in_flight, latest_wake_ns, longest_silence_ns })
 }
 
 /// Waits until it is time for the next calls, then looks for replies; after the last call, waits for a reply.

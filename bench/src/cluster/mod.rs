@@ -1,0 +1,260 @@
+//! What three nodes cost beside one, and what clients see when one of them dies, falls silent or falls slow.
+//! All nodes and the generator share this machine and its disk.
+
+mod trio;
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::contenders::tollgate::{Purpose, Tollgate};
+use crate::contenders::{Contender, Options};
+use crate::load::closed_loop::Closed;
+use crate::load::connection::Connection;
+use crate::load::open_loop::{self, Open, OpenResult};
+use crate::node::history::{self, History};
+use crate::transit::stream::TapStream;
+use crate::{clock, machine};
+use trio::Trio;
+
+const LATENCY_RATE: f64 = 10_000.0;
+/// About one call for each partition each millisecond.
+const PROBE_RATE: f64 = 4_000.0;
+
+pub(crate) struct Plan {
+    pub(crate) history: History,
+    /// Of each phase at a fixed rate.
+    pub(crate) seconds: f64,
+    pub(crate) kills: usize,
+    pub(crate) stall_seconds: f64,
+}
+
+/// One line of the table.
+#[derive(Serialize)]
+pub(crate) struct Figure {
+    measure: String,
+    value: String,
+}
+
+struct Run<'a> {
+    plan: &'a Plan,
+    stream: TapStream,
+    figures: Vec<Figure>,
+}
+
+pub(crate) fn run(plan: &Plan, options: &Options) -> anyhow::Result<Vec<Figure>> {
+    let History { seed, population, .. } = plan.history;
+    let mut run = Run { plan, stream: TapStream::new(seed, population), figures: Vec::new() };
+    // It stays until the end: memory that is given back slows a virtual machine's disk for a while.
+    let mut single = [Tollgate::start(options, "sync", Purpose::Speed)?];
+    let single_rate = run.fill("one node", &mut single, 0)?;
+    run.latency("one node", &single[0])?;
+    run.stream = TapStream::new(seed, population);
+    let mut trio = Trio::start(options)?;
+    let leader = trio.leader()?;
+    let rate = run.fill("three nodes", &mut trio.nodes, leader)?;
+    run.note("three nodes beside one", format!("{:.2} x", rate / single_rate));
+    run.latencies(&trio)?;
+    run.silences(&mut trio)?;
+    run.restarts(&mut trio, rate / 2.0)?;
+    drop(trio);
+    run.idle(&Trio::start(&Options { partitions: Some(16), ..options.clone() })?)?;
+    Ok(run.figures)
+}
+
+pub(crate) fn text(figures: &[Figure]) -> String {
+    let lines = figures.iter().map(|figure| format!("| {} | {} |\n", figure.measure, figure.value));
+    format!(
+        "| measure | value |\n|---|---|\n{}\nAll nodes and the generator share the machine and its disk. Latencies are p50 / p99 / \
+         p99.9, open loop. A silence is the longest time without a decision, for a client that taps {PROBE_RATE} times a \
+         second through a node that survives.\n",
+        lines.collect::<String>()
+    )
+}
+
+fn processor_seconds(nodes: &[Tollgate]) -> Vec<f64> {
+    nodes.iter().map(|node| machine::processor_seconds(node.process_id())).collect()
+}
+
+fn quantiles(result: &OpenResult) -> String {
+    result.tally.first_failure.iter().for_each(|failure| eprintln!("the first failure: {failure}"));
+    let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| result.tally.latency_ms(quantile));
+    let (slowest, failed) = (result.tally.max_latency_ms(), result.tally.counts.failed);
+    format!("{p50:.2} / {p99:.1} / {p999:.1} ms, slowest {slowest:.0} ms, {failed} failed")
+}
+
+impl Run<'_> {
+    fn note(&mut self, measure: &str, value: String) {
+        eprintln!("{measure}: {value}");
+        self.figures.push(Figure { measure: measure.to_owned(), value });
+    }
+
+    /// Loads the cards and sends the history at full speed; decisions a second.
+    fn fill(&mut self, name: &str, nodes: &mut [Tollgate], leader: usize) -> anyhow::Result<f64> {
+        let History { population, taps, .. } = self.plan.history;
+        nodes[leader].load(population)?;
+        machine::settle()?;
+        let closed = Closed { window: nodes[leader].shape().window, seconds: 3_600.0, max_calls: taps };
+        let before = processor_seconds(nodes);
+        let rate = history::saturate(&closed, &mut self.stream, &mut history::connections(&nodes[leader])?)?
+            .per_second();
+        self.note(&format!("{name}: decisions a second, over {taps} taps"), format!("{rate:.0}"));
+        let used = processor_seconds(nodes).into_iter().zip(before);
+        let mut used: Vec<_> =
+            used.map(|(after, before)| format!("{:.2}", (after - before) * 1e6 / taps as f64)).collect();
+        used.swap(0, leader);
+        self.note(
+            &format!("{name}: processor time for a decision, the leader first"),
+            used.join(", ") + " µs",
+        );
+        Ok(rate)
+    }
+
+    /// Taps at a rate until a moment after `work` is done.
+    fn during(
+        &mut self,
+        mut through: Vec<Connection>,
+        calls_per_s: f64,
+        work: impl FnOnce() -> anyhow::Result<()> + Send,
+    ) -> anyhow::Result<OpenResult> {
+        const MARGIN: Duration = Duration::from_millis(200);
+        std::thread::scope(|scope| {
+            let worker = scope.spawn(|| {
+                clock::pause(MARGIN);
+                work().inspect(|()| clock::pause(MARGIN))
+            });
+            let open = Open { calls_per_s, seconds: 600.0 };
+            let result = open_loop::run_until(
+                &open,
+                &|| worker.is_finished(),
+                &mut || self.stream.next_tap(),
+                &mut through,
+            );
+            worker.join().expect("the work does not panic").and(result)
+        })
+    }
+
+    fn latency(&mut self, name: &str, through: &Tollgate) -> anyhow::Result<()> {
+        machine::settle()?;
+        let open = Open { calls_per_s: LATENCY_RATE, seconds: self.plan.seconds };
+        let result =
+            open_loop::run(&open, &mut || self.stream.next_tap(), &mut history::connections(through)?)?;
+        self.note(&format!("{name}: latency at {LATENCY_RATE} a second"), quantiles(&result));
+        Ok(())
+    }
+
+    fn latencies(&mut self, trio: &Trio) -> anyhow::Result<()> {
+        self.latency("three nodes", &trio.nodes[trio.leader()?])?;
+        self.latency("through a follower", &trio.nodes[(trio.leader()? + 1) % 3])?;
+        for (whose, offset) in [("the leader", 0), ("a follower", 1)] {
+            let leader = trio.leader()?;
+            trio.delay_syncs((leader + offset) % 3, 20)?;
+            self.latency(&format!("each sync of {whose} 20 ms longer"), &trio.nodes[leader])?;
+            trio.delay_syncs((leader + offset) % 3, 0)?;
+        }
+        Ok(())
+    }
+
+    fn silences(&mut self, trio: &mut Trio) -> anyhow::Result<()> {
+        let Plan { kills, stall_seconds, .. } = *self.plan;
+        self.silence("SIGSTOP of the leader", kills.div_ceil(5), trio, |trio, leader| {
+            trio.nodes[leader].signal(libc::SIGSTOP);
+            clock::pause(Duration::from_secs(2));
+            trio.nodes[leader].signal(libc::SIGCONT);
+            Ok(())
+        })?;
+        self.silence(
+            &format!("the leader's disk stands still for {stall_seconds} s"),
+            1,
+            trio,
+            |trio, leader| {
+                trio.delay_syncs(leader, u32::MAX)?;
+                clock::pause(Duration::from_secs_f64(stall_seconds));
+                trio.delay_syncs(leader, 0)
+            },
+        )?;
+        // Or each restart would read the whole log.
+        trio.nodes.iter().try_for_each(|node| node.post("/api/v1/admin/snapshot", "{}"))?;
+        self.silence("SIGKILL of the leader", kills, trio, |trio, leader| {
+            trio.nodes[leader].kill()?;
+            clock::pause(Duration::from_millis(500));
+            trio.nodes[leader].restart()
+        })
+    }
+
+    /// `fault`: does something to the leader, and undoes it.
+    fn silence(
+        &mut self,
+        name: &str,
+        times: usize,
+        trio: &mut Trio,
+        fault: impl Fn(&mut Trio, usize) -> anyhow::Result<()> + Sync,
+    ) -> anyhow::Result<()> {
+        let mut silences_ms = Vec::new();
+        for time in 0..times {
+            let leader = trio.leader()?;
+            let through = history::connections(&trio.nodes[(leader + 1 + time % 2) % 3])?;
+            silences_ms.push(
+                self.during(through, PROBE_RATE, || fault(trio, leader))?.longest_silence_ns / 1_000_000,
+            );
+        }
+        silences_ms.sort_unstable();
+        if let Some(worst) = silences_ms.last() {
+            self.note(
+                &format!("silence: {name}"),
+                format!("median {} ms, worst {worst} ms of {times}", silences_ms[times / 2]),
+            );
+        }
+        Ok(())
+    }
+
+    fn restarts(&mut self, trio: &mut Trio, rate: f64) -> anyhow::Result<()> {
+        type Ending = fn(&mut Tollgate) -> anyhow::Result<()>;
+        let mut through = history::connections(&trio.nodes[trio.leader()?])?;
+        let open = Open { calls_per_s: rate, seconds: self.plan.seconds };
+        let calm = open_loop::run(&open, &mut || self.stream.next_tap(), &mut through)?;
+        // A node that stops waits for its clients to leave.
+        drop(through);
+        self.note(&format!("half load, {rate:.0} a second"), quantiles(&calm));
+        let stop: Ending = |node| {
+            node.stop();
+            Ok(())
+        };
+        let wipe: Ending = |node| node.kill().and_then(|()| Ok(std::fs::remove_dir_all(node.data_dir())?));
+        // Counted from the leader: the node that ends, and the one that is called.
+        let cases = [
+            ("SIGTERM of the leader", 0, 1, stop),
+            ("SIGKILL of a follower", 1, 0, Tollgate::kill),
+            ("a follower loses its disk", 1, 0, wipe),
+        ];
+        for (name, victim, called, end) in cases {
+            let (leader, mut back_s) = (trio.leader()?, 0.0);
+            let through = history::connections(&trio.nodes[(leader + called) % 3])?;
+            let result = self.during(through, rate, || {
+                let node = &mut trio.nodes[(leader + victim) % 3];
+                end(node)?;
+                let ended_ns = clock::now_ns();
+                node.restart()?;
+                trio.leader().map(|_| back_s = (clock::now_ns() - ended_ns) as f64 / 1e9)
+            })?;
+            self.note(
+                &format!("half load, {name}"),
+                format!("caught up after {back_s:.1} s; meanwhile {}", quantiles(&result)),
+            );
+        }
+        Ok(())
+    }
+
+    fn idle(&mut self, trio: &Trio) -> anyhow::Result<()> {
+        trio.leader()?;
+        // Spare segments and memory are made ready first.
+        clock::pause(Duration::from_secs_f64(self.plan.seconds));
+        let before = processor_seconds(&trio.nodes);
+        clock::pause(Duration::from_secs_f64(self.plan.seconds));
+        let used =
+            processor_seconds(&trio.nodes).into_iter().zip(before).map(|(after, before)| after - before);
+        let most = used.fold(0.0, f64::max) * 100.0 / self.plan.seconds;
+        self.note("idle with 16 partitions, the busiest node", format!("{most:.1} % of a core"));
+        Ok(())
+    }
+}
