@@ -55,6 +55,7 @@ enum Event {
     Deliver { to: usize, life: u32, from: u64, frame: Bytes },
     Fetch { member: usize, life: u32, offer: SnapshotOffer },
     Incident,
+    Wake(usize),
     Log { member: usize, life: u32 },
     Client(usize),
     Crash,
@@ -225,6 +226,7 @@ impl World {
             Event::Fetch { member, offer, .. } => self.fetch(member, offer),
             Event::Log { member, .. } => self.log(member),
             Event::Client(client) => self.client(client),
+            Event::Wake(member) => self.wake(member),
             Event::Restart(member) => self.restart(member),
             Event::Heal => self.connected.iter_mut().for_each(|row| row.fill(true)),
             Event::Crash | Event::Cut | Event::ClockJump | Event::Snapshot | Event::Incident
@@ -489,16 +491,20 @@ impl World {
 
     /// `again`: the number the operation has already.
     fn ask_somewhere(&mut self, client: usize, operation: Operation, again: Option<i64>) {
+        // Clients mostly ask a member that believes it leads, and sometimes another.
+        let leader = (0..self.members.len()).filter(|&m| self.members[m].serves()).choose(&mut self.rng);
+        let anyone = self.rng.random_range(0..self.members.len());
+        let member = leader.filter(|_| self.rng.random_bool(0.9)).unwrap_or(anyone);
+        self.ask_member(client, member, operation, again);
+    }
+
+    fn ask_member(&mut self, client: usize, member: usize, operation: Operation, again: Option<i64>) {
         let target = match operation {
             Operation::Everywhere => Target::All,
             Operation::Append { key } | Operation::Read { key } => {
                 Target::Partition(self.ring.partition_of_int(key))
             }
         };
-        // Clients mostly ask a member that believes it leads, and sometimes another.
-        let leader = (0..self.members.len()).filter(|&m| self.members[m].serves()).choose(&mut self.rng);
-        let anyone = self.rng.random_range(0..self.members.len());
-        let member = leader.filter(|_| self.rng.random_bool(0.9)).unwrap_or(anyone);
         if self.members[member].at(self.now_us).is_none() {
             self.clients[client].last = again;
             return;

@@ -55,6 +55,7 @@ pub(crate) fn run(plan: &Plan, options: &Options) -> anyhow::Result<Vec<Figure>>
     let rate = run.fill("three nodes", &mut trio.nodes, leader)?;
     run.note("three nodes beside one", format!("{:.2} x", rate / single_rate));
     run.latencies(&trio)?;
+    run.over_all_partitions(&trio)?;
     run.silences(&mut trio)?;
     run.restarts(&mut trio, rate / 2.0)?;
     drop(trio);
@@ -152,6 +153,19 @@ impl Run<'_> {
             self.latency(&format!("each sync of {whose} 20 ms longer"), &trio.nodes[leader])?;
             trio.delay_syncs((leader + offset) % 3, 0)?;
         }
+        Ok(())
+    }
+
+    fn over_all_partitions(&mut self, trio: &Trio) -> anyhow::Result<()> {
+        const TAPS_RATE: f64 = 100_000.0;
+        let (leader, seconds) = (&trio.nodes[trio.leader()?], self.plan.seconds);
+        let result = self
+            .during(history::connections(leader)?, TAPS_RATE, || leader.rewrite_station(1_000.0, seconds))?;
+        self.note("100000 taps a second beside 1000 writes over all partitions", quantiles(&result));
+        let add_column =
+            || leader.sql("ALTER TABLE cards ADD COLUMN note INTEGER DEFAULT 0").and(trio.leader().map(drop));
+        let result = self.during(history::connections(leader)?, TAPS_RATE, add_column)?;
+        self.note("100000 taps a second while the cards get a column", quantiles(&result));
         Ok(())
     }
 

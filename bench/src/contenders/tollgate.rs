@@ -16,7 +16,8 @@ use super::{Contender, Options, Shape};
 use crate::clock;
 use crate::load::callers::{self, Calls};
 use crate::load::connection::Connection;
-use crate::transit::population::{Card, FARE_CENTS, Population, STATIONS};
+use crate::load::open_loop::Schedule;
+use crate::transit::population::{Card, FARE_CENTS, Population, STATIONS, Station};
 use crate::wire::Codec;
 use crate::wire::http::{HttpCodec, post};
 use crate::wire::volt::{Parameter, VoltCodec, call_reply, encode_call, login_reply, login_request};
@@ -143,6 +144,18 @@ impl Tollgate {
         loader.finish()
     }
 
+    /// Writes a station as it is, again and again: each time is a transaction over all partitions.
+    pub(crate) fn rewrite_station(&self, per_second: f64, seconds: f64) -> anyhow::Result<()> {
+        let (mut loader, schedule) =
+            (Loader::new(self.connect()?), Schedule::new(clock::now_ns(), per_second));
+        for call in 0..(per_second * seconds) as u64 {
+            clock::pause(Duration::from_nanos(schedule.intended_ns(call).saturating_sub(clock::now_ns())));
+            loader.call("stations.upsert", &station_row(&STATIONS[0]))?;
+            loader.socket.write_all(&std::mem::take(&mut loader.out))?;
+        }
+        loader.finish()
+    }
+
     /// Sends JSON to a path of the HTTP port, which has to accept it.
     pub(crate) fn post(&self, path: &str, body: &str) -> anyhow::Result<()> {
         let calls = Calls { per_second: None, seconds: 60.0, max_calls: 1 };
@@ -214,12 +227,7 @@ impl Contender for Tollgate {
     fn load(&mut self, population: Population) -> anyhow::Result<()> {
         let mut loader = Loader::new(self.connect()?);
         for (number, station) in STATIONS.iter().enumerate() {
-            let parameters = [
-                Parameter::SmallInt(station.id as i16),
-                Parameter::Text(station.name),
-                Parameter::SmallInt(FARE_CENTS as i16),
-                Parameter::Integer(station.weight),
-            ];
+            let parameters = station_row(station);
             if number == 0 {
                 loader.first_call("stations.insert", &parameters)?;
             } else {
@@ -262,6 +270,15 @@ pub(crate) fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
             return Ok(socket);
         }
     }
+}
+
+fn station_row(station: &Station) -> [Parameter<'_>; 4] {
+    [
+        Parameter::SmallInt(station.id as i16),
+        Parameter::Text(station.name),
+        Parameter::SmallInt(FARE_CENTS as i16),
+        Parameter::Integer(station.weight),
+    ]
 }
 
 fn load_card(loader: &mut Loader, card: &Card) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! What happens to single members beside crashes, and what the transport would tell the others of it.
 
-use super::World;
+use super::{Event, KEYS, Operation, World};
 use rand::Rng;
 
 impl World {
@@ -10,7 +10,10 @@ impl World {
         let member = leader.filter(|_| self.rng.random()).unwrap_or(anyone);
         let until_us = self.now_us + self.rng.random_range(10_000..2_500_000);
         match self.rng.random_range(0..6) {
-            0 => self.members[member].paused_until_us = until_us,
+            0 => {
+                self.members[member].paused_until_us = until_us;
+                self.at(until_us - self.now_us, Event::Wake(member));
+            }
             1 => self.members[member].stalled_until_us = until_us,
             // A firewall that refuses connections has the same effect.
             2 => self.tell_gone(member),
@@ -18,6 +21,11 @@ impl World {
             kind if self.may_lose_a_disk() => self.wipe(member, leader.filter(|_| kind == 4)),
             _ => {}
         }
+    }
+
+    /// Reads reach a member that was paused before it has heard what happened meanwhile.
+    pub(super) fn wake(&mut self, member: usize) {
+        (0..=KEYS).for_each(|key| self.ask_member(0, member, Operation::Read { key }, None));
     }
 
     fn hand_over(&mut self, member: usize) {
