@@ -50,7 +50,7 @@ enum Action {
         /// The node that takes its place
         new: String,
     },
-    /// Have another node lead, without a call being refused
+    /// Have another node lead; calls wait for it meanwhile
     Transfer {
         /// Which one; without it, the one that is furthest
         name: Option<String>,
