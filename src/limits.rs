@@ -96,9 +96,9 @@ pub const PEER_CONNECTIONS_MAX: usize = 256;
 /// Frames that wait for one connection to a peer; further ones are lost, and raft sends them again.
 pub const PEER_FRAMES_WAITING_MAX: usize = 1024;
 
-/// Log batches of one executor on their way to disk. All that wait share the next sync; calls that find
+/// Rounds of one executor that are not committed yet. All that wait share the next sync; calls that find
 /// none left wait for the sync after that.
-pub const LOG_BATCHES_IN_FLIGHT_MAX: usize = 12;
+pub const ROUNDS_IN_FLIGHT_MAX: usize = 12;
 
 /// A request over the Kafka port: a producer's batches for all partitions together.
 pub const KAFKA_FRAME_BYTES_MAX: usize = 32 << 20;
@@ -142,8 +142,8 @@ pub const SHORT_CALL_MAX_MS: u64 = 10;
 /// A procedure whose last call alone took no longer runs among others from then on.
 pub const SHORT_PROCEDURE_MAX_MS: u64 = 2;
 
-/// Raft ticks.
-pub const TICK_MS: u64 = 50;
+/// How often an executor looks after what no call asks for, such as expiry.
+pub const EXECUTOR_TICK_MS: u64 = 50;
 
 /// A body over HTTP.
 pub const HTTP_BODY_BYTES_MAX: usize = 2 << 20;
@@ -218,4 +218,4 @@ const _: () = assert!(FRAME_BYTES_MAX < 22 << 24 && KAFKA_FRAME_BYTES_MAX <= FRA
 const _: () = assert!(HTTP_BODY_BYTES_MAX <= FRAME_BYTES_MAX);
 const _: () = assert!(CONNECTION_REPLY_BYTES_MAX < FRAME_BYTES_MAX);
 const _: () = assert!(KAFKA_FRAME_BYTES_MAX <= KAFKA_REQUEST_BYTES_MAX, "or the largest never fits");
-const _: () = assert!(LOG_BATCHES_IN_FLIGHT_MAX >= 2, "or the executor idles while the disk syncs");
+const _: () = assert!(ROUNDS_IN_FLIGHT_MAX >= 2, "or the executor idles while the disk syncs");

@@ -11,7 +11,9 @@ use super::{
     expiry::Retention,
     failure::{Failure, FailureKind},
     long_calls::{LongCalls, ShortProcedures},
-    partition::{self, CallOutcome, Fatal, Observer, Partition, PartitionState, Publish, commit::Notice},
+    partition::{
+        self, CallOutcome, Fatal, Observer, Partition, PartitionState, Publish, commit::PartitionEvent,
+    },
     prefetch::{Prefetcher, UpcomingCall},
     replies::ReplyBatcher,
     round::{self, RoundWriter},
@@ -51,7 +53,7 @@ pub struct Engine {
     /// `None`: every call runs where it is, however long it takes.
     long_calls: Option<LongCalls>,
     /// By partition: what happened to the log while it was away.
-    missed: Vec<Vec<Notice>>,
+    missed: Vec<Vec<PartitionEvent>>,
 }
 
 /// Partitions that leave with the one call that runs there.
@@ -271,7 +273,7 @@ impl Engine {
         self.take_in(partitions);
         for &id in &ids {
             let missed = std::mem::take(&mut self.missed[usize::from(id)]);
-            missed.into_iter().try_for_each(|notice| self.notify(id, notice))?;
+            missed.into_iter().try_for_each(|event| self.notify(id, event))?;
         }
         let long_calls = self.long_calls.as_mut().expect("only who sends partitions away gets them back");
         let mut waiting: Vec<Batch> = ids.into_iter().flat_map(|id| long_calls.is_back(id)).collect();
@@ -444,12 +446,12 @@ impl Engine {
     pub fn hear(&mut self, event: &LogEvent) -> Result<(), Fatal> {
         match event {
             LogEvent::Commit(entry) => self.commit(entry),
-            LogEvent::TenureStart(tenure) => self.notify_all(|_| Notice::TenureStart(*tenure)),
+            LogEvent::TenureStart(tenure) => self.notify_all(|_| PartitionEvent::TenureStart(*tenure)),
             LogEvent::TenureEnd => {
                 self.rounds.clear();
-                self.notify_all(|_| Notice::TenureEnd)
+                self.notify_all(|_| PartitionEvent::TenureEnd)
             }
-            LogEvent::Proof(number) => self.notify_all(|_| Notice::Proof(*number)),
+            LogEvent::Proof(number) => self.notify_all(|_| PartitionEvent::Proof(*number)),
         }
     }
 
@@ -461,25 +463,27 @@ impl Engine {
             EntryKind::Empty | EntryKind::Members(_) => Ok(Vec::new()),
         };
         let mut parts = parts.map_err(|error| Fatal::Round { index, error })?.into_iter().peekable();
-        self.notify_all(|id| Notice::Commit(entry.position, parts.next_if(|part| part.partition == id)))
+        self.notify_all(|id| {
+            PartitionEvent::Commit(entry.position, parts.next_if(|part| part.partition == id))
+        })
     }
 
     /// A partition goes on from another node's snapshot, unless it has come that far by itself.
     pub fn install(&mut self, id: PartitionId, mut state: Box<PartitionState>) -> Result<(), Fatal> {
         state.store.set_home(self.ring.clone(), id);
-        self.notify(id, Notice::Snapshot(state))
+        self.notify(id, PartitionEvent::Snapshot(state))
     }
 
-    fn notify_all(&mut self, mut notice: impl FnMut(PartitionId) -> Notice) -> Result<(), Fatal> {
-        (0..self.ring.partitions()).try_for_each(|id| self.notify(id, notice(id)))
+    fn notify_all(&mut self, mut event: impl FnMut(PartitionId) -> PartitionEvent) -> Result<(), Fatal> {
+        (0..self.ring.partitions()).try_for_each(|id| self.notify(id, event(id)))
     }
 
-    fn notify(&mut self, id: PartitionId, notice: Notice) -> Result<(), Fatal> {
+    fn notify(&mut self, id: PartitionId, event: PartitionEvent) -> Result<(), Fatal> {
         if let Some(partition) = &mut self.partitions[usize::from(id)] {
-            return partition.hear(notice, &mut self.reply_batcher);
+            return partition.hear(event, &mut self.reply_batcher);
         }
         if self.is_away(id) {
-            self.missed[usize::from(id)].push(notice);
+            self.missed[usize::from(id)].push(event);
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ pub struct Contents {
     pub tables: usize,
 }
 
-/// Recovers the directory of a node alone, all of whose log is committed.
+/// Recovers the directory of a node alone, all of whose log is committed. One of layout 1 is upgraded.
 pub fn look(data_dir: &Path, partitions: u16) -> Result<Contents> {
     let legacy = Arc::new(LegacyCatalogs::new(directory::legacy_schema(data_dir)));
     let snapshots = SnapshotDirectory { disk: Arc::new(RealDisk), path: data_dir.join("snapshots"), legacy };

@@ -130,6 +130,16 @@ impl<'a> Calls<'a> {
         Ok(Pending { answers, waited: before.elapsed() })
     }
 
+    /// Adds a last call, runs all, and returns that one's answer.
+    pub(crate) async fn run_with<C: OwnCall>(
+        mut self,
+        partition: Option<PartitionId>,
+        call: C,
+    ) -> Result<C::Answer, CallError> {
+        let place = self.add(partition, &call)?;
+        self.run().await?.take(place)
+    }
+
     /// Hands them over and waits for the answers.
     pub(crate) async fn run(self) -> Result<Answers, Refusal> {
         self.submit(RunOn::NetThread).await?.answers().await
@@ -142,9 +152,7 @@ pub(crate) async fn call<C: OwnCall>(
     partition: Option<PartitionId>,
     call: C,
 ) -> Result<C::Answer, CallError> {
-    let mut calls = Calls::new(router);
-    let place = calls.add(partition, &call)?;
-    calls.run().await?.take(place)
+    Calls::new(router).run_with(partition, call).await
 }
 
 /// Calls on their way.

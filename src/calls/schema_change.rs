@@ -150,7 +150,7 @@ impl SchemaChanges {
         );
         if is_prepared {
             // The change is committed, whatever becomes of this: it only frees the old rows sooner.
-            let _ = Self::run(Calls::in_need(&self.router), &registry, Replaced::default()).await;
+            let _ = self.confirm().await;
         }
         let registry = self.router.registry();
         beside(move || users.iter().for_each(|user| user.follow(&registry))).await?;
@@ -233,18 +233,10 @@ impl SchemaChanges {
         Ok(())
     }
 
-    async fn run(
-        mut calls: Calls<'_>,
-        registry: &Registry,
-        task: impl Task + 'static,
-    ) -> Result<(), CallError> {
+    async fn run(calls: Calls<'_>, registry: &Registry, task: impl Task + 'static) -> Result<(), CallError> {
         let ticket = registry.tasks().put(task);
         let call = RunShortTaskEverywhere { number: ticket.number() };
-        let outcome = async {
-            let place = calls.add(None, &call)?;
-            calls.run().await?.take(place)
-        };
-        let outcome = outcome.await;
+        let outcome = calls.run_with(None, call).await;
         // It may hold the rows of whole tables.
         let task = ticket.task();
         drop(ticket);

@@ -1,5 +1,5 @@
-//! Export: committed rows of streams leave for an external Kafka cluster, from the node that leads their
-//! partition. How far each has come is a row beside the stream's own, so that expiry leaves what has not
+//! Export: committed rows of streams leave for an external Kafka cluster, from the node that leads.
+//! How far each has come is a row beside the stream's own, so that expiry leaves what has not
 //! left.
 //!
 //! In reading order: `progress` and `verdict`, what is sent again and when it is given up, without IO;

@@ -8,16 +8,16 @@ use std::sync::{
 use tollgate_cluster::consensus::LogEvent;
 
 #[derive(Clone, Default)]
-pub(super) struct Backlog(Arc<AtomicUsize>);
+pub(super) struct CommitBacklog(Arc<AtomicUsize>);
 
 /// Events that all executors share; they count until the last one has dropped them.
 pub struct EventBatch {
     pub(super) events: Vec<LogEvent>,
     bytes: usize,
-    backlog: Backlog,
+    backlog: CommitBacklog,
 }
 
-impl Backlog {
+impl CommitBacklog {
     pub(super) fn add(&self, events: Vec<LogEvent>) -> Arc<EventBatch> {
         let bytes_of =
             |event: &LogEvent| if let LogEvent::Commit(entry) = event { entry.data.len() } else { 0 };

@@ -156,7 +156,7 @@ impl Worker for Executor {
             }
         }
         self.run_gathered(mailbox);
-        self.flush(self.engine.rounds_in_flight() < limits::LOG_BATCHES_IN_FLIGHT_MAX);
+        self.flush(self.engine.rounds_in_flight() < limits::ROUNDS_IN_FLIGHT_MAX);
         self.begin_long_calls();
         let is_done = self.stopping && self.engine.rounds_in_flight() == 0 && self.engine.is_complete();
         Ok(if is_done { Done::ForGood } else { Done::ForNow })

@@ -44,7 +44,7 @@ pub(crate) fn run(
         match first {
             Ok(Request::Append(first)) => {
                 let began = clock::now();
-                waiting = write_round(&mut writer, first, &requests, &persisted, &board)?;
+                waiting = write_batch(&mut writer, first, &requests, &persisted, &board)?;
                 let ended = clock::now();
                 due.appended(ended);
                 if sync_every.is_none() {
@@ -55,7 +55,7 @@ pub(crate) fn run(
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return writer.sync(),
         }
-        // Asked after each round too: under load the wait for one never lasts until the deadline.
+        // Asked after each batch too: under load the wait for one never lasts until the deadline.
         if due.is_due(clock::now()) || !waiting.is_empty() {
             writer.sync()?;
             due.synced();
@@ -87,7 +87,7 @@ fn gather(requests: &Receiver<Request>, until: Instant) {
 
 /// Writes everything that waits as one record, then answers whoever waits for it; returns what asks for
 /// a sync.
-fn write_round(
+fn write_batch(
     writer: &mut LogWriter,
     mut batch: LogBatch,
     requests: &Receiver<Request>,

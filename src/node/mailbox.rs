@@ -117,7 +117,7 @@ impl<W: Worker> Mailbox<W> {
         self.inputs.len()
     }
 
-    /// Puts an answer down. Who holds the executor sees it before the next input.
+    /// Puts an answer down. Who holds the executor takes answers in order, some between any two steps.
     pub fn answer(&self, answer: W::Answer, by: RunOn) {
         self.answers.push(answer);
         self.call(by);

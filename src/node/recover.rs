@@ -34,12 +34,12 @@ pub struct Recovery<'a> {
 pub struct NodeState {
     pub partitions: Vec<Partition>,
     pub snapshots: SnapshotFiles,
-    pub report: RecoveryReport,
+    pub report: ReplayReport,
 }
 
 /// What recovery had to do.
 #[derive(Clone, Copy, Default)]
-pub struct RecoveryReport {
+pub struct ReplayReport {
     /// Blocks that are in no snapshot, and their bytes.
     pub blocks: u64,
     pub log_bytes: u64,
@@ -54,7 +54,7 @@ impl Recovery<'_> {
     /// Recovers every partition up to an entry that is committed.
     pub fn run(&self, log: &RecoveredGroup, through_index: u64) -> Result<NodeState> {
         let recover = |id, blocks: Blocks| -> Result<_> {
-            let mut report = RecoveryReport::default();
+            let mut report = ReplayReport::default();
             let (mut partition, head) = self.begin(id, &mut report)?;
             check(log, &blocks, head.as_ref())?;
             self.replay(&mut partition, log, &blocks, through_index, &mut report)?;
@@ -65,7 +65,7 @@ impl Recovery<'_> {
             let threads: Vec<_> = work.map(|(id, blocks)| scope.spawn(move || recover(id, blocks))).collect();
             threads.into_iter().map(|t| t.join().expect("a panic here was a bug and was reported")).collect()
         });
-        let (mut partitions, mut report) = (Vec::new(), RecoveryReport::default());
+        let (mut partitions, mut report) = (Vec::new(), ReplayReport::default());
         let mut bases: Vec<Option<SnapshotMeta>> = Vec::new();
         for (id, result) in results.into_iter().enumerate() {
             let (partition, base, own) =
@@ -83,7 +83,7 @@ impl Recovery<'_> {
     pub(super) fn begin(
         &self,
         id: PartitionId,
-        report: &mut RecoveryReport,
+        report: &mut ReplayReport,
     ) -> Result<(Partition, Option<SnapshotHead>)> {
         let (state, head) = self.snapshots.newest_usable(id, &mut report.snapshots_refused)?.unzip();
         let state = state.unwrap_or_else(|| PartitionState::empty(Store::new(self.initial.clone())));
@@ -97,7 +97,7 @@ impl Recovery<'_> {
         log: &RecoveredGroup,
         blocks: &Blocks,
         through_index: u64,
-        report: &mut RecoveryReport,
+        report: &mut ReplayReport,
     ) -> Result<(), Fatal> {
         let blocks = &blocks[blocks.partition_point(|&(index, _)| index <= partition.applied_index())..];
         // All are looked at before any is applied: a block of a newer program is told at once.

@@ -5,7 +5,8 @@
 //! It never knows: sockets, what is in a round.
 
 use super::{
-    backlog::Backlog, executor::News, executors::Executors, log_thread, mailbox::RunOn, thread::EndOnPanic,
+    backlog::CommitBacklog, executor::News, executors::Executors, log_thread, mailbox::RunOn,
+    thread::EndOnPanic,
 };
 use crate::{limits, os::clock};
 use bytes::Bytes;
@@ -28,7 +29,7 @@ struct Inner {
     state: Mutex<(Consensus, Actions)>,
     log: Sender<log_thread::Request>,
     executors: Executors,
-    backlog: Backlog,
+    backlog: CommitBacklog,
     transport: mpsc::UnboundedSender<TransportTask>,
     leadership: watch::Sender<Leadership>,
 }
@@ -68,7 +69,7 @@ impl Replication {
             state,
             log,
             executors,
-            backlog: Backlog::default(),
+            backlog: CommitBacklog::default(),
             transport,
             leadership,
         }))

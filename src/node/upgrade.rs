@@ -3,7 +3,7 @@
 //! record that begins the new log there and lets the old ones go. Until that record is durable, the old log
 //! counts.
 
-use super::recover::{self, Blocks, Recovery, RecoveryReport};
+use super::recover::{self, Blocks, Recovery, ReplayReport};
 use crate::os::clock;
 use anyhow::{Context, Result, ensure};
 use std::path::Path;
@@ -71,7 +71,7 @@ fn write_snapshot(
     recovery: &Recovery<'_>,
 ) -> Result<()> {
     let position = Position { term: start.term, index: start.index };
-    let mut report = RecoveryReport::default();
+    let mut report = ReplayReport::default();
     let (mut partition, head) = recovery.begin(id, &mut report)?;
     // An upgrade that was cut short came that far.
     if partition.view().position == position {

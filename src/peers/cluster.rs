@@ -1,5 +1,5 @@
-//! The cluster as the rest of the server holds it: where a call has to go, how leadership is handed over
-//! without a call being refused, and what operators are shown.
+//! The cluster as the rest of the server holds it: where a call has to go, how calls are held while
+//! leadership is handed over, and what operators are shown.
 
 use super::{
     link::{Greeting, Introduction, Purpose},

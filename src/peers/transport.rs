@@ -283,25 +283,25 @@ impl Transport {
         for second in 0_u64.. {
             let nodes = self.cluster.replication.read(Consensus::view).members;
             if second.is_multiple_of(30) || nodes.len() == 1 || nodes.iter().any(|node| !node.is_alive) {
-                let mut warning = None;
-                for seed in &self.config.cluster.seeds {
-                    let answer = self.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
-                    let Ok((_, greeting)) = answer else { continue };
-                    if greeting
-                        .sender
-                        .as_ref()
-                        .is_some_and(|seed| Some(&seed.cluster) != self.cluster.id.get())
-                    {
-                        warning = Some(format!(
-                            "the seed {seed} belongs to another cluster, with other data: only a node with an empty directory joins"
-                        ));
-                    }
-                    self.recognise(greeting);
-                }
-                self.cluster.warn("seeds", warning.as_deref());
+                self.greet_each_seed().await;
             }
             sleep(Duration::from_secs(1)).await;
         }
+    }
+
+    async fn greet_each_seed(self: &Arc<Self>) {
+        let mut warning = None;
+        for seed in &self.config.cluster.seeds {
+            let answer = self.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
+            let Ok((_, greeting)) = answer else { continue };
+            if greeting.sender.as_ref().is_some_and(|seed| Some(&seed.cluster) != self.cluster.id.get()) {
+                warning = Some(format!(
+                    "the seed {seed} belongs to another cluster, with other data: only a node with an empty directory joins"
+                ));
+            }
+            self.recognise(greeting);
+        }
+        self.cluster.warn("seeds", warning.as_deref());
     }
 
     async fn keep_up(self: Arc<Self>) {

@@ -395,7 +395,7 @@ fn start_executors(
             if net_core && number > 0 {
                 threads::keep_to(Processors::Others);
             }
-            Ok(mailbox.work(Duration::from_millis(limits::TICK_MS))?)
+            Ok(mailbox.work(Duration::from_millis(limits::EXECUTOR_TICK_MS))?)
         })
     };
     engines.into_iter().enumerate().map(start).collect()

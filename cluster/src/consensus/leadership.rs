@@ -39,7 +39,7 @@ pub struct LeaderChange {
 }
 
 #[derive(Default)]
-pub(super) struct Leadership {
+pub(super) struct LeadershipState {
     /// The one that the partitions were told of, and its term as long as it is not given up.
     tenure: Option<Tenure>,
     tenure_term: Option<u64>,
@@ -59,7 +59,7 @@ pub(super) struct Leadership {
     changes: VecDeque<LeaderChange>,
 }
 
-impl Leadership {
+impl LeadershipState {
     pub(super) fn impediment(&self) -> Option<Impediment> {
         let all = [
             (self.clock_off_ticks >= CLOCK_OFF_TICKS, Impediment::Clock),

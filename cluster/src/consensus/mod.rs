@@ -163,8 +163,8 @@ pub struct Consensus {
     /// By what they are about.
     warnings: BTreeMap<&'static str, String>,
     commits: RecentCommits,
-    leadership: leadership::Leadership,
-    snapshots: snapshots::Snapshots,
+    leadership: leadership::LeadershipState,
+    snapshots: snapshots::SnapshotRetention,
     digests: digests::Digests,
 }
 
@@ -187,7 +187,7 @@ impl Consensus {
         let recovered_index = log.committed_index();
         let replica = Replica::new(&settings, log, start.as_ref(), config.seed)?;
         Ok(Consensus {
-            snapshots: snapshots::Snapshots::new(&replica),
+            snapshots: snapshots::SnapshotRetention::new(&replica),
             replica,
             outbox: Outbox::default(),
             name: config.name,
@@ -200,7 +200,7 @@ impl Consensus {
             is_applying: false,
             warnings: BTreeMap::new(),
             commits: RecentCommits::at(recovered_index),
-            leadership: leadership::Leadership::default(),
+            leadership: leadership::LeadershipState::default(),
             digests: digests::Digests::default(),
         })
     }

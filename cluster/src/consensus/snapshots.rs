@@ -16,7 +16,7 @@ const OFFERS_PER_SNAPSHOT: u64 = 5;
 /// For a member that is catching up, the log grows by so much before it is cut all the same.
 const KEPT_FOR_FOLLOWER_BYTES_MAX: u64 = 2 << 30;
 
-pub(super) struct Snapshots {
+pub(super) struct SnapshotRetention {
     /// The members from each index on.
     members: Vec<(u64, Membership)>,
     /// How far the newest snapshots reach, until raft is told.
@@ -30,9 +30,9 @@ pub(super) struct Snapshots {
     pub(super) to_fetch: Option<SnapshotOffer>,
 }
 
-impl Snapshots {
-    pub(super) fn new(replica: &Replica) -> Snapshots {
-        Snapshots {
+impl SnapshotRetention {
+    pub(super) fn new(replica: &Replica) -> SnapshotRetention {
+        SnapshotRetention {
             members: vec![(0, replica.members().clone())],
             newest_index: None,
             cut: None,

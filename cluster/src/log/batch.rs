@@ -1,8 +1,8 @@
-//! What is appended to the node log: one round of any number of groups.
+//! What is appended to the node log: one batch of any number of groups.
 
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 
-/// One round of the node: becomes one record, one write, one sync; whole or absent after a crash.
+/// One batch of the node: becomes one record, one write, one sync; whole or absent after a crash.
 #[derive(Debug, Default, Clone)]
 pub struct LogBatch {
     /// Parts of the groups, in the order their replicas produced them.
@@ -47,12 +47,6 @@ impl GroupAppend {
     #[must_use]
     pub fn data_bytes(&self) -> usize {
         self.entries.iter().map(|entry| entry.data.len()).sum()
-    }
-
-    /// Number of entries.
-    #[must_use]
-    pub fn entry_count(&self) -> usize {
-        self.entries.len()
     }
 
     /// Where it says that the group's log begins.

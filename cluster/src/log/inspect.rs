@@ -26,7 +26,7 @@ pub struct SegmentSummary {
     pub bytes: u64,
 }
 
-/// A record: one round of the node.
+/// A record: one batch of the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordSummary {
     /// File name of its segment.

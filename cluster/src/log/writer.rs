@@ -1,4 +1,4 @@
-//! Appends rounds to the node log and gives segments back when no group needs them.
+//! Appends batches to the node log and gives segments back when no group needs them.
 //!
 //! Runs on the log thread; every call blocks on the disk. It never knows raft's rules: what it is told to
 //! make durable it makes durable, in order. After any failed write or sync it is poisoned, because the kernel
@@ -104,7 +104,7 @@ impl LogWriter {
         }
     }
 
-    /// Makes a round durable (with [`Durability::Async`]: hands it to the operating system). On `Ok` answer
+    /// Makes a batch durable (with [`Durability::Async`]: hands it to the operating system). On `Ok` answer
     /// each replica with `persisted(ready_number)`; any error is final, the process must end.
     pub fn append(&mut self, batch: &LogBatch) -> Result<(), LogError> {
         if batch.is_empty() {

@@ -1,6 +1,6 @@
 //! The driver of one raft group: calls in, an [`Outbox`] out. No IO, no clock, no entropy but its seed.
 //!
-//! Runs where the executor that owns the group does. It keeps raft's rules about what must be durable before
+//! The consensus owns it and is its only caller. It keeps raft's rules about what must be durable before
 //! what may leave: whoever carries out the outbox needs no knowledge of raft, only to append in order and to
 //! answer with `persisted`. It never looks into a block.
 
@@ -62,8 +62,6 @@ pub struct PeerProgress {
     pub member: u64,
     /// The last index known to be durable there.
     pub matched: u64,
-    /// Whether it was heard of lately.
-    pub active: bool,
     /// The next entry it will be sent.
     pub next_index: u64,
     /// It was offered a snapshot, and gets nothing else meanwhile.
@@ -225,7 +223,6 @@ impl Replica {
             .map(|(&member, progress)| PeerProgress {
                 member,
                 matched: progress.matched,
-                active: progress.recent_active,
                 next_index: progress.next_idx,
                 awaits_snapshot: progress.state == ProgressState::Snapshot,
             })

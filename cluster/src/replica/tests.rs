@@ -50,10 +50,9 @@ impl Peer {
     /// Lets the disk catch up.
     fn write(&mut self) {
         while !self.out.appends.is_empty() {
-            let groups = std::mem::take(&mut self.out.appends);
-            let last = groups.iter().map(|part| part.ready_number).max().unwrap();
-            self.writer.append(&LogBatch { groups }).unwrap();
-            self.replica.persisted(last);
+            let batch = LogBatch { groups: std::mem::take(&mut self.out.appends) };
+            self.writer.append(&batch).unwrap();
+            self.replica.persisted(batch.ready_number());
             self.poll();
         }
     }

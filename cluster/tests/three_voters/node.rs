@@ -138,11 +138,11 @@ impl Running {
     pub(crate) fn write(&mut self, rounds: usize) -> bool {
         let rounds = rounds.min(self.unwritten.len());
         let groups: Vec<_> = self.unwritten.drain(..rounds).flat_map(|batch| batch.groups).collect();
-        let last = groups.iter().map(|part| part.ready_number).max().unwrap_or(0);
-        if self.writer.append(&LogBatch { groups }).is_err() {
+        let batch = LogBatch { groups };
+        if self.writer.append(&batch).is_err() {
             return false;
         }
-        self.replica.persisted(last);
+        self.replica.persisted(batch.ready_number());
         true
     }
 

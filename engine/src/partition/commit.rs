@@ -16,7 +16,7 @@ use tollgate_cluster::{
 };
 
 /// An event of the log, as far as it concerns one partition.
-pub(crate) enum Notice {
+pub(crate) enum PartitionEvent {
     /// An entry is committed, with the partition's block if it has one.
     Commit(Position, Option<Part>),
     TenureStart(Tenure),
@@ -91,15 +91,19 @@ impl Partition {
         std::mem::replace(&mut self.open, next)
     }
 
-    pub(crate) fn hear(&mut self, notice: Notice, reply_batcher: &mut ReplyBatcher) -> Result<(), Fatal> {
-        match notice {
-            Notice::Commit(position, part) => self.committed(position, part, reply_batcher)?,
-            Notice::TenureStart(tenure) => {
+    pub(crate) fn hear(
+        &mut self,
+        event: PartitionEvent,
+        reply_batcher: &mut ReplyBatcher,
+    ) -> Result<(), Fatal> {
+        match event {
+            PartitionEvent::Commit(position, part) => self.committed(position, part, reply_batcher)?,
+            PartitionEvent::TenureStart(tenure) => {
                 assert!(self.pending.is_empty() && !self.ahead, "a tenure begins on committed rows");
                 self.tenure = Some(tenure);
             }
-            Notice::TenureEnd => self.step_down(reply_batcher),
-            Notice::Proof(number) => {
+            PartitionEvent::TenureEnd => self.step_down(reply_batcher),
+            PartitionEvent::Proof(number) => {
                 while let Some((_, replies)) = self.reads.pop_front_if(|(wanted, _)| *wanted <= number) {
                     self.release_reads(replies, reply_batcher);
                 }
@@ -107,7 +111,7 @@ impl Partition {
                     freeze.proof.take_if(|wanted| *wanted <= number);
                 }
             }
-            Notice::Snapshot(state) => self.install(*state, reply_batcher),
+            PartitionEvent::Snapshot(state) => self.install(*state, reply_batcher),
         }
         self.publish_freezes();
         Ok(())

@@ -37,6 +37,9 @@ fn the_identity_of_another_node_is_refused() {
     let check =
         |partitions, log| blocks_by_partition(&log, partitions).map(drop).map_err(|error| error.to_string());
     assert_eq!(check(4, log_of(4, 0)), Ok(()));
+    let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
+    let mut empty = log::open(Arc::new(FaultyDisk::new(1)), Path::new("log"), config).expect("an empty disk");
+    assert_eq!(check(4, empty.take_group(GROUP)), Ok(()), "a new one");
     for (partitions, logged) in [(4, 2), (2, 4)] {
         let error = check(partitions, log_of(logged, 0)).expect_err("rows would be where nobody looks");
         assert!(error.contains(&format!("{logged} partitions, identity.toml says {partitions}")), "{error}");

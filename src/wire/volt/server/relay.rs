@@ -33,12 +33,12 @@ pub(super) struct Relay {
     cluster: Arc<Cluster>,
     sink: Arc<ConnectionSink>,
     /// The member that calls went to last, and the way to the task that sends them.
-    upstream: Option<(u64, mpsc::Sender<Calls>)>,
+    upstream: Option<(u64, mpsc::Sender<CallFrames>)>,
 }
 
 /// Frames for the leader, and their handles.
 #[derive(Default)]
-struct Calls {
+struct CallFrames {
     frames: Vec<u8>,
     handles: Vec<i64>,
 }
@@ -83,7 +83,7 @@ impl Relay {
         &mut self,
         leader: u64,
         since: std::time::Instant,
-    ) -> Result<Option<mpsc::OwnedPermit<Calls>>, NoRoute> {
+    ) -> Result<Option<mpsc::OwnedPermit<CallFrames>>, NoRoute> {
         if let Some((_, queue)) =
             self.upstream.as_ref().filter(|(to, queue)| *to == leader && !queue.is_closed())
         {
@@ -109,8 +109,8 @@ impl Relay {
 }
 
 /// The frames that this node answers itself, and the others.
-fn split(mut bytes: &[u8]) -> (BytesMut, Calls) {
-    let (mut local, mut calls) = (BytesMut::new(), Calls::default());
+fn split(mut bytes: &[u8]) -> (BytesMut, CallFrames) {
+    let (mut local, mut calls) = (BytesMut::new(), CallFrames::default());
     while let Ok(Frame::Whole { body, rest }) = frame::split(bytes) {
         let whole = &bytes[..bytes.len() - rest.len()];
         match Invocation::read(body) {
@@ -151,7 +151,7 @@ struct Upstream {
 
 impl Upstream {
     /// Ends when every call that was queued has an answer.
-    async fn run(self, stream: TcpStream, mut queue: mpsc::Receiver<Calls>) {
+    async fn run(self, stream: TcpStream, mut queue: mpsc::Receiver<CallFrames>) {
         let (read, write) = stream.into_split();
         tokio::select! {
             _ = self.pass_replies(read) => {}
@@ -175,7 +175,7 @@ impl Upstream {
     async fn pass_calls(
         &self,
         mut socket: OwnedWriteHalf,
-        queue: &mut mpsc::Receiver<Calls>,
+        queue: &mut mpsc::Receiver<CallFrames>,
     ) -> io::Result<()> {
         loop {
             let calls = tokio::select! {
@@ -185,7 +185,7 @@ impl Upstream {
                     continue;
                 }
             };
-            let Some(Calls { frames, handles }) = calls else { break };
+            let Some(CallFrames { frames, handles }) = calls else { break };
             handles.into_iter().for_each(|handle| *self.waiting.lock().entry(handle).or_default() += 1);
             socket.write_all(&frames).await?;
         }
