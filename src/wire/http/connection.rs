@@ -1,25 +1,25 @@
 //! Connections: each with bounds on how long a request's head may take and how long a peer may leave an
 //! answer untaken. One for which there was no place but an operator's gets one answer, about the node.
 
-use super::error::ApiError;
+use super::{
+    error::ApiError,
+    handlers::Handlers,
+    pages::{self, Pages},
+    relay::Relay,
+};
 use crate::{
     limits,
     ports::port::{Place, Port, Reason, UnderWay},
 };
 use axum::{
-    Router,
+    body::Body,
+    extract::Request,
     http::{HeaderValue, header},
-    response::IntoResponse,
+    response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use hyper::{
-    server::conn::http1,
-    service::{Service, service_fn},
-};
-use hyper_util::{
-    rt::{TokioIo, TokioTimer},
-    service::TowerToHyperService,
-};
+use hyper::{server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use std::{
     io,
     pin::Pin,
@@ -33,9 +33,28 @@ use tokio::{
     time::{Instant, Sleep},
 };
 
+/// What a request goes through, in this order.
+pub(super) struct Service {
+    pub(super) pages: Pages,
+    /// In a cluster.
+    pub(super) relay: Option<Arc<Relay>>,
+    pub(super) handlers: Handlers,
+}
+
+impl Service {
+    async fn answer(&self, request: Request) -> Response {
+        let next = |request| async {
+            match &self.relay {
+                Some(relay) => Box::pin(relay.route(request, &self.handlers)).await.into_response(),
+                None => self.handlers.answer(request).await,
+            }
+        };
+        pages::guard(&self.pages, request, next).await
+    }
+}
+
 /// Accepts connections until the task is ended.
-pub(super) async fn accept(listener: TcpListener, router: Router, port: Arc<Port>) {
-    let service = TowerToHyperService::new(router);
+pub(super) async fn accept(listener: TcpListener, service: Arc<Service>, port: Arc<Port>) {
     port.accept(listener, farewell(), |stream, place| connection(stream, place, service.clone())).await;
 }
 
@@ -55,18 +74,18 @@ fn is_for_operators(path: &str) -> bool {
         || path.starts_with("/api/v1/admin/")
 }
 
-async fn connection(stream: TcpStream, place: Place, router: TowerToHyperService<Router>) -> io::Result<()> {
+async fn connection(stream: TcpStream, place: Place, service: Arc<Service>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let place = Arc::new(place);
     let guarded = Guarded::new(stream, place.clone());
+    let service = &*service;
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let (under_way, is_operators) = (place.under_way(), place.is_operators());
         let is_answered = !is_operators || is_for_operators(request.uri().path());
-        let answer = is_answered.then(|| router.call(request));
         async move {
-            let mut answer = match answer {
-                Some(answer) => answer.await?,
-                None => ApiError::unavailable("busy", FULL).into_response(),
+            let mut answer = match is_answered {
+                true => service.answer(request.map(Body::new)).await,
+                false => ApiError::unavailable("busy", FULL).into_response(),
             };
             if is_operators {
                 answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -78,6 +97,8 @@ async fn connection(stream: TcpStream, place: Place, router: TowerToHyperService
     http1::Builder::new()
         // A peer that has sent all it will send still waits for its answer.
         .half_close(true)
+        // Most answers are short: to copy one costs less than a system call with several buffers.
+        .writev(false)
         .timer(TokioTimer::new())
         .header_read_timeout(Duration::from_millis(limits::HTTP_IDLE_MAX_MS))
         .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
@@ -170,19 +191,6 @@ impl AsyncWrite for Guarded {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.watch(cx, outcome)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let outcome = Pin::new(&mut self.stream).poll_write_vectored(cx, parts);
-        self.watch(cx, outcome)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,13 +1,13 @@
 //! The HTTP port: JSON calls, VoltDB's JSON interface, streams, health, metrics. What it speaks is in
 //! docs/HTTP.md.
 //!
-//! In reading order: [`procedures`], a call, from [`parameters`] through [`call`] to [`results`];
-//! [`volt_json`], VoltDB's own form of the same; [`streams`]; [`policies`], the paths that policies have,
-//! [`decisions`], what they decided, [`packs`], their rules and lists; [`health`], [`metrics`], [`exports`],
-//! [`recovering`], [`admin`], [`cluster`] and [`backup`] for operators; [`relay`], requests that go on to the
-//! leader; [`schemas`], the schema registry; [`openapi`], all of it described; [`console`], pages for people;
-//! [`error`], every refusal; [`pages`], which web pages may ask for any of it; [`body`] and [`connection`],
-//! what a peer may cost.
+//! In reading order: [`handlers`], who answers; [`procedures`], a call, from [`parameters`] through [`call`]
+//! to [`results`]; [`volt_json`], VoltDB's own form of the same; [`streams`]; [`policies`], the paths that
+//! policies have, [`decisions`], what they decided, [`packs`], their rules and lists; [`health`],
+//! [`metrics`], [`exports`], [`recovering`], [`admin`], [`cluster`] and [`backup`] for operators; [`relay`],
+//! requests that go on to the leader; [`schemas`], the schema registry; [`openapi`], all of it described;
+//! [`console`], pages for people; [`error`], every refusal; [`pages`], which web pages may ask for any of it;
+//! [`body`] and [`connection`], what a peer may cost.
 //!
 //! Runs on: net threads. It never knows: rows, the log.
 
@@ -21,6 +21,7 @@ mod console;
 mod decisions;
 mod error;
 mod exports;
+mod handlers;
 mod health;
 mod metrics;
 mod openapi;
@@ -46,7 +47,6 @@ use axum::{
     Router,
     extract::State,
     http::{Method, StatusCode, Uri},
-    middleware,
     response::Response,
     routing::{get, post},
 };
@@ -62,7 +62,13 @@ pub(crate) async fn serve(
     front: Arc<Front>,
     kafka: Arc<KafkaPort>,
 ) {
-    connection::accept(listener, router(&shared, &front, kafka), shared.ports.http.clone()).await;
+    let relay = |cluster| relay::Relay::new(cluster, shared.router.shared_registry());
+    let service = connection::Service {
+        pages: Pages::new(&shared.config),
+        relay: shared.cluster.clone().map(relay),
+        handlers: handlers::Handlers::new(shared.clone(), router(&shared, &front, kafka)),
+    };
+    connection::accept(listener, Arc::new(service), shared.ports.http.clone()).await;
 }
 
 fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Router {
@@ -83,7 +89,7 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Ro
         .merge(cluster::routes())
         .merge(schemas::routes())
         .merge(console::routes())
-        .fallback(policies::decide)
+        .fallback(async |uri: Uri| policies::nothing_at(&uri))
         .with_state(shared.clone());
     let volt_json = Router::new()
         .route("/api/1.0/", volt_json::routes(volt_json::Form::Arrays))
@@ -98,13 +104,7 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Ro
         .route("/api/v1/admin/backup", post(backup::send))
         .with_state((shared.clone(), admin::OneAtATime::default()));
     let all = calls.merge(volt_json).merge(admin).merge(backup).merge(metrics);
-    let mut all = all.method_not_allowed_fallback(wrong_method);
-    if let Some(cluster) = &shared.cluster {
-        let relay = relay::Relay::new(cluster.clone(), shared.router.shared_registry());
-        all = all.layer(middleware::from_fn_with_state(relay, relay::route));
-    }
-    let pages = Arc::new(Pages::new(&shared.config));
-    all.layer(middleware::from_fn_with_state(pages, pages::guard))
+    all.method_not_allowed_fallback(wrong_method)
 }
 
 async fn document(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {

@@ -15,16 +15,17 @@
 use super::{error::ApiError, schemas, volt_json};
 use crate::config::Config;
 use axum::{
-    extract::{Request, State},
-    http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header, request::Parts, uri::Authority},
-    middleware::Next,
+    extract::Request,
+    http::{
+        HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header, request::Parts, uri::Authority,
+    },
     response::{IntoResponse, Response},
 };
-use std::{net::IpAddr, sync::Arc};
+use std::net::IpAddr;
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 const SEC_FETCH_DEST: &str = "sec-fetch-dest";
-const CORP: &str = "cross-origin-resource-policy";
+static CORP: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 
 /// What the configuration says of them.
 pub(super) struct Pages {
@@ -34,18 +35,22 @@ pub(super) struct Pages {
 }
 
 /// Answers only whom it may, and tells browsers to keep the answer from other pages.
-pub(super) async fn guard(State(pages): State<Arc<Pages>>, request: Request, next: Next) -> Response {
+pub(super) async fn guard<F: Future<Output = Response>>(
+    pages: &Pages,
+    request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
     let (parts, body) = request.into_parts();
     let is_shared = pages.is_shared(&parts);
     let mut response = match pages.judge(&parts) {
         Err(error) if schemas::is_at(parts.uri.path()) => schemas::refusal(&error),
         Err(error) => error.into_response(),
-        Ok(()) => next.run(Request::from_parts(parts, body)).await,
+        Ok(()) => next(Request::from_parts(parts, body)).await,
     };
     let headers = response.headers_mut();
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("SAMEORIGIN"));
-    headers.insert(CORP, HeaderValue::from_static(if is_shared { "cross-origin" } else { "same-origin" }));
+    headers.insert(&CORP, HeaderValue::from_static(if is_shared { "cross-origin" } else { "same-origin" }));
     response
 }
 
@@ -81,8 +86,8 @@ impl Pages {
 
     fn is_own(&self, host: &str) -> bool {
         let address = host.trim_start_matches('[').trim_end_matches(']');
-        let name = plain(host);
-        address.parse::<IpAddr>().is_ok() || name == "localhost" || self.names.contains(&name)
+        let is_named = |name: String| name == "localhost" || self.names.contains(&name);
+        address.parse::<IpAddr>().is_ok() || is_named(plain(host))
     }
 
     /// Whether any page may have the answer: what `jsonp` is for.

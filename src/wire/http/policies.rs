@@ -14,7 +14,7 @@ use crate::{
     status::node::Shared,
 };
 use axum::{
-    extract::{Request, State},
+    extract::Request,
     http::{HeaderMap, Method, StatusCode, Uri, request::Parts},
     response::Response,
 };
@@ -31,13 +31,10 @@ use tollgate_procedures::{
 };
 use tollgate_schema::value::Value;
 
-pub(super) async fn decide(
-    State(shared): State<Arc<Shared>>,
-    request: Request,
-) -> Result<Response, ApiError> {
+pub(super) async fn decide(shared: &Arc<Shared>, request: Request) -> Result<Response, ApiError> {
     let began = clock::now();
     let (Parts { method, uri, headers, .. }, body) = request.into_parts();
-    let (mut procedure, mut policy) = policy_at(&shared, &uri)?;
+    let (mut procedure, mut policy) = policy_at(shared, &uri)?;
     if method != Method::POST {
         let text = format!("{} does not take {method}: it judges what is sent by POST", uri.path());
         return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", text));
@@ -46,13 +43,13 @@ pub(super) async fn decide(
     let identity = identity(&headers)?;
     let deadline = deadline(&headers, began)?;
     loop {
-        let error = match judge(&shared, &policy, procedure, &body, identity, deadline).await {
-            Ok(Some(reply)) => return answer(&shared, &uri, policy, &reply, began),
+        let error = match judge(shared, &policy, procedure, &body, identity, deadline).await {
+            Ok(Some(reply)) => return answer(shared, &uri, policy, &reply, began),
             Ok(None) => return fallback(&policy, &body, began).map_err(|error| as_member(&policy, error)),
             Err(error) => as_member(&policy, error),
         };
         // What was refused by rules that another deployment has replaced may be right by those of now.
-        let now = policy_at(&shared, &uri)?;
+        let now = policy_at(shared, &uri)?;
         if !error.status.is_client_error() || Arc::ptr_eq(&now.1, &policy) {
             return Err(error);
         }
@@ -63,10 +60,14 @@ pub(super) async fn decide(
 fn policy_at(shared: &Shared, uri: &Uri) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
     let registry = shared.router.registry();
     let Some(procedure) = registry.find_path(uri.path()) else {
-        return Err(ApiError::not_found(format!("there is nothing at {}", uri.path())));
+        return Err(nothing_at(uri));
     };
     let policy = registry.get(procedure).procedure.policy.clone();
     Ok((procedure, policy.expect("a path leads to a policy")))
+}
+
+pub(super) fn nothing_at(uri: &Uri) -> ApiError {
+    ApiError::not_found(format!("there is nothing at {}", uri.path()))
 }
 
 /// Until when the caller waits, if it says so.

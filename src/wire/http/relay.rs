@@ -2,7 +2,7 @@
 //! is lost before it answers, a read or a call with an idempotency key goes to its successor, which gives the
 //! one answer; any other is told that its outcome is unknown.
 
-use super::{body, error::ApiError};
+use super::{body, error::ApiError, handlers::Handlers};
 use crate::{
     calls::router::Refusal,
     os::clock,
@@ -10,9 +10,8 @@ use crate::{
 };
 use axum::{
     body::Body,
-    extract::{Request, State},
+    extract::Request,
     http::{HeaderValue, Method, StatusCode, Version, header, request::Parts},
-    middleware::Next,
     response::Response,
 };
 use bytes::Bytes;
@@ -54,34 +53,40 @@ fn may_be_repeated(request: &Parts, registry: &Registry) -> bool {
     request.method == Method::GET || takes_key && request.headers.contains_key("idempotency-key")
 }
 
-pub(super) async fn route(
-    State(relay): State<Arc<Relay>>,
-    request: Request,
-    next: Next,
-) -> Result<Response, ApiError> {
-    if is_about_this_node(request.uri().path()) {
-        return Ok(next.run(request).await);
-    }
-    let (parts, body) = request.into_parts();
-    let mut response = relay.answer(&parts, body::read(body).await?.into(), next).await?;
-    if relay.cluster.is_drained() {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    }
-    Ok(response)
-}
-
 impl Relay {
     pub(super) fn new(cluster: Arc<Cluster>, registry: Arc<SharedRegistry>) -> Arc<Relay> {
         Arc::new(Relay { cluster, registry, idle: Mutex::default() })
     }
 
-    async fn answer(self: &Arc<Self>, parts: &Parts, body: Bytes, next: Next) -> Result<Response, ApiError> {
+    /// Has the leader answer, which may be this node.
+    pub(super) async fn route(
+        self: &Arc<Self>,
+        request: Request,
+        here: &Handlers,
+    ) -> Result<Response, ApiError> {
+        if is_about_this_node(request.uri().path()) {
+            return Ok(here.answer(request).await);
+        }
+        let (parts, body) = request.into_parts();
+        let mut response = self.answer(&parts, body::read(body).await?.into(), here).await?;
+        if self.cluster.is_drained() {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response)
+    }
+
+    async fn answer(
+        self: &Arc<Self>,
+        parts: &Parts,
+        body: Bytes,
+        here: &Handlers,
+    ) -> Result<Response, ApiError> {
         let unknown = || ApiError::from(Failure::new(FailureKind::OutcomeUnknown, LEADER_LOST));
         let since = clock::now();
         let mut may_be_done = false;
         loop {
             let request = Request::from_parts(parts.clone(), Body::from(body.clone()));
-            match self.attempt(request, next.clone(), since).await {
+            match self.attempt(request, here, since).await {
                 // "Not applied" would be true of this attempt only.
                 Ok(Some(response)) if may_be_done && response.status() == StatusCode::SERVICE_UNAVAILABLE => {
                     return Err(unknown());
@@ -103,7 +108,7 @@ impl Relay {
     async fn attempt(
         self: &Arc<Self>,
         mut request: Request,
-        next: Next,
+        here: &Handlers,
         since: Instant,
     ) -> Result<Option<Response>, NoRoute> {
         loop {
@@ -115,7 +120,7 @@ impl Relay {
                         .iter()
                         .any(|long| request.uri().path().starts_with(long));
                     let _admission = (!is_long).then_some(admission);
-                    return Ok(Some(next.run(request).await));
+                    return Ok(Some(here.answer(request).await));
                 }
             };
             let Some(mut sender) = self.connection_to(leader, since).await? else { continue };
