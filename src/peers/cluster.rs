@@ -211,6 +211,10 @@ impl Cluster {
     /// Gives up leading, and asks clients to go elsewhere until the process ends. A leader without a
     /// successor stays as it is.
     pub(crate) async fn drain(&self) -> Result<(), ChangeRefusal> {
+        if self.replication.read(Consensus::leader) == Some(self.own.member) {
+            // A node that is just taking over has nothing to hand over yet.
+            drop(self.route().await);
+        }
         match self.hand_over(None).await {
             Ok(()) | Err(ChangeRefusal::NotLeader) => {}
             Err(refusal) => return Err(refusal),
@@ -218,6 +222,17 @@ impl Cluster {
         self.replication.change(Consensus::drain);
         self.is_drained.send_replace(true);
         Ok(())
+    }
+
+    /// Waits until any successor would know that writes are paused, or that they are not. False: it did not
+    /// come to that.
+    pub(crate) async fn agree_on_pause(&self, is_paused: bool) -> bool {
+        let agreed = async {
+            while !self.replication.read(|now| now.is_pause_agreed() && now.is_paused() == is_paused) {
+                sleep(TICK).await;
+            }
+        };
+        timeout(LEADER_WAIT_MAX, agreed).await.is_ok()
     }
 
     /// From now on no call is passed on: its answer might come too late.

@@ -1,6 +1,6 @@
 //! What a node says of itself to the others: where it is, and what its own files say about the data.
 
-use crate::{config::Config, ports::listeners::Addresses};
+use crate::{config::Config, os::clock, ports::listeners::Addresses};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::SocketAddr};
 use tollgate_engine::expiry::Retention;
@@ -13,6 +13,9 @@ pub(crate) struct Profile {
     pub(crate) member: u64,
     pub(crate) name: String,
     pub(crate) version: String,
+    /// When its process began, in milliseconds since 1970.
+    #[serde(default)]
+    pub(crate) started_ms: i64,
     pub(crate) peers: Endpoint,
     pub(crate) volt: Endpoint,
     pub(crate) http: Endpoint,
@@ -57,6 +60,7 @@ impl Profile {
             member,
             name: config.cluster.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_string(),
+            started_ms: clock::wall_us() / 1000,
             peers: at(peers),
             volt: at(ports.volt),
             http: at(ports.http),

@@ -40,6 +40,13 @@ pub(super) fn check(shared: &Shared, store: &Store) -> Result<()> {
     }
 }
 
+/// Has the router go by what this node has heard of an operator's pause.
+pub(super) fn follow_pause(shared: &Shared) {
+    if shared.cluster.is_some() {
+        shared.router.pause(shared.replication.read(Consensus::is_paused));
+    }
+}
+
 fn has_newest_schemas(shared: &Shared) -> bool {
     shared.cluster.as_ref().is_none_or(|cluster| cluster.has_newest_schemas())
 }
@@ -64,6 +71,7 @@ impl LeaderDuties {
         };
         if replication.read(Consensus::tenure) == Some(tenure) && !self.shared.router.is_stopping() {
             outcome?;
+            follow_pause(&self.shared);
             replication.change(Consensus::note_serving);
             replication.set_serving(tenure, true);
         }

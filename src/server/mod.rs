@@ -502,6 +502,7 @@ async fn watch_usage(shared: Arc<Shared>) {
     loop {
         every.tick().await;
         check_usage(&shared);
+        leader::follow_pause(&shared);
     }
 }
 

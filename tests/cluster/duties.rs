@@ -4,7 +4,7 @@ use super::{CARDS, load, sql};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask, failovers, report},
-    http, programs, wait,
+    http, line, programs, wait,
 };
 use rdkafka::{
     ClientConfig, Message,
@@ -117,4 +117,26 @@ fn a_producer_and_a_consumer_group_go_on_across_failovers() {
     }
     let cents = i64::from(CARDS) * 100_000 + (failovers * RECORDS) as i64;
     assert_eq!(sql(&cluster.nodes[2], "SELECT SUM(balance) FROM cards"), Some(Value::BigInt(cents)));
+}
+
+#[test]
+fn a_pause_lasts_through_failovers_until_writes_are_resumed() {
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[0]);
+    let body = json!({ "parameters": { "card_id": 1, "amount": 100, "station_id": 4 } }).to_string();
+    let recharge = |node: &Server| {
+        http::post(node.http, "/api/v1/procedures/RechargeCard", "application/json", &body).unwrap()
+    };
+    line::succeed(&mut cluster.nodes[1].connect(), "@Pause", &[]);
+    for _ in 0..2 {
+        cluster.fail_over();
+        let leader = cluster.leader();
+        let refusal = recharge(&cluster.nodes[leader]).body;
+        assert!(refusal.contains("an operator paused it"), "{refusal}");
+        assert_eq!(report(&cluster.nodes[leader]).nodes[0].view.warnings, [""; 0]);
+    }
+    line::succeed(&mut cluster.nodes[2].connect(), "@Resume", &[]);
+    cluster.fail_over();
+    let leader = cluster.leader();
+    assert_eq!(recharge(&cluster.nodes[leader]).status, 200);
 }

@@ -37,6 +37,16 @@ pub struct Beat {
     pub warnings: Vec<String>,
     /// All members, if it is the leader.
     pub members: Vec<u64>,
+    /// The newest that it has heard.
+    pub pause: Pause,
+}
+
+/// An operator's word that writes are paused or resumed. The greater of two is the newer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Pause {
+    pub(super) term: u64,
+    pub(super) number: u64,
+    pub(super) is_on: bool,
 }
 
 /// Why a member should not lead.

@@ -6,7 +6,8 @@
 //!
 //! In reading order: `frame` is what members send; `peer`, what is known of each; `leadership`, when this
 //! node leads and when it gives way; `members`, who joins and leaves; `snapshots`, how far the log is kept;
-//! `digests`, whether the copies are equal; `view`, all of it for others to look at.
+//! `digests`, whether the copies are equal; `pause`, whether writes are paused; `view`, all of it for others
+//! to look at.
 //!
 //! It never knows: addresses, what an entry means, threads, clocks.
 
@@ -14,6 +15,7 @@ mod digests;
 mod frame;
 mod leadership;
 mod members;
+mod pause;
 mod peer;
 mod snapshots;
 mod view;
@@ -30,7 +32,7 @@ use crate::replica::{
 };
 use peer::{Peer, RecentCommits};
 
-pub use frame::{Beat, Digest, Frame, FrameError, Impediment};
+pub use frame::{Beat, Digest, Frame, FrameError, Impediment, Pause};
 pub use leadership::LeaderChange;
 pub use members::ChangeRefusal;
 pub use view::{ClusterView, MemberView, Role};
@@ -160,6 +162,7 @@ pub struct Consensus {
     recovered_index: u64,
     proofs: u64,
     is_applying: bool,
+    pause: Pause,
     /// By what they are about.
     warnings: BTreeMap<&'static str, String>,
     commits: RecentCommits,
@@ -198,6 +201,7 @@ impl Consensus {
             recovered_index,
             proofs: 0,
             is_applying: false,
+            pause: Pause::default(),
             warnings: BTreeMap::new(),
             commits: RecentCommits::at(recovered_index),
             leadership: leadership::LeadershipState::default(),
@@ -219,7 +223,10 @@ impl Consensus {
     pub fn receive(&mut self, from: u64, frame: Frame) -> Result<(), BadCopy> {
         let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
         match frame {
-            Frame::Beat(beat) => peer.hear(beat, self.ticks, self.now.wall_us),
+            Frame::Beat(beat) => {
+                self.pause = self.pause.max(beat.pause);
+                peer.hear(beat, self.ticks, self.now.wall_us);
+            }
             Frame::Digest(digest) => self.compare(from, digest)?,
             Frame::Raft(message) if message.from() != from => {}
             Frame::Raft(message) if message.snapshot().is_some() => self.take_offer(message)?,
@@ -271,6 +278,7 @@ impl Consensus {
             committed_index: self.replica.committed_index(),
             is_receiving: self.snapshots.is_receiving(),
             is_applying: self.is_applying,
+            pause: self.pause,
             warnings: self.warnings.values().cloned().collect(),
             impediment: self.leadership.impediment(),
             members: self.tenure().map_or(Vec::new(), |_| self.replica.members().all()),

@@ -19,7 +19,7 @@ pub(super) fn topology(front: &Front) -> ClusterFacts {
     let host = shared.replication.leadership().other.map_or(shared.host_id, host_id);
     let mut nodes = match &shared.cluster {
         Some(cluster) => cluster.for_clients().into_iter().map(node_of).collect(),
-        None => vec![NodeFacts { host_id: host, ..NodeFacts::default() }],
+        None => vec![NodeFacts { host_id: host, start_ms: shared.started_ms, ..NodeFacts::default() }],
     };
     nodes.sort_by_key(|node| node.host_id);
     let partition =
@@ -39,7 +39,7 @@ pub(super) fn topology(front: &Front) -> ClusterFacts {
 pub(super) fn cluster(front: &Front, local: SocketAddr) -> ClusterFacts {
     let mut cluster = topology(front);
     let own = cluster.nodes.iter_mut().filter(|node| node.host_id == front.shared.host_id);
-    own.for_each(|node| *node = this_node(front, local));
+    own.for_each(|node| *node = NodeFacts { start_ms: node.start_ms, ..this_node(front, local) });
     cluster
 }
 
@@ -56,6 +56,7 @@ fn node_of(profile: Profile) -> NodeFacts {
         internal_port: profile.peers.port,
         build: format!("tollgate-{}", profile.version),
         version: profile.version,
+        start_ms: profile.started_ms,
         state: "RUNNING".to_string(),
         ..NodeFacts::default()
     }

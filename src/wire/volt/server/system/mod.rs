@@ -79,7 +79,7 @@ pub(crate) fn changes_nothing(name: &str, first: Option<&Value>) -> bool {
             (Slow::AdHoc, Some(Value::Varchar(text))) => sql::only_reads(text),
             _ => false,
         },
-        Some(Known::Pause | Known::Resume) => false,
+        Some(Known::Pause(_)) => false,
         _ => true,
     }
 }
@@ -100,6 +100,7 @@ enum Answer {
 enum Slow {
     Statistics(statistics::Request),
     AdHoc,
+    ConfirmPause(bool),
     Quiesce,
     SnapshotSave,
 }
@@ -151,8 +152,10 @@ impl Caller {
             }),
             Known::SystemCatalog => catalog::Selector::read(call.params).map(|s| self.catalog(s)),
             Known::GetPartitionKeys => partition_keys::answer(call.params, self.front.shared.router.ring()),
-            Known::Pause => Ok(operations::pause(&self.front.shared, true)),
-            Known::Resume => Ok(operations::pause(&self.front.shared, false)),
+            Known::Pause(pause) => {
+                operations::pause(&self.front.shared, pause);
+                return Answer::Later(Slow::ConfirmPause(pause));
+            }
             Known::Slow(slow) => return Answer::Later(slow()),
             Known::Refused(why) => Err(SystemError::graceful(format!("{name}: {why}"))),
         };
@@ -221,6 +224,7 @@ impl Slow {
                 let call = Invocation::read(frame).expect("it was read before");
                 ad_hoc::answer(front, call.params, call.query_timeout_ms).await
             }
+            Slow::ConfirmPause(pause) => operations::confirm_pause(&front.shared, pause).await,
             Slow::Quiesce => operations::quiesce(front).await,
             Slow::SnapshotSave => operations::snapshot_save(front).await,
         }
@@ -236,8 +240,7 @@ enum Known {
     SystemInformation,
     SystemCatalog,
     GetPartitionKeys,
-    Pause,
-    Resume,
+    Pause(bool),
     Slow(fn() -> Slow),
     /// VoltDB has it; why it is not here.
     Refused(&'static str),
@@ -261,8 +264,8 @@ const NAMES: [(&str, Known); 26] = [
     ("@AdHocLarge", Known::Slow(|| Slow::AdHoc)),
     ("@Quiesce", Known::Slow(|| Slow::Quiesce)),
     ("@SnapshotSave", Known::Slow(|| Slow::SnapshotSave)),
-    ("@Pause", Known::Pause),
-    ("@Resume", Known::Resume),
+    ("@Pause", Known::Pause(true)),
+    ("@Resume", Known::Pause(false)),
     ("@Explain", Known::Refused(NO_PLANS)),
     ("@ExplainProc", Known::Refused(NO_PLANS)),
     ("@ExplainView", Known::Refused(NO_PLANS)),

@@ -9,11 +9,22 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use tollgate_schema::codec::status::Status;
 
-/// Refuses writes until [`pause`] is asked to admit them again, or the server ends.
-pub(super) fn pause(shared: &Shared, pause: bool) -> ResultTables {
+/// Refuses writes until [`pause`] is asked to admit them again, or all nodes have ended.
+pub(super) fn pause(shared: &Shared, pause: bool) {
     tracing::warn!(pause, "writes are paused or resumed by a client");
+    shared.replication.change(|consensus| consensus.set_paused(pause));
     shared.router.pause(pause);
-    ResultTables::status_ok()
+}
+
+/// The answer to that, once a failover would not undo it.
+pub(super) async fn confirm_pause(shared: &Shared, pause: bool) -> Result<ResultTables, SystemError> {
+    match &shared.cluster {
+        Some(cluster) if !cluster.agree_on_pause(pause).await => {
+            let text = "the outcome is unknown: the other nodes have not confirmed it; please try again";
+            Err(SystemError { status: Status::ResponseUnknown, text: text.to_string() })
+        }
+        _ => Ok(ResultTables::status_ok()),
+    }
 }
 
 /// Waits until everything that was answered, or is on its way to be, is committed and durable: then views of

@@ -37,11 +37,14 @@ struct Told {
 struct Topology {
     coordinator: i32,
     partitions: Vec<PartitionFacts>,
+    /// A node may be back before anybody has missed it. Clients connect to it again only after a push.
+    starts_ms: Vec<i64>,
 }
 
 impl Topology {
     fn of(cluster: &ClusterFacts) -> Topology {
-        Topology { coordinator: cluster.coordinator, partitions: cluster.partitions.clone() }
+        let starts_ms = cluster.nodes.iter().map(|node| node.start_ms).collect();
+        Topology { coordinator: cluster.coordinator, partitions: cluster.partitions.clone(), starts_ms }
     }
 }
 
@@ -115,7 +118,7 @@ impl Told {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::volt::system::facts::Routing;
+    use crate::wire::volt::system::facts::{NodeFacts, Routing};
     use tollgate_schema::codec::{
         frame::{self, Frame},
         response::Response,
@@ -159,6 +162,17 @@ mod tests {
         check(1, "A", &[]);
         check(1, "B", &[HANDLE_PUSH_PROCEDURES]);
         check(0, "B", &[HANDLE_PUSH_TOPOLOGY]);
+    }
+
+    #[test]
+    fn a_restart_that_nobody_noticed_is_pushed() {
+        let mut told = Told { subscribed: true, ..Told::default() };
+        let pushes = [1, 1, 2].map(|start_ms| {
+            let cluster =
+                ClusterFacts { nodes: vec![NodeFacts { start_ms, ..NodeFacts::default() }], ..cluster(0) };
+            handles(&told.news(&cluster, &procedures("A"), &Ring::new(1))).contains(&HANDLE_PUSH_TOPOLOGY)
+        });
+        assert_eq!(pushes, [true, false, true]);
     }
 
     #[test]
