@@ -16,7 +16,6 @@ use super::{
     plan::Plan,
     precondition::Precondition,
     scalar::{Kind, Scalar},
-    walk::set_bits,
 };
 
 /// Whether a condition holds.
@@ -34,28 +33,22 @@ pub struct Judgement(Verdicts);
 
 impl Judgement {
     /// Whether a condition holds.
-    ///
-    /// # Panics
-    /// If the program has no such expression.
     pub fn holds(&self, id: ExpressionId) -> Truth {
-        let (word, bit) = (id.0 as usize / 64, id.0 % 64);
-        let unknown = self.0.unknown.get(word).map_or(0, |unknown| unknown >> bit & 1);
-        match (self.0.holding[word] >> bit & 1, unknown) {
-            (1, _) => Truth::Yes,
-            (_, 1) => Truth::Unknown,
+        match (self.0.holds(id.0), self.0.unknown.binary_search(&id.0)) {
+            (true, _) => Truth::Yes,
+            (_, Ok(_)) => Truth::Unknown,
             _ => Truth::No,
         }
     }
 
     /// How many conditions can't be judged.
     pub fn unknown(&self) -> usize {
-        self.0.unknown.iter().map(|bits| bits.count_ones() as usize).sum()
+        self.0.unknown.len()
     }
 
     /// The conditions that hold, in the order in which they were compiled.
     pub fn hits(&self) -> impl Iterator<Item = ExpressionId> {
-        let words = self.0.holding.iter().enumerate();
-        words.flat_map(|(word, bits)| set_bits(*bits).map(move |bit| ExpressionId((word * 64 + bit) as u32)))
+        self.0.holding.iter().copied().map(ExpressionId)
     }
 }
 
@@ -122,7 +115,7 @@ impl Program {
             _ => None,
         });
         let conditions: Vec<_> = conditions.collect();
-        let index = Index::new(&code, expressions.len(), &conditions);
+        let index = Index::new(&code, &conditions);
         let precondition = Precondition::new(&code, conditions.iter().map(|(_, node)| *node));
         Program { code, texts, expressions, plan, index, precondition }
     }

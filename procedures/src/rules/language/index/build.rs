@@ -23,12 +23,8 @@ const COMPARISONS_FEW: usize = 12;
 type Segments = Vec<(u32, u32)>;
 
 impl Index {
-    /// `conditions`: their places among so many expressions, and what they are.
-    pub(in crate::rules::language) fn new(
-        code: &Code,
-        expressions: usize,
-        conditions: &[(u32, NodeId)],
-    ) -> Index {
+    /// `conditions`: their places among the expressions, ascending, and what they are.
+    pub(in crate::rules::language) fn new(code: &Code, conditions: &[(u32, NodeId)]) -> Index {
         let mut parts: Vec<(u32, Vec<Comparison>)> = Vec::with_capacity(conditions.len());
         for (place, condition) in conditions {
             match cases(code, *condition, false) {
@@ -41,7 +37,7 @@ impl Index {
         }
         if parts.iter().map(|(_, case)| case.len()).sum::<usize>() <= COMPARISONS_FEW {
             let few = conditions.to_vec();
-            return Index { expressions, few, ..Index::default() };
+            return Index { few, ..Index::default() };
         }
         let words = words_for(parts.len());
         let mut counts: FxHashMap<NodeId, usize> = FxHashMap::default();
@@ -76,7 +72,7 @@ impl Index {
         let features = features.collect();
         let mut all_cases = vec![0; words];
         (0..cases.len()).for_each(|case| all_cases[case / 64] |= 1 << (case % 64));
-        Index { expressions, few: Vec::new(), cases, all_cases, others, features }
+        Index { few: Vec::new(), cases, all_cases, others, features }
     }
 }
 

@@ -13,19 +13,8 @@ use smallvec::SmallVec;
 use super::{code::NodeId, evaluate::Scope, walk::set_bits};
 use feature::Feature;
 
-/// A set of cases or of conditions: a bit for each.
-type Bits = SmallVec<[u64; WORDS_INLINE]>;
-
-const WORDS_INLINE: usize = 4;
-
-/// So many times the same word.
-fn repeated(word: u64, count: usize) -> Bits {
-    if count <= WORDS_INLINE {
-        Bits::from_buf_and_len([word; WORDS_INLINE], count)
-    } else {
-        Bits::from_elem(word, count)
-    }
-}
+/// Conditions by their places among the program's expressions, in ascending order. Few of many hold.
+type Conditions = SmallVec<[u32; 24]>;
 
 /// The words of a set of so many cases. Up to a thousand there are few sizes, and code is compiled for each.
 fn words_for(cases: usize) -> usize {
@@ -38,10 +27,9 @@ fn words_for(cases: usize) -> usize {
 
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    /// How many expressions the program has; conditions are known by their places among them.
-    expressions: usize,
     /// Conditions that are evaluated as they are, when there are no others.
     few: Vec<(u32, NodeId)>,
+    /// In the order of their conditions.
     cases: Vec<Case>,
     /// The set of them all.
     all_cases: Vec<u64>,
@@ -61,35 +49,40 @@ struct Case {
 /// For every condition whether it holds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Verdicts {
-    pub(super) holding: Bits,
-    /// Empty if there are none.
-    pub(super) unknown: Bits,
+    pub(super) holding: Conditions,
+    pub(super) unknown: Vec<u32>,
 }
 
 impl Verdicts {
-    fn holds(&self, condition: u32) -> bool {
-        self.holding[condition as usize / 64] >> (condition % 64) & 1 == 1
+    pub(super) fn holds(&self, condition: u32) -> bool {
+        self.holding.binary_search(&condition).is_ok()
     }
 
-    /// `None`: it is unknown.
+    /// `None`: it is unknown. Those that hold are entered in their order.
     #[inline(always)]
     fn enter(&mut self, condition: u32, holds: Option<bool>) {
-        let (word, bit) = (condition as usize / 64, 1 << (condition % 64));
         match holds {
-            Some(true) => self.holding[word] |= bit,
-            Some(false) => {}
-            None => {
-                self.unknown.resize(self.holding.len(), 0);
-                self.unknown[word] |= bit;
-            }
+            Some(true) if self.holding.last() != Some(&condition) => self.holding.push(condition),
+            Some(_) => {}
+            None => self.unknown.push(condition),
         }
+    }
+
+    /// A condition is unknown once, and only if none of its cases holds.
+    #[cold]
+    fn settle_unknown(&mut self) {
+        let mut unknown = std::mem::take(&mut self.unknown);
+        unknown.sort_unstable();
+        unknown.dedup();
+        unknown.retain(|condition| !self.holds(*condition));
+        self.unknown = unknown;
     }
 }
 
 impl Index {
+    #[inline]
     pub(super) fn judge(&self, scope: &Scope<'_>) -> Verdicts {
-        let words = self.expressions.div_ceil(64);
-        let mut verdicts = Verdicts { holding: repeated(0, words), unknown: Bits::new() };
+        let mut verdicts = Verdicts::default();
         for (condition, node) in &self.few {
             verdicts.enter(*condition, scope.truth(*node).ok());
         }
@@ -117,14 +110,16 @@ impl Index {
         if missing.is_empty() {
             self.decide(scope, possible, true, verdicts);
         } else {
-            let mut certain = Bits::from_slice(possible);
+            let mut certain = possible.to_vec();
             missing.iter().for_each(|feature| feature.exclude(&mut certain));
             self.decide(scope, &certain, true, verdicts);
             possible.iter_mut().zip(&certain).for_each(|(possible, certain)| *possible &= !certain);
             self.decide(scope, possible, false, verdicts);
         }
-        let Verdicts { holding, unknown } = verdicts;
-        unknown.iter_mut().zip(holding).for_each(|(unknown, holding)| *unknown &= !*holding);
+        debug_assert!(verdicts.holding.is_sorted());
+        if !verdicts.unknown.is_empty() {
+            verdicts.settle_unknown();
+        }
     }
 
     /// Enters the conditions that a set of cases speaks for: those that hold, as far as no other part is in
