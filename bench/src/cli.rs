@@ -52,6 +52,12 @@ pub(crate) enum Command {
     Cluster(ClusterArgs),
     /// Payments judged by the systems that Tollgate's rules replace: a service over HTTP, engines in process
     Risk(RiskArgs),
+    /// Whole decisions in process on one core, with all that they store, log and answer
+    Decisions {
+        /// Calls that are timed, after as many that fill the windows
+        #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+        calls: u32,
+    },
     /// Published card payments through the rules of the pack `cards`, compared with a count without any
     /// engine
     Cards(CardsArgs),

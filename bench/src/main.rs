@@ -1,13 +1,16 @@
 //! Load generator and comparisons: the same taps judged by Tollgate and by its peers, in one run.
 //!
 //! bench knows the server from the outside only: it starts the binary and speaks the VoltDB protocol to it
-//! through an encoder of its own. The rule engine alone is measured in process, as those beside it are.
+//! through an encoder of its own. Only rules and whole decisions are measured in process, too.
 
 mod cards;
 mod cli;
 mod clock;
 mod cluster;
 mod contenders;
+mod decisions;
+#[path = "../../tests/support/engine.rs"]
+mod engine;
 mod installation;
 mod java;
 mod kafka;
@@ -79,6 +82,10 @@ fn main() -> anyhow::Result<()> {
             publish(&output, "cluster", &figures.iter().collect::<Vec<_>>(), &cluster::text(&figures))
         }
         Command::Risk(args) => run_risk(&args.plan(), &output),
+        Command::Decisions { calls } => {
+            let figures = decisions::run(calls)?;
+            publish(&output, "decisions", &figures.iter().collect::<Vec<_>>(), &report::decisions(&figures))
+        }
         Command::Cards(args) => {
             let runs = cards::run(&args.data()?, &args.tollgate.options())?;
             let lines: Vec<&cards::Run> = runs.iter().collect();

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::Context;
 
+use crate::decisions;
 use crate::kafka;
 use crate::machine;
 use crate::node::memory::Memory;
@@ -16,7 +17,7 @@ use crate::risk;
 use crate::taps::Figures;
 
 /// Sections of the results file, in its order.
-const SECTIONS: [(&str, &str); 9] = [
+const SECTIONS: [(&str, &str); 10] = [
     ("taps", "ValidateEntry beside its peers"),
     ("cluster", "Three nodes beside one"),
     ("limits", "What the machine allows"),
@@ -25,6 +26,7 @@ const SECTIONS: [(&str, &str); 9] = [
     ("snapshot", "Snapshots under load"),
     ("schema", "Changes of the schema under load"),
     ("kafka", "The Kafka port beside Apache Kafka"),
+    ("decisions", "Whole decisions in process"),
     ("risk", "What Tollgate's rules replace"),
 ];
 
@@ -241,6 +243,21 @@ pub(crate) fn risk(figures: &risk::Figures) -> String {
     text
 }
 
+pub(crate) fn decisions(figures: &[decisions::Figure]) -> String {
+    let mut table = Table::new(&["policy", "decisions/s", "rules that hit, each"]);
+    for figure in figures {
+        table.row(vec![
+            figure.policy.clone(),
+            thousands(figure.decisions_per_s),
+            format!("{:.1}", figure.hits),
+        ]);
+    }
+    format!(
+        "{}\nOne partition on one core, without sockets and disk: each call is read and judged, its event and its decision are\nstored, its entry for the log and its answer are written.\n",
+        table.text()
+    )
+}
+
 pub(crate) fn limits(limits: &Limits) -> String {
     let mut table = Table::new(&["write and fdatasync", "p50 ms", "p99 ms", "per second"]);
     for sync in &limits.syncs {
@@ -323,7 +340,7 @@ pub(crate) fn schema(schema: &Schema) -> String {
     let mut table = Table::new(&[
         "change",
         "took s",
-        "transaction ms",
+        "longest hold ms",
         "p50 ms",
         "p99 ms",
         "p99.9 ms",
@@ -334,7 +351,7 @@ pub(crate) fn schema(schema: &Schema) -> String {
         table.row(vec![
             phase.change.clone(),
             format!("{:.2}", phase.change_s),
-            format!("{:.2}", phase.transaction_ms),
+            format!("{:.2}", phase.longest_hold_ms),
             format!("{:.2}", phase.p50_ms),
             format!("{:.2}", phase.p99_ms),
             format!("{:.2}", phase.p999_ms),
@@ -343,11 +360,12 @@ pub(crate) fn schema(schema: &Schema) -> String {
         ]);
     }
     format!(
-        "{}\n{} cards; {} taps a second, {:.0} % of what the node can do. The latencies of a change are of the calls\nfrom its beginning until 0.2 s after its end.\n",
+        "{}\n{} cards; {} taps a second, {:.0} % of what the node can do at first and {:.0} % at the end.\nThe latencies of a change are of the calls from its beginning until 0.2 s after its end.\nA hold is the time for which one step in one partition, or the transaction, keeps calls waiting.\n",
         table.text(),
         thousands(schema.cards as f64),
         thousands(schema.calls_per_s),
-        schema.share * 100.0
+        schema.share * 100.0,
+        schema.final_share * 100.0
     )
 }
 

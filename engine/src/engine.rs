@@ -157,7 +157,7 @@ impl Engine {
         let calls = || batches.iter().flat_map(|batch| batch.calls.iter().map(move |call| (batch, call)));
         let turns =
             calls().map(|(batch, call)| UpcomingCall::of_call(first.get(call.procedure), batch, call));
-        let mut prefetcher = Prefetcher::new(turns, &self.partitions[..]);
+        let mut prefetcher = Prefetcher::new(turns);
         for batch in batches {
             self.running.serve(&batch.sink);
             for call in &batch.calls {

@@ -21,10 +21,14 @@ use tollgate_procedures::{Registry, registry::ProcedureId};
 pub struct ShortProcedures(Vec<AtomicBool>);
 
 impl ShortProcedures {
-    /// The server's own are taken for short until one is not.
+    /// Those whose code is known to end when it is told to are taken for short until one is not: the server's
+    /// own, policies, and those that say that they are bounded.
     pub fn new(registry: &Registry) -> ShortProcedures {
         // As many as there can be: tables that are made while the server runs bring some.
-        let known = registry.procedures().iter().map(|registered| registered.is_own());
+        let known = registry
+            .procedures()
+            .iter()
+            .map(|known| known.is_own() || known.procedure.is_bounded || known.procedure.policy.is_some());
         let all = known.chain(std::iter::repeat(true)).take(usize::from(ProcedureId::MAX) + 1);
         ShortProcedures(all.map(AtomicBool::new).collect())
     }
@@ -226,7 +230,10 @@ mod tests {
         let registry = transit::registry();
         let [own, metro] =
             ["CARDS.insert", "ValidateEntry"].map(|name| registry.find(name).expect("it is there"));
-        (LongCalls::new(Arc::new(ShortProcedures::new(&registry)), 3), own, metro)
+        let short = ShortProcedures::new(&registry);
+        assert!(short.is_short(metro), "or all taps at a new leader would wait for its first one");
+        short.learn(metro, false);
+        (LongCalls::new(Arc::new(short), 3), own, metro)
     }
 
     #[test]
@@ -235,7 +242,7 @@ mod tests {
         let batch = batch(&[Target::Partition(1), Target::Partition(2)], metro, b"x");
         let short = Call { procedure: own, ..batch.calls[0].clone() };
         let elsewhere = Call { procedure: own, ..batch.calls[1].clone() };
-        assert!(long.has_to_wait(&batch.calls[0]), "nobody knows yet how long it takes");
+        assert!(long.has_to_wait(&batch.calls[0]), "its last call took long");
         assert!(!long.has_to_wait(&short));
         assert!(long.take(&batch, &batch.calls[0]));
         assert!(long.has_to_wait(&short) && !long.has_to_wait(&elsewhere));

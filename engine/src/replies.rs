@@ -8,7 +8,10 @@ use super::{
 };
 use rustc_hash::FxHashMap;
 use std::{ops::Range, sync::Arc};
-use tollgate_schema::codec::frame::{self, Frame};
+use tollgate_schema::{
+    codec::frame::{self, Frame},
+    store::prefetch_behind,
+};
 
 /// Replies for any number of connections: response frames, in the order the calls ran, and failures.
 #[derive(Default)]
@@ -38,6 +41,7 @@ impl Replies {
     /// One more frame was appended to `bytes`, for `sink`.
     #[inline]
     pub(crate) fn close_frame(&mut self, sink: &Arc<dyn ReplySink>, received_us: u64) {
+        prefetch_behind(&self.bytes);
         let end = self.bytes.len();
         match self.parts.last_mut() {
             Some(last) if last.arrival.received_us == received_us && Arc::ptr_eq(&last.sink, sink) => {

@@ -58,7 +58,7 @@ pub(crate) fn of_former_table(procedure: &Procedure) -> Procedure {
         Code::Multi(_) => Code::Multi(Box::new(move |_, _, _| refuse())),
     };
     let parameters = procedure.parameters.clone();
-    Procedure { is_bounded: true, ..Procedure::new(&procedure.name, parameters, procedure.kind, code) }
+    Procedure::new(&procedure.name, parameters, procedure.kind, code).bounded()
 }
 
 fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedure {

@@ -103,7 +103,18 @@ pub fn is_null(raw: &RawParam<'_>, to: Type) -> bool {
 }
 
 /// A parameter as a value of its declared type, or the reason why it is none.
+#[inline(always)]
 pub fn value_of(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
+    // Most come as they are declared. The smallest number of each width is no value of it.
+    Ok(match (*raw, to) {
+        (RawParam::TinyInt(number), Type::TinyInt) if number != i8::MIN => Value::TinyInt(number),
+        (RawParam::Integer(number), Type::Integer) if number != i32::MIN => Value::Integer(number),
+        (RawParam::BigInt(number), Type::BigInt) if number != i64::MIN => Value::BigInt(number),
+        _ => converted(raw, to)?,
+    })
+}
+
+fn converted(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
     if is_null(raw, to) {
         return Ok(Value::Null);
     }

@@ -63,7 +63,7 @@ pub struct Procedure {
     /// Its work is bounded by what one call can bring. So it may hold up others for longer before it is
     /// undone and begins again alone: on a busy machine that would happen to any call.
     pub is_bounded: bool,
-    /// Tables whose rows of the partitioning key it looks at, if the key is one integer.
+    /// Tables whose rows of the partitioning key it looks at.
     pub reads_tables: Vec<String>,
     /// What else a call will look at, seen from those rows.
     pub prefetch_hint: Option<Foresee>,
@@ -131,6 +131,13 @@ impl Procedure {
     /// way from memory before it runs: of the first four. Changes no answer, only the time it takes.
     pub fn touching<const N: usize>(mut self, tables: [&str; N]) -> Procedure {
         self.reads_tables = tables.map(str::to_string).to_vec();
+        self
+    }
+
+    /// Promises that a call's work is bounded: see [`Procedure::is_bounded`]. Its first call runs among
+    /// others, too.
+    pub fn bounded(mut self) -> Procedure {
+        self.is_bounded = true;
         self
     }
 

@@ -135,7 +135,7 @@ impl Registry {
         registry.begin_schema(0);
         let own =
             loaders::procedures().into_iter().chain(builtin::procedures()).chain(rules::own_procedures());
-        let own = own.map(|procedure| Procedure { is_bounded: true, ..procedure });
+        let own = own.map(Procedure::bounded);
         for procedure in own.chain(tasks::procedures(&registry.tasks)) {
             registry.add(procedure, Origin::Schema(0)).expect("their names differ");
         }
@@ -189,7 +189,7 @@ impl Registry {
         }
         for table in first..self.catalog.tables.len() as TableId {
             for procedure in defaults::of_table(&self.catalog, table) {
-                self.add(Procedure { is_bounded: true, ..procedure }, Origin::Table)?;
+                self.add(procedure.bounded(), Origin::Table)?;
             }
         }
         for pack in &self.catalog.clone().packs[packs..] {
@@ -321,8 +321,7 @@ impl Registry {
         let tables = 0..catalog.tables.len() as TableId;
         let of_tables = tables.filter(|&table| !catalog.table(table).is_internal());
         let of_tables = of_tables.flat_map(|table| defaults::of_table(catalog, table));
-        let of_tables =
-            of_tables.map(|procedure| (Arc::new(Procedure { is_bounded: true, ..procedure }), Origin::Table));
+        let of_tables = of_tables.map(|procedure| (Arc::new(procedure.bounded()), Origin::Table));
         let mut procedures: BTreeMap<String, (Arc<Procedure>, Origin)> =
             of_tables.map(|(procedure, origin)| (procedure.name.clone(), (procedure, origin))).collect();
         for (pack, compiled) in catalog.packs() {

@@ -140,6 +140,11 @@ impl SchemaChange {
         !self.prepared.is_empty()
     }
 
+    /// Whether the preparation has to begin with frozen views; else [`SchemaChange::follow`] comes first.
+    pub fn needs_views(&self) -> bool {
+        self.prepared.first().is_some_and(|prepared| lock(prepared).needs_views())
+    }
+
     /// Takes in a view of a partition: the first time all its rows, later what differs from the view before.
     /// How many rows that were. The transaction does the rest. `pause`: as in [`Preparation::catch_up`].
     pub fn prepare(
@@ -152,9 +157,9 @@ impl SchemaChange {
         prepared.map_err(|error| error.message(&self.after))
     }
 
-    /// To be run in that partition after its first view, and before its last one: from then on the partition
-    /// remembers which rows are written. Answers 1 if that is enough, 0 if some tables need views until the
-    /// end.
+    /// To be run in that partition once, if there are views then after the first and before the last: from
+    /// then on the partition remembers which rows are written. Answers 1 if that is enough, 0 if some tables
+    /// need views until the end.
     pub fn follow(&self, partition: u16) -> PreparationStep {
         self.step(partition, Step::Follow)
     }
@@ -183,7 +188,10 @@ impl SchemaChange {
 
 impl Task for SchemaChange {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        if stores.iter().any(|store| **store.catalog() != *self.before) {
+        if stores
+            .iter()
+            .any(|store| !Arc::ptr_eq(store.catalog(), &self.before) && **store.catalog() != *self.before)
+        {
             return Err(Abort::Row("the schema was changed meanwhile; please try again".to_string()));
         }
         for (partition, store) in stores.iter_mut().enumerate() {

@@ -113,6 +113,6 @@ pub(crate) fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 3] {
     [
         Procedure::own(run_here),
         Procedure::own_everywhere(run_everywhere),
-        Procedure { is_bounded: true, ..Procedure::own_everywhere(run_short) },
+        Procedure::own_everywhere(run_short).bounded(),
     ]
 }

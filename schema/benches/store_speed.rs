@@ -8,7 +8,7 @@ use tollgate_schema::{
     catalog::TableId,
     ddl, record,
     row::{RowBuf, RowRef, Slot},
-    store::Store,
+    store::{KeyTag, RowPrefetch, Store},
     value::Value,
 };
 
@@ -152,22 +152,17 @@ impl Riders {
         let clock = Clock::start();
         let mut next: VecDeque<(i32, i16)> = VecDeque::new();
         for n in 0..count {
-            while next.len() <= ahead {
-                let tap = (self.random.random_range(0..self.cards), self.random.random_range(1..=STATIONS));
-                next.push_back(tap);
-                if ahead > 0 {
-                    metro.store.prefetch_key(metro.cards, i64::from(tap.0));
-                    metro.store.prefetch_key(metro.taps, i64::from(tap.0));
+            if next.is_empty() {
+                let tap =
+                    |_| (self.random.random_range(0..self.cards), self.random.random_range(1..=STATIONS));
+                next.extend((0..ahead.max(1)).map(tap));
+                let mut prefetch = RowPrefetch::default();
+                for (card_id, _) in next.iter().take(ahead) {
+                    for table in [metro.cards, metro.taps] {
+                        prefetch.add(&metro.store, table, KeyTag::of_integer(i64::from(*card_id)), 4);
+                    }
                 }
-            }
-            if ahead > 0 {
-                let store = &metro.store;
-                let found = |table, at: usize| {
-                    store.prefetch_pointer(store.prefetch_key(table, i64::from(next[at].0)))
-                };
-                store.prefetch_row(found(metro.cards, ahead / 2));
-                store.prefetch_row(found(metro.taps, ahead / 2));
-                store.prefetch_row(store.prefetch_rest(found(metro.taps, ahead / 4)));
+                prefetch.run();
             }
             let (card_id, station_id) = next.pop_front().expect("there is one more");
             self.time_us += self.step_us;

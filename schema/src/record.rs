@@ -65,6 +65,7 @@ pub fn encode_row(
 }
 
 /// Checks a value and appends it to the part of the row it belongs to.
+#[inline(always)]
 pub(crate) fn encode(
     table: &TableDef,
     column: &ColumnDef,
@@ -116,6 +117,7 @@ fn is_of_type(value: &Value, column_type: Type) -> bool {
 }
 
 /// Appends a value that is of the column's type, or NULL.
+#[inline(always)]
 pub(crate) fn write(value: &Value, column_type: Type, fixed: &mut Vec<u8>, tail: &mut Vec<u8>) {
     match value {
         Value::Null => write_null(column_type, fixed, tail),

@@ -152,7 +152,7 @@ impl Layout {
 impl<'a> RowRef<'a> {
     /// The integer or timestamp of `width` bytes at `offset` of the fixed part, sign-extended. A NULL is its
     /// type's smallest value.
-    #[inline]
+    #[inline(always)]
     pub fn integer(&self, offset: usize, width: usize) -> i64 {
         let bytes = &self.fixed[offset..offset + width];
         match width {

@@ -3,12 +3,13 @@
 
 use super::{
     CallError,
-    own::{self, Calls},
+    own::Calls,
     router::{CallRouter, Refusal},
 };
 use crate::{
     node::{
         executors::{Executors, FREEZE_MAX},
+        mailbox::RunOn,
         memory_provider::MemoryProvider,
         replication::Replication,
     },
@@ -19,7 +20,10 @@ use crate::{
     },
 };
 use parking_lot::Mutex;
-use std::sync::{Arc, Weak};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::sync::oneshot;
 use tollgate_engine::{
     call::PartitionId,
@@ -131,9 +135,12 @@ impl SchemaChanges {
         let plan = move || planner.plan(&wanted).map(|plan| (plan, planner));
         let (Plan { mut change, next, is_prepared, warnings }, planner) = beside(plan).await??;
         let registry = self.router.registry();
-        let mut rows_left = 0;
-        if is_prepared {
-            (rows_left, change) = self.catch_up(&registry, planner, change).await?;
+        let (mut rows_left, hold) = (0, LongestHold::default());
+        if change.needs_views() {
+            (rows_left, change) = self.catch_up(planner, change, &hold).await?;
+        } else if is_prepared {
+            self.run_steps(&hold, |partition| change.follow(partition)).await?;
+            rows_left = self.take_in_written(&change, &hold).await?;
         }
         // What another leader wrote meanwhile may be missing from the preparation.
         if self.replication.leadership().tenure != tenure {
@@ -141,10 +148,11 @@ impl SchemaChanges {
         }
         let planned = clock::now();
         self.router.shared_registry().prepare(next);
-        Self::run(Calls::new(&self.router), &registry, change).await?;
+        Self::run(Calls::new(&self.router), &registry, hold.of(change)).await?;
         tracing::info!(
             prepared_ms = (planned - began).as_millis() as u64,
             transaction_us = planned.elapsed().as_micros() as u64,
+            longest_hold_us = hold.0.lock().as_micros() as u64,
             rows_left,
             "the schema was changed"
         );
@@ -161,50 +169,58 @@ impl SchemaChanges {
     /// is short. How many rows that are.
     async fn catch_up(
         &self,
-        registry: &Registry,
         planner: Planner,
         mut change: SchemaChange,
+        hold: &LongestHold,
     ) -> Result<(usize, SchemaChange), SchemaRefusal> {
-        let partitions = planner.partitions;
         let rounds = move || {
             let mut throttle = Throttle::without_rests();
             planner.take_in_rounds(&mut change, 1, &mut || throttle.step()).map(|_| (planner, change))
         };
         let (planner, mut change) = beside(rounds).await??;
-        let mut follows_all = true;
-        for partition in 0..partitions {
-            follows_all &= self.run_step(registry, partition, change.follow(partition)).await? == 1;
-        }
+        let follows = self.run_steps(hold, |partition| change.follow(partition)).await?;
+        let follows_all = follows.iter().all(|&answer| answer == 1);
         let last_views = move || planner.take_in_round(&mut change, &mut || ()).map(|rows| (rows, change));
         let (rows_by_views, change) = on_thread(last_views).await??;
-        let mut backlogs = vec![Backlog::default(); usize::from(partitions)];
-        let mut rows_left = 0;
-        for _ in 0..STEPS_MAX {
-            rows_left = 0;
-            for (partition, backlog) in (0..).zip(&mut backlogs) {
-                let step = change.take_in_written(partition, backlog.next_step());
-                let left = self.run_step(registry, partition, step).await?;
-                backlog.after_step(left);
-                rows_left += left;
-            }
-            if rows_left <= ROWS_PER_STEP {
-                break;
-            }
-        }
+        let rows_left = self.take_in_written(&change, hold).await?;
         Ok((rows_left + if follows_all { 0 } else { rows_by_views }, change))
     }
 
-    /// Does a part of a preparation that is short, inside a partition, between its calls.
-    async fn run_step(
+    /// Has the partitions take in the rows that they remember, step by step. How many are left.
+    async fn take_in_written(&self, change: &SchemaChange, hold: &LongestHold) -> Result<usize, CallError> {
+        let mut backlogs = vec![Backlog::default(); usize::from(self.router.ring().partitions())];
+        let (mut fewest, mut futile_steps) = (usize::MAX, 0);
+        loop {
+            let step = |partition| change.take_in_written(partition, backlogs[usize::from(partition)].step);
+            let left = self.run_steps(hold, step).await?;
+            backlogs.iter_mut().zip(&left).for_each(|(backlog, &left)| backlog.after_step(left));
+            let left = left.iter().sum();
+            (fewest, futile_steps) = if left < fewest { (left, 0) } else { (fewest, futile_steps + 1) };
+            if left <= ROWS_PER_STEP || futile_steps == FUTILE_STEPS_MAX {
+                return Ok(left);
+            }
+        }
+    }
+
+    /// Does a short part of the preparation inside each partition, between its calls. All go at once: the
+    /// sooner a partition has its next step, the fewer rows were written since.
+    async fn run_steps(
         &self,
-        registry: &Registry,
-        partition: PartitionId,
-        step: PreparationStep,
-    ) -> Result<usize, SchemaRefusal> {
-        let ticket = registry.tasks().put(step);
-        let call = RunTaskInPartition { number: ticket.number() };
-        let answer = own::call(&self.router, Some(partition), call).await?;
-        Ok(answer.first().map_or(0, |rows| *rows as usize))
+        hold: &LongestHold,
+        step: impl Fn(PartitionId) -> PreparationStep,
+    ) -> Result<Vec<usize>, CallError> {
+        let (registry, mut calls, mut steps) = (self.router.registry(), Calls::new(&self.router), Vec::new());
+        for partition in 0..self.router.ring().partitions() {
+            let ticket = registry.tasks().put(hold.of(step(partition)));
+            steps
+                .push((calls.add(Some(partition), &RunTaskInPartition { number: ticket.number() })?, ticket));
+        }
+        // A step waits for no log. On the net thread one would follow the other, and nobody would read a
+        // socket.
+        tokio::task::yield_now().await;
+        let mut answers = calls.submit(RunOn::Owner).await?.answers().await?;
+        let rows = |(place, _)| answers.take(place).map(|rows: Vec<i64>| rows[0] as usize);
+        steps.into_iter().map(rows).collect()
     }
 
     /// Brings into the data what the server's schemas declare and it does not have yet. Nobody else calls
@@ -311,7 +327,7 @@ impl Planner {
         let next = Arc::new(self.registry.over(change.after().clone()));
         self.users.iter().try_for_each(|user| user.check(&next)).map_err(SchemaRefusal::User)?;
         let is_prepared = change.begin_preparation(self.partitions);
-        if is_prepared {
+        if change.needs_views() {
             self.prepare(&mut change)?;
         }
         Ok(Plan { change, next, is_prepared, warnings })
@@ -396,35 +412,63 @@ fn is_another_worth_it(rows: usize, rows_before: usize, factor: usize) -> bool {
 /// So few rows may be left to the transaction, which takes a microsecond or more for each.
 const ROWS_LEFT: usize = 200;
 
-/// Each step makes a partition's list so much shorter, which its calls wait a millisecond or two for.
-const ROWS_PER_STEP: usize = 2000;
+/// The smallest step, which a partition's calls wait half a millisecond for.
+const ROWS_PER_STEP: usize = 500;
 
-/// Partitions take in what was written so many times before the transaction does the rest, however much that
-/// is: some rows can only be taken in together.
-const STEPS_MAX: usize = 1000;
+/// After so many steps in a row that have gained nothing the transaction does the rest, however much that is:
+/// some rows can only be taken in together.
+const FUTILE_STEPS_MAX: usize = 1000;
 
 /// The written rows that a partition has not taken in yet.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Backlog {
     /// After the last step.
-    left: Option<usize>,
-    /// Between the last two steps.
-    written: usize,
+    left: usize,
+    /// How many the next one takes.
+    step: usize,
+}
+
+impl Default for Backlog {
+    fn default() -> Backlog {
+        Backlog { left: usize::MAX, step: ROWS_PER_STEP }
+    }
 }
 
 impl Backlog {
-    /// A step waits in the queue of calls, so a node that is overloaded writes many rows between two. Steps
-    /// of a fixed size would never catch up there, and leave it all to the transaction.
-    fn next_step(self) -> usize {
-        self.written + self.written / 2 + ROWS_PER_STEP
-    }
-
+    /// A step waits in the queue of calls, so an overloaded node writes many rows between two, and steps of a
+    /// fixed size would never catch up. They grow while they gain little, but slowly: one stall of the disk
+    /// must not be followed by a step that is as long.
     fn after_step(&mut self, left: usize) {
-        let before = self.left.replace(left);
-        // A list that has become empty does not tell how long it was.
-        if let (Some(before), 1..) = (before, left) {
-            self.written = (left + self.next_step()).saturating_sub(before).min(before.max(left));
-        }
+        let gained = std::mem::replace(&mut self.left, left).saturating_sub(left);
+        self.step = match left > 0 && gained < self.step / 4 {
+            true => self.step.saturating_add(self.step / 8),
+            false => ROWS_PER_STEP.max(self.step - self.step / 16),
+        };
+    }
+}
+
+/// The longest time for which one task of a change has kept calls from their partitions.
+#[derive(Clone, Default)]
+struct LongestHold(Arc<Mutex<Duration>>);
+
+impl LongestHold {
+    fn of<T>(&self, task: T) -> TimedTask<T> {
+        TimedTask { task, hold: self.clone() }
+    }
+}
+
+struct TimedTask<T> {
+    task: T,
+    hold: LongestHold,
+}
+
+impl<T: Task> Task for TimedTask<T> {
+    fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
+        let began = clock::now();
+        let outcome = self.task.run(stores);
+        let mut longest = self.hold.0.lock();
+        *longest = began.elapsed().max(*longest);
+        outcome
     }
 }
 
@@ -459,14 +503,21 @@ mod tests {
     fn steps_catch_up_however_much_is_written_between_them() {
         for written in [0, 500, 50_000] {
             let (mut backlog, mut left) = (Backlog::default(), 300_000_usize);
-            let has_caught_up = (0..STEPS_MAX).any(|_| {
-                assert!(backlog.next_step() <= 2 * written + ROWS_PER_STEP);
-                left = (left + written).saturating_sub(backlog.next_step());
+            let has_caught_up = (0..5 * FUTILE_STEPS_MAX).any(|_| {
+                assert!(backlog.step <= 2 * written + ROWS_PER_STEP);
+                left = (left + written).saturating_sub(backlog.step);
                 backlog.after_step(left);
                 left == 0
             });
             assert!(has_caught_up, "{left} are left at {written} between two steps");
         }
+    }
+
+    #[test]
+    fn one_stall_makes_no_long_step() {
+        let mut backlog = Backlog::default();
+        [10_000, 9_700, 60_000].into_iter().for_each(|left| backlog.after_step(left));
+        assert!(backlog.step < 2 * ROWS_PER_STEP);
     }
 
     #[test]

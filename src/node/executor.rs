@@ -278,6 +278,7 @@ impl Executor {
         if self.gathered.is_empty() {
             return;
         }
+        self.context.watchdog.wake();
         let mut batches = std::mem::take(&mut self.gathered);
         mailbox.room.add_permits(std::mem::take(&mut self.taken));
         let now_us = clock::wall_us();

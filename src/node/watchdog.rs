@@ -2,7 +2,7 @@
 //! begins again alone; one that runs alone is ended at its limit. Says whose call it is, and what can't be
 //! ended.
 //!
-//! Runs on: a thread of its own, a hundred times a second.
+//! Runs on: a thread of its own, a hundred times a second while calls come.
 
 use super::thread::join;
 use crate::{
@@ -15,8 +15,11 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use serde::Serialize;
 use std::{
-    sync::Arc,
-    thread::JoinHandle,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread::{JoinHandle, Thread},
     time::{Duration, Instant},
 };
 use tollgate_engine::{
@@ -35,6 +38,9 @@ pub struct Watchdog {
     limits: FxHashMap<String, Option<Duration>>,
     watched: Mutex<Vec<Watched>>,
     stop: Stop,
+    /// Calls have come since the last look.
+    has_work: AtomicBool,
+    thread: OnceLock<Thread>,
 }
 
 struct Watched {
@@ -79,6 +85,8 @@ pub struct LongCall {
 
 /// How often it looks.
 const LOOK_EVERY: Duration = Duration::from_millis(limits::SHORT_CALL_MAX_MS);
+/// The same on an idle node, unless it is woken.
+const IDLE_LOOK_EVERY: Duration = Duration::from_millis(250);
 /// A call that runs among others holds them up no longer than that: the next look ends it.
 const MAKES_WAY_AFTER: Duration = LOOK_EVERY;
 /// The same for a procedure whose work is bounded. It takes so long only where the machine has no time for
@@ -107,7 +115,8 @@ impl Watchdog {
         }
         drop(known);
         let limit = limit(config.time_limit_ms);
-        Ok(Watchdog { registry, limit, limits, watched: Mutex::default(), stop: Stop::default() })
+        let (watched, stop, has_work, thread) = Default::default();
+        Ok(Watchdog { registry, limit, limits, watched, stop, has_work, thread })
     }
 
     fn limit_of(&self, procedure: &Procedure) -> Option<Duration> {
@@ -117,14 +126,32 @@ impl Watchdog {
     /// Calls that run there are looked after, until nobody else knows the place.
     pub(crate) fn watch(&self, running: &Arc<Running>) {
         self.watched.lock().push(Watched { running: running.clone(), seen: None });
+        self.wake();
+    }
+
+    /// Calls are about to run.
+    pub(crate) fn wake(&self) {
+        if !self.has_work.load(Ordering::Relaxed) {
+            self.has_work.store(true, Ordering::Relaxed);
+            self.thread.get().into_iter().for_each(Thread::unpark);
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.has_work.swap(false, Ordering::Relaxed)
+            && self.watched.lock().iter().all(|place| place.seen.is_none())
     }
 
     /// Looks until it is told to stop.
     pub(crate) fn start(self: &Arc<Watchdog>) -> Result<WatchdogThread> {
         let watchdog = self.clone();
         let work = move || {
+            watchdog.thread.get_or_init(std::thread::current);
             while !watchdog.stop.wait_until(clock::now() + LOOK_EVERY) {
                 watchdog.look(clock::now());
+                if watchdog.is_idle() {
+                    std::thread::park_timeout(IDLE_LOOK_EVERY);
+                }
             }
             // Executors wait for the partitions of long calls before they end.
             let give_up = clock::now() + ENDS_WITHIN;
@@ -264,6 +291,7 @@ impl WatchdogThread {
     /// Ends the calls that run alone. [`WatchdogThread::stop`] waits for that.
     pub(crate) fn ask_to_stop(&self) {
         self.watchdog.stop.stop();
+        self.thread.thread().unpark();
     }
 
     pub(crate) fn stop(self, deadline: Instant) {
@@ -309,7 +337,7 @@ mod tests {
         let after = |name| make_way_after(&registry.get(registry.find(name).expect("it is there")).procedure);
         assert_eq!(after(LogAppend::NAME), BOUNDED_MAKES_WAY_AFTER);
         assert_eq!(after("CARDS.insert"), BOUNDED_MAKES_WAY_AFTER);
-        assert_eq!(after("ValidateEntry"), MAKES_WAY_AFTER);
+        assert_eq!(after("ValidateEntry"), BOUNDED_MAKES_WAY_AFTER);
         assert_eq!(after(RunTaskInPartition::NAME), MAKES_WAY_AFTER);
     }
 

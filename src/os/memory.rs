@@ -107,6 +107,8 @@ pub(crate) struct MemoryThread {
 
 /// How often the thread looks how far allocations have come.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The same while the node is idle and has all that it wants.
+const IDLE_LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Asked for in one go: a huge page.
 const STEP_BYTES: usize = 2 << 20;
 
@@ -215,13 +217,14 @@ struct Frontier {
 impl Frontier {
     fn run(&mut self, stopped: &Receiver<()>, activity: impl Fn() -> u64) {
         lower_priority();
-        let mut before = activity();
-        while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(LOOK_EVERY) {
+        let (mut before, mut pause) = (activity(), LOOK_EVERY);
+        while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(pause) {
             let highest = HIGHEST.load(Ordering::Relaxed);
             let target = target(self.first, highest, self.ahead_bytes);
             self.done = self.done.max(highest) & !(STEP_BYTES - 1);
             let now = activity();
             let steps = steps(self.done.saturating_sub(highest), target - highest, now == before);
+            pause = if steps == 0 && now == before { IDLE_LOOK_EVERY } else { LOOK_EVERY };
             before = now;
             if steps > 0 {
                 let bytes = self.room_bytes().min(steps * STEP_BYTES);

@@ -18,7 +18,7 @@ pub(crate) fn leading(registry: &Arc<Registry>, partitions: u16) -> Engine {
     let empty = || PartitionState::empty(Store::new(registry.catalog().clone()));
     let places = (0..partitions).map(|id| Some(Partition::new(id, empty(), Arc::default()))).collect();
     let mut engine = Engine::new(Arc::new(registry.clone().into()), Arc::new(Ring::new(partitions)), places);
-    engine.hear(&LogEvent::TenureStart(Tenure(1))).unwrap();
+    engine.hear(&LogEvent::TenureStart(Tenure(1))).expect("a tenure brings no entry");
     engine
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct ManualLog {
 
 impl ManualLog {
     pub(crate) fn answer(&mut self, engine: &mut Engine) {
-        self.due.drain(..).for_each(|event| engine.hear(&event).unwrap());
+        self.due.drain(..).for_each(|event| engine.hear(&event).expect("the entries are its own"));
     }
 
     /// Everything that is under way is done.

@@ -22,7 +22,7 @@ const CRATES: [(&str, &str, &[&str]); 8] = [
             "tollgate-schema-macros",
         ],
     ),
-    ("bench", "bench", &["tollgate-procedures", "tollgate-schema"]),
+    ("bench", "bench", &["tollgate-cluster", "tollgate-engine", "tollgate-procedures", "tollgate-schema"]),
     ("xtask", "xtask", &[]),
 ];
 

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -26,8 +27,16 @@ pub(crate) fn find_binary(candidates: &[PathBuf]) -> Option<PathBuf> {
 }
 
 /// A loopback port nobody listens on right now.
+/// It is below those that the system gives to outgoing connections, so none takes it while its server
+/// restarts.
 pub(crate) fn free_port() -> anyhow::Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let next =
+        |_| (22_000 + (std::process::id() * 64 + TRIED.fetch_add(1, Ordering::Relaxed)) % 10_000) as u16;
+    (0..10_000)
+        .map(next)
+        .find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok())
+        .context("no port is free")
 }
 
 /// Runs a program to its end and returns what it printed; if it fails, the error has its last words.

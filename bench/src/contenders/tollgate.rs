@@ -164,12 +164,12 @@ impl Tollgate {
         answered.tally.first_failure.map_or(Ok(()), |failure| bail!("{path}: {failure}"))
     }
 
-    /// How long the transaction of the last schema change took, in ms, by the node's own log.
-    pub(crate) fn schema_transaction_ms(&self) -> anyhow::Result<f64> {
+    /// The longest that the last schema change has held up calls, in ms, by the node's own log.
+    pub(crate) fn schema_hold_ms(&self) -> anyhow::Result<f64> {
         let log = self.server.output();
-        let (_, after) = log.rsplit_once("transaction_us=").context("the log tells of no schema change")?;
+        let (_, after) = log.rsplit_once("longest_hold_us=").context("the log tells of no schema change")?;
         let number = after.split_whitespace().next().unwrap_or_default();
-        let microseconds: f64 = number.parse().with_context(|| format!("transaction_us={number}"))?;
+        let microseconds: f64 = number.parse().with_context(|| format!("longest_hold_us={number}"))?;
         Ok(microseconds / 1e3)
     }
 

@@ -22,6 +22,8 @@ pub(crate) struct Schema {
     pub(crate) calls_per_s: f64,
     /// Of what the node can do.
     pub(crate) share: f64,
+    /// The same after the last phase: histories have grown by then, and more cards are empty.
+    pub(crate) final_share: f64,
     pub(crate) phases: Vec<Phase>,
 }
 
@@ -35,9 +37,9 @@ pub(crate) struct Phase {
     pub(crate) max_ms: f64,
     /// How long the change took.
     pub(crate) change_s: f64,
-    /// How long its transaction took, which all calls wait for. What else slows them down while it is
-    /// prepared is in the latencies, together with all that the machine does to them.
-    pub(crate) transaction_ms: f64,
+    /// The longest of its steps and its transaction, which calls wait for. What else slows them down while it
+    /// is prepared is in the latencies, together with all that the machine does to them.
+    pub(crate) longest_hold_ms: f64,
     /// How late the generator itself woke up at worst.
     pub(crate) generator_late_ms: f64,
 }
@@ -111,10 +113,12 @@ pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options
             p999_ms: load.tally.latency_ms(0.999),
             max_ms: load.tally.max_latency_ms(),
             change_s,
-            transaction_ms: if change == Change::None { 0.0 } else { node.schema_transaction_ms()? },
+            longest_hold_ms: if change == Change::None { 0.0 } else { node.schema_hold_ms()? },
             generator_late_ms: load.latest_wake_ns as f64 / 1e6,
         });
     }
+    let final_share =
+        open.calls_per_s / history::saturate(&plan, &mut stream, &mut connections)?.per_second();
     let cards = history.population.len() as u64;
-    Ok(Schema { name: "schema", cards, calls_per_s: open.calls_per_s.round(), share, phases })
+    Ok(Schema { name: "schema", cards, calls_per_s: open.calls_per_s.round(), share, final_share, phases })
 }

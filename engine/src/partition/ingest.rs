@@ -133,7 +133,7 @@ impl Partition {
             IngestCall::Parameters(parameters) => UpcomingCall::in_partition(registered, id, parameters),
             IngestCall::Unreadable(_) => UpcomingCall::in_partition(registered, id, &[]),
         });
-        let mut prefetcher = Prefetcher::new(turns, &self.store);
+        let mut prefetcher = Prefetcher::new(turns);
         for record in records {
             prefetcher.advance(&self.store);
             let reason = match record.call {

@@ -205,7 +205,7 @@ impl Policy {
             Ok(())
         };
         let procedure = Procedure::new(&name, parameters, Kind::Multi, Code::Multi(Box::new(code)));
-        Some(Procedure { is_bounded: true, ..procedure })
+        Some(procedure.bounded())
     }
 
     /// Whether the event is in that partition, and has the label now.

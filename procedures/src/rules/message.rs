@@ -33,8 +33,9 @@ pub fn read(
     out: &mut Vec<u8>,
 ) -> Result<(), MessageError> {
     let malformed = |error: serde_json::Error| MessageError::Malformed(error.to_string());
-    let mut objects =
-        Objects { root: serde_json::from_slice(message).map_err(malformed)?, inner: Vec::new() };
+    // Of bytes the parser would check each string by itself, but it says where they are no text.
+    let root = str::from_utf8(message).map_or_else(|_| serde_json::from_slice(message), serde_json::from_str);
+    let mut objects = Objects { root: root.map_err(malformed)?, inner: Vec::new() };
     let mut writer = ParamWriter::new(out);
     for (input, parameter) in inputs.iter().zip(parameters) {
         let refused = |reason| MessageError::Member { member: input.member(), reason };
@@ -135,7 +136,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut members = Vec::new();
+                let mut members = Vec::with_capacity(16);
                 while let Some((Name(name), value)) = map.next_entry()? {
                     members.push((name, value));
                 }

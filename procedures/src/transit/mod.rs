@@ -38,10 +38,12 @@ pub fn pack() -> PackDef {
 pub fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::single("ValidateEntry", TAP, validate_entry::validate_entry)
+            .bounded()
             .touching(["cards", "card_events"])
             .foreseeing(validate_entry::prefetch_hint),
-        Procedure::single("ProcessExit", TAP, process_exit::process_exit).touching(["card_events"]),
+        Procedure::single("ProcessExit", TAP, process_exit::process_exit).bounded().touching(["card_events"]),
         Procedure::single("RechargeCard", ["card_id", "amount", "station_id"], recharge_card::recharge_card)
+            .bounded()
             .touching(["cards"])
             .foreseeing(recharge_card::prefetch_hint),
     ]

@@ -234,6 +234,7 @@ impl<'a> ParamWriter<'a> {
     }
 
     /// NULL without a type.
+    #[inline]
     pub fn put_null(&mut self) -> &mut Self {
         self.put(code::NULL, [])
     }
@@ -244,18 +245,22 @@ impl<'a> ParamWriter<'a> {
         self.put(code::OMITTED, [])
     }
 
+    #[inline]
     pub fn put_i8(&mut self, v: i8) -> &mut Self {
         self.put(code::TINYINT, v.to_be_bytes())
     }
 
+    #[inline]
     pub fn put_i16(&mut self, v: i16) -> &mut Self {
         self.put(code::SMALLINT, v.to_be_bytes())
     }
 
+    #[inline]
     pub fn put_i32(&mut self, v: i32) -> &mut Self {
         self.put(code::INTEGER, v.to_be_bytes())
     }
 
+    #[inline]
     pub fn put_i64(&mut self, v: i64) -> &mut Self {
         self.put(code::BIGINT, v.to_be_bytes())
     }
@@ -269,16 +274,19 @@ impl<'a> ParamWriter<'a> {
     }
 
     /// Microseconds since 1970-01-01 UTC.
+    #[inline]
     pub fn put_timestamp(&mut self, micros: i64) -> &mut Self {
         self.put(code::TIMESTAMP, micros.to_be_bytes())
     }
 
+    #[inline]
     pub fn put_str(&mut self, v: &str) -> &mut Self {
         self.put(code::STRING, []);
         value::put_bytes(self.out, v.as_bytes());
         self
     }
 
+    #[inline]
     pub fn put_bytes(&mut self, v: &[u8]) -> &mut Self {
         self.put(code::VARBINARY, []);
         value::put_bytes(self.out, v);

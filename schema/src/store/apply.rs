@@ -1,19 +1,16 @@
 //! Applying committed effects: a follower's way, and recovery's.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     EffectError, Malformed, RowId, Store,
     effect::{self, Effect},
-    id_table::integer_tag,
-    prefetch::prefetch_line,
+    prefetch::RowPrefetch,
 };
 use crate::{catalog::TableId, ddl, row::RowRef};
 
-/// How many effects before its turn the place of an effect's key is asked for, and then its row: each takes
-/// about as long as memory takes to answer.
-const AHEAD_OF_KEY: usize = 12;
-const AHEAD_OF_ROW: usize = 6;
+/// Effects whose rows are asked for together: a call mostly has two.
+const GROUP: usize = 2 * RowPrefetch::KEYS;
 
 impl Store {
     /// Applies effects that are committed. After an error a part of them is applied, and the store is to be
@@ -29,79 +26,48 @@ impl Store {
         result
     }
 
-    /// Runs ahead of itself: what an effect will look at is asked for while those before it are applied.
     fn apply_all(&mut self, effects: &[u8]) -> Result<(), EffectError> {
-        let mut shapes = self.shapes.clone();
-        let mut ahead = VecDeque::with_capacity(AHEAD_OF_KEY + 1);
+        let mut group = Vec::with_capacity(GROUP);
         let mut rest = effects;
-        loop {
+        while !rest.is_empty() {
             let at = effects.len() - rest.len();
             let malformed = |reason| EffectError::Malformed { at, reason };
             if let Some((timestamp_us, ddl, after)) = effect::split_catalog(rest).map_err(malformed)? {
                 // What comes before it is of the catalogue before.
-                ahead.drain(..).try_for_each(|(at, effect)| self.apply_one(at, effect))?;
+                self.apply_group(&mut group)?;
                 let catalog = ddl::parse(ddl).map_err(|_| malformed(Malformed::Catalog))?;
                 self.change_catalog(&Arc::new(catalog), timestamp_us)
                     .map_err(|error| EffectError::CatalogChange { at, error })?;
-                (shapes, rest) = (self.shapes.clone(), after);
+                rest = after;
                 continue;
             }
-            let next = match rest.is_empty() {
-                true => None,
-                false => Some(effect::split(&shapes, rest)),
-            };
-            match next {
-                Some(Ok((effect, after))) => {
-                    self.prefetch_key_of(effect);
-                    ahead.push_back((at, effect));
+            match effect::split(&self.shapes, rest) {
+                Ok((effect, after)) => {
+                    group.push((at, effect));
                     rest = after;
-                    if ahead.len() <= AHEAD_OF_KEY {
-                        continue;
-                    }
                 }
-                Some(Err(reason)) => {
-                    // What comes before it is applied first.
-                    ahead.drain(..).try_for_each(|(at, effect)| self.apply_one(at, effect))?;
-                    return Err(EffectError::Malformed { at, reason });
-                }
-                None if ahead.is_empty() => return Ok(()),
-                None => {}
+                // The first error counts, which may be one of the effects before.
+                Err(reason) => return self.apply_group(&mut group).and(Err(malformed(reason))),
             }
-            if let Some((_, effect)) = ahead.get(AHEAD_OF_ROW) {
-                self.prefetch_row_of(*effect);
+            if group.len() == GROUP {
+                self.apply_group(&mut group)?;
             }
-            let (at, effect) = ahead.pop_front().expect("it is not empty");
-            self.apply_one(at, effect)?;
         }
+        self.apply_group(&mut group)
     }
 
-    /// Asks for where the key of the effect's row is looked for.
-    #[inline]
-    fn prefetch_key_of(&self, effect: Effect<'_>) {
-        let (Effect::Put { table, row: RowRef { fixed, .. } } | Effect::PutFixed { table, fixed }) = effect
-        else {
-            return;
-        };
-        if let Some((ids, keying)) = self.ids_of(table)
-            && let Some(key) = keying.integer(RowRef { fixed, tail: &[] })
-            && let Some(address) = ids.address(integer_tag(key))
-        {
-            prefetch_line(address);
+    /// Empties the group: effects, each with where it stands in its block.
+    fn apply_group(&mut self, group: &mut Vec<(usize, Effect<'_>)>) -> Result<(), EffectError> {
+        let mut prefetch = RowPrefetch::default();
+        for (_, effect) in group.iter() {
+            if let Effect::Put { table, row: RowRef { fixed, .. } } | Effect::PutFixed { table, fixed } =
+                effect
+            {
+                prefetch.add_row(self, *table, fixed);
+            }
         }
-    }
-
-    /// Asks for the row itself, or the newest rows of its key.
-    #[inline]
-    fn prefetch_row_of(&self, effect: Effect<'_>) {
-        let (Effect::Put { table, row: RowRef { fixed, .. } } | Effect::PutFixed { table, fixed }) = effect
-        else {
-            return;
-        };
-        if let Some((_, keying)) = self.ids_of(table)
-            && let Some(key) = keying.integer(RowRef { fixed, tail: &[] })
-        {
-            self.prefetch_row(self.prefetch_pointer(self.prefetch_key(table, key)));
-        }
+        prefetch.run();
+        group.drain(..).try_for_each(|(at, effect)| self.apply_one(at, effect))
     }
 
     #[inline]

@@ -37,6 +37,9 @@ const PAGES_MAX: u32 = 1 << PAGE_BITS;
 /// Most walks over a history end within so many rows.
 pub(crate) const FEW_ROWS: usize = 4;
 
+/// Bytes of a cache line.
+const LINE: usize = 64;
+
 /// Beyond so many lines the header is worth waiting for.
 const PREFETCH_LINES_MAX: usize = 8;
 
@@ -113,14 +116,14 @@ impl ChunkPages {
     }
 
     /// The bytes of a chunk.
-    #[inline]
+    #[inline(always)]
     fn bytes(&self, id: ChunkId) -> &[u8] {
         let class = &self.classes[id.class()];
         let at = id.place() * class.size;
         &class.pages.page(id.page())[at..at + class.size]
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn chunk(&self, id: ChunkId) -> Chunk<'_> {
         let bytes = self.bytes(id);
         let older = ChunkId(u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
@@ -153,7 +156,7 @@ impl ChunkPages {
     }
 
     /// The row whose stored form this is.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn row<'a>(&'a self, stored: &'a [u8]) -> RowRef<'a> {
         let (fixed, place) = stored.split_at(self.fixed_width);
         let tail = match (&self.tails, place.first_chunk()) {
@@ -295,32 +298,29 @@ impl ChunkPages {
         class.pages.get(id.page())?.get(id.place() * class.size..(id.place() + 1) * class.size)
     }
 
-    /// Asks for what says where a chunk is, if there is such a chunk.
+    /// Asks for the header of a chunk that is there.
     #[inline]
-    pub(crate) fn prefetch_pointer(&self, id: ChunkId) {
-        if let Some(class) = self.classes.get(id.class()) {
-            class.pages.prefetch_pointer(id.page());
-        }
+    pub(crate) fn prefetch_header(&self, id: ChunkId) {
+        prefetch_line(self.bytes(id).as_ptr());
     }
 
-    /// Asks for the newest rows of a chunk whose header is here. Answers the chunk before it if they are so
-    /// few that a walk soon comes to that, else [`NO_CHUNK`].
+    /// Asks for so many of the newest rows of a chunk whose header is here, and for the place of the next.
+    /// Answers the chunk before it, and how many rows are still wanted.
     #[inline]
-    pub(crate) fn prefetch_newest(&self, id: ChunkId) -> ChunkId {
-        let Some(bytes @ &[a, b, c, d, rows, ..]) = self.bytes_if_any(id) else { return NO_CHUNK };
-        let Some(before) = usize::from(rows).checked_sub(FEW_ROWS) else {
-            return ChunkId(u32::from_le_bytes([a, b, c, d]));
-        };
-        for row in [before, usize::from(rows)] {
-            prefetch_line(bytes.as_ptr().wrapping_add(HEADER + row * self.row_width));
+    pub(crate) fn prefetch_newest(&self, id: ChunkId, wanted: usize) -> (ChunkId, usize) {
+        let Chunk { older, rows } = self.chunk(id);
+        let count = wanted.min(usize::from(self.bytes(id)[4]));
+        let end = rows.as_ptr_range().end;
+        prefetch_line(end.wrapping_add(self.row_width - 1));
+        for line in 0..=(count * self.row_width).div_ceil(LINE) {
+            prefetch_line(end.wrapping_sub((line * LINE).min(count * self.row_width)));
         }
-        NO_CHUNK
+        (older, wanted - count)
     }
 
     /// Asks for a chunk's header and its rows, before the header says where the last row is.
     #[inline]
     pub(crate) fn prefetch(&self, id: ChunkId) {
-        const LINE: usize = 64;
         let Some(bytes) = self.bytes_if_any(id) else { return };
         for line in 0..bytes.len().div_ceil(LINE).min(PREFETCH_LINES_MAX) {
             prefetch_line(&raw const bytes[line * LINE]);

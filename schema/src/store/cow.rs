@@ -189,14 +189,6 @@ impl<P> CowPages<P> {
         directory.read().pages[number as usize % DIRECTORY_PAGES].as_ref()
     }
 
-    /// Asks for the pointer to a page: a large table has more of them than stay in the cache.
-    #[inline]
-    pub(crate) fn prefetch_pointer(&self, number: u32) {
-        if let Some(directory) = self.directories.get(self.directory(number)) {
-            prefetch_line(&raw const directory.read().pages[number as usize % DIRECTORY_PAGES]);
-        }
-    }
-
     /// Whether that page is still the one that it was `before`, a frozen copy of these pages: nobody has
     /// written to it since.
     pub(crate) fn is_as_before(&self, before: &CowPages<P>, number: u32) -> bool {

@@ -120,6 +120,7 @@ pub enum Malformed {
 }
 
 /// Appends effects to a block.
+#[inline(always)]
 pub(crate) fn push_head(operation_of: &Effect<'_>, out: &mut Vec<u8>) {
     let (operation, table) = match *operation_of {
         Effect::Put { table, .. } => (PUT, table),
@@ -139,8 +140,9 @@ pub(crate) fn push_head(operation_of: &Effect<'_>, out: &mut Vec<u8>) {
 
 impl Effect<'_> {
     /// Appends the effect's bytes.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&self, out: &mut Vec<u8>) {
+        super::prefetch::prefetch_behind(out);
         push_head(self, out);
         match *self {
             Effect::Put { row, .. } | Effect::DeleteEqual { row, .. } => push_row(row, out),
@@ -155,6 +157,7 @@ impl Effect<'_> {
     }
 }
 
+#[inline(always)]
 fn push_row(row: RowRef<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(row.fixed);
     if !row.tail.is_empty() {

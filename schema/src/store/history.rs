@@ -57,7 +57,6 @@ impl<'a> History<'a> {
         if head == NO_CHUNK {
             return History { pages, rows: &[], older: NO_CHUNK, time };
         }
-        pages.prefetch(head);
         let Chunk { older, rows } = pages.chunk(head);
         History { pages, rows, older, time }
     }
@@ -88,7 +87,7 @@ impl<'a> History<'a> {
     }
 
     /// Shows the rows for as long as `visit` returns true. It is quicker than the iterator: a walk that turns
-    /// out to be long asks for each chunk while it reads the one before.
+    /// out to be long asks for all rows of a chunk at once.
     #[inline]
     pub fn visit(self, mut visit: impl FnMut(RowRef<'a>) -> bool) {
         let History { pages, mut rows, mut older, .. } = self;
@@ -104,11 +103,10 @@ impl<'a> History<'a> {
             if older == NO_CHUNK {
                 return;
             }
-            pages.prefetch(older);
-            Chunk { older, rows } = pages.chunk(older);
             if visited_bytes >= FEW_ROWS * width {
                 pages.prefetch(older);
             }
+            Chunk { older, rows } = pages.chunk(older);
         }
     }
 
@@ -193,8 +191,8 @@ impl HistoryRows {
             return self.insert_first(tag, row);
         }
         let time = self.time.of(row.fixed);
-        if time >= self.newest_time(head) && self.chunks.push(head, row) {
-            return true;
+        if time >= self.newest_time(head) {
+            return self.chunks.push(head, row) || self.begin_chunk(tag, head, row);
         }
         self.insert_slowly(tag, head, row, 0)
     }

@@ -50,9 +50,8 @@ pub(crate) fn bytes_hash(bytes: &[u8]) -> u64 {
     for chunk in &mut chunks {
         hash = fold(hash ^ u64::from_le_bytes(chunk.try_into().expect("eight bytes")));
     }
-    let mut last = [0; 8];
-    last[..chunks.remainder().len()].copy_from_slice(chunks.remainder());
-    fold(fold(hash ^ u64::from_le_bytes(last)))
+    let last = chunks.remainder().iter().rfold(0, |last, byte| last << 8 | u64::from(*byte));
+    fold(fold(hash ^ last))
 }
 
 /// A one-to-one mixing of 32 bits.
@@ -78,7 +77,7 @@ impl Default for IdTable {
 
 impl IdTable {
     /// The number with that tag for which `is_it` says yes.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find(&self, tag: u32, is_it: impl FnMut(u32) -> bool) -> Option<u32> {
         let segment = self.segment(tag);
         segment.position(tag, is_it).map(|at| segment.entries[at] as u32)
@@ -146,7 +145,7 @@ impl Segment {
         ((u64::from(tag << SEGMENT_BITS) * self.entries.len() as u64) >> 32) as usize
     }
 
-    #[inline]
+    #[inline(always)]
     fn position(&self, tag: u32, mut is_it: impl FnMut(u32) -> bool) -> Option<usize> {
         if self.entries.is_empty() {
             return None;

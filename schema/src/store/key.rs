@@ -72,21 +72,22 @@ fn push_fixed(bytes: &[u8], column_type: Type, key: &mut Vec<u8>) {
 /// Writes the encoding of the fixed-width value at the front of `bytes`, over all of `encoded`.
 #[inline]
 pub fn encode_fixed(bytes: &[u8], column_type: Type, encoded: &mut [u8]) {
-    match encoded.len() {
-        1 => encoded[0] = bytes[0],
-        2 => encoded
-            .copy_from_slice(&u16::from_le_bytes(bytes[..2].try_into().expect("two bytes")).to_be_bytes()),
-        4 => encoded
-            .copy_from_slice(&u32::from_le_bytes(bytes[..4].try_into().expect("four bytes")).to_be_bytes()),
-        8 => encoded
-            .copy_from_slice(&u64::from_le_bytes(bytes[..8].try_into().expect("eight bytes")).to_be_bytes()),
-        width => encoded.iter_mut().zip(bytes[..width].iter().rev()).for_each(|(to, from)| *to = *from),
-    }
-    if column_type == Type::Float {
-        let value = f64::from_le_bytes(bytes[..8].try_into().expect("eight bytes"));
-        encoded.copy_from_slice(&float_bits(value).to_be_bytes());
-    } else {
-        encoded[0] ^= 0x80;
+    // Each is written at once: whoever reads a word that was written in pieces waits for them.
+    match (encoded.len(), bytes) {
+        (2, &[a, b, ..]) => encoded.copy_from_slice(&(i16::from_le_bytes([a, b]) ^ i16::MIN).to_be_bytes()),
+        (4, &[a, b, c, d, ..]) => {
+            encoded.copy_from_slice(&(i32::from_le_bytes([a, b, c, d]) ^ i32::MIN).to_be_bytes());
+        }
+        (8, _) => {
+            let bits = u64::from_le_bytes(*bytes.first_chunk().expect("eight bytes"));
+            let bits =
+                if column_type == Type::Float { float_bits(f64::from_bits(bits)) } else { bits ^ 1 << 63 };
+            encoded.copy_from_slice(&bits.to_be_bytes());
+        }
+        (width, _) => {
+            encoded.iter_mut().zip(bytes[..width].iter().rev()).for_each(|(to, from)| *to = *from);
+            encoded[0] ^= 0x80;
+        }
     }
 }
 

@@ -113,7 +113,7 @@ fn probe_integer(offset: usize, width: usize, value: i64) -> Probe<'static> {
 
 impl Probe<'_> {
     /// Whether the row that `row` gives, and whose key has this tag, has this key.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn is<'r>(&self, row: impl FnOnce() -> RowRef<'r>) -> bool {
         match self.test {
             Test::Tag => true,

@@ -81,20 +81,30 @@ impl Leaf {
         self.high[ENTRY_MAX] == 0xFF
     }
 
-    /// The first place whose entry is not before.
+    /// The first place whose entry is not before. The search has no branch to guess.
+    #[inline]
     fn partition_point(&self, width: usize, is_before: impl Fn(&[u8]) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len);
-        while low < high {
-            let middle = (low + high) / 2;
-            if is_before(self.entry(middle, width)) {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
+        let (mut low, mut size) = (0, self.len);
+        while size > 1 {
+            let middle = low + size / 2;
+            low = std::hint::select_unpredictable(is_before(self.entry(middle, width)), middle, low);
+            size -= size / 2;
         }
-        low
+        low + usize::from(size == 1 && is_before(self.entry(low, width)))
     }
 
+    /// Where an entry belongs. Most come behind all others, or soon after the one that came last: the calls
+    /// of several connections take turns, and each has its own in order.
+    #[inline]
+    fn place_of(&self, entry: &[u8]) -> usize {
+        const NEAR: usize = 8;
+        let is_before = |place| place < self.len && is_less(self.entry(place, entry.len()), entry);
+        let near = || (self.last_place + 1..).take(NEAR).find(|&place| !is_before(place));
+        let near = is_before(self.last_place).then(near).flatten();
+        near.unwrap_or_else(|| self.partition_point(entry.len(), |other| is_less(other, entry)))
+    }
+
+    #[inline]
     fn insert(&mut self, place: usize, entry: &[u8]) {
         let (at, end) = (place * entry.len(), self.len * entry.len());
         if at < end {
@@ -191,9 +201,7 @@ impl Leaves {
         let number = self.leaf_of(entry);
         let width = self.width;
         let leaf = &mut self.leaves[number];
-        let is_last = leaf.len == 0 || is_less(leaf.entry(leaf.len - 1, width), entry);
-        let place =
-            if is_last { leaf.len } else { leaf.partition_point(width, |other| is_less(other, entry)) };
+        let place = leaf.place_of(entry);
         if place < leaf.len && !is_less(entry, leaf.entry(place, width)) {
             return;
         }

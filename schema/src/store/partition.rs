@@ -11,7 +11,6 @@ use super::{
     History, Mark, RowCow, RowId,
     catalog_change::{EarlierCatalog, StoredTable},
     guard::Guard,
-    id_table::IdTable,
     index::{EntryRange, Index},
     keying::Keying,
     runs::Runs,
@@ -124,7 +123,7 @@ impl Store {
     }
 
     /// The row with that primary key, in a table whose primary key is one integer column.
-    #[inline]
+    #[inline(always)]
     pub fn find_int(&self, table: TableId, key: i64) -> Option<RowId> {
         let rows = self.table(table).rows();
         rows.find(rows.keying().probe_integer(key)?).map(RowId)
@@ -137,13 +136,13 @@ impl Store {
     }
 
     /// The fixed part of a row that exists, without its strings.
-    #[inline]
+    #[inline(always)]
     pub fn fixed_of(&self, table: TableId, id: RowId) -> RowRef<'_> {
         RowRef { fixed: self.table(table).rows().rows.pages.fixed(id.0), tail: &[] }
     }
 
     /// The rows of an integer key in a history, newest first.
-    #[inline]
+    #[inline(always)]
     pub fn history(&self, table: TableId, key: i64) -> History<'_> {
         let history = self.table(table).history();
         match history.keying.probe_integer(key) {
@@ -251,12 +250,12 @@ impl Store {
         Mark { undo_at: self.undo.end(), effects_at: self.effects_base + self.effects.len() as u64 }
     }
 
-    /// Where a table's keys are looked for, and how.
+    /// How a table's keys are looked for.
     #[inline]
-    pub(super) fn ids_of(&self, table: TableId) -> Option<(&IdTable, &Keying)> {
+    pub(super) fn keying_of(&self, table: TableId) -> Option<&Keying> {
         match &self.tables.get(usize::from(table))?.body {
-            Body::Rows(rows) => Some((rows.ids(), rows.keying.as_ref()?)),
-            Body::History(history) => Some((history.heads(), &history.keying)),
+            Body::Rows(rows) => rows.keying.as_ref(),
+            Body::History(history) => Some(&history.keying),
             _ => None,
         }
     }

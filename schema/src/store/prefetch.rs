@@ -1,7 +1,15 @@
 //! Asking the processor for memory before it is needed. Never changes what a program does.
 
-use super::{RowId, Store, chunks::ChunkId, id_table::NO_ID, table::Body, view::View};
-use crate::catalog::TableId;
+use super::{
+    RowId, Store,
+    chunks::{ChunkId, NO_CHUNK},
+    found_rows::FoundRows,
+    history::HistoryRows,
+    id_table::{IdTable, bytes_tag, integer_tag},
+    table::Body,
+    view::View,
+};
+use crate::{catalog::TableId, row::RowRef};
 
 /// A group of a stored view that is about to be counted.
 #[derive(Clone, Copy, Debug)]
@@ -10,82 +18,97 @@ pub struct GroupAhead {
     tag: u32,
 }
 
-/// How far the way to the rows of a key is known. Each step asks for the memory that the next one reads:
-/// [`Store::prefetch_key`], [`Store::prefetch_pointer`], [`Store::prefetch_row`], and of a history
-/// [`Store::prefetch_rest`] and `prefetch_row` again. The store may change in any way between two steps.
-#[derive(Clone, Copy, Debug)]
-pub struct RowAhead {
-    table: TableId,
-    /// The key's tag at first, then the number of a row or a chunk.
-    number: u32,
+/// The rows of many keys, asked for together. The way to a row leads through a hash table and a directory of
+/// pages, and each step reads what the one before found. So each step is taken for all keys before the next:
+/// the processor then waits for many addresses, and for their translations, in the time of one.
+#[derive(Debug)]
+pub struct RowPrefetch<'a> {
+    /// With the key's tag at first, then the number of its row.
+    rows: Vec<(&'a FoundRows, u32)>,
+    /// With the key's tag at first, then the number of a chunk; and how many more rows are wanted.
+    histories: Vec<(&'a HistoryRows, u32, usize)>,
 }
 
-impl RowAhead {
-    /// No step does anything with it.
-    pub const NONE: RowAhead = RowAhead { table: TableId::MAX, number: NO_ID };
+/// What a key is looked for by.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyTag(u32);
+
+impl KeyTag {
+    /// Of a key that is one integer.
+    #[inline]
+    pub fn of_integer(key: i64) -> KeyTag {
+        KeyTag(integer_tag(key))
+    }
+
+    /// Of any other key, in the encoding of [`super::key`].
+    pub fn of_encoded(key: &[u8]) -> KeyTag {
+        KeyTag(bytes_tag(key))
+    }
+}
+
+impl Default for RowPrefetch<'_> {
+    fn default() -> Self {
+        RowPrefetch { rows: Vec::with_capacity(Self::KEYS), histories: Vec::with_capacity(Self::KEYS) }
+    }
+}
+
+impl<'a> RowPrefetch<'a> {
+    /// So many keys keep memory busy, and their rows stay in the cache until their turn.
+    pub const KEYS: usize = 32;
+
+    /// Adds a key of a table, if there is such a table. `newest`: how many rows of a history are wanted.
+    #[inline]
+    pub fn add(&mut self, store: &'a Store, table: TableId, KeyTag(tag): KeyTag, newest: usize) {
+        match store.tables.get(usize::from(table)).map(|table| &table.body) {
+            Some(Body::Rows(rows)) => self.rows.push((rows, tag)),
+            Some(Body::History(history)) => self.histories.push((history, tag, newest)),
+            _ => {}
+        }
+    }
+
+    /// Adds the key of a row that is about to be written, if it is one integer.
+    #[inline]
+    pub(super) fn add_row(&mut self, store: &'a Store, table: TableId, fixed: &[u8]) {
+        let key = store.keying_of(table).and_then(|keying| keying.integer(RowRef { fixed, tail: &[] }));
+        if let Some(key) = key {
+            self.add(store, table, KeyTag::of_integer(key), 1);
+        }
+    }
+
+    /// Asks for the rows, without their strings: most calls look at none.
+    pub fn run(self) {
+        let RowPrefetch { mut rows, mut histories } = self;
+        // An entry with the key's tag is good enough: to compare keys would wait for the row.
+        let find =
+            |ids: &IdTable, number: &mut u32| ids.find(*number, |_| true).map(|id| *number = id).is_some();
+        histories.iter().for_each(|(history, tag, _)| prefetch_entry(history.heads(), *tag));
+        rows.iter().for_each(|(table, tag)| prefetch_entry(table.ids(), *tag));
+        histories.retain_mut(|(history, number, _)| find(history.heads(), number));
+        rows.retain_mut(|(table, number)| find(table.ids(), number));
+        rows.iter().for_each(|(table, id)| table.rows.pages.prefetch(*id));
+        while !histories.is_empty() {
+            histories.iter().for_each(|(history, id, _)| history.chunk_pages().prefetch_header(ChunkId(*id)));
+            histories.retain_mut(|(history, id, wanted)| {
+                (ChunkId(*id), *wanted) = history.chunk_pages().prefetch_newest(ChunkId(*id), *wanted);
+                *wanted > 0 && ChunkId(*id) != NO_CHUNK
+            });
+        }
+    }
+}
+
+#[inline]
+fn prefetch_entry(ids: &IdTable, tag: u32) {
+    if let Some(address) = ids.address(tag) {
+        prefetch_line(address);
+        // A search may go on in the next line.
+        prefetch_line(address.wrapping_add(2));
+    }
 }
 
 /// Lines of a row's strings that are asked for.
 const STRING_LINES_MAX: usize = 4;
 
 impl Store {
-    /// Asks for what [`Store::find_int`] or [`Store::history`] will look at first.
-    #[inline]
-    pub fn prefetch_key(&self, table: TableId, key: i64) -> RowAhead {
-        if let Some((ids, keying)) = self.ids_of(table)
-            && let Some(probe) = keying.probe_integer(key)
-            && let Some(address) = ids.address(probe.tag)
-        {
-            prefetch_line(address);
-            // A search may go on in the next line.
-            prefetch_line(address.wrapping_add(2));
-            return RowAhead { table, number: probe.tag };
-        }
-        RowAhead::NONE
-    }
-
-    /// Asks for the pointer to the key's page. An entry with the key's tag is good enough: to compare keys
-    /// would wait for the row.
-    #[inline]
-    pub fn prefetch_pointer(&self, ahead: RowAhead) -> RowAhead {
-        let found = match self.body_of(ahead) {
-            Some(Body::Rows(rows)) => {
-                rows.ids().find(ahead.number, |_| true).inspect(|id| rows.rows.pages.prefetch_pointer(*id))
-            }
-            Some(Body::History(history)) => {
-                let head = history.heads().find(ahead.number, |_| true);
-                head.inspect(|head| history.chunk_pages().prefetch_pointer(ChunkId(*head)))
-            }
-            _ => None,
-        };
-        found.map_or(RowAhead::NONE, |number| RowAhead { number, ..ahead })
-    }
-
-    /// Asks for the row, or the chunk of a history, itself. Not for strings: most calls look at none.
-    #[inline]
-    pub fn prefetch_row(&self, ahead: RowAhead) -> RowAhead {
-        match self.body_of(ahead) {
-            Some(Body::Rows(rows)) => rows.rows.pages.prefetch(ahead.number),
-            Some(Body::History(history)) => history.chunk_pages().prefetch(ChunkId(ahead.number)),
-            _ => {}
-        }
-        ahead
-    }
-
-    /// Asks for the rest of a history's newest rows, and leads to the chunk before them if they are few.
-    #[inline]
-    pub fn prefetch_rest(&self, ahead: RowAhead) -> RowAhead {
-        let Some(Body::History(history)) = self.body_of(ahead) else { return RowAhead::NONE };
-        let older = history.chunk_pages().prefetch_newest(ChunkId(ahead.number));
-        history.chunk_pages().prefetch_pointer(older);
-        RowAhead { number: older.0, ..ahead }
-    }
-
-    #[inline]
-    fn body_of(&self, ahead: RowAhead) -> Option<&Body> {
-        Some(&self.tables.get(usize::from(ahead.table))?.body)
-    }
-
     /// Asks for the strings of a row whose fixed part is here.
     #[inline]
     pub fn prefetch_strings(&self, table: TableId, row: RowId) {
@@ -126,6 +149,15 @@ pub(crate) fn prefetch_bytes(bytes: &[u8]) {
     bytes.last().into_iter().for_each(|last| prefetch_line(&raw const *last));
 }
 
+/// Asks for memory that a buffer will grow into some calls from now. A write that misses the cache holds up
+/// all writes after it.
+#[inline]
+pub fn prefetch_behind(buffer: &[u8]) {
+    for ahead in [512, 576] {
+        prefetch_line(buffer.as_ptr_range().end.wrapping_add(ahead));
+    }
+}
+
 /// Asks for the cache line at that address.
 #[inline]
 pub fn prefetch_line<T>(address: *const T) {
@@ -149,22 +181,23 @@ mod tests {
     use crate::{ddl, dynamic, value::Value};
 
     #[test]
-    fn steps_take_any_number_for_tables_may_change_between_them() {
+    fn any_key_of_any_table_may_be_asked_for() {
         let schema = "CREATE TABLE cards (id INTEGER NOT NULL, at TIMESTAMP NOT NULL, PRIMARY KEY (id));
             CREATE TABLE taps (id INTEGER NOT NULL, at TIMESTAMP NOT NULL);
             PARTITION TABLE taps ON COLUMN id;
             CREATE INDEX taps_of_card ON taps (id, at);";
         let mut store = Store::new(ddl::parse(schema).unwrap().into());
-        for table in 0..2 {
-            dynamic::insert(&mut store, table, &[Value::Integer(7), Value::Timestamp(1)], 0).unwrap();
-            let found = |key| store.prefetch_pointer(store.prefetch_key(table, key)).number;
-            assert_eq!((found(7), found(8)), (0, NO_ID));
+        for (table, at) in (0..200).map(|at| (1, at)).chain([(0, 0)]) {
+            dynamic::insert(&mut store, table, &[Value::Integer(7), Value::Timestamp(at)], 0).unwrap();
         }
-        for number in (0..4096).chain((0..=u32::MAX).step_by(1 << 20)) {
-            for ahead in (0..3).map(|table| RowAhead { table, number }) {
-                store.prefetch_pointer(ahead);
-                store.prefetch_row(store.prefetch_rest(store.prefetch_row(ahead)));
+        let tags = [KeyTag::of_integer(7), KeyTag::of_integer(i64::MIN), KeyTag::of_encoded(b"")];
+        for newest in [0, 1, 100, usize::MAX] {
+            let mut prefetch = RowPrefetch::default();
+            for table in 0..3 {
+                tags.iter().for_each(|tag| prefetch.add(&store, table, *tag, newest));
             }
+            assert_eq!((prefetch.rows.len(), prefetch.histories.len()), (3, 3));
+            prefetch.run();
         }
     }
 }

@@ -2,6 +2,7 @@
 //! counted from frozen views, on any thread. What changes meanwhile is taken in view by view, and each time
 //! it is less. In the end the store remembers which rows are written, and takes those in itself, some at a
 //! time; what is left is small enough for the transaction, which then puts the tables in their places.
+//! A table that only gets columns needs no view: all of its rows are taken in that way.
 //!
 //! The same comes of it as of [`Store::change_catalog`]. Never knows: who freezes the views, and when.
 
@@ -134,13 +135,35 @@ impl Preparation {
         Ok(count)
     }
 
+    /// Whether it has to begin with a frozen view. While there is one, calls copy each page that they write
+    /// to, so it is spared where no row can be in another's way.
+    pub fn needs_views(&self) -> bool {
+        !self.tables.iter().all(|prepared| {
+            let (old, new) = (self.before.table(prepared.id), self.after.table(prepared.id));
+            matches!(prepared.table, Some(Table { body: Body::Rows(_), .. }))
+                && (&old.kind, &old.primary_key) == (&new.kind, &new.primary_key)
+                && new.visible().starts_with(old.visible())
+                && new.columns.ends_with(&old.columns[old.visible().len()..])
+                && !has_new_indexes(old, new)
+                && !prepared.views.iter().any(|(_, view)| view.has_sums())
+        })
+    }
+
     /// From now on the store remembers which rows are written. Once the next view is taken in, those are all
     /// that is missing, and [`Preparation::take_in_written`] needs no more views. Whether that is so of all
-    /// tables: of histories, and of those that sums are counted over, views tell it until the end. Not to be
-    /// called before a first view was taken in.
+    /// tables: of histories, and of those that sums are counted over, views tell it until the end. Before a
+    /// first view was taken in, this may be called only if none is [needed](Preparation::needs_views).
     pub fn follow(&mut self, store: &mut Store) -> bool {
         if **store.catalog() != *self.before {
             return false;
+        }
+        if !self.needs_views() && self.tables.iter().all(|prepared| prepared.seen.is_none()) {
+            self.follows = Follows::Yes;
+            for prepared in &mut self.tables {
+                prepared.numbers = Some(RowNumbers(Vec::with_capacity(store.count(prepared.id) as usize)));
+                store.remember_all_as_written(prepared.id, WRITTEN_MAX);
+            }
+            return true;
         }
         self.follows = Follows::SinceNow;
         let by_number = self.tables.iter().filter(|prepared| prepared.can_follow());
@@ -159,7 +182,7 @@ impl Preparation {
             if !self.tables[place].can_follow() {
                 continue;
             }
-            let Some(rows) = store.written_mut(id).map(|written| written.take(count)) else { continue };
+            let Some((rows, unlisted)) = store.take_some_written(id, count) else { continue };
             let mut in_the_way = Vec::new();
             self.take_in_one(
                 place,
@@ -169,7 +192,7 @@ impl Preparation {
             )?;
             if let Some(written) = store.written_mut(id) {
                 in_the_way.into_iter().for_each(|row| _ = written.push(row));
-                left += written.count();
+                left += written.count() + unlisted;
             }
         }
         Ok(left)
@@ -181,7 +204,7 @@ impl Preparation {
             let id = self.tables[place].id;
             let written = match self.follows {
                 Follows::Yes if self.tables[place].can_follow() => {
-                    store.written_mut(id).map(|written| written.take(usize::MAX))
+                    store.take_some_written(id, usize::MAX).map(|(rows, _)| rows)
                 }
                 _ => None,
             };

@@ -94,6 +94,11 @@ impl RowPages {
         self.written.take_if(|written| !written.push(row));
     }
 
+    /// The page that the row of that number is on.
+    pub(crate) fn page_of(id: u32) -> u32 {
+        id >> PLACE_BITS
+    }
+
     /// Whether there is a row of that number, which was one before.
     pub(crate) fn has(&self, id: u32) -> bool {
         is_live(self.pages.page(id >> PLACE_BITS), id & 0xFF)
@@ -127,7 +132,7 @@ impl RowPages {
     }
 
     /// The fixed part of a row that is there.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn fixed(&self, id: u32) -> &[u8] {
         if self.width == 0 {
             return self.fixed_away(id);
@@ -321,12 +326,6 @@ impl RowPages {
         (self.pages.allocated_bytes(), self.tails.as_ref().map_or(0, Tails::allocated_bytes))
     }
 
-    /// Asks for what says where a row is.
-    #[inline]
-    pub(crate) fn prefetch_pointer(&self, id: u32) {
-        self.pages.prefetch_pointer(id >> PLACE_BITS);
-    }
-
     /// Asks for the fixed part of a row, which may be gone.
     #[inline]
     pub(crate) fn prefetch(&self, id: u32) {
@@ -402,6 +401,11 @@ impl Rows {
         }
         pages.count += 1;
         Some(id)
+    }
+
+    /// How many rows there are at most from that page on.
+    pub(crate) fn places_from(&self, page: u32) -> usize {
+        self.pages.place_index(self.next).saturating_sub(self.pages.place_index(page << PLACE_BITS))
     }
 
     /// A number never used before.

@@ -1,6 +1,7 @@
 //! The log of inverse changes, in one arena: added at the end, taken from the end by a rollback, forgotten
 //! from the front when a block is committed. Knows nothing of how a change is undone.
 
+use super::prefetch::prefetch_behind;
 use crate::catalog::TableId;
 
 /// What undoes a change; the payload of each in brackets.
@@ -69,11 +70,12 @@ impl Undo {
     }
 
     /// Adds an inverse; the payload is the parts, one after another.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, inverse: Inverse, table: TableId, parts: &[&[u8]]) {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         self.bytes.reserve(length + TRAILER);
-        for part in parts {
+        prefetch_behind(&self.bytes);
+        for part in parts.iter().filter(|part| !part.is_empty()) {
             self.bytes.extend_from_slice(part);
         }
         let [low, high] = table.to_le_bytes();

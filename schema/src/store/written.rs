@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::{RowId, Store, table::Body};
+use super::{RowId, Store, rows::RowPages, table::Body};
 use crate::catalog::TableId;
 
 /// A row that was inserted, changed or deleted.
@@ -21,6 +21,8 @@ pub(super) struct WrittenRows {
     parts: VecDeque<Vec<WrittenRow>>,
     count: usize,
     count_max: usize,
+    /// All rows from this page on count as written, without being in the list.
+    unlisted_page: Option<u32>,
 }
 
 const PART_ROWS: usize = 4096;
@@ -33,6 +35,9 @@ impl WrittenRows {
 
     /// Whether it has the row now; otherwise it is full, and of no more use.
     pub(super) fn push(&mut self, row: WrittenRow) -> bool {
+        if self.unlisted_page.is_some_and(|page| RowPages::page_of(row.id) >= page) {
+            return true;
+        }
         if let Some(last) = self.parts.back_mut().and_then(|part| part.last_mut())
             && last.id == row.id
         {
@@ -87,6 +92,35 @@ impl Store {
 
     pub(super) fn remember_written(&mut self, table: TableId, count_max: usize) {
         self.table_mut(table).rows_mut().rows.pages.written = Some(Box::new(WrittenRows::new(count_max)));
+    }
+
+    /// The same, and every row that is there now counts as written, too.
+    pub(super) fn remember_all_as_written(&mut self, table: TableId, count_max: usize) {
+        self.remember_written(table, count_max);
+        self.written_mut(table).expect("it was just made").unlisted_page = Some(0);
+    }
+
+    /// Takes out about so many written rows, each once, and says how many at most are left beside the list.
+    /// `None`: nothing is remembered.
+    pub(super) fn take_some_written(
+        &mut self,
+        table: TableId,
+        count: usize,
+    ) -> Option<(Vec<WrittenRow>, usize)> {
+        let written = self.written_mut(table)?;
+        let mut rows = written.take(count);
+        let (listed, mut unlisted_page) = (written.count(), written.unlisted_page);
+        let all = &self.table(table).rows().rows;
+        // Listed rows go first, or their list would grow for as long as there are others.
+        while let Some(page) = unlisted_page.filter(|_| listed == 0 && rows.len() < count) {
+            unlisted_page = all.pages.pages_from(page).next().map(|(page, on_page)| {
+                rows.extend(on_page.map(|(id, _)| WrittenRow { id, has_new_tail: true }));
+                page + 1
+            });
+        }
+        let unlisted = unlisted_page.map_or(0, |page| all.places_from(page));
+        self.written_mut(table)?.unlisted_page = unlisted_page;
+        Some((rows, unlisted))
     }
 
     /// The rows of a watched table that were written since this was last called, each once, as far as they

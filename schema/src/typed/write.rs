@@ -61,7 +61,7 @@ pub fn update_fixed(store: &mut Store, table: TableId, id: RowId, fixed: &[u8]) 
     store.update_fixed(table, id, fixed)
 }
 
-#[cold]
+#[inline(never)]
 fn update_fixed_longer(store: &mut Store, table: TableId, id: RowId, fixed: &[u8]) -> Result<(), WriteError> {
     let mut longer = store.fixed_of(table, id).fixed.to_vec();
     longer[..fixed.len()].copy_from_slice(fixed);

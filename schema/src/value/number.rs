@@ -46,14 +46,14 @@ pub fn plain(text: &str) -> Option<String> {
     let (sign, digits) = mantissa.strip_prefix('-').map_or(("", mantissa), |digits| ("-", digits));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     // Zeros on both sides give the point room to move.
-    let room = "0".repeat(EXPONENT_MAX as usize);
+    let room = "0".repeat(exponent.unsigned_abs() as usize);
     let all = [&room, whole, fraction, &room].concat();
-    let point = usize::try_from(EXPONENT_MAX + exponent).ok()? + whole.len();
+    let point = usize::try_from(exponent.abs() + exponent).ok()? + whole.len();
     let (whole, fraction) = all.split_at_checked(point)?;
     let whole = whole.trim_start_matches('0');
     let whole = if whole.is_empty() { "0" } else { whole };
     let fraction = fraction.trim_end_matches('0');
-    Some(if fraction.is_empty() { format!("{sign}{whole}") } else { format!("{sign}{whole}.{fraction}") })
+    Some(if fraction.is_empty() { [sign, whole].concat() } else { [sign, whole, ".", fraction].concat() })
 }
 
 #[cfg(test)]

@@ -28,7 +28,9 @@ const DDL: &str = "
     CREATE VIEW per_s AS SELECT s, COUNT(*), SUM(n) FROM history GROUP BY s;
 ";
 
-const CHANGES: [&str; 14] = [
+const CHANGES: [&str; 16] = [
+    "ALTER TABLE heap ADD COLUMN c VARCHAR(9) DEFAULT 'c'",
+    "DROP VIEW sums; ALTER TABLE keyed ADD COLUMN c BIGINT; CREATE VIEW v AS SELECT s, MAX(n) FROM keyed GROUP BY s",
     "ALTER TABLE keyed ADD COLUMN c SMALLINT DEFAULT 4 NOT NULL",
     "ALTER TABLE keyed ADD COLUMN c VARCHAR(9) DEFAULT 'c' BEFORE n; ALTER TABLE heap DROP COLUMN s",
     "ALTER TABLE keyed ADD COLUMN c TIMESTAMP DEFAULT NOW; CREATE INDEX s ON history (s)",
@@ -152,11 +154,26 @@ impl Run {
             self.work(20);
             preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows fit");
         }
+        self.take_in_written(preparation);
+    }
+
+    fn take_in_written(&mut self, preparation: &mut Preparation) {
         for _ in 0..self.random.random_range(0..9) {
             self.work(10);
             preparation.take_in_written(&mut self.store, 7).expect("all rows fit");
         }
         self.work(5);
+    }
+
+    fn take_in_views(&mut self, preparation: &mut Preparation) {
+        for _ in 0..self.random.random_range(0..5) {
+            preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows fit");
+            let writes = *[0, 1, 10, 100].choose(&mut self.random).expect("there are some");
+            self.work(writes);
+        }
+        if self.random.random() {
+            self.follow(preparation);
+        }
     }
 
     fn change(&mut self, statement: &str) {
@@ -167,13 +184,11 @@ impl Run {
             assert_eq!(statement, "DROP INDEX clustering", "only that one is quick");
             return;
         };
-        for _ in 0..self.random.random_range(0..5) {
-            preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows fit");
-            let writes = *[0, 1, 10, 100].choose(&mut self.random).expect("there are some");
-            self.work(writes);
-        }
-        if self.random.random() {
-            self.follow(&mut preparation);
+        if preparation.needs_views() {
+            self.take_in_views(&mut preparation);
+        } else {
+            assert!(preparation.follow(&mut self.store));
+            self.take_in_written(&mut preparation);
         }
         let mut expected = copy(&self.store);
         expected.change_catalog(&after, NOW_US).expect("all rows fit");
@@ -349,4 +364,39 @@ fn changes_of_very_wide_rows_are_seen() {
     expected.change_catalog(&after, 0).expect("all rows fit");
     store.change_catalog_prepared(&after, 0, &mut preparation).expect("all rows fit");
     assert_eq!(store.state_digest(), expected.state_digest());
+}
+
+/// Keys move between pages that are taken in and pages that are not, for the numbers of rows are used again.
+#[test]
+fn a_table_of_many_pages_gets_a_column_without_a_view_while_it_is_written() {
+    let before = Arc::new(
+        ddl::parse("CREATE TABLE t (k INTEGER NOT NULL, s VARCHAR(9), h INTEGER HIDDEN, PRIMARY KEY (k))")
+            .unwrap(),
+    );
+    let after = changed(&before, "ALTER TABLE t ADD COLUMN c BIGINT DEFAULT 3");
+    for steps in 0..30 {
+        let (mut store, mut random) = (Store::new(before.clone()), SmallRng::seed_from_u64(steps));
+        let mut write = |store: &mut Store| {
+            let row = [
+                Value::Integer(random.random_range(0..4_000)),
+                Value::from(random.random::<u8>().to_string()),
+            ];
+            match random.random_range(0..3) {
+                0 => _ = dynamic::delete(store, 0, &row[..1]).unwrap(),
+                _ => dynamic::upsert(store, 0, &row, &[], NOW_US).unwrap(),
+            }
+        };
+        (0..4_000).for_each(|_| write(&mut store));
+        let mut preparation = Preparation::new(&before, &after, NOW_US).unwrap();
+        assert!(!preparation.needs_views() && preparation.follow(&mut store));
+        for step in 0..steps {
+            let left = preparation.take_in_written(&mut store, [20, 400][step as usize % 2]).unwrap();
+            assert!((step > 0 || left > 1_000) && (step != 27 || left == 0), "{left} after step {step}");
+            (0..150).for_each(|_| write(&mut store));
+        }
+        let mut expected = copy(&store);
+        expected.change_catalog(&after, NOW_US).unwrap();
+        store.change_catalog_prepared(&after, NOW_US, &mut preparation).unwrap();
+        assert_eq!(store.state_digest(), expected.state_digest(), "after {steps} steps");
+    }
 }

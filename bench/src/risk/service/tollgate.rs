@@ -45,6 +45,6 @@ impl Service for Tollgate {
     }
 
     fn callers(&self) -> usize {
-        64
+        128
     }
 }

@@ -1,0 +1,112 @@
+//! `bench decisions`: how many whole decisions an executor's engine makes in a second.
+
+use std::ops::Range;
+use std::sync::{Arc, atomic::Ordering};
+
+use anyhow::{Context as _, ensure};
+use serde::Serialize;
+use tollgate_engine::call::{Arrival, Batch, Call, Form, ReplySink, Target};
+use tollgate_engine::failure::FailedCall;
+use tollgate_procedures::{Registry, packs, registry::ProcedureId};
+use tollgate_schema::{catalog::PackDef, codec::ParamWriter, value::Decimal};
+
+use crate::engine::{self, ManualLog};
+use crate::transit::random::Random;
+use crate::{clock, many_rules};
+
+/// 2026-03-02 10:00:00 UTC.
+const START_US: i64 = 1_772_445_600_000_000;
+/// Calls of one round of the log.
+const BATCH_CALLS: u32 = 128;
+
+#[derive(Serialize)]
+pub(crate) struct Figure {
+    pub(crate) policy: String,
+    pub(crate) decisions_per_s: f64,
+    /// How many rules hit an event on average: each has a reason to be written.
+    pub(crate) hits: f64,
+}
+
+/// Writes the parameters of the event with that number.
+type Events = fn(u32, &mut ParamWriter<'_>);
+
+pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
+    let files = packs::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
+    let payments = PackDef { name: "payments".to_string(), files: files.collect() };
+    Ok(vec![
+        measure("100 rules, 8 windows, a list", &many_rules::pack(100), "Pay", payment, calls)?,
+        measure("1,000 rules, 8 windows, a list", &many_rules::pack(1_000), "Pay", payment, calls)?,
+        measure("AssessPayment", &payments, "AssessPayment", assessment, calls)?,
+    ])
+}
+
+/// Ten thousand users pay four times a day, so that the longest window comes to hold 28 payments.
+fn payment(number: u32, out: &mut ParamWriter<'_>) {
+    let mut random = Random::new(number.into());
+    let [user, amount, merchant, country] = [(); 4].map(|()| i64::from(random.below(10_000)));
+    out.put_i64(user).put_timestamp(START_US + i64::from(number) * 2_160_000);
+    out.put_i64(amount).put_i64(merchant).put_i64(country);
+}
+
+fn assessment(number: u32, out: &mut ParamWriter<'_>) {
+    let user = number % 50_000;
+    out.put_str(&format!("user{user}")).put_str(&format!("merchant{}", number % 997)).put_str("card");
+    out.put_decimal(Decimal::new(i64::from(number % 5000 + 1), 0)).put_str(&format!("tx{number}"));
+    out.put_str(&format!("device{user}")).put_i8(0).put_i8(0).put_i8(1).put_str("DE");
+}
+
+fn measure(title: &str, pack: &PackDef, name: &str, events: Events, calls: u32) -> anyhow::Result<Figure> {
+    let registry = Arc::new(Registry::new().pack(pack)?);
+    let procedure = registry.find(name).context("the pack has no such procedure")?;
+    let (mut engine, mut log) = (engine::leading(&registry, 1), ManualLog::default());
+    let mut now_us = START_US;
+    let [_, timed_ns] = [0..calls, calls..2 * calls].map(|numbers| {
+        let firsts = numbers.clone().step_by(BATCH_CALLS as usize);
+        let batch_from = |first| [batch(procedure, events, first..numbers.end.min(first + BATCH_CALLS))];
+        let batches: Vec<_> = firsts.map(batch_from).collect();
+        let began_ns = clock::now_ns();
+        for batch in &batches {
+            now_us += 1_000 * i64::from(BATCH_CALLS);
+            engine.run(batch, now_us);
+            log.settle(&mut engine);
+        }
+        clock::now_ns() - began_ns
+    });
+    let counters = &registry.get(procedure).procedure.policy.as_ref().context("it has no policy")?.counters;
+    let decided = counters.decisions.load(Ordering::Relaxed);
+    ensure!(decided == 2 * u64::from(calls), "{title}: only {decided} events were decided");
+    let hits: u64 = counters.hits.iter().map(|hits| hits.load(Ordering::Relaxed)).sum();
+    Ok(Figure {
+        policy: title.to_owned(),
+        decisions_per_s: f64::from(calls) * 1e9 / timed_ns as f64,
+        hits: hits as f64 / decided as f64,
+    })
+}
+
+fn batch(procedure: ProcedureId, events: Events, numbers: Range<u32>) -> Batch {
+    let mut bytes = Vec::new();
+    let call = |number| {
+        let start = bytes.len() as u32;
+        let mut writer = ParamWriter::new(&mut bytes);
+        events(number, &mut writer);
+        writer.finish();
+        let (target, parameters) = (Target::Partition(0), start..bytes.len() as u32);
+        Call { handle: 0, procedure, target, form: Form::Parameters, parameters, identity: None }
+    };
+    let calls = numbers.map(call).collect();
+    Batch { sink: Arc::new(Nobody), received_us: 0, bytes: bytes.into(), calls }
+}
+
+struct Nobody;
+
+impl ReplySink for Nobody {
+    fn send(&self, _frames: Vec<u8>, _failed: Vec<FailedCall>, _arrivals: &[Arrival]) {}
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_event_of_every_policy_is_decided() {
+        super::run(200).unwrap();
+    }
+}
