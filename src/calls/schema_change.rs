@@ -412,7 +412,7 @@ fn is_another_worth_it(rows: usize, rows_before: usize, factor: usize) -> bool {
 /// So few rows may be left to the transaction, which takes a microsecond or more for each.
 const ROWS_LEFT: usize = 200;
 
-/// The smallest step, which a partition's calls wait half a millisecond for.
+/// The smallest step. A partition's calls wait for each.
 const ROWS_PER_STEP: usize = 500;
 
 /// After so many steps in a row that have gained nothing the transaction does the rest, however much that is:

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use super::{
     cow::{CowPages, page_bytes},
-    prefetch::prefetch_line,
+    prefetch::{LINE, prefetch_line},
     tails::Tails,
 };
 use crate::row::{HISTORY_ROW_BYTES_MAX, RowRef, TAIL_PLACE_BYTES};
@@ -36,9 +36,6 @@ const PAGES_MAX: u32 = 1 << PAGE_BITS;
 
 /// Most walks over a history end within so many rows.
 pub(crate) const FEW_ROWS: usize = 4;
-
-/// Bytes of a cache line.
-const LINE: usize = 64;
 
 /// Beyond so many lines the header is worth waiting for.
 const PREFETCH_LINES_MAX: usize = 8;
@@ -291,13 +288,6 @@ impl ChunkPages {
         self.classes[class].pages.is_as_before(&before.classes[class].pages, page)
     }
 
-    /// The bytes of a chunk, for a number that may be none of this history.
-    #[inline]
-    fn bytes_if_any(&self, id: ChunkId) -> Option<&[u8]> {
-        let class = self.classes.get(id.class())?;
-        class.pages.get(id.page())?.get(id.place() * class.size..(id.place() + 1) * class.size)
-    }
-
     /// Asks for the header of a chunk that is there.
     #[inline]
     pub(crate) fn prefetch_header(&self, id: ChunkId) {
@@ -321,7 +311,7 @@ impl ChunkPages {
     /// Asks for a chunk's header and its rows, before the header says where the last row is.
     #[inline]
     pub(crate) fn prefetch(&self, id: ChunkId) {
-        let Some(bytes) = self.bytes_if_any(id) else { return };
+        let bytes = self.bytes(id);
         for line in 0..bytes.len().div_ceil(LINE).min(PREFETCH_LINES_MAX) {
             prefetch_line(&raw const bytes[line * LINE]);
         }

@@ -10,7 +10,7 @@ use std::{
     ops::Bound,
 };
 
-use super::prefetch::prefetch_line;
+use super::prefetch::{LINE, prefetch_line};
 
 /// The widest entry.
 pub(crate) const ENTRY_MAX: usize = 39;
@@ -189,7 +189,6 @@ impl Leaves {
 
     /// Asks for the leaf an entry belongs into.
     pub(crate) fn prefetch(&self, entry: &[u8]) {
-        const LINE: usize = 64;
         let leaf = &self.leaves[self.floor(entry).1 as usize];
         leaf.bytes[..leaf.len * self.width].chunks(LINE).for_each(|line| prefetch_line(line.as_ptr()));
     }

@@ -105,6 +105,9 @@ fn prefetch_entry(ids: &IdTable, tag: u32) {
     }
 }
 
+/// Bytes of a cache line.
+pub(super) const LINE: usize = 64;
+
 /// Lines of a row's strings that are asked for.
 const STRING_LINES_MAX: usize = 4;
 
@@ -143,7 +146,6 @@ impl Store {
 /// Asks for the beginning of these bytes.
 #[inline]
 pub(crate) fn prefetch_bytes(bytes: &[u8]) {
-    const LINE: usize = 64;
     bytes.chunks(LINE).take(STRING_LINES_MAX).for_each(|line| prefetch_line(line.as_ptr()));
     // They may begin in the middle of a line and end on one more.
     bytes.last().into_iter().for_each(|last| prefetch_line(&raw const *last));

@@ -2,7 +2,7 @@
 //! counted from frozen views, on any thread. What changes meanwhile is taken in view by view, and each time
 //! it is less. In the end the store remembers which rows are written, and takes those in itself, some at a
 //! time; what is left is small enough for the transaction, which then puts the tables in their places.
-//! A table that only gets columns needs no view: all of its rows are taken in that way.
+//! Most tables that only get columns [need no view](Preparation::needs_views): all rows are taken in so.
 //!
 //! The same comes of it as of [`Store::change_catalog`]. Never knows: who freezes the views, and when.
 
