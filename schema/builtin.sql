@@ -136,3 +136,93 @@ CREATE TABLE TOLLGATE_RULESETS (
   DDL            VARCHAR(1048576 BYTES) NOT NULL,
   PRIMARY KEY (PACK, RULESET)
 );
+
+-- Who did what with the rules of a pack; in partition 0.
+CREATE TABLE TOLLGATE_DEPLOYMENTS (
+  PACK           VARCHAR(128 BYTES)  NOT NULL,
+  SERIAL         BIGINT              NOT NULL,  -- from 1
+  AT             TIMESTAMP           NOT NULL,
+  KIND           VARCHAR(16 BYTES)   NOT NULL,
+  RULESET        BIGINT              NOT NULL,
+  AUTHOR         VARCHAR(128 BYTES),
+  NOTE           VARCHAR(1024 BYTES),
+  PRIMARY KEY (PACK, SERIAL)
+);
+CREATE INDEX TOLLGATE_DEPLOYMENTS_IN_ORDER ON TOLLGATE_DEPLOYMENTS (PACK, SERIAL);
+
+-- Entries that lists had, for back-tests; in partition 0.
+CREATE TABLE TOLLGATE_FORMER_ENTRIES (
+  LIST           VARCHAR(128 BYTES)  NOT NULL,
+  ENTRY          VARCHAR(1024 BYTES) NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  UNTIL          TIMESTAMP,
+  AUTHOR         VARCHAR(128 BYTES),
+  ENDED_AT       TIMESTAMP           NOT NULL,
+  WAS_REMOVED    TINYINT             NOT NULL,  -- 0: another entry took its place
+  PRIMARY KEY (LIST, ENTRY, AT)
+) USING TTL 400 DAYS ON COLUMN ENDED_AT;
+
+-- Penalties, rewards, tags and suppressions, each in the partition of its holder.
+CREATE TABLE TOLLGATE_LEDGERS (
+  ID             VARBINARY(16)       NOT NULL,
+  LEDGER         VARCHAR(512 BYTES)  NOT NULL,  -- pack.name
+  HOLDER         VARCHAR(1024 BYTES) NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  UNTIL          TIMESTAMP           NOT NULL,
+  POINTS         BIGINT              NOT NULL,
+  DECISION       VARBINARY(16),
+  RULE_NAME      VARCHAR(1024 BYTES),
+  COUNTERPART    VARCHAR(1024 BYTES),
+  REASON         VARCHAR(1024 BYTES),
+  AUTHOR         VARCHAR(128 BYTES),
+  STATE          TINYINT             NOT NULL,
+  APPEAL         VARCHAR(1024 BYTES),
+  RULING         VARCHAR(1024 BYTES),
+  RULED_BY       VARCHAR(128 BYTES),
+  REVOKED_AT     TIMESTAMP,
+  PRIMARY KEY (ID)
+) USING TTL 400 DAYS ON COLUMN UNTIL;
+CREATE INDEX TOLLGATE_LEDGERS_OF_HOLDER ON TOLLGATE_LEDGERS (LEDGER, HOLDER, UNTIL);
+CREATE INDEX TOLLGATE_LEDGERS_BY_STATE ON TOLLGATE_LEDGERS (LEDGER, STATE, AT);
+
+-- When an event got which label, beside its decision. The event's row has only the latest.
+CREATE TABLE TOLLGATE_LABELS (
+  ID             VARBINARY(16)       NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  COLUMN_NAME    VARCHAR(1024 BYTES) NOT NULL,
+  LABEL          VARCHAR(1024 BYTES),
+  EXPIRES        TIMESTAMP           NOT NULL,
+  PRIMARY KEY (ID, AT, COLUMN_NAME)
+) USING TTL 1 SECONDS ON COLUMN EXPIRES;
+
+-- Rules that have yet to run after a decision, beside it.
+CREATE TABLE TOLLGATE_TIMERS (
+  ID             VARBINARY(16)       NOT NULL,
+  DELAY_US       BIGINT              NOT NULL,
+  DUE            TIMESTAMP           NOT NULL,
+  PRIMARY KEY (ID, DELAY_US)
+);
+CREATE INDEX TOLLGATE_TIMERS_IN_ORDER ON TOLLGATE_TIMERS (DUE);
+
+-- The last period in which each scheduled policy ran to its end; in partition 0.
+CREATE TABLE TOLLGATE_RUNS (
+  POLICY         VARCHAR(512 BYTES)  NOT NULL,  -- pack.name
+  PERIOD_START   TIMESTAMP           NOT NULL,  -- as clocks in its zone show it
+  PRIMARY KEY (POLICY)
+);
+
+-- Decisions that a person has to look at, beside them.
+CREATE TABLE TOLLGATE_REVIEWS (
+  ID             VARBINARY(16)       NOT NULL,
+  POLICY         VARCHAR(512 BYTES)  NOT NULL,
+  STATE          TINYINT             NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  REVIEWER       VARCHAR(128 BYTES),
+  CLAIMED_AT     TIMESTAMP,
+  CLOSED_AT      TIMESTAMP,
+  VERDICT        VARCHAR(1024 BYTES),
+  NOTE           VARCHAR(1024 BYTES),
+  EXPIRES        TIMESTAMP           NOT NULL,
+  PRIMARY KEY (ID)
+) USING TTL 1 SECONDS ON COLUMN EXPIRES;
+CREATE INDEX TOLLGATE_REVIEWS_IN_ORDER ON TOLLGATE_REVIEWS (POLICY, STATE, AT);

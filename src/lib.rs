@@ -9,7 +9,8 @@
 //! - [`format`]: rows as messages, messages as parameters; `schema_registry`: their schemas; [`sql`]: ad
 //!   hoc queries; `export`: streams that leave for a Kafka cluster; [`backup`]: a running node's files
 //!   copied elsewhere, and back;
-//! - `status`: the node as front ends hold it, and how it is; [`wire`]: the front ends;
+//! - `status`: the node as front ends hold it, and how it is; `rules`: deployments, timers and back-tests;
+//!   [`wire`]: the front ends;
 //! - [`tools`]: the other end of the ports: a client, simulators, the replay of real taps; [`cli`]: the
 //!   command line;
 //! - [`prelude`]: what a crate with procedures of its own needs; [`testing`]: those, without a server.
@@ -26,6 +27,7 @@ pub mod os;
 mod packs;
 pub mod peers;
 mod ports;
+mod rules;
 mod schema_registry;
 pub mod server;
 pub mod sql;

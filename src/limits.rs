@@ -148,6 +148,9 @@ pub const EXECUTOR_TICK_MS: u64 = 50;
 /// A body over HTTP.
 pub const HTTP_BODY_BYTES_MAX: usize = 2 << 20;
 
+/// Numbers whose tokens one request asks for: they are made on a thread that has other connections.
+pub const TOKEN_NUMBERS_MAX: usize = 1000;
+
 /// So much more of a body that is too large is taken, so that its sender gets the answer.
 pub const HTTP_BODY_DROPPED_BYTES_MAX: usize = 16 << 20;
 

@@ -8,6 +8,8 @@ mod explanation;
 mod hostile;
 mod kafka;
 mod limits;
+mod messages;
+mod noon;
 mod times;
 
 use crate::support::{

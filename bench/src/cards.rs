@@ -43,6 +43,17 @@ struct Findings {
     review: Found,
 }
 
+impl Findings {
+    fn compare(&self, how: &str, scorecard: &serde_json::Value) -> anyhow::Result<()> {
+        // Rules are told in the order of their names.
+        let found =
+            (Vec::<Found>::deserialize(&scorecard["rules"])?, Found::deserialize(&scorecard["declined"])?);
+        let expected = (vec![self.bad_terminal, self.large, self.unlike_before], self.review);
+        ensure!(found == expected, "{how}, the rules find {found:?}, and a count {expected:?}");
+        Ok(())
+    }
+}
+
 #[derive(Deserialize)]
 struct Expected {
     run: Vec<Findings>,
@@ -58,6 +69,9 @@ pub(crate) struct Run {
     seconds: f64,
     calls_per_s: f64,
     resident_mib: u64,
+    backtest_seconds: f64,
+    /// The reviews of the pack `cards_tuned`, by a back-test.
+    tuned: Found,
 }
 
 struct Payment {
@@ -78,7 +92,12 @@ pub(crate) fn run(data: &Path, options: &Options) -> anyhow::Result<Vec<Run>> {
 fn run_one(payments: &[Payment], expected: &Findings, options: &Options) -> anyhow::Result<Run> {
     let node = Tollgate::start(options, "sync", Purpose::State)?;
     let temporary = tempfile::tempdir()?;
-    node.deploy(&pack(temporary.path(), &expected.known_within)?)?;
+    let (tuned, pack) = (
+        pack(temporary.path(), "cards_tuned", "14d")?,
+        pack(temporary.path(), "cards", &expected.known_within)?,
+    );
+    node.deploy(&pack)?;
+    node.rules(&["shadow"], &pack)?;
     let labels_after_us = span_us(&expected.labels_after).map_err(anyhow::Error::msg)?;
     let style =
         ProgressStyle::with_template("labels after {msg}  {bar:40} {percent:>3} %  {per_sec}  {eta} left");
@@ -103,21 +122,34 @@ fn run_one(payments: &[Payment], expected: &Findings, options: &Options) -> anyh
     let [large, unlike_before, bad_terminal, review] = found;
     let findings = Findings { large, unlike_before, bad_terminal, review, ..expected.clone() };
     ensure!(findings == *expected, "the rules find {findings:?}, and a count {expected:?}");
+    let resident_mib = machine::resident_bytes(node.process_id()) >> 20;
+    // The figures are those of a day on which every label has come.
+    let mut caller = Caller::new(node.connect()?, payments);
+    (labelled..payments.len()).try_for_each(|number| caller.label(number))?;
+    caller.finish()?;
+    let report = &node.rules(&["report"], "cards")?["policies"][0];
+    expected.compare("reported", &report["all"])?;
+    expected.compare("in the shadow", &report["shadows"][0]["after"])?;
+    let began_ns = clock::now_ns();
+    expected.compare("back-tested", &node.rules(&["backtest"], &pack)?["policies"][0]["after"])?;
+    let backtest_seconds = (clock::now_ns() - began_ns) as f64 / 1e9;
     Ok(Run {
+        backtest_seconds,
+        tuned: Found::deserialize(&node.rules(&["backtest"], tuned)?["policies"][0]["after"]["declined"])?,
         findings,
         payments: payments.len(),
         labels: labelled,
         seconds,
         calls_per_s: ((payments.len() + labelled) as f64 / seconds).round(),
-        resident_mib: machine::resident_bytes(node.process_id()) >> 20,
+        resident_mib,
     })
 }
 
 /// The pack, with another window of labelled payments.
-fn pack(directory: &Path, known_within: &str) -> anyhow::Result<PathBuf> {
-    let pack = directory.join("cards");
-    std::fs::create_dir(&pack)?;
-    let original = Path::new(env!("CARGO_MANIFEST_DIR")).join("../procedures/packs/cards");
+fn pack(directory: &Path, name: &str, known_within: &str) -> anyhow::Result<PathBuf> {
+    let pack = directory.join(name).join("cards");
+    std::fs::create_dir_all(&pack)?;
+    let original = Path::new(env!("CARGO_MANIFEST_DIR")).join("../procedures/packs").join(name);
     for file in ["schema.sql", "payments.toml"] {
         let text = std::fs::read_to_string(original.join(file)).context("reading the pack")?;
         std::fs::write(pack.join(file), text.replace("\"14d\"", &format!("{known_within:?}")))?;
@@ -247,11 +279,13 @@ impl Found {
 /// A line for each run.
 pub(crate) fn text(runs: &[Run]) -> String {
     let line = |run: &Run| {
-        let Run { findings, payments, labels, seconds, calls_per_s, resident_mib } = run;
+        let Run { findings, payments, labels, seconds, calls_per_s, resident_mib, backtest_seconds, tuned } =
+            run;
         let Findings { labels_after, review: Found { hits, frauds }, .. } = findings;
         format!(
             "labels after {labels_after}: {payments} payments and {labels} labels in {seconds:.1} s, {calls_per_s} \
-             calls/s, {resident_mib} MiB; {hits} reviews, {frauds} of them fraud, as counted\n"
+             calls/s, {resident_mib} MiB; {hits} reviews, {frauds} of them fraud, as counted, also in the report, the shadow and a back-test of {backtest_seconds:.1} s; cards_tuned: {} reviews, {} of them fraud\n",
+            tuned.hits, tuned.frauds
         )
     };
     runs.iter().map(line).collect()

@@ -58,6 +58,24 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
         calls: u32,
     },
+    /// Whole decisions about an entity with many events in its windows, beside one with ten
+    Windows {
+        /// Events in the longest window of the largest entity
+        #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(10..=10_000_000))]
+        events: u32,
+        /// Calls that are timed, after those that fill the windows
+        #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..=500_000))]
+        calls: u32,
+    },
+    /// A back-test, a chargeback file and a long list beside live payments, and how soon a finding is in
+    /// force
+    Noon {
+        /// Payments of the past
+        #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(i32).range(1_000..=100_000_000))]
+        events: i32,
+        #[command(flatten)]
+        tollgate: TollgateArgs,
+    },
     /// Published card payments through the rules of the pack `cards`, compared with a count without any
     /// engine
     Cards(CardsArgs),

@@ -15,9 +15,9 @@ use crate::transit::random::Random;
 use crate::{clock, many_rules};
 
 /// 2026-03-02 10:00:00 UTC.
-const START_US: i64 = 1_772_445_600_000_000;
+pub(crate) const START_US: i64 = 1_772_445_600_000_000;
 /// Calls of one round of the log.
-const BATCH_CALLS: u32 = 128;
+pub(crate) const BATCH_CALLS: u32 = 128;
 
 #[derive(Serialize)]
 pub(crate) struct Figure {
@@ -62,7 +62,9 @@ fn measure(title: &str, pack: &PackDef, name: &str, events: Events, calls: u32) 
     let mut now_us = START_US;
     let [_, timed_ns] = [0..calls, calls..2 * calls].map(|numbers| {
         let firsts = numbers.clone().step_by(BATCH_CALLS as usize);
-        let batch_from = |first| [batch(procedure, events, first..numbers.end.min(first + BATCH_CALLS))];
+        let batch_from = |first| {
+            [batch(procedure, Target::Partition(0), events, first..numbers.end.min(first + BATCH_CALLS))]
+        };
         let batches: Vec<_> = firsts.map(batch_from).collect();
         let began_ns = clock::now_ns();
         for batch in &batches {
@@ -83,14 +85,19 @@ fn measure(title: &str, pack: &PackDef, name: &str, events: Events, calls: u32) 
     })
 }
 
-fn batch(procedure: ProcedureId, events: Events, numbers: Range<u32>) -> Batch {
+pub(crate) fn batch(
+    procedure: ProcedureId,
+    target: Target,
+    events: impl Fn(u32, &mut ParamWriter<'_>),
+    numbers: Range<u32>,
+) -> Batch {
     let mut bytes = Vec::new();
     let call = |number| {
         let start = bytes.len() as u32;
         let mut writer = ParamWriter::new(&mut bytes);
         events(number, &mut writer);
         writer.finish();
-        let (target, parameters) = (Target::Partition(0), start..bytes.len() as u32);
+        let parameters = start..bytes.len() as u32;
         Call { handle: 0, procedure, target, form: Form::Parameters, parameters, identity: None }
     };
     let calls = numbers.map(call).collect();

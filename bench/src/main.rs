@@ -22,6 +22,7 @@ mod median;
 #[cfg(test)]
 mod mock;
 mod node;
+mod noon;
 mod physical;
 #[path = "../../tests/support/published_assessment.rs"]
 mod published_assessment;
@@ -30,6 +31,7 @@ mod risk;
 mod taps;
 mod transit;
 mod verify;
+mod windows;
 mod wire;
 
 use std::collections::BTreeSet;
@@ -85,6 +87,14 @@ fn main() -> anyhow::Result<()> {
         Command::Decisions { calls } => {
             let figures = decisions::run(calls)?;
             publish(&output, "decisions", &figures.iter().collect::<Vec<_>>(), &report::decisions(&figures))
+        }
+        Command::Windows { events, calls } => {
+            let figures = windows::run(events, calls)?;
+            publish(&output, "windows", &figures.iter().collect::<Vec<_>>(), &report::windows(&figures))
+        }
+        Command::Noon { events, tollgate } => {
+            let phases = noon::run(events, &tollgate.options())?;
+            publish(&output, "noon", &phases.iter().collect::<Vec<_>>(), &report::noon(&phases))
         }
         Command::Cards(args) => {
             let runs = cards::run(&args.data()?, &args.tollgate.options())?;

@@ -12,12 +12,14 @@ use crate::node::memory::Memory;
 use crate::node::recovery::Recovery;
 use crate::node::schema::Schema;
 use crate::node::snapshot::{Pair, Snapshot};
+use crate::noon;
 use crate::physical::Limits;
 use crate::risk;
 use crate::taps::Figures;
+use crate::windows;
 
 /// Sections of the results file, in its order.
-const SECTIONS: [(&str, &str); 10] = [
+const SECTIONS: [(&str, &str); 12] = [
     ("taps", "ValidateEntry beside its peers"),
     ("cluster", "Three nodes beside one"),
     ("limits", "What the machine allows"),
@@ -27,6 +29,8 @@ const SECTIONS: [(&str, &str); 10] = [
     ("schema", "Changes of the schema under load"),
     ("kafka", "The Kafka port beside Apache Kafka"),
     ("decisions", "Whole decisions in process"),
+    ("windows", "Large entities beside small ones"),
+    ("noon", "Rules at noon"),
     ("risk", "What Tollgate's rules replace"),
 ];
 
@@ -254,6 +258,37 @@ pub(crate) fn decisions(figures: &[decisions::Figure]) -> String {
     }
     format!(
         "{}\nOne partition on one core, without sockets and disk: each call is read and judged, its event and its decision are\nstored, its entry for the log and its answer are written.\n",
+        table.text()
+    )
+}
+
+pub(crate) fn noon(phases: &[noon::Phase]) -> String {
+    let mut table = Table::new(&["", "seconds", "p50 ms", "p99 ms", "p99.9 ms"]);
+    for phase in phases {
+        let latencies = phase.latency_ms.map(|ms| format!("{ms:.2}"));
+        table.row(
+            [phase.what.clone(), format!("{:.1}", phase.seconds)].into_iter().chain(latencies).collect(),
+        );
+    }
+    format!(
+        "{}\nLatencies are those of {} live payments a second, open loop. The last line is another: from sending an event\nthat an `after` rule tags to the answer of the first payment that is blocked for it.\n",
+        table.text(),
+        noon::LIVE_PER_SECOND
+    )
+}
+
+pub(crate) fn windows(figures: &[windows::Figure]) -> String {
+    let mut table = Table::new(&["entity", "events in its windows", "ns a decision", "x the time with 10"]);
+    for figure in figures {
+        table.row(vec![
+            figure.entity.to_owned(),
+            thousands(f64::from(figure.events)),
+            thousands(figure.decision_ns),
+            format!("{:.2}", figure.ratio),
+        ]);
+    }
+    format!(
+        "{}\nWhole decisions on one core, with a count and a sum over each of eight windows. With each call an event leaves\nevery window. A user's events lie together; a merchant's lie with their users, in four partitions.\n",
         table.text()
     )
 }

@@ -372,9 +372,12 @@ impl Engine {
             return ran;
         }
         let partitions: Vec<&mut Partition> = self.partitions.iter_mut().flatten().collect();
-        let (mut stores, mut marks, mut timestamp_us) = (Vec::new(), Vec::new(), now_us);
+        let (mut stores, mut marks) = (Vec::new(), Vec::new());
+        // All partitions take the same time, so that whatever follows in any of them is later.
+        let timestamp_us =
+            partitions.iter().fold(now_us, |time_us, partition| partition.earliest_us(time_us));
         for partition in partitions {
-            timestamp_us = partition.next_timestamp_us(timestamp_us);
+            partition.next_timestamp_us(timestamp_us);
             let store: &mut Store = partition.store_mut();
             marks.push(store.mark());
             store.guard(Scope::All);

@@ -241,8 +241,13 @@ impl Partition {
 
     /// The next transaction's time: the clock's, but strictly increasing (invariant 5).
     pub(crate) fn next_timestamp_us(&mut self, now_us: i64) -> i64 {
-        self.last_timestamp_us = now_us.max(self.last_timestamp_us + 1);
+        self.last_timestamp_us = self.earliest_us(now_us);
         self.last_timestamp_us
+    }
+
+    /// The time that the next transaction would get.
+    pub(crate) fn earliest_us(&self, now_us: i64) -> i64 {
+        now_us.max(self.last_timestamp_us + 1)
     }
 
     /// Whether nothing of it is on its way to the log or to a caller.

@@ -249,6 +249,17 @@ impl Message for String {
     }
 }
 
+/// What is only shown to people needs no type of its own.
+impl Message for serde_json::Value {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.to_string().write(out);
+    }
+
+    fn read(from: &mut BytesMut) -> Option<serde_json::Value> {
+        serde_json::from_str(&String::read(from)?).ok()
+    }
+}
+
 impl<M: Message> Message for Option<M> {
     fn write(&self, out: &mut Vec<u8>) {
         self.is_some().write(out);

@@ -10,7 +10,7 @@ pub use shared::SharedRegistry;
 use crate::{
     builtin, defaults, loaders,
     procedure::Procedure,
-    rules::{self, CompiledCatalog, Finding, Policy},
+    rules::{self, CompiledCatalog, Finding, Policies, Policy},
     tasks::{self, Tasks},
     transaction::RULES_MAX,
 };
@@ -120,6 +120,7 @@ pub struct Registry {
     paths: FxHashMap<String, ProcedureId>,
     /// Policies that compiled procedures ask, by the procedures' names.
     asked: FxHashMap<String, Arc<Policy>>,
+    policies: Policies,
     tasks: Arc<Tasks>,
     /// Of the schemas' readers.
     warnings: Vec<String>,
@@ -152,6 +153,7 @@ impl Registry {
             folded: FxHashMap::default(),
             paths: FxHashMap::default(),
             asked: FxHashMap::default(),
+            policies: Policies::default(),
             tasks: Arc::default(),
             warnings: Vec::new(),
             pack_warnings: Vec::new(),
@@ -339,7 +341,16 @@ impl Registry {
                 }
             }
         }
+        self.policies = catalog.policies();
+        for procedure in self.policies.procedures() {
+            procedures.insert(procedure.name.clone(), (Arc::new(procedure.bounded()), Origin::Pack));
+        }
         procedures
+    }
+
+    /// The policies of the data's packs: see [`Registry::over`].
+    pub fn policies(&self) -> &Policies {
+        &self.policies
     }
 
     /// Whether every compiled procedure and every pack can go on over the tables of that catalogue.

@@ -6,7 +6,9 @@ use crate::{
     abort::Abort,
     registry::{Registry, RegistryError},
     rules::{
-        self, CompiledCatalog, conflicts, lists, paths,
+        self, CompiledCatalog, conflicts,
+        deployments::{self, Deployment, DeploymentKind},
+        lists, paths,
         policy::{ListUse, Ruleset},
     },
     tasks::Task,
@@ -80,10 +82,34 @@ impl SchemaChange {
         pack: &PackDef,
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
+        let in_force = registry.catalog().packs.iter().find(|known| known.name == pack.name);
+        SchemaChange::by_pack_over(registry, pack, in_force, now_us)
+    }
+
+    /// The same, but the tables stay as they are: to go back to a shorter TTL would delete rows.
+    pub fn by_rules(
+        registry: &Registry,
+        pack: &PackDef,
+        now_us: i64,
+    ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
+        SchemaChange::by_pack_over(registry, pack, Some(pack), now_us)
+    }
+
+    /// Says what the pack's history is to tell of this change, if it changes the pack.
+    pub fn describe(&mut self, deployment: &Deployment) {
+        self.rules.deployments.fill(deployment.clone());
+    }
+
+    /// What `former` declares of tables is not done again.
+    fn by_pack_over(
+        registry: &Registry,
+        pack: &PackDef,
+        former: Option<&PackDef>,
+        now_us: i64,
+    ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let (declared, warnings) = rules::declare(pack)?;
         let before = registry.catalog().clone();
-        let in_force = before.packs.iter().find(|known| known.name == pack.name);
-        let known = in_force.map(|known| rules::declarations_in_force(&before, known)).unwrap_or_default();
+        let known = former.map(|known| rules::declarations_in_force(&before, known)).unwrap_or_default();
         let after = ddl::declare(&before, &declared, &known)?;
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
         conflicts::check_tables(registry.catalog(), pack, &declared)?;
@@ -242,6 +268,7 @@ struct NewRules {
     lists: Vec<ListUse>,
     /// The rulesets that were not there before, by their packs.
     rulesets: Vec<(String, Ruleset)>,
+    deployments: Vec<Deployment>,
     /// The catalogue that they were written for, as DDL.
     ddl: String,
 }
@@ -253,12 +280,16 @@ impl NewRules {
             return NewRules::default();
         }
         let rulesets = new.iter().map(|pack| (pack.name.clone(), rules::ruleset(pack))).collect();
-        NewRules { lists: rules::lists_of(after), rulesets, ddl: ddl::render(after) }
+        let deployments = new.iter().map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
+        NewRules { lists: rules::lists_of(after), rulesets, deployments, ddl: ddl::render(after) }
     }
 
     /// Lists are in every partition, rulesets in the first.
     fn keep(&self, store: &mut Store, is_first: bool, now_us: i64) -> Result<(), Abort> {
         lists::make(store, &self.lists, now_us)?;
+        for deployment in self.deployments.iter().filter(|_| is_first) {
+            deployments::record(store, deployment, now_us)?;
+        }
         let rulesets = self.rulesets.iter().filter(|_| is_first);
         for (pack, ruleset) in rulesets {
             let table = store.catalog().find(RULESETS).expect("it is declared with the server's own tables");

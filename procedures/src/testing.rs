@@ -32,7 +32,7 @@ use tollgate_schema::{
     codec::{Cursor, ParamReader, ParamWriter, RawParam, TableReader},
     record,
     ring::Ring,
-    store::{Mark, Scope, Store},
+    store::{Frozen, Mark, Scope, Store},
     value::{Value, compare},
 };
 
@@ -173,10 +173,32 @@ impl Database {
             at_us: 0,
         };
         let put = entries.iter().map(entry).collect();
+        self.call_own(&ListChange { list: list.to_string(), put, remove: Vec::new() }).map(drop)
+    }
+
+    /// Calls a procedure of the server's own that runs in all partitions.
+    pub(crate) fn call_own<C: OwnCall>(&mut self, call: &C) -> Result<C::Answer, Abort> {
         let mut parameters = Vec::new();
-        ListChange { list: list.to_string(), put, remove: Vec::new() }.write(&mut parameters);
-        let partitions = 0..self.stores.len();
-        self.run_bytes(self.find(ListChange::NAME), &parameters, partitions).map(drop)
+        call.write(&mut parameters);
+        let answer = self.run_bytes(self.find(C::NAME), &parameters, 0..self.stores.len())?;
+        Ok(Message::read(&mut answer[size_of::<i32>()..].into()).expect("it was written just now"))
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// A view of each partition.
+    pub(crate) fn freeze(&self) -> Vec<Frozen> {
+        self.stores.iter().map(Store::freeze).collect()
+    }
+
+    /// Changes the schema, as a running server does.
+    #[cfg(test)]
+    pub(crate) fn change(&mut self, mut change: crate::schema_change::SchemaChange) {
+        crate::tasks::Task::run(&mut change, &mut self.stores.iter_mut().collect::<Vec<_>>()).unwrap();
+        self.stores.iter_mut().for_each(|store| store.release_to(store.mark()));
+        self.registry = self.registry.over(change.after().clone());
     }
 
     #[track_caller]

@@ -181,7 +181,7 @@ impl<'a> MultiTx<'a> {
     }
 
     /// The ring that says which partition a key belongs to.
-    pub fn ring(&self) -> &Ring {
+    pub fn ring(&self) -> &'a Ring {
         self.ring
     }
 

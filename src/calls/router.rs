@@ -23,6 +23,7 @@ use tollgate_procedures::{
     Kind, Procedure, Registry, SharedRegistry,
     parameter::{ParameterError, partition_of},
     registry::ProcedureId,
+    rules::tokens::TokenKey,
 };
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
@@ -75,10 +76,16 @@ pub struct CallRouter {
     paused: AtomicBool,
     stopping: AtomicBool,
     anywhere: AtomicUsize,
+    token_key: Option<TokenKey>,
 }
 
 impl CallRouter {
-    pub fn new(registry: Arc<SharedRegistry>, ring: Arc<Ring>, executors: Executors) -> CallRouter {
+    pub fn new(
+        registry: Arc<SharedRegistry>,
+        ring: Arc<Ring>,
+        executors: Executors,
+        token_key: Option<TokenKey>,
+    ) -> CallRouter {
         CallRouter {
             registry,
             ring,
@@ -88,6 +95,7 @@ impl CallRouter {
             paused: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             anywhere: AtomicUsize::new(0),
+            token_key,
         }
     }
 
@@ -189,6 +197,25 @@ impl CallRouter {
 
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
+    }
+
+    pub fn token_key(&self) -> Option<&TokenKey> {
+        self.token_key.as_ref()
+    }
+
+    /// The parameters with tokens for numbers, if the procedure keeps any. It comes before
+    /// [`CallRouter::target`], because a token has another partition than its number.
+    #[inline]
+    pub fn tokenize(&self, procedure: &Procedure, parameters: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+        match &procedure.policy {
+            Some(policy) if policy.has_tokens() => Ok(Some(policy.tokenize(self.token_key(), parameters)?)),
+            _ => Ok(None),
+        }
+    }
+
+    /// The same, for whoever knows the procedure by its id.
+    pub fn tokenize_for(&self, id: ProcedureId, parameters: Vec<u8>) -> Result<Vec<u8>, Refusal> {
+        Ok(self.tokenize(&self.registry.get().get(id).procedure, &parameters)?.unwrap_or(parameters))
     }
 
     /// Where a call runs. `destination`: the partition the caller names.

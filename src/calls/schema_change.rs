@@ -24,7 +24,7 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, futures::Notified, oneshot};
 use tollgate_engine::{
     call::PartitionId,
     failure::{Failure, FailureKind},
@@ -34,11 +34,7 @@ use tollgate_procedures::{
     schema_change::{PreparationStep, Replaced, SchemaChange, SchemaChangeError},
     tasks::{RunShortTaskEverywhere, RunTaskInPartition, Task},
 };
-use tollgate_schema::{
-    catalog::{Catalog, PackDef},
-    ddl::DdlWarning,
-    store::Store,
-};
+use tollgate_schema::{catalog::Catalog, ddl::DdlWarning, store::Store};
 
 /// Who works on tables and has to agree to a change of them.
 pub(crate) trait SchemaUser: Send + Sync {
@@ -46,6 +42,15 @@ pub(crate) trait SchemaUser: Send + Sync {
     fn check(&self, registry: &Registry) -> Result<(), String>;
     /// They are in force.
     fn follow(&self, registry: &Registry);
+}
+
+/// The router has the key that a pack's tokens need.
+impl SchemaUser for CallRouter {
+    fn check(&self, registry: &Registry) -> Result<(), String> {
+        rules::tokens::check(registry, self.token_key())
+    }
+
+    fn follow(&self, _: &Registry) {}
 }
 
 /// Carries out one schema change after the other, and asks every [`SchemaUser`] before it does.
@@ -56,6 +61,7 @@ pub struct SchemaChanges {
     memory: MemoryProvider,
     users: Mutex<Vec<Weak<dyn SchemaUser>>>,
     one_at_a_time: tokio::sync::Mutex<()>,
+    changed: Notify,
 }
 
 /// Why the schema was not changed.
@@ -65,6 +71,9 @@ pub(crate) enum SchemaRefusal {
     Change(#[from] SchemaChangeError),
     #[error("{0}")]
     User(String),
+    /// What is to be changed is not there.
+    #[error("{0}")]
+    Unknown(String),
     #[error("the ruleset of {pack} is {now}, not {expected}: look at what has changed first")]
     RulesetChanged { pack: String, now: String, expected: String },
     #[error(transparent)]
@@ -78,13 +87,15 @@ impl SchemaChanges {
         replication: Replication,
         memory: MemoryProvider,
     ) -> SchemaChanges {
+        let user: Weak<CallRouter> = Arc::downgrade(&router);
         SchemaChanges {
             router,
             executors,
             replication,
             memory,
-            users: Mutex::default(),
+            users: Mutex::new(vec![user]),
             one_at_a_time: tokio::sync::Mutex::default(),
+            changed: Notify::new(),
         }
     }
 
@@ -98,17 +109,21 @@ impl SchemaChanges {
     /// Changes the schema as the DDL says; what it says in vain. It goes on when whoever asked is gone: the
     /// users have to be told of what is in force.
     pub(crate) async fn by_ddl(self: &Arc<Self>, text: &str) -> Result<Vec<String>, SchemaRefusal> {
-        self.begin(Wanted::Ddl(text.to_string())).await
+        let (text, four_eyes) = (text.to_string(), self.memory.config.four_eyes);
+        let plan = move |registry: &Registry, now_us| {
+            let (change, warnings) = SchemaChange::by_ddl(registry, &text, now_us)?;
+            if four_eyes && change.after().packs != registry.catalog().packs {
+                let reason = "this server wants four eyes on a change of rules, and DDL has no author: deploy the pack";
+                return Err(SchemaRefusal::User(reason.to_string()));
+            }
+            Ok((change, warnings))
+        };
+        self.by_plan(plan).await
     }
 
-    /// Puts a pack of rules in force, with the tables that it needs; what it says in vain. `only_over`: the
-    /// ruleset that the pack must have until then.
-    pub(crate) async fn by_pack(
-        self: &Arc<Self>,
-        pack: PackDef,
-        only_over: Option<String>,
-    ) -> Result<Vec<String>, SchemaRefusal> {
-        self.begin(Wanted::Pack { pack, only_over }).await
+    /// Ends with the first change after this was called.
+    pub(crate) fn next(&self) -> Notified<'_> {
+        self.changed.notified()
     }
 
     /// Waits until the schema that this node goes by is known to be committed, and the latest.
@@ -116,9 +131,15 @@ impl SchemaChanges {
         Self::run(Calls::in_need(&self.router), &self.router.registry(), Replaced::default()).await
     }
 
-    async fn begin(self: &Arc<Self>, wanted: Wanted) -> Result<Vec<String>, SchemaRefusal> {
+    /// The same as [`SchemaChanges::by_ddl`], for any change.
+    pub(crate) async fn by_plan(
+        self: &Arc<Self>,
+        wanted: impl FnOnce(&Registry, i64) -> Planning + Send + 'static,
+    ) -> Result<Vec<String>, SchemaRefusal> {
         let changes = self.clone();
-        tokio::spawn(async move { changes.change(wanted).await }).await.unwrap_or_else(|_| Err(failed()))
+        tokio::spawn(async move { changes.change(Box::new(wanted)).await })
+            .await
+            .unwrap_or_else(|_| Err(failed()))
     }
 
     async fn change(&self, wanted: Wanted) -> Result<Vec<String>, SchemaRefusal> {
@@ -132,7 +153,7 @@ impl SchemaChanges {
             memory: self.memory.clone(),
             partitions: self.router.ring().partitions(),
         };
-        let plan = move || planner.plan(&wanted).map(|plan| (plan, planner));
+        let plan = move || planner.plan(wanted).map(|plan| (plan, planner));
         let (Plan { mut change, next, is_prepared, warnings }, planner) = beside(plan).await??;
         let registry = self.router.registry();
         let (mut rows_left, hold) = (0, LongestHold::default());
@@ -149,6 +170,7 @@ impl SchemaChanges {
         let planned = clock::now();
         self.router.shared_registry().prepare(next);
         Self::run(Calls::new(&self.router), &registry, hold.of(change)).await?;
+        self.changed.notify_waiters();
         tracing::info!(
             prepared_ms = (planned - began).as_millis() as u64,
             transaction_us = planned.elapsed().as_micros() as u64,
@@ -288,11 +310,9 @@ fn failed() -> SchemaRefusal {
     SchemaRefusal::User("the server failed at it; its log says where".to_string())
 }
 
-/// What somebody asks for.
-enum Wanted {
-    Ddl(String),
-    Pack { pack: PackDef, only_over: Option<String> },
-}
+/// Makes the change that somebody asks for of the registry and the time, when its turn has come.
+type Wanted = Box<dyn FnOnce(&Registry, i64) -> Planning + Send>;
+type Planning = Result<(SchemaChange, Vec<DdlWarning>), SchemaRefusal>;
 
 /// What is found out, and done, before the transaction.
 struct Plan {
@@ -313,17 +333,8 @@ struct Planner {
 }
 
 impl Planner {
-    fn plan(&self, wanted: &Wanted) -> Result<Plan, SchemaRefusal> {
-        let (registry, now_us) = (&self.registry, clock::wall_us());
-        let (mut change, warnings) = match wanted {
-            Wanted::Ddl(text) => SchemaChange::by_ddl(registry, text, now_us)?,
-            Wanted::Pack { pack, only_over } => {
-                if let Some(expected) = only_over {
-                    self.check_ruleset(&pack.name, expected)?;
-                }
-                SchemaChange::by_pack(registry, pack, now_us)?
-            }
-        };
+    fn plan(&self, wanted: Wanted) -> Result<Plan, SchemaRefusal> {
+        let (mut change, warnings) = wanted(&self.registry, clock::wall_us())?;
         let next = Arc::new(self.registry.over(change.after().clone()));
         self.users.iter().try_for_each(|user| user.check(&next)).map_err(SchemaRefusal::User)?;
         let is_prepared = change.begin_preparation(self.partitions);
@@ -331,16 +342,6 @@ impl Planner {
             self.prepare(&mut change)?;
         }
         Ok(Plan { change, next, is_prepared, warnings })
-    }
-
-    fn check_ruleset(&self, pack: &str, expected: &str) -> Result<(), SchemaRefusal> {
-        let known = self.registry.catalog().packs.iter().find(|known| known.name == pack);
-        let now = known.map_or("none".to_string(), |known| rules::ruleset(known).to_string());
-        if now != expected {
-            let (pack, expected) = (pack.to_string(), expected.to_string());
-            return Err(SchemaRefusal::RulesetChanged { pack, now, expected });
-        }
-        Ok(())
     }
 
     /// Does what takes long while the partitions go on: all rows, then what has changed since, until as much

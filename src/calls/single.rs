@@ -53,8 +53,8 @@ impl OneCall<'_> {
         if router.is_stopping() {
             return Err(Refusal::Stopping);
         }
-        let target = router.target(self.procedure, &self.parameters, self.destination)?;
-        let mut bytes = self.parameters;
+        let mut bytes = router.tokenize_for(self.procedure, self.parameters)?;
+        let target = router.target(self.procedure, &bytes, self.destination)?;
         let parameters = 0..bytes.len() as u32;
         let identity = self.identity.map(|identity| {
             bytes.extend_from_slice(identity);

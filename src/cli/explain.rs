@@ -1,11 +1,10 @@
 //! `tollgate explain`: why a decision was made, for whoever does not know the rules.
 
 use super::{
-    options::Http,
-    output::{print_json, print_line, shown},
+    output::shown,
+    rules::api::{Api, path},
 };
-use crate::tools::client::http;
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use clap::Args;
 use serde_json::Value as Json;
 use std::process::ExitCode;
@@ -16,11 +15,8 @@ use std::process::ExitCode;
 pub(super) struct Explain {
     /// The decision's id, or the event's own: a payment's transaction_id
     id: String,
-    /// Print all that is known of it as one line of JSON
-    #[arg(long)]
-    json: bool,
     #[command(flatten)]
-    http: Http,
+    api: Api,
 }
 
 const EXAMPLES: &str = "\
@@ -30,21 +26,7 @@ Examples:
 
 impl Explain {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let id: String = form_urlencoded::byte_serialize(self.id.as_bytes()).collect();
-        let answer = http::get(&self.http.http, &format!("/api/v1/decisions/{}", id.replace('+', "%20")))?;
-        let explained: Json = serde_json::from_slice(&answer.body).context("the answer is no JSON")?;
-        if answer.status != 200 {
-            bail!(
-                "{}",
-                explained["error"]["message"].as_str().unwrap_or("the server refused without a reason")
-            );
-        }
-        if self.json {
-            print_json(&explained)?;
-        } else {
-            print_line(text(&explained).trim_end())?;
-        }
-        Ok(ExitCode::SUCCESS)
+        self.api.print(&self.api.get(&path(&["decisions", &self.id]))?, text)
     }
 }
 
@@ -86,6 +68,13 @@ fn text(explained: &Json) -> String {
     let missed: Vec<String> = with(Json::Bool(false)).map(|rule| of(rule, "name")).collect();
     if !missed.is_empty() {
         text.push_str(&format!("\nnot the reason: {}\n", missed.join(", ")));
+    }
+    if let shadow @ Json::Object(_) = &explained["shadow"] {
+        text.push_str(&format!(
+            "in the shadow, ruleset {} said {}\n",
+            of(shadow, "ruleset"),
+            of(shadow, "action")
+        ));
     }
     text.push_str(&format!("ruleset {}, decision {}\n", of(explained, "ruleset"), of(explained, "id")));
     text

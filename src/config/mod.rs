@@ -6,6 +6,7 @@ pub(crate) mod export;
 mod kafka;
 mod parse;
 pub(crate) mod schema_registry;
+mod tokens;
 pub(crate) mod units;
 
 pub use cluster::{ClusterConfig, PeerTlsConfig};
@@ -52,6 +53,11 @@ pub struct Config {
     /// Folders with packs of rules.
     #[serde(deserialize_with = "units::paths")]
     pub packs: Vec<PathBuf>,
+    /// Rules change on a running server only when two people ask for the same.
+    pub four_eyes: bool,
+    /// The file with the key that tokens are made with; empty: there is none.
+    #[serde(deserialize_with = "units::path")]
+    pub token_key_file: PathBuf,
     /// Fixed when the data directory is made.
     pub partitions: u16,
     /// Executor threads; 0: three quarters of the cores, rounded up.
@@ -195,6 +201,8 @@ impl Default for Config {
             create_data_dir: false,
             schema: Vec::new(),
             packs: Vec::new(),
+            four_eyes: false,
+            token_key_file: PathBuf::new(),
             partitions: 4,
             executors: 0,
             net_core: false,

@@ -88,9 +88,12 @@ impl DataSettings {
         let exports =
             config.export.iter().map(|e| (&e.name, &e.streams, e.mode, e.format, &e.topic_prefix, &e.topics));
         let users: Vec<_> = config.users.iter().map(|user| &user.name).collect();
+        let token_key = config.token_key().ok().flatten().map(|key| key.fingerprint());
         let parts = [
             ("partitions", config.partitions.to_string()),
             (SCHEMAS, ddl::render(registry.declared())),
+            ("four_eyes", config.four_eyes.to_string()),
+            ("token_key_file", token_key.unwrap_or_default()),
             ("limits.stream_rows", config.limits.stream_rows.to_string()),
             ("[sessions]", format!("{} {}", config.sessions.keep_hours, config.sessions.rows)),
             ("[[export]]", format!("{:?}", exports.collect::<Vec<_>>())),

@@ -64,7 +64,7 @@ use tollgate_cluster::{
     log::{self, LogBatch, LogWriter},
 };
 use tollgate_engine::{engine::Engine, expiry::Retention, partition::Partition};
-use tollgate_procedures::{Registry, SharedRegistry};
+use tollgate_procedures::{Registry, SharedRegistry, rules::tokens};
 use tollgate_schema::{fingerprint::LegacyCatalogs, ring::Ring};
 
 /// A node alone that does not lead by then has a disk that does not answer.
@@ -98,6 +98,7 @@ impl Node {
         registry.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         config.check_cluster()?;
         reach::check(&config)?;
+        tokens::check(&registry, config.token_key()?.as_ref()).map_err(anyhow::Error::msg)?;
         open_files::allow_all(&config);
         open_files::keep_private();
         let directory = DataDirectory::open(&config)?;
@@ -134,6 +135,9 @@ impl Node {
                 )?;
                 duties.begin(None).await
             })?;
+            // The data may have packs that the configuration does not name.
+            tokens::check(&shared.router.registry(), shared.router.token_key())
+                .map_err(anyhow::Error::msg)?;
         } else if directory.member.is_none() {
             tracing::warn!(
                 "this node has data of its own and serves alone: `tollgate cluster init` lets others join it"
@@ -476,9 +480,11 @@ fn start_net(
             if shared.cluster.is_some() {
                 tokio::spawn(duties.follow_leadership());
             }
+            let rules = tokio::spawn(crate::rules::duties::run(shared.clone()));
             let watch = tokio::spawn(watch_usage(shared.clone()));
             // Ends when told to, or when the node is dropped.
             let _ = stopped.await;
+            rules.abort();
             volt.abort();
             http.abort();
             kafka.abort();

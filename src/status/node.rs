@@ -79,7 +79,7 @@ impl Shared {
         let exports = Arc::new(ExportFacts::default());
         let watchdog = Arc::new(Watchdog::new(&config.procedures, registry.clone())?);
         let short_procedures = Arc::new(ShortProcedures::new(&registry.get()));
-        let router = Arc::new(CallRouter::new(registry, ring, executors.clone()));
+        let router = Arc::new(CallRouter::new(registry, ring, executors.clone(), config.token_key()?));
         let schemas = Arc::new(Schemas::new(&config.schema_registry, router.clone())?);
         let (config, board) = (Arc::new(config), Arc::new(StatusBoard::new(executors.count())));
         let memory = MemoryProvider { config: config.clone(), board: board.clone() };

@@ -68,6 +68,8 @@ tests![
     backup_text,
     rule_text,
     rule_pack,
+    iso8583_message,
+    iso20022_message,
 ];
 
 /// `fuzz/` has a program for each decoder, and no other.

@@ -2,7 +2,7 @@
 //! finds: for each payment the same rules, with the same reasons.
 
 use super::folder;
-use crate::support::{Server, Settings, wait};
+use crate::support::{Server, Settings, cluster::ask, wait};
 use flate2::read::GzDecoder;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -181,8 +181,18 @@ fn published_payments_are_judged_as_counted() {
         assert!(hits > 10, "{hits} hits of {rule} in {} payments", payments.len());
     }
     let server = Server::with(&Settings { packs: vec![folder("cards")], ..Settings::default() });
+    ask(&server, &["rules", "shadow", &folder("cards").to_string_lossy()]);
     let judged = judged(&server, &payments);
     assert_eq!(judged.len(), expected.len());
+    let answer =
+        |command| ask(&server, &["rules", command, "cards", "--json"]).parse::<serde_json::Value>().unwrap();
+    let (report, backtest) = (&answer("report")["policies"][0], &answer("verify")["policies"][0]);
+    for scorecard in [&report["all"], &report["shadows"][0]["after"], &backtest["after"]] {
+        assert_eq!(
+            scorecard["declined"]["hits"],
+            expected.iter().filter(|reasons| !reasons.is_empty()).count()
+        );
+    }
     for ((payment, judged), expected) in payments.iter().zip(judged).zip(expected) {
         assert_eq!(judged, expected, "payment {}", payment.id);
     }

@@ -39,7 +39,7 @@ fn produce(server: &Server, records: &[Json]) {
 }
 
 /// The first records of a topic.
-fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessage> {
+pub(super) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessage> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", server.kafka.to_string()).set("group.id", "rules");
     let consumer: BaseConsumer = config.create().expect("a consumer");

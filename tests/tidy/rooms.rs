@@ -28,7 +28,7 @@ const CRATES: [(&str, &str, &[&str]); 8] = [
 
 /// The rooms of `src/`: each may use those before it. Front ends (`wire`) use what decides and what runs it,
 /// never the other way round.
-const ROOMS: [&str; 19] = [
+const ROOMS: [&str; 20] = [
     "limits",
     "format",
     "tls",
@@ -44,6 +44,7 @@ const ROOMS: [&str; 19] = [
     "export",
     "backup",
     "status",
+    "rules",
     "wire",
     "server",
     "tools",

@@ -180,12 +180,21 @@ impl Tollgate {
 
     /// Puts the pack of rules in a folder in force.
     pub(crate) fn deploy(&self, folder: &Path) -> anyhow::Result<()> {
+        self.rules(&["deploy"], folder).map(drop)
+    }
+
+    /// What `tollgate rules` answers. `last`: a folder, a file, or a pack's name.
+    pub(crate) fn rules(&self, words: &[&str], last: impl AsRef<Path>) -> anyhow::Result<serde_json::Value> {
         let mut command = Command::new(&self.binary);
-        command.args(["rules", "deploy", "--http", &self.http.to_string()]).arg(folder);
+        command.arg("rules").args(words).arg(last.as_ref()).args([
+            "--json",
+            "--http",
+            &self.http.to_string(),
+        ]);
         let output = command.output().context("starting tollgate rules")?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        anyhow::ensure!(output.status.success(), "tollgate rules deploy: {error}");
-        Ok(())
+        let [answer, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+        anyhow::ensure!(output.status.success(), "tollgate rules {}: {error}{answer}", words[0]);
+        Ok(serde_json::from_str(&answer)?)
     }
 
     pub(crate) fn http(&self) -> SocketAddr {

@@ -61,6 +61,7 @@ fn entity(catalog: &Catalog, name: &str, history: &str, table: &str, time: &str)
     let table = catalog.find(table).expect("it is declared");
     let time = catalog.table(table).column(time).expect("it is declared");
     Entity {
+        ledgers: Vec::new(),
         name: name.to_owned(),
         row: None,
         histories: vec![EventHistory { name: history.to_owned(), table, time }],

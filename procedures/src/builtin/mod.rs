@@ -19,6 +19,7 @@ pub mod streams;
 pub mod topics;
 
 use crate::procedure::Procedure;
+use std::sync::LazyLock;
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     ddl,
@@ -47,6 +48,12 @@ pub fn catalog() -> Catalog {
     let catalog = ddl::parse(tables::DDL).expect("the server's own schema is sound");
     assert!(catalog.tables.iter().all(TableDef::is_internal), "their names say whose they are");
     catalog
+}
+
+/// The number that a catalogue has for each of [`tables`]; `TableId::MAX` for one that it lacks.
+pub(crate) fn numbers_in(data: &Catalog) -> Vec<TableId> {
+    static OWN: LazyLock<Catalog> = LazyLock::new(catalog);
+    OWN.tables.iter().map(|table| data.find(&table.name).unwrap_or(TableId::MAX)).collect()
 }
 
 /// Every procedure that is declared in the modules above.

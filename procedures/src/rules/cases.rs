@@ -2,13 +2,17 @@
 //! with nothing known; its events come one after another, each at its time.
 
 use super::{
-    CompiledCatalog, Policy,
+    CompiledCatalog, Policy, PolicyName,
     compile::TEST_SUFFIX,
+    labels::{EventLabel, Label},
     language::span_us,
     message::{self, MessageError},
+    schedules::ScheduleStep,
+    timers::TimersFire,
+    tokens::{self, TokenKey},
 };
 use crate::{
-    Registry, json,
+    Abort, Registry, json,
     testing::{Answer, Database},
 };
 use serde::Deserialize;
@@ -51,7 +55,15 @@ struct Event {
     #[serde(default = "once")]
     times: u32,
     every: Option<String>,
+    /// Scheduled policies that run before it.
+    #[serde(default)]
+    run: Vec<String>,
     body: Json,
+    /// Labels that earlier events get before it: by column, then by id.
+    #[serde(default)]
+    labels: BTreeMap<String, BTreeMap<String, String>>,
+    /// How many alerts there are before it.
+    alerts: Option<usize>,
     /// Members of the answer. What it does not name is not looked at.
     #[serde(default)]
     expect: serde_json::Map<String, Json>,
@@ -84,7 +96,8 @@ pub fn run(registry: &Registry, pack: &PackDef) -> Result<Vec<CaseOutcome>, Case
     let data = CompiledCatalog::from(registry.catalog().clone());
     for (file, text) in pack.files.iter().filter(|(name, _)| name.ends_with(TEST_SUFFIX)) {
         let wrong = |reason: String| CasesError { file: file.clone(), reason };
-        let CaseFile { cases } = toml::from_str(text).map_err(|error| wrong(error.to_string()))?;
+        let CaseFile { cases } =
+            toml::from_str(&tokens::expand(text)).map_err(|error| wrong(error.to_string()))?;
         for case in cases {
             let policy_file = format!("{}.toml", file.trim_end_matches(TEST_SUFFIX));
             let policy = policy_of(registry, pack, &policy_file);
@@ -105,8 +118,14 @@ fn policy_of(registry: &Registry, pack: &PackDef, file: &str) -> Option<Arc<Poli
 
 fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), String> {
     let mut database = Database::new(registry);
+    // Time never goes back, so what is there before has to be earlier than the first event.
+    let first_us = case.events.first().and_then(|first| timestamp::parse_moment(&first.at));
+    database.now_us = first_us.map_or(database.now_us, |first_us| first_us - 1_000_000);
     for (list, entries) in &case.lists {
-        database.put_on_list(list, entries).map_err(|error| error.to_string())?;
+        let matching = database.registry().policies().matching_of(list);
+        let entries: Vec<String> =
+            entries.iter().map(|entry| matching.entry(entry)).collect::<Result<_, _>>()?;
+        database.put_on_list(list, &entries).map_err(|error| error.to_string())?;
     }
     for (table, rows) in &case.rows {
         for row in rows {
@@ -119,9 +138,10 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
         let every_us = event.every.as_deref().map_or(Ok(0), span_us);
         let every_us = every_us.map_err(|reason| format!("event {}: every: {reason}", number + 1))?;
         for time in 0..event.times {
-            database.now_us = at_us + i64::from(time) * every_us;
             let place = if event.times > 1 { format!(", time {}", time + 1) } else { String::new() };
             let place = format!("event {}{place}", number + 1);
+            prepare(&mut database, policy, event, at_us + i64::from(time) * every_us)
+                .map_err(|error| format!("{place}: {error}"))?;
             let answer =
                 answer(&mut database, policy, &event.body).map_err(|error| format!("{place}: {error}"))?;
             for (member, expected) in &event.expect {
@@ -134,6 +154,49 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
         }
     }
     Ok(())
+}
+
+/// Does what happens until an event comes.
+fn prepare(database: &mut Database, policy: &Policy, event: &Event, at_us: i64) -> Result<(), Abort> {
+    if policy.has_follow_ups() {
+        fire_timers(database, at_us)?;
+    }
+    // Each call takes a microsecond, and the event is to have its own time.
+    database.now_us = at_us - 1000;
+    for (column, labels) in &event.labels {
+        let labels =
+            labels.iter().map(|(id, label)| EventLabel { id: id.clone(), label: Some(label.clone()) });
+        let call = Label { policy: policy.into(), column: Some(column.clone()), labels: labels.collect() };
+        if let Some(unknown) = database.call_own(&call)?.first() {
+            return Err(Abort::user(format!("there is no event {unknown} to label")));
+        }
+    }
+    for name in &event.run {
+        let policy = PolicyName { pack: policy.pack.clone(), policy: name.clone() };
+        let keys = database.registry().policies().find(&policy)?.keys(&database.freeze(), &mut || ())?;
+        database.call_own(&ScheduleStep { policy, period_us: at_us, keys })?;
+    }
+    if let Some(expected) = event.alerts {
+        let rows = |stream| database.table(&database.catalog().table(stream).name).rows.len();
+        let alerts = policy.alerts.as_ref().map_or(0, |(stream, _)| rows(*stream));
+        if alerts != expected {
+            return Err(Abort::user(format!("there are {alerts} alerts, not {expected}")));
+        }
+    }
+    database.now_us = at_us;
+    Ok(())
+}
+
+/// Fires each timer at its time, up to that one.
+fn fire_timers(database: &mut Database, at_us: i64) -> Result<(), Abort> {
+    loop {
+        let fired = database.call_own(&TimersFire {})?;
+        if let Some(failure) = fired.failures.first() {
+            return Err(Abort::user(failure));
+        }
+        let Some(due_us) = fired.next_us.filter(|due_us| *due_us <= at_us) else { return Ok(()) };
+        database.now_us = due_us;
+    }
 }
 
 /// Inserts a row; columns that are left out get their defaults.
@@ -173,6 +236,7 @@ fn answer(
     let mut parameters = Vec::new();
     message::read(body.to_string().as_bytes(), inputs, &policy.event.parameters, &mut parameters)
         .map_err(|error: MessageError| error.to_string())?;
+    let parameters = policy.tokenize(Some(&TokenKey::of_cases()), &parameters).map_err(|e| e.to_string())?;
     let parameters = ParamReader::new(&parameters).expect("it was written just now");
     let parameters = parameters.map(|value| value.ok().and_then(|value| value.to_value()));
     let parameters: Vec<Value> = parameters.map(|value| value.expect("it was written just now")).collect();

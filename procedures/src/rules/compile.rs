@@ -1,21 +1,32 @@
 //! From the files of a pack to policies that run over the tables of a catalogue. Everything that can be wrong
 //! with a pack is found here, and told with its place: what passes can't fail later.
 
+mod consequences;
 mod event;
+mod messages;
+mod models;
 mod rules;
 mod scoring;
 mod surroundings;
+mod timing;
+
+pub use models::model_files;
 
 use super::{
     definition::{HttpDefinition, PolicyDefinition},
     finding::{Finding, Findings},
+    guards, is_attachment,
     language::Compiler,
     policy::{Counters, HttpDoor, KafkaDoor, ListUse, Policy, Ruleset, Told, is_server_path},
+    shadow,
 };
 use crate::transaction::Outcome;
 use event::EventColumns;
+use rustc_hash::FxBuildHasher;
 use sha2::{Digest, Sha256};
+use std::hash::BuildHasher;
 use surroundings::Surroundings;
+pub use timing::length_us;
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
     nearest::did_you_mean,
@@ -36,7 +47,9 @@ pub const TEST_SUFFIX: &str = ".test.toml";
 /// Which rules a pack has: the first bytes of a hash over its files.
 pub fn ruleset(pack: &PackDef) -> Ruleset {
     let mut hash = Sha256::new();
-    for (name, text) in pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX)) {
+    for (name, text) in
+        pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX) && !is_attachment(name))
+    {
         for part in [name, text] {
             hash.update((part.len() as u64).to_le_bytes());
             hash.update(part);
@@ -83,9 +96,12 @@ pub fn compile(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Fi
         {
             findings.error(path.span().start, format!("the pack has two policies at {}", path.get_ref()));
         }
-        let made = PolicyCompiler { surroundings: &surroundings, definition, findings }.compile(ruleset);
+        let made = PolicyCompiler { surroundings: &surroundings, definition, findings, delay_us: None }
+            .compile_with_follow_ups(ruleset);
         policies.extend(made);
     }
+    guards::attach(pack, &mut policies);
+    found.extend(shadow::attach(catalog, pack, &mut policies));
     if found.iter().any(|finding| finding.is_error) {
         return Err(found);
     }
@@ -148,52 +164,59 @@ pub(super) fn lists_of(pack: &PackDef) -> Vec<ListUse> {
 }
 
 fn is_policy(file: &str) -> bool {
-    file.ends_with(".toml") && !file.ends_with(TEST_SUFFIX)
+    file.ends_with(".toml") && !file.ends_with(TEST_SUFFIX) && !is_attachment(file)
 }
 
 /// The action for an event that could not be judged, unless the policy names another.
 const UNJUDGED: &str = "REVIEW";
+
+/// The action in an alert, unless its rule names another.
+const ALERT: &str = "ALERT";
 
 /// One policy under way.
 struct PolicyCompiler<'a> {
     surroundings: &'a Surroundings<'a>,
     definition: &'a PolicyDefinition,
     findings: Findings<'a>,
+    /// Only the rules are compiled that run so long after the decision; `None`: those that decide.
+    delay_us: Option<i64>,
 }
 
 impl PolicyCompiler<'_> {
-    /// `None`: it is not one that runs for an event, or something is wrong with it, which is told then.
-    fn compile(mut self, ruleset: Ruleset) -> Option<Policy> {
-        let event = match &self.definition.event {
-            Some(event) => Some(self.event(event)?),
-            None => None,
+    /// `None`: something is wrong with it, which is told then.
+    fn compile(&mut self, ruleset: Ruleset) -> Option<Policy> {
+        let mut event = match &self.definition.event {
+            Some(event) => self.event(event)?,
+            None => self.scheduled_event()?,
         };
-        let entities = self.entities(event.as_ref())?;
-        let names = self.names(event.as_ref(), &entities);
-        let mut compiler = Compiler::new(names);
-        for (name, text) in &self.definition.lets.0 {
+        self.check_ledgers();
+        self.check_lists();
+        let entities = self.entities(&event)?;
+        let mut compiler = Compiler::new(self.names(&event, &entities));
+        for (name, text) in self.needed(&self.definition.lets) {
             if let Err(error) = compiler.define(name, text.get_ref()) {
                 self.findings.error_in_text(text.span(), error.at, error.message);
             }
         }
+        self.models(&mut compiler);
         let groups = self.groups();
-        let rules = self.rules(&mut compiler, &groups);
+        let mut rules = self.rules(&mut compiler, &groups);
         let scoring = self.scoring(&rules, &groups);
-        let Some(mut event) = event else {
-            self.without_event();
-            return None;
-        };
         let program = compiler.finish();
         let otherwise = self.otherwise(scoring.is_some() || self.definition.score.is_some());
         let answer = self.answer(&event, scoring.is_some());
         self.limits(&mut event);
         let entities = self.paths(&event, entities, &program)?;
-        let is_local =
-            entities.iter().enumerate().all(|(entity, path)| path.is_home || !program.asks(entity));
-        let http = self.http(&event);
-        let kafka = self.kafka(&event);
-        let publish = self.publish(&event);
+        let otherwise_consequences = self.consequences(&event, &entities, &mut rules);
+        let mut consequences =
+            rules.iter().flat_map(|rule| &rule.consequences).chain(&otherwise_consequences);
+        let is_local = consequences.all(|consequence| consequence.is_local(&entities))
+            && entities.iter().enumerate().all(|(entity, path)| path.is_home || !program.asks(entity));
+        let mut http = self.http(&event);
+        let mut kafka = self.kafka(&event);
+        let publish = self.publish(&event, self.definition.publish.as_ref());
         let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
+        self.messages(&mut event.table, http.as_mut(), kafka.as_mut(), &actions);
         let procedure = match (&self.definition.procedure, &self.definition.asked_by) {
             (Some(name), _) | (None, Some(name)) => name.get_ref().clone(),
             (None, None) => self.definition.policy.get_ref().clone(),
@@ -205,14 +228,21 @@ impl PolicyCompiler<'_> {
             procedure,
             is_asked: self.definition.asked_by.is_some(),
             is_local,
+            full_name: self.full_name(),
+            own_tables: self.surroundings.own_tables.clone(),
+            lets: self.definitions(),
+            shadow: None,
+            follow_ups: Vec::new(),
+            schedule: self.schedule(),
+            otherwise_consequences,
+            alerts: self.alerts(&event),
+            alerts_if_late: self.alerts_if_late(&event),
+            reviews_a_day: self.definition.review.as_ref().map(|review| review.a_day),
             entities,
             event: event.table,
             lists: self.lists(),
             lists_table: self.surroundings.lists_table(),
-            counters: Counters {
-                hits: rules.iter().map(|_| Default::default()).collect(),
-                ..Default::default()
-            },
+            counters: Counters::new(rules.len()),
             rule_positions: super::policy::rule_positions(&rules),
             rules,
             program,
@@ -227,20 +257,26 @@ impl PolicyCompiler<'_> {
         })
     }
 
-    /// A policy that has no event is run by the clock.
-    fn without_event(&mut self) {
-        let at = self.definition.policy.span().start;
-        match &self.definition.every {
-            Some(every) => {
-                let name = self.definition.policy.get_ref();
-                let message = format!("{name} is checked and not run: this version has no timed policies");
-                self.findings.warning(every.span().start, message);
-            }
-            None => self.findings.error(at, "the policy has no [event] that it judges"),
-        }
+    /// A model is what its inputs and its file are.
+    fn definitions(&self) -> Vec<(String, String)> {
+        let lets = self.definition.lets.0.iter().map(|(name, text)| (name.clone(), text.get_ref().clone()));
+        let models = self.definition.models.0.iter().map(|(name, model)| {
+            let file = self.surroundings.pack.files.iter().find(|(file, _)| file == model.file.get_ref());
+            let inputs: Vec<&str> = model.inputs.iter().map(|input| input.get_ref().as_str()).collect();
+            (name.clone(), format!("{} {}", inputs.join(", "), FxBuildHasher.hash_one(file)))
+        });
+        lets.chain(models).collect()
+    }
+
+    fn full_name(&self) -> String {
+        let name = self.definition.policy.get_ref();
+        format!("{}.{}", self.surroundings.pack.name, &name[..name.floor_char_boundary(256)])
     }
 
     fn otherwise(&mut self, has_score: bool) -> String {
+        if !self.decides() {
+            return ALERT.to_string();
+        }
         let action = self.definition.otherwise.as_ref().and_then(|otherwise| otherwise.action.clone());
         if action.is_none() && !has_score {
             let at = self.definition.policy.span().start;
@@ -310,17 +346,21 @@ impl PolicyCompiler<'_> {
             let message = format!("the server itself answers at {path}; choose another path");
             self.findings.error(http.path.span().start, message);
         }
-        Some(HttpDoor { path: path.clone(), inputs: self.inputs(event, http.body.as_ref()) })
+        Some(HttpDoor {
+            path: path.clone(),
+            inputs: self.inputs(event, http.body.as_ref()),
+            ..Default::default()
+        })
     }
 
     fn kafka(&mut self, event: &EventColumns) -> Option<KafkaDoor> {
         let kafka = self.definition.kafka.as_ref()?;
-        if let Some(format) = kafka.format.as_ref().filter(|format| format.get_ref() != "json") {
-            let message = format!("'{}' is no format for events: json", format.get_ref());
-            self.findings.error(format.span().start, message);
-        }
         let topic = kafka.topic.get_ref().clone();
-        Some(KafkaDoor { topic, inputs: self.inputs(event, kafka.record.as_ref()) })
+        Some(KafkaDoor {
+            topic,
+            format: Default::default(),
+            inputs: self.inputs(event, kafka.record.as_ref()),
+        })
     }
 
     /// What each action means: as the policy says, else as its name suggests.
@@ -353,6 +393,7 @@ impl PolicyCompiler<'_> {
                     let message = format!("'{}' is none of accept, review, reject, block", meaning.get_ref());
                     self.findings.error(meaning.span().start, message);
                 }
+                (_, None) if !self.decides() => {}
                 (_, None) => {
                     let message = format!("no rule and no level has the action {action}");
                     self.findings.error(meaning.span().start, message);

@@ -1,7 +1,7 @@
 //! A catalogue with what its packs are compiled to. They are compiled here, once, for all who need it then:
 //! the check of a schema change, what is said of its rules, and the registry that runs them.
 
-use super::{Finding, PackProcedures, procedures};
+use super::{Finding, PackProcedures, Policies, procedures};
 use std::{ops::Deref, sync::Arc};
 use tollgate_schema::catalog::{Catalog, PackDef};
 
@@ -14,6 +14,11 @@ pub struct CompiledCatalog {
 }
 
 impl CompiledCatalog {
+    /// Those of all packs that can run.
+    pub fn policies(&self) -> Policies {
+        self.packs.iter().flatten().flat_map(|pack| pack.policies.iter().cloned()).collect()
+    }
+
     /// Its packs, each with what it gives a server.
     pub(crate) fn packs(&self) -> impl Iterator<Item = (&PackDef, &Result<PackProcedures, Vec<Finding>>)> {
         self.catalog.packs.iter().zip(&self.packs[..])

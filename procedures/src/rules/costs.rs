@@ -26,14 +26,24 @@ impl Policy {
                 None => costs.push(Cost { rules: vec![&rule.name], text }),
             }
         }
+        for later in &self.follow_ups {
+            let delay = span_text(later.delay_us);
+            let of_later = later.rules.costs().into_iter();
+            costs.extend(
+                of_later.map(|cost| Cost { text: format!("{delay} after the reply, {}", cost.text), ..cost }),
+            );
+        }
         costs
     }
 
     fn cost_of(&self, rule: &Rule) -> String {
         let expressions =
             [Some(rule.condition), rule.reason, rule.customer, rule.severity].into_iter().flatten();
-        let reads: Vec<String> =
+        let mut reads: Vec<String> =
             self.program.reads_of(expressions).into_iter().map(|read| self.describe(read)).collect();
+        if !rule.consequences.iter().all(|consequence| consequence.is_local(&self.entities)) {
+            reads.push("what it writes, in all partitions".to_string());
+        }
         if reads.is_empty() { "the event alone".to_string() } else { reads.join("; ") }
     }
 
@@ -43,7 +53,18 @@ impl Policy {
                 let how_often = if is_nested { " for each row" } else { "" };
                 return format!("a lookup in lists.{}{how_often}", self.lists[list].name);
             }
+            Read::Ledger(entity) => {
+                (entity, format!("a lookup in a ledger of {}", self.entities[entity].name))
+            }
+            Read::Model(model) => {
+                let (name, operations) = self.program.model_cost(model);
+                return format!("up to {operations} operations of the model {name}");
+            }
             Read::Row(entity) => (entity, format!("a lookup of the row of {}", self.entities[entity].name)),
+            Read::Totals { entity, history, reach_us } => {
+                let (extent, of) = (reach_us.map_or("all".to_string(), span_text), &self.entities[entity]);
+                (entity, format!("running totals over {extent} of {}.{}", of.name, of.history_names[history]))
+            }
             Read::History { entity, history, reach_us, rows, is_row_by_row, is_nested } => {
                 let extent = match (rows, reach_us) {
                     (Some(rows), _) => format!("the newest {rows}"),

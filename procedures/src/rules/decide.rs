@@ -4,9 +4,10 @@
 
 use super::{
     facts::StoredFacts,
-    language::Observations,
-    policy::{Case, Fill, Judgement, Policy, Told},
-    stored::{DecisionId, StoredDecision},
+    language::{Facts, Observations},
+    own_tables::Partitions,
+    policy::{Case, Fill, Hits, Judgement, Policy, Rule, Told},
+    stored::{Circumstances, DecisionId, StoredDecision},
 };
 use crate::{
     abort::Abort,
@@ -14,7 +15,7 @@ use crate::{
     parameter::{ParameterError, value_of},
     procedure::{Code, Kind, Procedure},
     results::{Results, TableHeader},
-    transaction::{Decision, MultiTx, RULES_MAX, Tx},
+    transaction::{Decision, MultiTx, Outcome, RULES_MAX, Tx},
 };
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
@@ -23,7 +24,7 @@ use tollgate_schema::{
     catalog::ColumnDef,
     codec::{ParamReader, RawParam},
     dynamic,
-    record::default_value,
+    record::{column_value, default_value},
     store::Store,
     typed::Access,
     types::{Type, VARCHAR_DEFAULT},
@@ -31,7 +32,7 @@ use tollgate_schema::{
 };
 
 /// Decisions about rows that stay for good do, too: 9999-01-01.
-const NEVER_US: i64 = 253_370_764_800_000_000;
+pub(super) const NEVER_US: i64 = 253_370_764_800_000_000;
 
 /// An event as it came.
 struct Event {
@@ -45,7 +46,7 @@ impl Policy {
     /// The procedure that decides by it.
     pub(crate) fn procedure(self: &Arc<Policy>) -> Procedure {
         let header = self.answer_header();
-        let home = self.entities.first().map_or(0, |entity| entity.value);
+        let home = self.home();
         let policy = self.clone();
         let (kind, code) = if self.is_local {
             let decide = move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
@@ -108,10 +109,18 @@ impl Policy {
         if let Some(known) = self.repeated(tx, &event)? {
             return Ok(known);
         }
-        let store = tx.store();
-        let facts = StoredFacts::new(self, store, &[], &event.values, tx.now_us());
-        let seen = self.observe(&event.values, event.at_us, &facts);
-        self.judge_and_keep(tx, event, &seen)
+        let (id, now_us) = (event.id.unwrap_or_else(|| random_id(tx)), tx.now_us());
+        let (decision, hits) = self.assess(tx.store(), &[], event, now_us);
+        let decided = Decided { id, decision };
+        self.keep(&mut Partitions::one(&mut [tx.store_mut()], self, now_us), &decided, &hits)?;
+        let judgement = &decided.decision.judgement;
+        tx.decided(Decision {
+            outcome: judgement.outcome,
+            // From percent.
+            score: judgement.score.map_or(0, |score| score.max(0) as u16 * 10),
+            hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
+        });
+        Ok(decided)
     }
 
     fn decide_everywhere(
@@ -129,11 +138,12 @@ impl Policy {
         if let Some(known) = self.repeated(&mut tx.partition(home), &event)? {
             return Ok(known);
         }
-        let now_us = tx.now_us();
+        let (id, now_us) = (event.id.unwrap_or_else(|| random_id(&mut tx.partition(home))), tx.now_us());
         let stores: Vec<&Store> = tx.stores().iter().map(|store| &**store).collect();
-        let facts = StoredFacts::new(self, stores[home], &stores, &event.values, now_us);
-        let seen = self.observe(&event.values, event.at_us, &facts);
-        self.judge_and_keep(&mut tx.partition(home), event, &seen)
+        let (decision, hits) = self.assess(stores[home], &stores, event, now_us);
+        let decided = Decided { id, decision };
+        self.keep(&mut Partitions::all(tx, self), &decided, &hits)?;
+        Ok(decided)
     }
 
     fn read_event(&self, parameters: &[u8], now_us: i64) -> Result<Event, ParameterError> {
@@ -167,6 +177,7 @@ impl Policy {
             values.push(value);
         }
         reader.finish()?;
+        table.check_tokens(&values)?;
         if !table.is_time_given {
             values.push(Value::Timestamp(now_us));
         }
@@ -189,8 +200,7 @@ impl Policy {
         let Some(id) = event.id else { return Ok(None) };
         let read = tx.read();
         let Some(known) = read.tollgate_decisions().get(&id) else { return Ok(None) };
-        let mut known =
-            StoredDecision::read(known.decision()).map_err(|error| Abort::Internal(error.to_string()))?;
+        let mut known = StoredDecision::read(known.decision())?;
         known.event = known.event_for(&self.event);
         let given = self.event.parameters.len();
         let differs = |position: &usize| {
@@ -225,44 +235,131 @@ impl Policy {
             columns: Cow::from(&self.event.columns),
             seen,
             judgement,
+            circumstances: Circumstances::default(),
         }
     }
 
-    /// Judges an event by what was observed, and writes what came of it.
-    fn judge_and_keep(
+    /// Judges an event, by the rules in the shadow too, and writes nothing. With the decision come the
+    /// positions of the rules that count.
+    fn assess(
         &self,
-        tx: &mut Tx<'_>,
+        home: &Store,
+        all: &[&Store],
         event: Event,
-        seen: &Observations,
-    ) -> Result<Decided<'_>, Abort> {
-        let (now_us, at_us) = (tx.now_us(), event.at_us);
-        let (judgement, hits) = self.judge(&Case { event: &event.values, at_us, seen });
+        now_us: i64,
+    ) -> (StoredDecision<'_>, Vec<u16>) {
+        let facts = StoredFacts::new(self, home, all, &event.values, now_us);
+        let is_muted = self.muting(home, &event.values, now_us);
+        let (judgement, hits, seen) = self.evaluate(&event.values, event.at_us, &facts, is_muted);
+        let circumstances = Circumstances {
+            muted: hits.muted.iter().map(|hit| Cow::from(&self.rules[usize::from(*hit)].name)).collect(),
+            row_values: self.row_values(home, &facts),
+            shadow: self
+                .shadow
+                .as_ref()
+                .map(|shadow| shadow.judge(home, all, &event.values, event.at_us, now_us)),
+        };
         let mut observations = Vec::with_capacity(256);
         seen.encode(&mut observations);
-        let random_id = || (u128::from(tx.random()) << 64 | u128::from(tx.random())).to_be_bytes();
-        let id = event.id.unwrap_or_else(random_id);
-        let decided = Decided { id, decision: self.decision(event, judgement, observations, now_us) };
-        self.insert(tx, self.event.table, &self.event.fills, &decided)?;
-        if let Some((stream, fills)) = &self.publish {
-            self.insert(tx, *stream, fills, &decided)?;
-        }
-        let mut bytes = Vec::with_capacity(768);
-        decided.decision.write(&mut bytes);
-        let expires = self.event.period_us.map_or(NEVER_US, |period_us| at_us.saturating_add(period_us));
-        let row = TollgateDecisions { id: &decided.id, at: now_us, expires, decision: &bytes };
-        tx.tollgate_decisions().insert(row)?;
-        let judgement = &decided.decision.judgement;
-        self.count(judgement.outcome, &hits);
-        tx.decided(Decision {
-            outcome: judgement.outcome,
-            // From percent.
-            score: judgement.score.map_or(0, |score| score.max(0) as u16 * 10),
-            hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
-        });
-        Ok(decided)
+        let decision = self.decision(event, judgement, observations, now_us);
+        (StoredDecision { circumstances, ..decision }, hits.counted)
     }
 
-    fn insert(
+    /// Observes and judges: what decisions, shadows, back-tests and timers have in common.
+    pub(super) fn evaluate(
+        &self,
+        event: &[Value],
+        at_us: i64,
+        facts: &impl Facts,
+        is_muted: impl FnMut(&Rule) -> bool,
+    ) -> (Judgement<'_>, Hits, Observations) {
+        let seen = self.observe(event, at_us, facts);
+        let (judgement, hits) = self.judge(&Case { event, at_us, seen: &seen }, is_muted);
+        (judgement, hits, seen)
+    }
+
+    /// Judges values that no caller waits for, and does what follows from that. An alert tells of the rules
+    /// that hit; for a schedule only if they have changed something. Whether they have.
+    pub(super) fn judge_unasked(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        id: DecisionId,
+        values: Vec<Value>,
+        at_us: i64,
+        outcome: Outcome,
+    ) -> Result<bool, Abort> {
+        let (home, now_us) = (partitions.place_of(&values[self.home()]), partitions.now_us);
+        let stores = partitions.stores();
+        let (mut decision, hits) =
+            self.assess(stores[home], &stores, Event { values, at_us, id: None }, now_us);
+        decision.judgement.outcome = outcome;
+        let decided = Decided { id, decision };
+        let has_changed = self.draw_consequences(partitions, &decided, &hits)?;
+        if !hits.is_empty() && (has_changed || self.schedule.is_none()) {
+            self.alert(&mut partitions.at(home), &decided)?;
+        }
+        Ok(has_changed)
+    }
+
+    pub(super) fn alert(&self, tx: &mut Tx<'_>, decided: &Decided<'_>) -> Result<(), Abort> {
+        self.alerts.iter().try_for_each(|(stream, fills)| self.insert(tx, *stream, fills, decided))
+    }
+
+    fn row_values(&self, store: &Store, facts: &impl Facts) -> Vec<(i64, Option<Value>)> {
+        let mut values = Vec::new();
+        for (position, entity) in self.entities.iter().enumerate() {
+            let Some(table) = entity.row.filter(|_| !entity.row_columns.is_empty()) else { continue };
+            let (table, row) = (store.catalog().table(table), facts.row(position));
+            let value = |&(column, mark)| (mark, row.map(|row| column_value(table, row, column)));
+            values.extend(entity.row_columns.iter().map(value));
+        }
+        values
+    }
+
+    /// Writes all that comes of a decision.
+    fn keep(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        decided: &Decided<'_>,
+        hits: &[u16],
+    ) -> Result<(), Abort> {
+        let Decided { id, decision } = decided;
+        let home = partitions.place_of(&decision.event[self.home()]);
+        let overtaking = self.overtaking_decisions(partitions, home, decision)?;
+        let tx = &mut partitions.at(home);
+        self.insert(tx, self.event.table, &self.event.fills, decided)?;
+        if let Some((stream, fills)) = &self.publish {
+            self.insert(tx, *stream, fills, decided)?;
+        }
+        let mut bytes = Vec::with_capacity(768);
+        decision.write(&mut bytes);
+        let (at, expires) = (decision.decided_us, self.expiry_us(decision));
+        tx.tollgate_decisions().insert(TollgateDecisions { id, at, expires, decision: &bytes })?;
+        self.set_timers(tx, id)?;
+        self.queue_review(tx, decided)?;
+        self.alert_of_changes(partitions, home, overtaking, decided)?;
+        self.draw_consequences(partitions, decided, hits)?;
+        self.count(decision.judgement.outcome, hits);
+        Ok(())
+    }
+
+    /// When the event's row goes, and all that is kept about it.
+    pub(super) fn expiry_us(&self, decision: &StoredDecision<'_>) -> i64 {
+        self.event.period_us.map_or(NEVER_US, |period_us| decision.at_us.saturating_add(period_us))
+    }
+
+    /// The decision of that id, if the partition has it, with the columns that the event has now.
+    pub(super) fn decision_in(
+        &self,
+        store: &Store,
+        id: &DecisionId,
+    ) -> Result<Option<Decided<'static>>, Abort> {
+        let Some(mut decision) = self.own_tables.decision(store, id)? else { return Ok(None) };
+        decision.fit(&self.event);
+        Ok(Some(Decided { id: *id, decision }))
+    }
+
+    pub(super) fn insert(
         &self,
         tx: &mut Tx<'_>,
         table: u16,
@@ -312,10 +409,19 @@ impl Policy {
     }
 }
 
+pub(super) fn random_id(tx: &mut Tx<'_>) -> DecisionId {
+    (u128::from(tx.random()) << 64 | u128::from(tx.random())).to_be_bytes()
+}
+
+/// The id that [`hex`] shows so.
+pub fn parse_id(text: &str) -> Option<DecisionId> {
+    u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32).map(u128::to_be_bytes)
+}
+
 /// A decision with its id.
-struct Decided<'a> {
-    id: DecisionId,
-    decision: StoredDecision<'a>,
+pub(super) struct Decided<'a> {
+    pub(super) id: DecisionId,
+    pub(super) decision: StoredDecision<'a>,
 }
 
 impl Decided<'_> {

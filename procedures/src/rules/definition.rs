@@ -1,6 +1,7 @@
 //! What the TOML files of a pack say, as read: names are not looked up, expressions not compiled.
 //! docs/RULES.md describes each key.
 
+use super::{lists::Matching, policy::Precedence};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor, value::MapAccessDeserializer},
@@ -18,20 +19,30 @@ pub(super) struct PolicyDefinition {
     pub(super) asked_by: Option<Spanned<String>>,
     /// It is run by the clock.
     pub(super) every: Option<Spanned<String>>,
-    #[allow(dead_code, reason = "said with `every`, and checked with it when timed policies run")]
-    pub(super) at: Option<String>,
-    #[allow(dead_code, reason = "said with `every`, and checked with it when timed policies run")]
-    pub(super) zone: Option<String>,
+    pub(super) at: Option<Spanned<String>>,
+    pub(super) zone: Option<Spanned<String>>,
     pub(super) event: Option<EventDefinition>,
     #[serde(default)]
     pub(super) entities: Members<Spanned<Short<EntityDefinition>>>,
     pub(super) http: Option<HttpDefinition>,
     pub(super) kafka: Option<KafkaDefinition>,
+    pub(super) iso8583: Option<DialectDefinition>,
     pub(super) publish: Option<PublishDefinition>,
     #[serde(default)]
     pub(super) lists: Members<Spanned<Short<ListDefinition>>>,
+    #[serde(default)]
+    pub(super) penalties: Members<Spanned<LedgerDefinition>>,
+    #[serde(default)]
+    pub(super) rewards: Members<Spanned<LedgerDefinition>>,
+    #[serde(default)]
+    pub(super) tags: Members<Spanned<LedgerDefinition>>,
+    /// The stream for what rules find that answer nobody.
+    pub(super) alerts: Option<PublishDefinition>,
+    pub(super) review: Option<ReviewDefinition>,
     #[serde(default, rename = "let")]
     pub(super) lets: Members<Spanned<String>>,
+    #[serde(default)]
+    pub(super) models: Members<ModelDefinition>,
     #[serde(default, rename = "table")]
     pub(super) tables: Vec<TableDefinition>,
     #[serde(default, rename = "rule")]
@@ -52,7 +63,19 @@ pub(super) struct EventDefinition {
     pub(super) time: Spanned<String>,
     pub(super) id: Option<Spanned<String>>,
     pub(super) history: Option<String>,
+    /// Columns that are never stored in clear.
+    #[serde(default)]
+    pub(super) tokens: Vec<Spanned<String>>,
     pub(super) label: Option<Spanned<String>>,
+    /// More columns that are set later.
+    #[serde(default)]
+    pub(super) later: Vec<Spanned<String>>,
+    /// The labels that count as fraud.
+    pub(super) fraud: Option<Vec<String>>,
+    /// The value that reports add up.
+    pub(super) money: Option<Spanned<String>>,
+    /// A late event is followed by an alert for each decision that it would have changed.
+    pub(super) alert_if_late: Option<Spanned<bool>>,
     /// Columns that get what was decided.
     #[serde(default)]
     pub(super) columns: Members<Spanned<String>>,
@@ -72,6 +95,9 @@ pub(super) struct EntityDefinition {
 #[serde(deny_unknown_fields)]
 pub(super) struct HttpDefinition {
     pub(super) path: Spanned<String>,
+    pub(super) format: Option<Spanned<String>>,
+    #[serde(default)]
+    pub(super) codes: Members<Spanned<String>>,
     pub(super) body: Option<Members<Spanned<Short<InputDefinition>>>>,
     pub(super) answer: Option<Members<Spanned<String>>>,
 }
@@ -82,6 +108,13 @@ pub(super) struct InputDefinition {
     pub(super) from: String,
     /// The number must be greater.
     pub(super) above: Option<i64>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DialectDefinition {
+    /// Fields of ISO 8583 that are not laid out as the standard says.
+    pub(super) fields: Members<Spanned<String>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -105,11 +138,42 @@ pub(super) struct PublishDefinition {
 #[serde(deny_unknown_fields)]
 pub(super) struct ListDefinition {
     /// The column that it has values of.
-    #[allow(dead_code, reason = "it tells the reader what the list holds")]
     pub(super) of: String,
     /// Its entries when it is made.
     #[serde(default)]
     pub(super) first: Vec<String>,
+    #[serde(default, rename = "match")]
+    pub(super) matching: Matching,
+}
+
+/// A penalty, a reward or a tag.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LedgerDefinition {
+    /// The entity that holds it.
+    pub(super) of: String,
+    pub(super) lasts: String,
+    #[serde(default)]
+    pub(super) decays: bool,
+    pub(super) most: Option<i64>,
+    pub(super) most_a_day: Option<i64>,
+    /// The value of the event that says whom the holder dealt with.
+    pub(super) counterpart: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ReviewDefinition {
+    /// How many reviews there are people for.
+    pub(super) a_day: u32,
+}
+
+/// A trained model: docs/MODELS.md.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ModelDefinition {
+    pub(super) file: Spanned<String>,
+    pub(super) inputs: Vec<Spanned<String>>,
 }
 
 /// A decision table in a CSV file.
@@ -138,8 +202,21 @@ pub(super) struct RuleDefinition {
     /// For the customer.
     pub(super) customer: Option<Spanned<String>>,
     pub(super) advise: Option<String>,
-    /// Of timed policies: columns of the entity's row.
-    pub(super) set: Option<toml::Table>,
+    #[serde(default)]
+    pub(super) precedence: Precedence,
+    /// It runs so long after the decision.
+    pub(super) after: Option<Spanned<String>>,
+    /// Columns of entities' rows.
+    #[serde(default)]
+    pub(super) set: Members<Spanned<toml::Value>>,
+    /// Points for penalties and rewards.
+    #[serde(default)]
+    pub(super) give: Members<Spanned<i64>>,
+    #[serde(default)]
+    pub(super) tag: Vec<Spanned<String>>,
+    /// Lists that the event's value is put on, and for how long.
+    #[serde(default)]
+    pub(super) list: Members<Spanned<String>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -168,8 +245,13 @@ pub(super) struct OtherwiseDefinition {
     pub(super) action: Option<String>,
     /// The action for a caller whose deadline has passed.
     pub(super) past_deadline: Option<String>,
-    #[allow(dead_code, reason = "timed policies are checked, and not run yet")]
-    pub(super) set: Option<toml::Table>,
+    #[serde(default)]
+    pub(super) set: Members<Spanned<toml::Value>>,
+}
+
+/// All that could be a name in an expression.
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_')
 }
 
 /// The members of a table, in the order of the file.
@@ -244,6 +326,6 @@ impl From<String> for InputDefinition {
 
 impl From<String> for ListDefinition {
     fn from(of: String) -> ListDefinition {
-        ListDefinition { of, first: Vec::new() }
+        ListDefinition { of, ..ListDefinition::default() }
     }
 }

@@ -9,7 +9,7 @@ use super::{
     hex,
     language::{Observations, Part, Truth},
     policy::{Case, Fill, NO_SCORE, Policy, Rule, Told},
-    stored::{DecisionId, StoredDecision},
+    stored::{Circumstances, DecisionId, StoredDecision},
 };
 use crate::transaction::Outcome;
 use serde_json::{Map, Value as Json, json, value::RawValue};
@@ -60,7 +60,16 @@ pub fn summary(
         "rules": judgement.rules,
         "ruleset": decision.ruleset.to_string(),
     });
-    let Json::Object(summary) = summary else { unreachable!("it is written as an object") };
+    let Json::Object(mut summary) = summary else { unreachable!("it is written as an object") };
+    let Circumstances { muted, shadow, .. } = &decision.circumstances;
+    if !muted.is_empty() {
+        summary.insert("muted".to_string(), json!(muted));
+    }
+    if let Some(shadow) = shadow {
+        let shadow =
+            json!({ "ruleset": shadow.ruleset.to_string(), "action": shadow.action, "rules": shadow.rules });
+        summary.insert("shadow".to_string(), shadow);
+    }
     summary
 }
 
@@ -80,6 +89,10 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
             let rules: Vec<Json> =
                 policy.rules.iter().map(|rule| explain_rule(policy, rule, &case, decision)).collect();
             explained.insert("rules".to_string(), rules.into());
+            let scores = policy.program.scores(&event, decision.at_us, &seen);
+            if !scores.is_empty() {
+                explained.insert("models".to_string(), json!(scores));
+            }
         }
         Err(error) => {
             explained.insert("unexplained".to_string(), error.to_string().into());
@@ -139,6 +152,10 @@ fn sentence(decision: &StoredDecision<'_>) -> String {
         sentence.push_str(&format!(": {}.", judgement.rules.join(", ")));
     } else {
         sentence.push_str(&format!(": {}.", judgement.reasons.join("; ")));
+    }
+    if !decision.circumstances.muted.is_empty() {
+        let muted = decision.circumstances.muted.join(", ");
+        sentence.push_str(&format!(" Suppressed or demoted, and so not counted: {muted}."));
     }
     sentence
 }

@@ -2,12 +2,12 @@
 
 use super::{
     language::Facts,
-    policy::{EntityPath, HistoryPath, Policy},
+    own_tables::text_of,
+    policy::{EntityPath, Policy},
 };
-use std::ops::Bound;
 use tollgate_schema::{
     row::RowRef,
-    store::{Store, key},
+    store::{Store, Timeline, key},
     types::Type,
     value::{NULL_BIGINT, Value},
 };
@@ -97,92 +97,54 @@ impl Facts for StoredFacts<'_> {
         entity: usize,
         history: usize,
         until_us: i64,
-        mut visit: impl FnMut(RowRef<'a>) -> bool,
+        visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         let path = &self.policy.entities[entity];
-        let history = path.histories[history];
-        let value = &self.event[path.value];
-        let Some(key) = Key::new(value, path.key_type) else { return };
-        let stores = self.stores(path);
-        if stores.is_empty() && history.index.is_none() {
-            let rows = match &key {
-                Key::Integer(key) => self.home.history(history.table, *key),
-                Key::Text(key) => self.home.history_bytes(history.table, key),
+        let table = path.histories[history].table;
+        if self.stores(path).is_empty() && path.histories[history].index.is_none() {
+            let rows = match Key::new(&self.event[path.value], path.key_type) {
+                Some(Key::Integer(key)) => self.home.history(table, key),
+                Some(Key::Text(key)) => self.home.history_bytes(table, &key),
+                None => return,
             };
-            return rows.up_to(until_us).visit(visit);
+            rows.up_to(until_us).visit(visit);
+        } else if let Some(timeline) = self.timeline(entity, history) {
+            timeline.visit(until_us, visit);
         }
-        let key = encoded(value, path.key_type);
-        let stores = if stores.is_empty() { std::slice::from_ref(&self.home) } else { stores };
-        let mut newest: Vec<_> = stores
-            .iter()
-            .map(|store| newest_first(store, history, key.clone(), until_us).peekable())
-            .collect();
-        let time = |row: &RowRef<'_>| row.integer(history.time_offset, 8);
-        loop {
-            let next = newest.iter_mut().filter_map(|rows| {
-                let at = time(rows.peek()?);
-                Some((at, rows))
-            });
-            // Of equal ones the last, as a history has them.
-            let Some(row) = next.max_by_key(|(at, _)| *at).and_then(|(_, rows)| rows.next()) else { return };
-            if !visit(row) {
-                return;
-            }
-        }
+    }
+
+    #[inline]
+    fn timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
+        let path = &self.policy.entities[entity];
+        let (table, index) = (path.histories[history].table, path.histories[history].index);
+        // Each partition has all rows of a replicated table, and they count once.
+        let is_here = self.stores(path).is_empty() || self.home.catalog().is_replicated(table);
+        let stores = if is_here { std::slice::from_ref(&self.home) } else { self.all };
+        Some(Timeline { stores, table, index, key: &self.event[path.value] })
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {
-        let Some(lists) = self.policy.lists_table else { return false };
-        let shown;
-        let entry = match value {
-            Value::Null => return false,
-            Value::Varchar(text) => text,
-            value => {
-                shown = value.to_string();
-                &shown
-            }
-        };
-        let list = &self.policy.lists[list].name;
+        let (Some(lists), Some(text)) = (self.policy.lists_table, text_of(value)) else { return false };
+        let list = &self.policy.lists[list];
         let mut key = Vec::with_capacity(64);
-        key::push_text(Some(list.as_bytes()), &mut key);
-        key::push_text(Some(entry.as_bytes()), &mut key);
-        let Some(found) = self.home.find(lists.table, &key).filter(|_| !entry.is_empty()) else {
-            return false;
-        };
-        let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);
-        until_us == NULL_BIGINT || until_us > self.now_us
+        list.matching.any_entry(&text, |entry| {
+            key.clear();
+            key::push_text(Some(list.name.as_bytes()), &mut key);
+            key::push_text(Some(entry.as_bytes()), &mut key);
+            self.home.find(lists.table, &key).is_some_and(|found| {
+                let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);
+                until_us == NULL_BIGINT || until_us > self.now_us
+            })
+        })
     }
-}
 
-/// The rows of a key in one partition, from the newest not later than that.
-fn newest_first<'a>(
-    store: &'a Store,
-    history: HistoryPath,
-    key: Vec<u8>,
-    until_us: i64,
-) -> Box<dyn Iterator<Item = RowRef<'a>> + 'a> {
-    let Some(index) = history.index else {
-        return Box::new(store.history_bytes(history.table, &key).up_to(until_us));
-    };
-    // An index is read forwards, so it is read in pieces that reach back further and further.
-    const DAY_US: i64 = 86_400_000_000;
-    const PIECES_US: [i64; 5] = [DAY_US, 8 * DAY_US, 64 * DAY_US, 512 * DAY_US, i64::MAX];
-    let at = move |time_us: i64| -> Vec<u8> {
-        let mut bound = key.clone();
-        key::push_integer(time_us, Type::Timestamp, &mut bound);
-        bound
-    };
-    let mut before_us = until_us;
-    Box::new(PIECES_US.into_iter().flat_map(move |width_us| {
-        let from_us = until_us.saturating_sub(width_us).max(i64::MIN + 1);
-        let (from, to) = (at(from_us), at(before_us));
-        before_us = from_us;
-        let rows = store.index_range(
-            history.table,
-            index,
-            Bound::Excluded(from.as_slice()),
-            Bound::Included(to.as_slice()),
-        );
-        rows.backwards()
-    }))
+    fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
+        let path = &self.policy.entities[entity];
+        let holder = text_of(&self.event[path.value])?;
+        let balance = |store: &&Store| path.ledgers[ledger].balance(store, &holder, self.now_us);
+        Some(match self.stores(path) {
+            [] => balance(&self.home),
+            stores => stores.iter().map(balance).sum(),
+        })
+    }
 }

@@ -22,10 +22,16 @@ pub enum Reading {
     Seconds,
     /// A time: so many milliseconds since 1970.
     Milliseconds,
+    /// The first six digits of a card's number, which its token does not show.
+    Bin,
 }
 
-const READINGS: [(&str, Reading); 3] =
-    [("given", Reading::Given), ("seconds", Reading::Seconds), ("milliseconds", Reading::Milliseconds)];
+const READINGS: [(&str, Reading); 4] = [
+    ("given", Reading::Given),
+    ("seconds", Reading::Seconds),
+    ("milliseconds", Reading::Milliseconds),
+    ("bin", Reading::Bin),
+];
 
 impl Input {
     /// The column is the member of its own name.
@@ -40,7 +46,9 @@ impl Input {
             Some((name, path)) => match READINGS.into_iter().find(|(known, _)| *known == name.trim()) {
                 Some((_, reading)) => (reading, path),
                 None => {
-                    return Err(format!("{name}(…) is not known; there are given, seconds, milliseconds"));
+                    return Err(format!(
+                        "{name}(…) is not known; there are given, seconds, milliseconds, bin"
+                    ));
                 }
             },
         };

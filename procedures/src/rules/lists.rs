@@ -2,14 +2,15 @@
 //! partition, and change at any time without a deployment. A pack makes those that it names and that are not
 //! there.
 
-use super::policy::ListUse;
+use super::{hex, own_tables::Partitions, parse_id, policy::ListUse, stored::DecisionId};
 use crate::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateLists, TollgateListsRef},
+    builtin::tables::{Tables, TollgateFormerEntries, TollgateLists, TollgateListsRef},
     own_call::{message, own_call},
     procedure::Procedure,
     transaction::{MultiTx, Tx},
 };
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::Bound;
 use tollgate_schema::{
     dynamic,
@@ -20,13 +21,126 @@ use tollgate_schema::{
 };
 
 /// The entry that says that a list was made.
-const MADE: &str = "";
+pub(super) const MADE: &str = "";
 
 /// The index by list and entry.
 const IN_ORDER: usize = 0;
 
 /// Entries of one change or answer.
 pub const ENTRIES_MAX: usize = 10_000;
+
+/// The longest prefix that is looked for.
+const PREFIX_CHARACTERS_MAX: usize = 64;
+
+/// Which values an entry stands for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Matching {
+    #[default]
+    Exact,
+    /// All that begin with it: BINs, dialling codes.
+    Prefix,
+    /// The addresses in `10.0.0.0/8`.
+    Network,
+}
+
+impl Matching {
+    /// The one form in which an entry is found. An error: nothing could match it.
+    pub fn entry(self, text: &str) -> Result<String, String> {
+        match self {
+            Matching::Prefix if text.chars().count() > PREFIX_CHARACTERS_MAX => {
+                Err(format!("a prefix has at most {PREFIX_CHARACTERS_MAX} characters"))
+            }
+            Matching::Exact | Matching::Prefix => Ok(text.to_string()),
+            Matching::Network => {
+                let (address, bits) =
+                    text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
+                let network = address_of(address).and_then(|(address, all)| {
+                    let bits = bits.map_or(Some(all), |bits| bits.trim().parse().ok())?;
+                    (bits <= all).then(|| network_of(address, bits))
+                });
+                network.ok_or_else(|| format!("'{text}' is no network, such as 10.0.0.0/8"))
+            }
+        }
+    }
+
+    /// Whether any of the entries is there that would stand for a value.
+    #[inline]
+    pub(super) fn any_entry(self, value: &str, mut is_there: impl FnMut(&str) -> bool) -> bool {
+        match self {
+            Matching::Exact => value != MADE && is_there(value),
+            Matching::Prefix => {
+                let mut characters = value.char_indices().take(PREFIX_CHARACTERS_MAX);
+                characters.any(|(at, last)| is_there(&value[..at + last.len_utf8()]))
+            }
+            Matching::Network => address_of(value)
+                .is_some_and(|(address, all)| (0..=all).any(|bits| is_there(&network_of(address, bits)))),
+        }
+    }
+}
+
+/// An address, and how many bits it has.
+fn address_of(text: &str) -> Option<(IpAddr, u32)> {
+    let address = text.trim().parse::<IpAddr>().ok()?.to_canonical();
+    Some((address, if address.is_ipv4() { Ipv4Addr::BITS } else { Ipv6Addr::BITS }))
+}
+
+fn network_of(address: IpAddr, bits: u32) -> String {
+    let first: IpAddr = match address {
+        IpAddr::V4(address) => (address & Ipv4Addr::from_bits(!u32::MAX.unbounded_shr(bits))).into(),
+        IpAddr::V6(address) => (address & Ipv6Addr::from_bits(!u128::MAX.unbounded_shr(bits))).into(),
+    };
+    format!("{first}/{bits}")
+}
+
+/// The author of an entry that a rule made is its decision.
+const BY_DECISION: &str = "decision ";
+
+/// The decision that an entry's author is.
+pub(super) fn decision_of(author: Option<&str>) -> Option<DecisionId> {
+    parse_id(author?.strip_prefix(BY_DECISION)?)
+}
+
+/// Puts an entry on a list for a decision, unless it is there for as long. Whether it did.
+pub(super) fn put_for(
+    partitions: &mut Partitions<'_, '_>,
+    id: &DecisionId,
+    row: TollgateLists<'_>,
+) -> Result<bool, Abort> {
+    let first = &mut partitions.at(0);
+    let known = first.read().tollgate_lists().get(row.list, row.entry).map(|known| known.until());
+    if known.is_some_and(|until| until.is_none() || until >= row.until) {
+        return Ok(false);
+    }
+    remember(first, row.list, row.entry, false)?;
+    let author = format!("{BY_DECISION}{}", hex(id));
+    for partition in 0..partitions.count() {
+        partitions.at(partition).tollgate_lists().upsert(TollgateLists { author: Some(&author), ..row })?;
+    }
+    Ok(true)
+}
+
+/// Keeps an entry that is about to go, so that back-tests see the list as it was.
+fn remember(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> Result<(), Abort> {
+    let (read, ended_at) = (tx.read(), tx.now_us());
+    let Some(row) =
+        read.tollgate_lists().get(list, entry).filter(|row| entry != MADE && row.at() != ended_at)
+    else {
+        return Ok(());
+    };
+    let (at, until, author) = (row.at(), row.until(), row.author().map(str::to_string));
+    let (author, was_removed) = (author.as_deref(), is_removed.into());
+    tx.tollgate_former_entries().upsert(TollgateFormerEntries {
+        list,
+        entry,
+        at,
+        until,
+        author,
+        ended_at,
+        was_removed,
+    })?;
+    Ok(())
+}
 
 message! {
     struct ListEntry {
@@ -99,6 +213,8 @@ fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
         return Err(Abort::user(format!("there is no list {list}{hint}: a policy's [lists] makes it")));
     }
     let now_us = tx.now_us();
+    put.iter().try_for_each(|put| remember(&mut tx.partition(0), &list, &put.entry, false))?;
+    remove.iter().try_for_each(|entry| remember(&mut tx.partition(0), &list, entry, true))?;
     let mut removed = 0;
     for partition in 0..tx.partitions() {
         let mut tx = tx.partition(partition);

@@ -72,7 +72,18 @@ fn value_of(raw: &str, reading: Reading, parameter: &Parameter) -> Result<Value,
         Reading::Given => Ok(Value::from(!is_empty(raw))),
         Reading::Seconds => micros(1),
         Reading::Milliseconds => micros(1000),
+        Reading::Bin => match serde_json::from_str::<Option<String>>(raw) {
+            Ok(number) => Ok(number.as_deref().map_or(Value::Null, bin)),
+            Err(_) => Err("is no text: put it in quotes".to_string()),
+        },
     }
+}
+
+/// Who issued a card. NULL for what is no card's number: a token, or so short that six digits give it away.
+pub(super) fn bin(number: &str) -> Value {
+    let digits = number.replace([' ', '-'], "");
+    let is_card = digits.len() >= 12 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    if is_card { Value::from(&digits[..6]) } else { Value::Null }
 }
 
 /// Whether a value says nothing.

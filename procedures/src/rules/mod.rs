@@ -4,47 +4,74 @@
 //! In reading order:
 //! - [`definition`] is what the files say, [`decision_table`] what a CSV file of rules says;
 //! - [`compile`] makes a [`policy`] of it, over the tables of a catalogue, and tells each error with its
-//!   place ([`finding`]); [`language`] compiles the expressions;
+//!   place ([`finding`]); [`language`] compiles the expressions, and [`models`] reads trained models;
 //! - [`compiled_catalog`] passes on what is compiled, [`paths`] lets no two packs have the same, and
 //!   [`conflicts`] finds what else would keep rules from working;
 //! - [`decide`] is the procedure: it looks at the store through [`facts`], judges, and keeps a [`stored`]
 //!   decision;
 //! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
-//!   comes of it;
+//!   comes of it; [`formats`] does both for the messages of banks, and [`tokens`] hides their numbers;
 //! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, and [`lists`] has the
 //!   lists that rules ask;
+//! - [`consequences`] is what rules write: lists, rows, and [`ledgers`] of penalties, rewards and tags;
+//!   [`suppression`] lets one customer through; [`own_tables`] is how all of them reach their rows;
+//! - behind a decision come [`timers`], [`late`] events, [`labels`] and [`reviews`]; [`schedules`] run by
+//!   the clock; [`links`] says who shares a device; [`policies`] makes procedures of all that;
+//! - rules change by [`deployments`], after a [`diff`], a time in the [`shadow`], and under [`guards`];
+//! - [`analysis`] reads the whole past: back-tests, reports, and what is to be erased;
 //! - [`cases`] runs the test cases of a pack, [`warnings`] finds what it probably does not mean, and
 //!   [`costs`] says what its rules cost.
 //!
 //! Never knows: files, protocols, clocks.
 
+pub mod analysis;
 pub mod answer;
 pub mod cases;
 mod compile;
 mod compiled_catalog;
 pub(crate) mod conflicts;
+mod consequences;
 mod costs;
 mod decide;
 mod decision_table;
 pub mod decisions;
 mod definition;
+pub mod deployments;
+pub mod diff;
 pub mod explanation;
 mod facts;
 mod finding;
+pub mod formats;
+pub mod guards;
 pub mod input;
+pub mod labels;
 pub mod language;
+mod late;
+pub mod ledgers;
+pub mod links;
 pub mod lists;
 pub mod message;
+mod models;
+mod own_tables;
 pub(crate) mod paths;
+mod policies;
 pub mod policy;
+pub mod reviews;
+pub mod schedules;
+pub mod shadow;
 pub mod stored;
+pub mod suppression;
+pub mod timers;
+pub mod tokens;
 mod warnings;
 
-pub use compile::{CompiledPack, NAME_RULE, TEST_SUFFIX, compile, is_name, ruleset};
+pub use compile::{CompiledPack, NAME_RULE, TEST_SUFFIX, compile, is_name, length_us, model_files, ruleset};
 pub use compiled_catalog::CompiledCatalog;
 pub use costs::Cost;
-pub use decide::{decision_id, hex};
+pub use decide::{decision_id, hex, parse_id};
 pub use finding::Finding;
+pub use models::model_text;
+pub use policies::{Policies, PolicyName};
 pub use policy::Policy;
 
 use crate::{
@@ -84,7 +111,7 @@ impl PackProcedures {
 pub(crate) fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProcedures, Vec<Finding>> {
     let CompiledPack { policies, warnings, .. } = compile(catalog, pack)?;
     let policies: Vec<_> = policies.into_iter().map(Arc::new).collect();
-    let own = policies.iter().filter(|policy| !policy.is_asked);
+    let own = policies.iter().filter(|policy| policy.keeps_decisions());
     let procedures = own.flat_map(|policy| [Some(policy.procedure()), policy.label_procedure()]);
     let procedures = procedures.flatten().map(Arc::new).collect();
     Ok(PackProcedures { policies, procedures, warnings })
@@ -158,6 +185,12 @@ pub fn check(registry: &Registry, pack: &PackDef) -> Result<(Registry, Vec<Findi
     }
 }
 
+/// Whether the server has put a file into a pack: it keeps the [`shadow`] and the [`guards`] there, so that
+/// they change at one position of the log like the rules themselves. They are no part of the ruleset.
+pub fn is_attachment(file: &str) -> bool {
+    file.starts_with('@')
+}
+
 /// The file of a pack with the tables that it needs.
 pub const SCHEMA_FILE: &str = "schema.sql";
 
@@ -175,12 +208,14 @@ pub(crate) fn drop_former_topics(before: &Catalog, after: &mut Catalog) {
 
 /// The server's own procedures for decisions and lists.
 pub(crate) fn own_procedures() -> Vec<Procedure> {
-    decisions::procedures().into_iter().chain(lists::procedures()).collect()
+    decisions::procedures().into_iter().chain(lists::procedures()).chain(deployments::procedures()).collect()
 }
 
 /// The lists that the packs of a catalogue name.
 pub(crate) fn lists_of(catalog: &Catalog) -> Vec<policy::ListUse> {
-    catalog.packs.iter().flat_map(compile::lists_of).collect()
+    let of_shadows =
+        catalog.packs.iter().filter_map(shadow::pack_of).flat_map(|pack| compile::lists_of(&pack));
+    catalog.packs.iter().flat_map(compile::lists_of).chain(of_shadows).collect()
 }
 
 #[cfg(test)]

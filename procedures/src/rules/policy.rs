@@ -3,12 +3,22 @@
 //! judgement.
 
 use super::{
+    consequences::Consequence,
+    formats::Format,
+    guards::Guard,
     input::Input,
     language::{ExpressionId, Facts, Observations, Program, Truth},
+    ledgers::Ledger,
+    lists::Matching,
+    own_tables::OwnTables,
+    schedules::Schedule,
+    shadow::Shadow,
+    timers::FollowUp,
 };
 use crate::{parameter::Parameter, transaction::Outcome};
 use std::{
     borrow::Cow,
+    cmp::Reverse,
     fmt,
     sync::atomic::{AtomicU64, Ordering},
 };
@@ -60,10 +70,28 @@ pub struct Policy {
     pub http: Option<HttpDoor>,
     pub kafka: Option<KafkaDoor>,
     pub counters: Counters,
+    /// `pack.name`, as rows have it.
+    pub full_name: String,
+    /// The names and texts of its `[let]` and its models.
+    pub(super) lets: Vec<(String, String)>,
+    pub(super) own_tables: OwnTables,
+    /// The rules that are tried beside these.
+    pub(super) shadow: Option<Shadow>,
+    /// Rules that run some time after the decision.
+    pub(super) follow_ups: Vec<FollowUp>,
+    /// The clock runs it, for each of its entities, and no event does.
+    pub schedule: Option<Schedule>,
+    /// What is written when no rule hits.
+    pub(super) otherwise_consequences: Vec<Consequence>,
+    /// The stream for findings that answer nobody, and what fills its columns.
+    pub(super) alerts: Option<(TableId, Vec<Fill>)>,
+    pub(super) alerts_if_late: bool,
+    /// How many reviews there are people for. `None`: it has no review queue.
+    pub(super) reviews_a_day: Option<u32>,
 }
 
 /// The table whose rows are the events.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct EventTable {
     pub table: TableId,
     pub table_name: String,
@@ -71,6 +99,8 @@ pub struct EventTable {
     pub parameters: Vec<Parameter>,
     /// For each parameter: what its number must exceed.
     pub above: Vec<Option<i64>>,
+    /// The parameters that are kept as tokens.
+    pub tokens: Vec<usize>,
     /// Defaults of parameters that are left out.
     pub defaults: Vec<Value>,
     /// The names of the event's values.
@@ -84,6 +114,12 @@ pub struct EventTable {
     pub id: Option<usize>,
     /// The column of the table that gets a label later.
     pub label: Option<usize>,
+    /// All columns that are set later, with their names in lower case.
+    pub(super) later: Vec<(String, usize)>,
+    /// The labels that count as fraud.
+    pub(super) fraud: Vec<String>,
+    /// Which of the values reports add up.
+    pub(super) money: Option<usize>,
     /// What fills each column of the table.
     pub(super) fills: Vec<Fill>,
     /// How long a row stays, in microseconds.
@@ -105,6 +141,11 @@ pub struct EntityPath {
     pub histories: Vec<HistoryPath>,
     /// What rules call each of them.
     pub history_names: Vec<String>,
+    /// Its key is kept as a token.
+    pub(super) is_token: bool,
+    pub(super) ledgers: Vec<Ledger>,
+    /// The columns of its row that rules read, and what stands for each in a decision that is kept.
+    pub(super) row_columns: Vec<(usize, i64)>,
 }
 
 /// Where an entity's events are.
@@ -131,6 +172,7 @@ pub struct ListUse {
     pub name: String,
     /// Its entries when it is made.
     pub first: Vec<String>,
+    pub matching: Matching,
 }
 
 /// What fills a column.
@@ -208,6 +250,29 @@ pub struct Rule {
     pub(super) group: Option<usize>,
     /// Of the rules with the same number, the first that hits counts.
     pub(super) first_of: Option<usize>,
+    pub(super) precedence: Precedence,
+    pub(super) consequences: Vec<Consequence>,
+    pub(super) guard: Option<Guard>,
+}
+
+/// Which action counts when several rules hit; the weakest stands first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Precedence {
+    #[default]
+    Plain,
+    /// It beats plain rules and the score.
+    Allow,
+    /// Nothing beats it, and nobody can suppress it.
+    Final,
+}
+
+/// The positions of the rules whose conditions held.
+#[derive(Default)]
+pub(super) struct Hits {
+    pub(super) counted: Vec<u16>,
+    /// They are suppressed or demoted.
+    pub(super) muted: Vec<u16>,
 }
 
 /// See [`Policy::rule_positions`]. Rules were compiled in their order.
@@ -241,7 +306,7 @@ pub(super) struct Level {
 }
 
 /// First parts of the paths at which the server itself answers: a policy there would never be asked.
-const SERVER_PATHS: [&str; 20] = [
+const SERVER_PATHS: [&str; 21] = [
     "/api/v1/procedures",
     "/api/v1/streams",
     "/api/v1/decisions",
@@ -251,6 +316,7 @@ const SERVER_PATHS: [&str; 20] = [
     "/api/v1/health",
     "/api/v1/cluster",
     "/api/v1/admin",
+    "/api/v1/tokens",
     "/api/1.0",
     "/api/2.0",
     "/openapi.json",
@@ -272,9 +338,12 @@ pub fn is_server_path(path: &str) -> bool {
 }
 
 /// A path of the HTTP port.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct HttpDoor {
     pub path: String,
+    pub format: Format,
+    /// Actions, and what an answer in that format says for each.
+    pub(super) codes: Vec<(String, String)>,
     /// For each parameter, where it is in the body.
     pub inputs: Vec<Input>,
 }
@@ -283,6 +352,7 @@ pub struct HttpDoor {
 #[derive(Debug)]
 pub struct KafkaDoor {
     pub topic: String,
+    pub format: Format,
     /// For each parameter, where it is in the record.
     pub inputs: Vec<Input>,
 }
@@ -293,6 +363,15 @@ pub struct Counters {
     pub decisions: AtomicU64,
     pub outcomes: [AtomicU64; 5],
     pub hits: Vec<AtomicU64>,
+    /// Hits of rules with a guard in decisions that did not accept.
+    pub(super) declines: Vec<AtomicU64>,
+}
+
+impl Counters {
+    pub(super) fn new(rules: usize) -> Counters {
+        let zeros = || (0..rules).map(|_| AtomicU64::new(0)).collect();
+        Counters { hits: zeros(), declines: zeros(), ..Counters::default() }
+    }
 }
 
 /// The score when too little is known.
@@ -332,20 +411,43 @@ impl Policy {
         self.program.observe(event, at_us, facts)
     }
 
-    /// Judges an event of which everything is known: what comes of it, and the positions of the rules that
-    /// hit.
-    pub(super) fn judge(&self, case: &Case<'_>) -> (Judgement<'_>, Vec<u16>) {
+    /// Judges an event of which everything is known: what comes of it, and the rules that hit.
+    pub(super) fn judge(
+        &self,
+        case: &Case<'_>,
+        mut is_muted: impl FnMut(&Rule) -> bool,
+    ) -> (Judgement<'_>, Hits) {
         let judged = self.program.judge(case.event, case.at_us, case.seen);
-        let (mut hits, mut decided_table) = (Vec::new(), None);
+        let (mut hits, mut decided_table) = (Hits::default(), None);
         for condition in judged.hits() {
             let position = self.rule_position(condition);
-            let first_of = self.rules[position].first_of;
+            let rule = &self.rules[position];
+            let first_of = rule.first_of;
             if first_of.is_none() || first_of != decided_table {
-                hits.push(position as u16);
+                match is_muted(rule) && self.may_mute(rule) {
+                    true => hits.muted.push(position as u16),
+                    false => hits.counted.push(position as u16),
+                }
                 decided_table = first_of.or(decided_table);
             }
         }
-        (self.conclude(case, &hits, judged.unknown()), hits)
+        (self.conclude(case, &hits.counted, judged.unknown()), hits)
+    }
+
+    /// To mute a rule must not make a decision stricter, nor let through what is final.
+    pub(super) fn may_mute(&self, rule: &Rule) -> bool {
+        let accepts = rule.action.as_ref().is_some_and(|action| self.outcome(action) == Outcome::Accept);
+        rule.precedence == Precedence::Plain && rule.points >= 0 && !accepts
+    }
+
+    /// Whether it is a procedure, whose decisions are kept.
+    pub fn keeps_decisions(&self) -> bool {
+        !self.is_asked && self.schedule.is_none()
+    }
+
+    /// Which of the event's values says what partition it belongs to.
+    pub(super) fn home(&self) -> usize {
+        self.entities.first().map_or(0, |entity| entity.value)
     }
 
     pub(super) fn rule_position(&self, condition: ExpressionId) -> usize {
@@ -386,7 +488,7 @@ impl Policy {
         let coverage = (judged * 100 / self.rules.len().max(1)) as i8;
         let hit = || hits.iter().map(|&position| &self.rules[usize::from(position)]);
         let text = |id| self.program.text(id, case.event, case.at_us, case.seen);
-        let deciding = hit().find(|rule| rule.action.is_some());
+        let deciding = hit().filter(|rule| rule.action.is_some()).min_by_key(|rule| Reverse(rule.precedence));
         let mut reasons = distinct(hit().filter_map(|rule| rule.reason.map(text)));
         let (mut score, mut level) = (None, None);
         let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&self.otherwise);
@@ -404,6 +506,12 @@ impl Policy {
                 }
             }
         }
+        let overriding = deciding.filter(|rule| rule.precedence != Precedence::Plain);
+        let action = overriding.and_then(|rule| rule.action.as_ref()).unwrap_or(action);
+        let customer = match overriding {
+            Some(rule) => rule.customer,
+            None => hit().find_map(|rule| rule.customer),
+        };
         let severity = deciding.and_then(|rule| rule.severity);
         let severity = severity.and_then(|id| {
             let value = self.program.value(id, case.event, case.at_us, case.seen).ok()?;
@@ -418,7 +526,7 @@ impl Policy {
             coverage,
             reasons,
             advice: distinct(hit().filter_map(|rule| rule.advise.as_ref().map(Cow::from))),
-            customer: hit().find_map(|rule| rule.customer.map(text)),
+            customer: customer.map(text),
             rules: hit().map(|rule| Cow::from(&rule.name)).collect(),
         }
     }
@@ -434,6 +542,9 @@ impl Policy {
         self.counters.outcomes[outcome as usize].fetch_add(1, Ordering::Relaxed);
         for &hit in hits {
             self.counters.hits[usize::from(hit)].fetch_add(1, Ordering::Relaxed);
+            if outcome != Outcome::Accept && self.rules[usize::from(hit)].guard.is_some() {
+                self.counters.declines[usize::from(hit)].fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 //! value says its type.
 
 use super::policy::{EventTable, Judgement, Ruleset};
-use crate::transaction::Outcome;
+use crate::{abort::Abort, transaction::Outcome};
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use tollgate_schema::{
@@ -30,9 +30,33 @@ pub struct StoredDecision<'a> {
     /// What the rules saw of the store, as the language writes it.
     pub seen: Vec<u8>,
     pub judgement: Judgement<'a>,
+    pub circumstances: Circumstances<'a>,
 }
 
-const VERSION: i8 = 1;
+/// What most decisions have nothing of. Those are written in version 1, which older servers read.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Circumstances<'a> {
+    /// Rules that hit and did not count: they were suppressed or demoted.
+    pub muted: Vec<Cow<'a, str>>,
+    /// What rules read in the rows of entities, by [`row_mark`]; `None`: there was no row. Anybody may
+    /// write those rows, so nothing else remembers how they were.
+    pub row_values: Vec<(i64, Option<Value>)>,
+    pub shadow: Option<ShadowJudgement<'a>>,
+}
+
+/// What the rules in the shadow would have done.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ShadowJudgement<'a> {
+    pub ruleset: Ruleset,
+    pub outcome: Outcome,
+    pub action: Cow<'a, str>,
+    pub rules: Vec<Cow<'a, str>>,
+}
+
+/// Stands for a column of an entity's row.
+pub(super) fn row_mark(entity: &str, column: &str) -> i64 {
+    marks(&[format!("{entity}.{column}")]).iter().fold(0, |mark, byte| mark << 8 | i64::from(*byte))
+}
 
 /// Stands for the names of columns in a decision, which outlives their order: so many bytes of each name's
 /// hash.
@@ -63,9 +87,26 @@ impl StoredDecision<'_> {
         table.columns.chunks(MARK_BYTES).enumerate().map(value).collect()
     }
 
+    pub(super) fn has_muted(&self, rule: &str) -> bool {
+        self.circumstances.muted.iter().any(|muted| muted == rule)
+    }
+
+    /// Gives the event the columns that a policy has now.
+    pub(super) fn fit(&mut self, table: &EventTable) {
+        self.event = self.event_for(table);
+        if *self.columns != table.columns {
+            self.columns = table.columns.clone().into();
+        }
+    }
+
     /// Whether the event had a value of that column, of those that a policy has.
     pub(super) fn had(&self, table: &EventTable, position: usize) -> bool {
-        table.columns.chunks(MARK_BYTES).nth(position).is_some_and(|mark| self.value_of(mark).is_some())
+        self.value_at(table, position).is_some()
+    }
+
+    /// That value, of the type that it had then.
+    pub(super) fn value_at(&self, table: &EventTable, position: usize) -> Option<&Value> {
+        self.value_of(table.columns.chunks(MARK_BYTES).nth(position)?)
     }
 
     fn value_of(&self, mark: &[u8]) -> Option<&Value> {
@@ -75,7 +116,8 @@ impl StoredDecision<'_> {
     pub fn write(&self, out: &mut Vec<u8>) {
         let judgement = &self.judgement;
         let mut writer = ParamWriter::new(out);
-        writer.put_i8(VERSION).put_str(&self.pack).put_str(&self.policy);
+        let version = if self.circumstances == Circumstances::default() { 1 } else { 2 };
+        writer.put_i8(version).put_str(&self.pack).put_str(&self.policy);
         writer.put_i64(self.ruleset.0).put_i64(self.decided_us).put_i64(self.at_us);
         writer.put_i16(self.event.len() as i16);
         for value in &self.event {
@@ -92,16 +134,47 @@ impl StoredDecision<'_> {
         }
         writer.put_i8(judgement.coverage);
         for texts in [&judgement.rules, &judgement.reasons, &judgement.advice] {
-            writer.put_i16(texts.len() as i16);
-            for text in texts {
-                writer.put_str(text);
-            }
+            write_texts(&mut writer, texts);
+        }
+        if version == 2 {
+            self.circumstances.write(&mut writer);
         }
         writer.finish();
     }
 
     pub fn read(bytes: &[u8]) -> Result<StoredDecision<'static>, Unreadable> {
         Values::new(bytes).and_then(|mut values| values.decision()).ok_or(Unreadable)
+    }
+}
+
+impl Circumstances<'_> {
+    fn write(&self, writer: &mut ParamWriter<'_>) {
+        write_texts(writer, &self.muted);
+        writer.put_i16(self.row_values.len() as i16);
+        for (mark, value) in &self.row_values {
+            writer.put_i64(*mark).put_i8(value.is_some().into());
+            if let Some(value) = value {
+                writer.put_value(value);
+            }
+        }
+        writer.put_i8(self.shadow.is_some().into());
+        if let Some(shadow) = &self.shadow {
+            writer.put_i64(shadow.ruleset.0).put_i8(shadow.outcome as i8).put_str(&shadow.action);
+            write_texts(writer, &shadow.rules);
+        }
+    }
+}
+
+fn write_texts(writer: &mut ParamWriter<'_>, texts: &[Cow<'_, str>]) {
+    writer.put_i16(texts.len() as i16);
+    for text in texts {
+        writer.put_str(text);
+    }
+}
+
+impl From<Unreadable> for Abort {
+    fn from(error: Unreadable) -> Abort {
+        Abort::Internal(error.to_string())
     }
 }
 
@@ -114,9 +187,7 @@ impl<'a> Values<'a> {
     }
 
     fn decision(&mut self) -> Option<StoredDecision<'static>> {
-        if self.integer()? != i64::from(VERSION) {
-            return None;
-        }
+        let version = self.integer().filter(|version| matches!(version, 1 | 2))?;
         let (pack, policy) = (self.text()?, self.text()?);
         let ruleset = Ruleset(self.integer()?);
         let (decided_us, at_us) = (self.integer()?, self.integer()?);
@@ -124,7 +195,7 @@ impl<'a> Values<'a> {
         let (Value::Varbinary(columns), Value::Varbinary(seen)) = (self.value()?, self.value()?) else {
             return None;
         };
-        let outcome = *Outcome::ALL.get(usize::try_from(self.integer()?).ok()?)?;
+        let outcome = self.outcome()?;
         let action = self.text()?;
         let score = match self.value()? {
             Value::Null => None,
@@ -134,13 +205,48 @@ impl<'a> Values<'a> {
         let coverage = i8::try_from(self.integer()?).ok()?;
         let rules = self.list(Values::text)?;
         let (reasons, advice) = (self.list(Values::text)?, self.list(Values::text)?);
+        let circumstances = if version == 2 { self.circumstances()? } else { Circumstances::default() };
         if self.0.position() != self.0.total() || self.0.finish().is_err() {
             return None;
         }
         let judgement =
             Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
         let columns = columns.into();
-        Some(StoredDecision { policy, pack, ruleset, decided_us, at_us, event, columns, seen, judgement })
+        Some(StoredDecision {
+            policy,
+            pack,
+            ruleset,
+            decided_us,
+            at_us,
+            event,
+            columns,
+            seen,
+            judgement,
+            circumstances,
+        })
+    }
+
+    fn circumstances(&mut self) -> Option<Circumstances<'static>> {
+        let muted = self.list(Values::text)?;
+        let row_values = self.list(|values| Some((values.integer()?, values.if_there(Values::value)?)))?;
+        let shadow = self.if_there(|values| {
+            let (ruleset, outcome) = (Ruleset(values.integer()?), values.outcome()?);
+            Some(ShadowJudgement {
+                ruleset,
+                outcome,
+                action: values.text()?,
+                rules: values.list(Values::text)?,
+            })
+        })?;
+        Some(Circumstances { muted, row_values, shadow })
+    }
+
+    fn outcome(&mut self) -> Option<Outcome> {
+        Outcome::ALL.get(usize::try_from(self.integer()?).ok()?).copied()
+    }
+
+    fn if_there<T>(&mut self, item: impl FnOnce(&mut Self) -> Option<T>) -> Option<Option<T>> {
+        if self.integer()? == 0 { Some(None) } else { item(self).map(Some) }
     }
 
     fn value(&mut self) -> Option<Value> {
@@ -189,6 +295,16 @@ pub(super) mod tests {
             event: vec![Value::from("u1"), Value::Null, Value::from(5i32)],
             columns: marks(&["user_id", "device_id", "amount"].map(str::to_string)).into(),
             seen: vec![1, 2, 3],
+            circumstances: Circumstances {
+                muted: vec!["rooted".into()],
+                row_values: vec![(7, None), (8, Some(Value::from(2i8)))],
+                shadow: Some(ShadowJudgement {
+                    ruleset: Ruleset(3),
+                    outcome: Outcome::Review,
+                    action: "HOLD".into(),
+                    rules: vec!["new".into()],
+                }),
+            },
             judgement: Judgement {
                 outcome: Outcome::Block,
                 action: "REJECT".into(),
@@ -218,7 +334,7 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes(place in 0usize..200, byte in any::<u8>()) {
+        fn any_bytes(place in 0usize..400, byte in any::<u8>()) {
             let mut bytes = Vec::new();
             decision().write(&mut bytes);
             let place = place % bytes.len();

@@ -1,5 +1,8 @@
 //! The packs that come with the server, as their users have them.
 
+mod noon;
+mod windows;
+
 use super::{cases, *};
 use crate::{Registry, testing::Database};
 use tollgate_schema::value::{Decimal, Value};
@@ -23,12 +26,11 @@ fn database(name: &str) -> Database {
 
 #[test]
 fn the_test_cases_of_the_packs_pass() {
-    for name in ["payments", "bonus", "cards"] {
+    for name in ["wallet", "payments", "bonus", "cards", "cards_tuned", "catalogue"] {
         let outcomes = {
             let (pack, registry) = (pack(name), Registry::new());
             let (registry, found) = check(&registry, &pack).expect("the pack is sound");
-            let meant = |finding: &Finding| finding.message.ends_with("this version has no timed policies");
-            assert!(found.iter().all(meant), "{found:?}");
+            assert_eq!(found, []);
             cases::run(&registry, &pack).unwrap_or_else(|error| panic!("{error}"))
         };
         for outcome in &outcomes {
@@ -221,15 +223,17 @@ fn each_rule_is_told_what_it_costs() {
         "kind == 'a'",
         "owner.things.recent(3).exists(t, t.size % 2 == 1)",
         "owner.things.exists(t, owner.things.within('1d').exists(u, u.size > t.size))",
+        "owner.things.within('1h').exists(t, t.kind == kind)",
     ]);
     let registry = Registry::new().pack(&pack).expect("a sound pack");
     let policy = &compile(registry.catalog(), &pack).expect("a sound pack").policies[0];
     let costs = policy.costs().into_iter().map(|cost| format!("{}: {}\n", cost.rules.join(" "), cost.text));
     expect_test::expect![[r#"
         r0 r2: the event alone
-        r1: a walk over 1h of owner.things
+        r1: running totals over 1h of owner.things
         r3: a walk over the newest 3 of owner.things, row by row
         r4: a walk over up to all of owner.things, row by row; a walk over 1d of owner.things, anew for each row of another walk
+        r5: a walk over 1h of owner.things
     "#]]
     .assert_eq(&costs.collect::<String>());
 }

@@ -52,7 +52,8 @@ fn places<'a>(
         let rows = decision_table::rules(table, text).expect("the pack was compiled");
         rows.into_iter().map(move |row| (file.as_str(), text.as_str(), row.at))
     });
-    let rules = definition.rules.iter().map(|rule| (file, text, rule.name.span().start));
+    let rules = definition.rules.iter().filter(|rule| rule.after.is_none());
+    let rules = rules.map(|rule| (file, text, rule.name.span().start));
     rows.chain(rules).collect()
 }
 

@@ -3,16 +3,21 @@
 
 use super::{
     chunks::{Chunk, ChunkId, ChunkPages, Chunks, FEW_ROWS, NO_CHUNK},
+    directories::{Directories, Directory},
     id_table::IdTable,
     keying::{Keying, Probe},
 };
 use crate::row::RowRef;
+
+/// A key with fewer rows is not worth counting its chunks for a directory.
+const DIRECTORY_ROWS_MIN: usize = 256;
 
 /// Each key's newest chunk, and from there the older ones.
 #[derive(Debug)]
 pub(crate) struct HistoryRows {
     pub(crate) chunks: Chunks,
     heads: IdTable,
+    directories: Directories,
     pub(crate) keying: Keying,
     pub(crate) time: TimeColumn,
 }
@@ -146,7 +151,13 @@ impl<'a> Iterator for History<'a> {
 
 impl HistoryRows {
     pub(crate) fn new(fixed_width: usize, has_tails: bool, keying: Keying, time: TimeColumn) -> HistoryRows {
-        HistoryRows { chunks: Chunks::new(fixed_width, has_tails), heads: IdTable::default(), keying, time }
+        HistoryRows {
+            chunks: Chunks::new(fixed_width, has_tails),
+            heads: IdTable::default(),
+            directories: Directories::default(),
+            keying,
+            time,
+        }
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -156,6 +167,79 @@ impl HistoryRows {
     #[inline]
     pub(crate) fn of(&self, probe: Probe<'_>) -> History<'_> {
         History::new(&self.chunks.pages, self.head(probe), self.time)
+    }
+
+    /// As [`History::up_to`], but a long history is searched.
+    #[inline]
+    pub(crate) fn up_to(&self, probe: Probe<'_>, time_us: i64) -> History<'_> {
+        self.not_later(self.head(probe), time_us)
+    }
+
+    #[inline]
+    fn not_later(&self, head: ChunkId, time_us: i64) -> History<'_> {
+        History::new(&self.chunks.pages, self.shortcut(head, time_us), self.time).up_to(time_us)
+    }
+
+    /// A chunk of the key after which all rows are later than that.
+    #[inline]
+    fn shortcut(&self, head: ChunkId, time_us: i64) -> ChunkId {
+        let directory = self.directories.get(head).filter(|_| self.oldest_time(head) > time_us);
+        directory.map_or(head, |directory| directory[self.floor(directory, time_us)])
+    }
+
+    /// The place of the last chunk that begins no later than that, or else of the first.
+    fn floor(&self, directory: &Directory, time_us: i64) -> usize {
+        directory.partition_point(|chunk| self.oldest_time(*chunk) <= time_us).saturating_sub(1)
+    }
+
+    /// The place of a chunk in its key's directory, if there is one.
+    fn place_in_directory(&self, head: ChunkId, chunk: ChunkId) -> Option<usize> {
+        let directory = self.directories.get(head)?;
+        let last = self.floor(directory, self.oldest_time(chunk));
+        Some(directory.range(..=last).rposition(|other| *other == chunk).expect("all chunks are listed"))
+    }
+
+    fn oldest_time(&self, chunk: ChunkId) -> i64 {
+        self.time.of(self.chunks.pages.chunk(chunk).rows)
+    }
+
+    /// Shows a key's rows in `(after_us, until_us]` with their times, oldest first. Answers the time of the
+    /// next row, or `i64::MAX`. `finger` is a guess at the place in the directory, and is left for the next.
+    pub(crate) fn scan<'a>(
+        &'a self,
+        probe: Probe<'_>,
+        after_us: i64,
+        until_us: i64,
+        finger: &mut usize,
+        mut visit: impl FnMut(i64, RowRef<'a>),
+    ) -> i64 {
+        let (pages, head) = (&self.chunks.pages, self.head(probe));
+        let mut short = Directory::new();
+        let directory = self.directories.get(head).unwrap_or_else(|| {
+            let mut chunk = head;
+            while chunk != NO_CHUNK && self.newest_time(chunk) > after_us {
+                short.push_front(chunk);
+                chunk = pages.chunk(chunk).older;
+            }
+            &short
+        });
+        let has_begun =
+            |place| directory.get(place).is_some_and(|chunk| self.oldest_time(*chunk) <= after_us);
+        if !has_begun(*finger) || has_begun(*finger + 1) {
+            *finger = self.floor(directory, after_us);
+        }
+        let width = pages.row_width();
+        for chunk in directory.range(*finger..) {
+            let rows = pages.chunk(*chunk).rows;
+            let first = partition_point(rows.len() / width, |i| self.time.of(&rows[i * width..]) <= after_us);
+            for stored in rows[first * width..].chunks_exact(width) {
+                match self.time.of(stored) {
+                    time_us if time_us > until_us => return time_us,
+                    time_us => visit(time_us, pages.row(stored)),
+                }
+            }
+        }
+        i64::MAX
     }
 
     /// The rows of no key.
@@ -230,7 +314,13 @@ impl HistoryRows {
         if chunk == head && place == len {
             return self.begin_chunk(tag, head, row);
         }
+        let listed = self.place_in_directory(head, chunk);
         let Some(older) = self.chunks.split(chunk) else { return false };
+        if let Some(listed) = listed {
+            self.directories.change(head, |directory| directory.insert(listed, older));
+        } else {
+            self.directories.create(&self.chunks.pages, head);
+        }
         let half = len / 2;
         if place <= half {
             self.chunks.insert(older, place, row);
@@ -247,6 +337,10 @@ impl HistoryRows {
         let Some(new) = self.chunks.allocate(rows * 2 / 3, head, rows) else { return false };
         self.chunks.push(new, row);
         self.heads.replace(tag, head.0, new.0);
+        if !self.directories.change(head, |directory| directory.push_back(new)) && rows >= DIRECTORY_ROWS_MIN
+        {
+            self.directories.create(&self.chunks.pages, new);
+        }
         true
     }
 
@@ -254,8 +348,8 @@ impl HistoryRows {
     fn position(&self, head: ChunkId, time: i64, mut equals_after: usize) -> Position {
         let pages = &self.chunks.pages;
         let width = pages.row_width();
-        let mut chunk = head;
-        let mut rows = pages.chunk(head).rows;
+        let mut chunk = self.shortcut(head, time);
+        let mut rows = pages.chunk(chunk).rows;
         while self.time.of(rows) > time && pages.chunk(chunk).older != NO_CHUNK {
             chunk = pages.chunk(chunk).older;
             rows = pages.chunk(chunk).rows;
@@ -276,7 +370,7 @@ impl HistoryRows {
     /// Rows of the row's key that have its time.
     fn count_like(&self, row: RowRef<'_>) -> usize {
         let time = self.time.of(row.fixed);
-        let not_later = History::new(&self.chunks.pages, self.head_of_row(row).0, self.time).up_to(time);
+        let not_later = self.not_later(self.head_of_row(row).0, time);
         not_later.take_while(|other| self.time.of(other.fixed) == time).count()
     }
 
@@ -292,7 +386,7 @@ impl HistoryRows {
     /// there was room.
     pub(crate) fn insert_in_order(&mut self, row: RowRef<'_>) -> bool {
         let time = self.time.of(row.fixed);
-        let not_later = History::new(&self.chunks.pages, self.head_of_row(row).0, self.time).up_to(time);
+        let not_later = self.not_later(self.head_of_row(row).0, time);
         let is_after = |other: &RowRef<'_>| {
             self.time.of(other.fixed) == time && (other.fixed, other.tail) > (row.fixed, row.tail)
         };
@@ -323,7 +417,7 @@ impl HistoryRows {
     pub(crate) fn remove_equal(&mut self, row: RowRef<'_>) -> Option<usize> {
         let (head, tag) = self.head_of_row(row);
         let time = self.time.of(row.fixed);
-        let not_later = History::new(&self.chunks.pages, head, self.time).up_to(time);
+        let not_later = self.not_later(head, time);
         for (equals_after, other) in not_later.enumerate() {
             if self.time.of(other.fixed) < time {
                 return None;
@@ -338,12 +432,21 @@ impl HistoryRows {
     }
 
     fn remove_at(&mut self, tag: u32, head: ChunkId, at: Position) {
-        let older = self.chunks.pages.chunk(at.chunk).older;
+        let Chunk { older, rows } = self.chunks.pages.chunk(at.chunk);
+        // A chunk is found by its rows, so before the last of them goes.
+        let is_last = rows.len() == self.chunks.pages.row_width();
+        let listed = is_last.then(|| self.place_in_directory(head, at.chunk)).flatten();
         if self.chunks.remove(at.chunk, at.place) > 0 {
             return;
         }
+        let mut newer = head;
+        if let Some(listed) = listed {
+            self.directories.change(head, |directory| {
+                directory.remove(listed);
+                newer = directory.get(listed).copied().unwrap_or(head);
+            });
+        }
         if at.chunk != head {
-            let mut newer = head;
             while self.chunks.pages.chunk(newer).older != at.chunk {
                 newer = self.chunks.pages.chunk(newer).older;
             }
@@ -377,13 +480,16 @@ impl HistoryRows {
             done = end;
         }
         self.heads.insert(tag, older.0);
+        if rows.len() >= DIRECTORY_ROWS_MIN {
+            self.directories.create(&self.chunks.pages, older);
+        }
         true
     }
 
     /// Bytes of rows, of tails, and of the table of keys.
     pub(crate) fn allocated_bytes(&self) -> (u64, u64, u64) {
         let (rows, tails) = self.chunks.allocated_bytes();
-        (rows, tails, self.heads.allocated_bytes())
+        (rows, tails, self.heads.allocated_bytes() + self.directories.allocated_bytes())
     }
 
     /// All rows, by the pages they are on.
@@ -459,6 +565,11 @@ mod tests {
         for (key, rows) in model.iter().enumerate() {
             let found = of(history, key as i32);
             assert_eq!(found.len(), rows.len());
+            let probe = history.keying.probe_integer(key as i64).expect("an integer key");
+            assert!(rows.len() < 1000 || history.directories.get(history.head(probe)).is_some());
+            let mut oldest_first = Vec::new();
+            history.scan(probe, -1, i64::MAX, &mut 3, |time, row| oldest_first.push((time, row.to_buf())));
+            assert_eq!(&oldest_first, rows);
             let mut expected = found;
             found.visit(|row| expected.next() == Some(row));
             assert_eq!(expected.next(), None);

@@ -15,7 +15,7 @@ use super::{
     UniqueKey,
     history::{History, HistoryRows},
     key::{self, KeyColumn},
-    leaves::{ENTRY_MAX, Leaves, LeavesRange},
+    leaves::{ENTRY_MAX, Leaves, LeavesBack, LeavesRange},
 };
 use crate::{
     catalog::{Organisation, TableDef, TableKind},
@@ -299,6 +299,22 @@ impl Index {
         EntryRange { entries, to }
     }
 
+    /// The entries below a bound, or all, the last one first.
+    pub(crate) fn entries_before(&self, end: Option<&[u8]>) -> EntriesBack<'_> {
+        match &self.entries {
+            Entries::Clustering | Entries::Batch(_) => unreachable!("there are no entries to be asked"),
+            Entries::Fixed(leaves) => EntriesBack::Fixed(leaves.before(end)),
+            Entries::Variable(set) => {
+                let end = end.map_or(Bound::Unbounded, Bound::Excluded);
+                EntriesBack::Variable(set.range::<[u8], _>((Bound::Unbounded, end)))
+            }
+        }
+    }
+
+    pub(crate) fn columns(&self) -> &[KeyColumn] {
+        &self.columns
+    }
+
     /// The number of the row that an entry finds.
     pub(crate) fn row_id(&self, entry: &[u8]) -> Option<u32> {
         matches!(self.finds, Finds::ByRowId).then(|| row_id(entry))
@@ -306,6 +322,17 @@ impl Index {
 
     /// The rows of a history that an entry finds, oldest first.
     pub(crate) fn history_rows<'a>(&self, history: &'a HistoryRows, entry: &[u8]) -> Vec<RowRef<'a>> {
+        let mut rows: Vec<_> = self.history_rows_back(history, entry).collect();
+        rows.reverse();
+        rows
+    }
+
+    /// The same rows, newest first.
+    pub(crate) fn history_rows_back<'a>(
+        &self,
+        history: &'a HistoryRows,
+        entry: &[u8],
+    ) -> impl Iterator<Item = RowRef<'a>> {
         let Finds::ByClustering { key, time } = self.finds else { unreachable!("the rows have numbers") };
         let (mut key_bytes, mut time_us) = (&[][..], 0);
         let mut rest = entry;
@@ -322,11 +349,9 @@ impl Index {
             rest = after;
         }
         let probe = history.keying.probe_encoded(key_bytes);
-        let at_time = history.of(probe).up_to(time_us);
-        let at_time = at_time.take_while(|row| history.time.of(row.fixed) == time_us);
-        let mut rows: Vec<_> = at_time.filter(|row| key::equals(*row, &self.entry_columns, entry)).collect();
-        rows.reverse();
-        rows
+        let at_time = history.up_to(probe, time_us);
+        let at_time = at_time.take_while(move |row| history.time.of(row.fixed) == time_us);
+        at_time.filter(move |row| key::equals(*row, &self.entry_columns, entry))
     }
 
     /// The rows of a history between the bounds of an index that is its clustering, in the index's order.
@@ -426,6 +451,24 @@ pub(crate) fn is_below(key: &[u8], to: Bound<&[u8]>) -> bool {
         Bound::Unbounded => true,
         Bound::Included(to) => key <= to || key.starts_with(to),
         Bound::Excluded(to) => key < to,
+    }
+}
+
+/// Entries of an index, the last one first.
+#[derive(Debug)]
+pub(crate) enum EntriesBack<'a> {
+    Fixed(LeavesBack<'a>),
+    Variable(btree_set::Range<'a, Box<[u8]>>),
+}
+
+impl<'a> Iterator for EntriesBack<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        match self {
+            EntriesBack::Fixed(entries) => entries.next(),
+            EntriesBack::Variable(entries) => entries.next_back().map(|entry| &**entry),
+        }
     }
 }
 

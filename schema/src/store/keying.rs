@@ -52,6 +52,10 @@ impl Keying {
         Keying { columns, integer }
     }
 
+    pub(crate) fn columns(&self) -> &[KeyColumn] {
+        &self.columns
+    }
+
     /// The key that is this integer; `None` when the key is no integer, or of a type that can't hold it.
     #[inline]
     pub(crate) fn probe_integer(&self, value: i64) -> Option<Probe<'static>> {

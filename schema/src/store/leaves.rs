@@ -337,6 +337,14 @@ impl Leaves {
         }
     }
 
+    /// The entries below a bound, or all, the last one first.
+    pub(crate) fn before(&self, end: Option<&[u8]>) -> LeavesBack<'_> {
+        let mut earlier = self.directory.range(..=end.map_or(ABOVE_ALL, pad));
+        let leaf = &self.leaves[*earlier.next_back().expect("the first leaf stands at zeros").1 as usize];
+        let place = leaf.partition_point(self.width, |entry| end.is_none_or(|end| entry < end));
+        LeavesBack { leaves: self, earlier, entries: &leaf.bytes[..place * self.width] }
+    }
+
     pub(crate) fn allocated_bytes(&self) -> u64 {
         let leaves =
             self.leaves.capacity() * size_of::<Leaf>() + self.directory.len() * self.capacity * self.width;
@@ -367,6 +375,28 @@ impl<'a> Iterator for LeavesRange<'a> {
         let (entry, rest) = self.entries.split_at(width);
         self.entries = rest;
         Some(entry)
+    }
+}
+
+/// Entries, the last one first.
+#[derive(Debug)]
+pub(crate) struct LeavesBack<'a> {
+    leaves: &'a Leaves,
+    earlier: btree_map::Range<'a, Padded, u32>,
+    /// What is still to come of the present leaf.
+    entries: &'a [u8],
+}
+
+impl<'a> Iterator for LeavesBack<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let width = self.leaves.width;
+        while self.entries.is_empty() {
+            let leaf = &self.leaves.leaves[*self.earlier.next_back()?.1 as usize];
+            self.entries = &leaf.bytes[..leaf.len * width];
+        }
+        self.entries.split_off(self.entries.len() - width..)
     }
 }
 

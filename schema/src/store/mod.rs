@@ -9,6 +9,7 @@ mod conversion;
 mod cow;
 mod differences;
 mod digest;
+mod directories;
 mod effect;
 mod exact_sum;
 mod found_rows;
@@ -18,6 +19,7 @@ mod history;
 mod id_table;
 mod index;
 pub mod key;
+mod key_totals;
 mod keying;
 mod leaves;
 mod load;
@@ -34,6 +36,8 @@ mod stream;
 mod sweep;
 mod table;
 mod tails;
+mod timeline;
+mod totals;
 mod undo;
 mod values;
 mod view;
@@ -53,6 +57,8 @@ pub use prefetch::{GroupAhead, KeyTag, RowPrefetch, prefetch_behind, prefetch_li
 pub use preparation::Preparation;
 pub use stream::StreamSlice;
 pub use sweep::SweepPlace;
+pub use timeline::Timeline;
+pub use totals::{Measure, Summands};
 
 use thiserror::Error;
 

@@ -270,22 +270,6 @@ pub struct IndexRange<'a> {
     rows: std::vec::IntoIter<RowRef<'a>>,
 }
 
-impl<'a> IndexRange<'a> {
-    /// The same rows, the last one first. All entries are read at once, but a row is looked for only when it
-    /// is asked for: in a history that is a walk over the chunks of its key.
-    pub fn backwards(self) -> impl Iterator<Item = RowRef<'a>> {
-        let IndexRange { table, entries, rows: found } = self;
-        let of_entries = entries.into_iter().flat_map(move |(index, entries)| {
-            let rows_of = move |entry| match index.row_id(entry) {
-                Some(id) => vec![table.rows().rows.pages.row(id)],
-                None => index.history_rows(table.history(), entry),
-            };
-            entries.collect::<Vec<_>>().into_iter().flat_map(rows_of).rev()
-        });
-        of_entries.chain(found.rev())
-    }
-}
-
 impl<'a> Iterator for IndexRange<'a> {
     type Item = RowRef<'a>;
 

@@ -91,10 +91,7 @@ impl Store {
                 let present = self.row(table, super::RowId(number())).to_buf();
                 self.replace(table, number(), present.as_ref(), row(4)).expect(BACK);
             }
-            Inverse::ReplaceFixed => {
-                let rows = self.table_mut(table).rows_mut();
-                rows.rows.pages.fixed_mut(number()).copy_from_slice(row(4).fixed);
-            }
+            Inverse::ReplaceFixed => self.table_mut(table).overwrite_fixed(number(), row(4).fixed),
             Inverse::HistoryRemove => {
                 self.table_mut(table).history_mut().remove_last(row(0));
                 self.change_views(table, row(0), true).expect(BACK);

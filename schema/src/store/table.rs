@@ -12,6 +12,7 @@ use super::{
     keying::Keying,
     shape::{Shape, key_column},
     stream::StreamRows,
+    totals::TableTotals,
     view_plan::ViewPlan,
 };
 use crate::{
@@ -28,6 +29,8 @@ pub(crate) struct Table {
     pub(crate) is_indexed: bool,
     /// The stored views over this table or stream.
     pub(crate) views: Vec<TableId>,
+    /// Running totals of large keys, which follow the rows as indexes do.
+    pub(crate) totals: TableTotals,
 }
 
 #[derive(Debug)]
@@ -84,7 +87,7 @@ impl Table {
         let indexes: Vec<Index> =
             indexes.map(|(columns, unique)| Index::new(definition, columns, unique)).collect();
         let is_indexed = indexes.iter().any(Index::has_entries);
-        Table { body, indexes, is_indexed, views: Vec::new() }
+        Table { body, indexes, is_indexed, views: Vec::new(), totals: TableTotals::default() }
     }
 
     /// The rows of a keyed table or a heap.
@@ -147,13 +150,27 @@ impl Table {
 
     #[inline]
     pub(crate) fn add_to_indexes(&mut self, row: RowRef<'_>, id: u32) {
+        self.totals.insert(row);
         if self.is_indexed {
             self.indexes.iter_mut().for_each(|index| index.insert(row, id));
         }
     }
 
+    /// Replaces the fixed part of a row whose keys and index entries stay the same.
+    #[inline]
+    pub(crate) fn overwrite_fixed(&mut self, id: u32, fixed: &[u8]) {
+        let Body::Rows(rows) = &mut self.body else { panic!("the rows of this table have no numbers") };
+        if self.totals.is_used() {
+            let old = rows.rows.pages.row(id);
+            self.totals.insert(RowRef { fixed, tail: old.tail });
+            self.totals.remove(old);
+        }
+        rows.rows.pages.fixed_mut(id).copy_from_slice(fixed);
+    }
+
     /// Takes a row's entries out, after the row itself.
     pub(crate) fn remove_from_indexes(&mut self, row: RowRef<'_>, id: u32) {
+        self.totals.remove(row);
         if !self.is_indexed {
             return;
         }
@@ -163,7 +180,7 @@ impl Table {
         };
         let mut scratch = Vec::new();
         let time_us = history.time.of(row.fixed);
-        let others = history.of(history.keying.probe_row(row, &mut scratch)).up_to(time_us);
+        let others = history.up_to(history.keying.probe_row(row, &mut scratch), time_us);
         let others = others.take_while(|other| history.time.of(other.fixed) == time_us);
         for index in &mut self.indexes {
             // Rows of one key, time and columns share an entry.

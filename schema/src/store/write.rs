@@ -79,7 +79,7 @@ impl Store {
             self.undo.push(Inverse::ReplaceFixed, table, &[old.fixed, &id.0.to_le_bytes()]);
             Effect::PutFixed { table, fixed }.push(&mut self.effects);
         }
-        rows.rows.pages.fixed_mut(id.0).copy_from_slice(fixed);
+        of.overwrite_fixed(id.0, fixed);
         Ok(())
     }
 

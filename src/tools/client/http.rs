@@ -82,7 +82,7 @@ pub fn post(server: &ServerAddress, path: &str, json: &[u8]) -> Result<impl Read
             return Err(ClientError::NotAServer { server, protocol: "HTTP", reason });
         }
     }
-    if head.starts_with(b"HTTP/1.") && head.get(8..13) == Some(b" 200 ") {
+    if head.starts_with(b"HTTP/1.") && matches!(head.get(8..13), Some(b" 200 " | b" 202 ")) {
         return Ok(answer);
     }
     let mut body = Vec::new();

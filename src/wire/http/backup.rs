@@ -67,8 +67,8 @@ pub(super) async fn send(
     Ok((head, Body::new(Chunks(chunks))).into_response())
 }
 
-/// What the thread has read.
-struct Chunks(mpsc::Receiver<Bytes>);
+/// A body that is sent as it is made.
+pub(super) struct Chunks(pub(super) mpsc::Receiver<Bytes>);
 
 impl HttpBody for Chunks {
     type Data = Bytes;

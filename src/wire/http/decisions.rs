@@ -1,14 +1,14 @@
 //! `/api/v1/decisions`: what policies decided lately, what they decided in all, and why one decision was
 //! made.
 
-use super::{call::to_json, error::ApiError, procedures::json_response};
+use super::{arguments::Options, call::to_json, error::ApiError, procedures::json_response};
 use crate::{
     calls::own::{self, Calls},
     os::clock,
     status::node::Shared,
 };
 use axum::{
-    extract::{Path, Query, State},
+    extract::{Path, State},
     http::StatusCode,
     response::Response,
 };
@@ -23,6 +23,7 @@ use tollgate_procedures::{
         decision_id,
         decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, KeptDecision, RulesetFind},
         explanation::{self, outcome_word},
+        parse_id,
         stored::{DecisionId, StoredDecision},
     },
     transaction::Outcome,
@@ -53,9 +54,8 @@ const EVENTS_MAX: i64 = 50;
 /// The newest decisions that are wanted, the newest first.
 pub(super) async fn list(
     State(shared): State<Arc<Shared>>,
-    wanted: Result<Query<Wanted>, axum::extract::rejection::QueryRejection>,
+    Options(wanted): Options<Wanted>,
 ) -> Result<Response, ApiError> {
-    let Query(wanted) = wanted.map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
     wanted.check()?;
     let limit = wanted.limit.unwrap_or(LIMIT).clamp(1, DECISIONS_MAX);
     let (registry, now_us) = (shared.router.registry(), clock::wall_us());
@@ -188,7 +188,7 @@ async fn find(
         .iter()
         .filter(|table| table.partition_column.is_some() && !table.is_internal());
     let mut ids: Vec<DecisionId> = tables.map(|table| decision_id(&table.name, text)).collect();
-    ids.extend(u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32).map(u128::to_be_bytes));
+    ids.extend(parse_id(text));
     ids.sort_unstable();
     ids.dedup();
     let mut calls = Calls::new(&shared.router);

@@ -3,18 +3,22 @@
 //!
 //! In reading order: [`handlers`], who answers; [`procedures`], a call, from [`parameters`] through [`call`]
 //! to [`results`]; [`volt_json`], VoltDB's own form of the same; [`streams`]; [`policies`], the paths that
-//! policies have, [`decisions`], what they decided, [`packs`], their rules and lists; [`health`],
-//! [`metrics`], [`exports`], [`recovering`], [`admin`], [`cluster`] and [`backup`] for operators; [`relay`],
-//! requests that go on to the leader; [`schemas`], the schema registry; [`openapi`], all of it described;
-//! [`console`], pages for people; [`error`], every refusal; [`pages`], which web pages may ask for any of it;
-//! [`body`] and [`connection`], what a peer may cost.
+//! policies have, [`decisions`], what they decided, [`packs`], their rules, with [`lists`], [`jobs`] and
+//! [`casework`], which share [`arguments`]; [`health`], [`metrics`], [`exports`], [`recovering`], [`admin`],
+//! [`cluster`] and [`backup`] for operators; [`relay`], requests that go on to the leader; [`schemas`], the
+//! schema registry; [`openapi`], all of it described; [`console`], pages for people; [`error`], every
+//! refusal; [`pages`], which web pages may ask for any of it; [`body`] and [`connection`], what a peer may
+//! cost.
 //!
 //! Runs on: net threads. It never knows: rows, the log.
 
 mod admin;
+mod arguments;
 mod backup;
+mod bank_messages;
 mod body;
 mod call;
+mod casework;
 mod cluster;
 mod connection;
 mod console;
@@ -23,6 +27,8 @@ mod error;
 mod exports;
 mod handlers;
 mod health;
+mod jobs;
+mod lists;
 mod metrics;
 mod openapi;
 mod packs;
@@ -37,6 +43,7 @@ mod schemas;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod volt_json;
 
 use crate::{
@@ -79,13 +86,14 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Ro
         .route("/api/v1/decisions", get(decisions::list))
         .route("/api/v1/decisions/summary", get(decisions::summary))
         .route("/api/v1/decisions/{id}", get(decisions::explain))
-        .route("/api/v1/packs", get(packs::list))
-        .route("/api/v1/packs/{name}", post(packs::deploy))
-        .route("/api/v1/lists", get(packs::lists))
-        .route("/api/v1/lists/{name}", get(packs::entries).post(packs::change))
+        .route("/api/v1/lists", get(lists::names))
+        .route("/api/v1/lists/{name}", get(lists::entries).post(lists::change))
         .route("/api/v1/exports", get(exports::show))
+        .route("/api/v1/tokens", post(tokens::make))
         .route("/api/v1/health", get(health::show))
         .route("/openapi.json", get(document))
+        .merge(packs::routes())
+        .merge(casework::routes())
         .merge(cluster::routes())
         .merge(schemas::routes())
         .merge(console::routes())
@@ -103,7 +111,7 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Ro
     let backup = Router::new()
         .route("/api/v1/admin/backup", post(backup::send))
         .with_state((shared.clone(), admin::OneAtATime::default()));
-    let all = calls.merge(volt_json).merge(admin).merge(backup).merge(metrics);
+    let all = calls.merge(volt_json).merge(admin).merge(backup).merge(metrics).merge(jobs::routes(shared));
     all.method_not_allowed_fallback(wrong_method)
 }
 

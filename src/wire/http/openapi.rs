@@ -7,7 +7,7 @@ use tollgate_procedures::{Kind, Procedure, Registry, parameter::Parameter};
 use tollgate_schema::types::Type;
 
 /// The fixed endpoints: method, path, what for.
-pub(super) const ENDPOINTS: [(&str, &str, &str); 25] = [
+pub(super) const ENDPOINTS: [(&str, &str, &str); 45] = [
     ("post", "/api/v1/procedures/{name}", "Call a procedure"),
     ("get", "/api/v1/streams", "The streams, with their offsets"),
     ("get", "/api/v1/streams/{name}", "Committed rows of a stream"),
@@ -15,11 +15,31 @@ pub(super) const ENDPOINTS: [(&str, &str, &str); 25] = [
     ("get", "/api/v1/decisions/summary", "What policies decided in all"),
     ("get", "/api/v1/decisions/{id}", "Why a decision was made"),
     ("get", "/api/v1/packs", "The packs of rules that are in force"),
-    ("post", "/api/v1/packs/{name}", "Put a pack in force, or its new rules"),
+    ("post", "/api/v1/packs/{pack}", "Put a pack in force, or its new rules"),
+    ("post", "/api/v1/packs/{pack}/diff", "What other files say otherwise"),
+    ("post", "/api/v1/packs/{pack}/backtest", "What other rules would have decided"),
+    ("post", "/api/v1/packs/{pack}/shadow", "Let other rules judge beside those in force"),
+    ("post", "/api/v1/packs/{pack}/rollback", "Go back to earlier rules"),
+    ("get", "/api/v1/packs/{pack}/history", "Who did what with the rules"),
+    ("post", "/api/v1/packs/{pack}/report", "What each rule has caught and missed"),
+    ("post", "/api/v1/packs/{pack}/erase", "Delete all about somebody"),
+    ("get", "/api/v1/packs/{pack}/ledgers/{ledger}", "The appeals that wait"),
+    ("get", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}", "A balance and its entries"),
+    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/give", "Give points, or a tag"),
+    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/appeal", "Appeal against entries"),
+    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/uphold", "Turn an appeal down"),
+    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/revoke", "Revoke entries"),
+    ("post", "/api/v1/packs/{pack}/policies/{policy}/suppress", "Let one customer past rules"),
+    ("post", "/api/v1/packs/{pack}/policies/{policy}/labels", "Say what became of events"),
+    ("get", "/api/v1/packs/{pack}/policies/{policy}/reviews", "The review queue"),
+    ("post", "/api/v1/packs/{pack}/policies/{policy}/reviews", "Claim, release or close a review"),
+    ("get", "/api/v1/packs/{pack}/policies/{policy}/links", "Who shares what with whom"),
+    ("post", "/api/v1/packs/{pack}/policies/{policy}/run", "Run a scheduled policy now"),
     ("get", "/api/v1/lists", "The lists that rules ask"),
     ("get", "/api/v1/lists/{name}", "The entries of a list"),
     ("post", "/api/v1/lists/{name}", "Put entries on a list, or take them off"),
     ("get", "/api/v1/exports", "How far each export has come"),
+    ("post", "/api/v1/tokens", "The tokens of card numbers and phones"),
     ("get", "/api/v1/health", "Whether this node can do its work"),
     ("get", "/api/v1/cluster", "The nodes of the cluster, as this one sees them"),
     ("post", "/api/v1/cluster/transfer", "Have another node lead"),
@@ -47,7 +67,7 @@ pub(super) fn document(registry: &Registry) -> Result<Vec<u8>, ApiError> {
     }
     for (method, path, summary) in ENDPOINTS {
         if !path.contains("procedures") {
-            paths.insert(path.to_string(), json!({ method: fixed(path, summary) }));
+            paths.entry(path).or_insert(json!({}))[method] = fixed(path, summary);
         }
     }
     let document = json!({
@@ -175,7 +195,6 @@ fn fixed(path: &str, summary: &str) -> Json {
     let integer = || json!({ "type": "integer", "minimum": 0 });
     let parameters = match path {
         "/api/v1/streams/{name}" => vec![
-            json!({ "name": "name", "in": "path", "required": true, "schema": { "type": "string" } }),
             query("partition", true, integer()),
             query("offset", false, integer()),
             query("limit", false, json!({ "type": "integer", "minimum": 1 })),
@@ -187,6 +206,10 @@ fn fixed(path: &str, summary: &str) -> Json {
         ],
         _ => vec![],
     };
+    let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    let in_path = names
+        .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
+    let parameters: Json = in_path.chain(parameters).collect();
     json!({ "summary": summary, "parameters": parameters, "responses": { "200": { "description": "As asked" } } })
 }
 

@@ -1,15 +1,24 @@
-//! `/api/v1/packs`, the packs of rules, to be read and deployed; `/api/v1/lists`, the lists that rules ask.
+//! `/api/v1/packs`: the packs of rules, to be read, compared, put in the shadow, deployed and rolled back.
+//! With `If-Match` a pack changes only if its ruleset is still the one that is named there.
 
-use super::{body, call::to_json, error::ApiError, procedures::json_response};
+use super::{
+    arguments::{JsonBody, Length, Person, ok},
+    call::to_json,
+    error::ApiError,
+    procedures::json_response,
+};
 use crate::{
     calls::{own, schema_change::SchemaRefusal},
+    os::clock,
+    rules::deployment::{Order, Receipt, in_force},
     status::node::Shared,
 };
 use axum::{
-    body::Body,
-    extract::{Path, Query, State},
+    Router,
+    extract::{Path, State},
     http::{HeaderMap, StatusCode, header},
     response::Response,
+    routing::{get, post},
 };
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -19,69 +28,215 @@ use tollgate_procedures::{
     rules::{
         self,
         answer::iso,
-        lists::{ENTRIES_MAX, ListChange, ListEntry, ListNames, ListRead},
+        deployments::DeploymentsRead,
+        guards::{self, ByRule, Guard},
+        policy::Ruleset,
     },
     schema_change::SchemaChangeError,
 };
-use tollgate_schema::{catalog::PackDef, value::timestamp::parse_moment};
+use tollgate_schema::catalog::PackDef;
 
-/// The packs that are in force.
-pub(super) async fn list(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {
+/// Names and texts.
+pub(super) type Files = BTreeMap<String, String>;
+
+type Node = State<Arc<Shared>>;
+
+pub(super) fn routes() -> Router<Arc<Shared>> {
+    Router::new()
+        .route("/api/v1/packs", get(list))
+        .route("/api/v1/packs/{pack}", post(deploy))
+        .route("/api/v1/packs/{pack}/diff", post(diff))
+        .route("/api/v1/packs/{pack}/shadow", post(shadow))
+        .route("/api/v1/packs/{pack}/rollback", post(roll_back))
+        .route("/api/v1/packs/{pack}/history", get(history))
+}
+
+/// The pack that is in force.
+pub(super) fn known(shared: &Shared, name: &str) -> Result<PackDef, ApiError> {
+    Ok(in_force(&shared.router.registry(), name)?.clone())
+}
+
+/// The pack that somebody sends.
+pub(super) fn candidate(name: String, files: Files) -> Result<PackDef, ApiError> {
+    if let Some(file) = files.keys().find(|file| rules::is_attachment(file)) {
+        return Err(ApiError::parameter(
+            "files",
+            format!("{file}: names that begin with @ are the server's"),
+        ));
+    }
+    Ok(PackDef { name, files: files.into_iter().collect() })
+}
+
+async fn list(State(shared): Node) -> Result<Response, ApiError> {
     let registry = shared.router.registry();
     let packs = registry.catalog().packs.iter().map(|pack| {
-        let policies = registry.named().filter_map(|registered| registered.procedure.policy.as_ref());
-        let policies = policies.filter(|policy| policy.pack == pack.name);
+        let policies = registry.policies().of_pack(&pack.name);
+        let files = pack.files.iter().filter(|(name, _)| !rules::is_attachment(name));
         json!({
             "pack": pack.name,
             "ruleset": rules::ruleset(pack).to_string(),
-            "policies": policies.map(|policy| policy.name.as_str()).collect::<Vec<_>>(),
-            "files": pack.files.iter().cloned().collect::<BTreeMap<String, String>>(),
+            "shadow": rules::shadow::pack_of(pack).map(|shadow| rules::ruleset(&shadow).to_string()),
+            "guards": guards_of(pack),
+            "policies": policies.map(|policy| policy.name.as_str()).collect::<Json>(),
+            "files": files.cloned().collect::<Files>(),
         })
     });
-    json_response(StatusCode::OK, to_json(&json!({ "packs": packs.collect::<Vec<_>>() }))?)
+    ok(&json!({ "packs": packs.collect::<Json>() }))
+}
+
+fn guards_of(pack: &PackDef) -> Json {
+    let of_policy = |(policy, rules): (String, BTreeMap<String, Guard>)| {
+        rules.into_iter().map(move |(rule, guard)| {
+            json!({
+                "policy": policy,
+                "rule": rule,
+                "expected_percent": f64::from(guard.per_million) / 10_000.0,
+                "guarded_until": iso(guard.until_us),
+                "demoted": guard.is_demoted,
+            })
+        })
+    };
+    guards::of(pack).into_iter().flat_map(of_policy).collect()
+}
+
+fn order(headers: &HeaderMap, author: Option<Person>, note: Option<String>) -> Order {
+    let only_over = headers.get(header::IF_MATCH).map(|expected| expected.to_str().unwrap_or_default());
+    let only_over = only_over.map(|expected| expected.trim_matches('"').to_string());
+    Order { author: author.map(|author| author.0), note, only_over, ..Order::default() }
+}
+
+fn answer(
+    shared: &Shared,
+    name: &str,
+    before: Option<&PackDef>,
+    receipt: &Receipt,
+) -> Result<Response, ApiError> {
+    let answer = json!({
+        "pack": name,
+        "ruleset": receipt.ruleset.to_string(),
+        "before": before.map(|pack| rules::ruleset(pack).to_string()),
+        "proposal": receipt.is_proposal,
+        "guards": known(shared, name).map_or(json!([]), |pack| guards_of(&pack)),
+        "warnings": receipt.warnings,
+    });
+    json_response(if receipt.is_proposal { StatusCode::ACCEPTED } else { StatusCode::OK }, to_json(&answer)?)
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Files {
-    /// Names and texts.
-    files: BTreeMap<String, String>,
+struct Deployment {
+    files: Files,
+    author: Option<Person>,
+    note: Option<String>,
+    guard: Option<Guards>,
+    #[serde(default)]
+    reinstate: bool,
 }
 
-/// Puts a pack in force, or its new files in the place of those it had. With `If-Match`, only if the ruleset
-/// is still the one that is named there.
-pub(super) async fn deploy(
-    State(shared): State<Arc<Shared>>,
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Guards {
+    lasts: Length,
+    /// Declines in a million decisions, as a back-test tells them.
+    rules: ByRule<u32>,
+}
+
+async fn deploy(
+    State(shared): Node,
     Path(name): Path<String>,
     headers: HeaderMap,
-    body: Body,
+    JsonBody(wanted): JsonBody<Deployment>,
 ) -> Result<Response, ApiError> {
-    let body = body::read(body).await?;
-    let Files { files } = serde_json::from_slice(&body).map_err(|error| {
-        ApiError::malformed(format!("the body is to be {{\"files\": {{name: text}}}}: {error}"))
-    })?;
     if !rules::is_name(&name) {
         let reason = format!("'{name}' is no name for a pack: {}", rules::NAME_RULE);
         return Err(ApiError::parameter("name", reason));
     }
-    if files.is_empty() {
+    if wanted.files.is_empty() {
         return Err(ApiError::parameter("files", "a pack has at least one file, with a policy"));
     }
-    let registry = shared.router.registry();
-    let known = registry.catalog().packs.iter().find(|pack| pack.name.eq_ignore_ascii_case(&name));
-    let before = known.map(|pack| rules::ruleset(pack).to_string());
-    let only_over = headers.get(header::IF_MATCH).map(|expected| expected.to_str().unwrap_or_default());
-    let only_over = only_over.map(|expected| expected.trim_matches('"').to_string());
-    let name = known.map_or(name, |pack| pack.name.clone());
-    let pack = PackDef { name, files: files.into_iter().collect() };
-    let warnings = shared.schema_changes.by_pack(pack.clone(), only_over).await?;
-    let deployed = json!({
-        "pack": pack.name,
-        "ruleset": rules::ruleset(&pack).to_string(),
-        "before": before,
-        "warnings": warnings,
+    let before = known(&shared, &name).ok();
+    let name = before.as_ref().map_or(name, |pack| pack.name.clone());
+    let mut order = Order { reinstates: wanted.reinstate, ..order(&headers, wanted.author, wanted.note) };
+    if let Some(Guards { lasts, rules }) = wanted.guard {
+        let guard = |(rule, per_million)| {
+            (rule, Guard { per_million, until_us: clock::wall_us() + lasts.0, is_demoted: false })
+        };
+        order.guards = rules
+            .into_iter()
+            .map(|(policy, rules)| (policy, rules.into_iter().map(guard).collect()))
+            .collect();
+    }
+    let receipt = order.deploy(&shared, candidate(name.clone(), wanted.files)?).await?;
+    answer(&shared, &name, before.as_ref(), &receipt)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Candidate {
+    #[serde(default)]
+    files: Files,
+    author: Option<Person>,
+    note: Option<String>,
+}
+
+async fn diff(
+    State(shared): Node,
+    Path(name): Path<String>,
+    JsonBody(wanted): JsonBody<Candidate>,
+) -> Result<Response, ApiError> {
+    let (before, after) = (known(&shared, &name)?, candidate(name, wanted.files)?);
+    let differences = tokio::task::spawn_blocking(move || rules::diff::between(&before, &after)).await;
+    ok(&json!({ "differences": differences.map_err(|error| ApiError::internal(error.to_string()))? }))
+}
+
+async fn shadow(
+    State(shared): Node,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+    JsonBody(wanted): JsonBody<Candidate>,
+) -> Result<Response, ApiError> {
+    let (name, is_end) = (known(&shared, &name)?.name, wanted.files.is_empty());
+    let receipt = order(&headers, wanted.author, wanted.note)
+        .shadow(&shared, candidate(name.clone(), wanted.files)?)
+        .await?;
+    ok(
+        &json!({ "pack": name, "ruleset": (!is_end).then(|| receipt.ruleset.to_string()), "warnings": receipt.warnings }),
+    )
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Rollback {
+    to: Option<String>,
+    author: Option<Person>,
+    note: Option<String>,
+}
+
+async fn roll_back(
+    State(shared): Node,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+    JsonBody(wanted): JsonBody<Rollback>,
+) -> Result<Response, ApiError> {
+    let before = known(&shared, &name)?;
+    let to = wanted.to.map(|to| {
+        let number =
+            u64::from_str_radix(&to, 16).ok().map(u64::cast_signed).filter(|number| *number != i64::MIN);
+        number
+            .map(Ruleset)
+            .ok_or_else(|| ApiError::parameter("to", format!("'{to}' is no ruleset: 16 hexadecimal digits")))
     });
-    json_response(StatusCode::OK, to_json(&deployed)?)
+    let receipt =
+        order(&headers, wanted.author, wanted.note).roll_back(&shared, &before.name, to.transpose()?).await?;
+    answer(&shared, &before.name, Some(&before), &receipt)
+}
+
+async fn history(State(shared): Node, Path(name): Path<String>) -> Result<Response, ApiError> {
+    let pack = known(&shared, &name)?;
+    let lines = own::call(&shared.router, Some(0), DeploymentsRead { pack: pack.name.clone() }).await?;
+    ok(
+        &json!({ "history": lines.iter().map(|line| line.to_json()).collect::<Json>(), "guards": guards_of(&pack) }),
+    )
 }
 
 impl From<SchemaRefusal> for ApiError {
@@ -89,6 +244,7 @@ impl From<SchemaRefusal> for ApiError {
         let text = refusal.to_string();
         match refusal {
             SchemaRefusal::Call(error) => error.into(),
+            SchemaRefusal::Unknown(_) => ApiError::not_found(text),
             SchemaRefusal::RulesetChanged { .. } => {
                 ApiError::new(StatusCode::PRECONDITION_FAILED, "ruleset_changed", text)
             }
@@ -100,96 +256,4 @@ impl From<SchemaRefusal> for ApiError {
             }
         }
     }
-}
-
-/// The names of all lists.
-pub(super) async fn lists(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {
-    let names = own::call(&shared.router, Some(0), ListNames {}).await?;
-    json_response(StatusCode::OK, to_json(&json!({ "lists": names }))?)
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Page {
-    /// The last entry of the page before.
-    after: Option<String>,
-    limit: Option<i64>,
-}
-
-/// Entries of one list, in their order.
-pub(super) async fn entries(
-    State(shared): State<Arc<Shared>>,
-    Path(list): Path<String>,
-    page: Result<Query<Page>, axum::extract::rejection::QueryRejection>,
-) -> Result<Response, ApiError> {
-    let Query(page) = page.map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
-    let limit = page.limit.unwrap_or(1000).clamp(1, ENTRIES_MAX as i64);
-    let wanted = ListRead { list: list.clone(), after: page.after.unwrap_or_default(), limit };
-    let entries = own::call(&shared.router, Some(0), wanted).await?;
-    let entries = entries.ok_or_else(|| ApiError::not_found(format!("there is no list {list}")))?;
-    let shown = entries.iter().map(|entry| {
-        json!({
-            "entry": entry.entry,
-            "until": entry.until_us.map(iso),
-            "reason": entry.reason,
-            "author": entry.author,
-            "at": iso(entry.at_us),
-        })
-    });
-    json_response(StatusCode::OK, to_json(&json!({ "list": list, "entries": shown.collect::<Vec<_>>() }))?)
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Change {
-    #[serde(default)]
-    put: Vec<Put>,
-    #[serde(default)]
-    remove: Vec<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Put {
-    entry: String,
-    /// A time; without it, for good.
-    until: Option<String>,
-    reason: Option<String>,
-    author: Option<String>,
-}
-
-/// Puts entries on a list and takes others off it.
-pub(super) async fn change(
-    State(shared): State<Arc<Shared>>,
-    Path(list): Path<String>,
-    body: Body,
-) -> Result<Response, ApiError> {
-    let body = body::read(body).await?;
-    let Change { put, remove } = serde_json::from_slice(&body).map_err(|error| {
-        ApiError::malformed(format!(
-            "the body is to be {{\"put\": [{{\"entry\": \"…\"}}], \"remove\": []}}: {error}"
-        ))
-    })?;
-    if put.len() + remove.len() > ENTRIES_MAX {
-        return Err(ApiError::malformed(format!("more than {ENTRIES_MAX} entries at once")));
-    }
-    let entry = |put: Put| -> Result<ListEntry, ApiError> {
-        let until_us = put.until.as_deref().map(|until| {
-            parse_moment(until.trim()).ok_or_else(|| {
-                ApiError::parameter("until", format!("'{until}' is no time: 2026-03-02 10:00:00"))
-            })
-        });
-        Ok(ListEntry {
-            entry: put.entry,
-            until_us: until_us.transpose()?,
-            reason: put.reason,
-            author: put.author,
-            at_us: 0,
-        })
-    };
-    let count = put.len();
-    let put = put.into_iter().map(entry).collect::<Result<Vec<_>, _>>()?;
-    let removed = own::call(&shared.router, None, ListChange { list, put, remove }).await?;
-    let changed: Json = json!({ "put": count, "removed": removed });
-    json_response(StatusCode::OK, to_json(&changed)?)
 }

@@ -8,7 +8,7 @@
 //!   change something by; programs send neither.
 //! - A body has to be JSON by its type: a form of an old browser, which sends neither, can't say so. Only
 //!   VoltDB's interface takes forms, as its clients send them. What comes with a GET changes nothing
-//!   anywhere.
+//!   anywhere. Policies also take the types of the banks' messages.
 //!
 //! It never knows: what a request asks for.
 
@@ -22,6 +22,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use std::net::IpAddr;
+use tollgate_procedures::rules::policy::is_server_path;
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 const SEC_FETCH_DEST: &str = "sec-fetch-dest";
@@ -143,22 +144,29 @@ fn check_type(request: &Parts) -> Result<(), ApiError> {
     if is_read(&request.method) || volt_json::is_at(path) {
         return Ok(());
     }
-    let is_json = |value: &HeaderValue| {
+    let is_taken = |value: &HeaderValue| {
         let kind = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default().trim();
         let kind = kind.to_ascii_lowercase();
-        kind == "application/json" || (kind.starts_with("application/") && kind.ends_with("+json"))
+        // No form can have these types either.
+        let is_message = ["application/octet-stream", "application/xml", "text/xml"].contains(&kind.as_str());
+        (is_message && !is_server_path(path))
+            || kind == "application/json"
+            || (kind.starts_with("application/") && kind.ends_with("+json"))
     };
     let length = headers.get(header::CONTENT_LENGTH);
     let is_empty =
         length.is_none_or(|length| length == "0") && !headers.contains_key(header::TRANSFER_ENCODING);
     let is_let_in = match headers.get(header::CONTENT_TYPE) {
-        Some(kind) => is_json(kind),
+        Some(kind) => is_taken(kind),
         None => is_empty,
     };
     if is_let_in {
         return Ok(());
     }
-    let text = "a body must be JSON and say so: add the header Content-Type: application/json";
+    let text = match is_server_path(path) {
+        true => "a body must be JSON and say so: add the header Content-Type: application/json",
+        false => "add the header Content-Type: application/json, application/xml or application/octet-stream",
+    };
     let error = ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", text);
     Err(ApiError { parameter: Some("Content-Type".to_string()), ..error })
 }

@@ -68,6 +68,13 @@ impl<'a> Given<'a> {
 
     /// Appends the parameter set that the procedure takes.
     pub(super) fn write(&self, procedure: &Procedure, out: &mut Vec<u8>) -> Result<(), ApiError> {
+        self.write_values(procedure, out).map_err(|error| match &procedure.policy {
+            Some(policy) => ApiError { message: policy.masked(error.message), ..error },
+            None => error,
+        })
+    }
+
+    fn write_values(&self, procedure: &Procedure, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let values = match self {
             Given::InOrder(given) => in_order(procedure, given)?,
             Given::ByName(given) => by_name(procedure, given)?,

@@ -3,7 +3,7 @@
 //! restart. A caller who gives a deadline is answered by then, without a score if need be.
 
 use super::{
-    body,
+    bank_messages, body,
     call::{self, Reply},
     error::ApiError,
     procedures::{identity, json_response},
@@ -26,10 +26,14 @@ use tollgate_procedures::{
     registry::ProcedureId,
     rules::{
         Policy,
+        formats::Format,
         message::{self, MessageError},
     },
 };
 use tollgate_schema::value::Value;
+
+/// The reason in an answer that could not wait for the rules.
+pub(super) const PAST_DEADLINE: &str = "Not judged within the deadline";
 
 pub(super) async fn decide(shared: &Arc<Shared>, request: Request) -> Result<Response, ApiError> {
     let began = clock::now();
@@ -43,9 +47,18 @@ pub(super) async fn decide(shared: &Arc<Shared>, request: Request) -> Result<Res
     let identity = identity(&headers)?;
     let deadline = deadline(&headers, began)?;
     loop {
+        if policy.http.as_ref().is_some_and(|door| !matches!(door.format, Format::Json)) {
+            let answer = Box::pin(bank_messages::decide(shared, &uri, (procedure, &policy), &body, deadline));
+            return answer.await.map_err(|error| as_member(&policy, error));
+        }
         let error = match judge(shared, &policy, procedure, &body, identity, deadline).await {
-            Ok(Some(reply)) => return answer(shared, &uri, policy, &reply, began),
-            Ok(None) => return fallback(&policy, &body, began).map_err(|error| as_member(&policy, error)),
+            Ok(Some(reply)) => {
+                let (policy, row) = row_of(shared, &uri, policy, &reply)?;
+                return respond(StatusCode::OK, &policy, &row, began);
+            }
+            Ok(None) => {
+                return fallback(shared, &policy, &body, began).map_err(|error| as_member(&policy, error));
+            }
             Err(error) => as_member(&policy, error),
         };
         // What was refused by rules that another deployment has replaced may be right by those of now.
@@ -92,7 +105,7 @@ async fn judge(
     identity: Option<&[u8]>,
     deadline: Option<Instant>,
 ) -> Result<Option<Reply>, ApiError> {
-    let parameters = parameters_of(policy, body)?;
+    let parameters = parameters_of(shared, policy, body)?;
     let procedure = shared.router.admit_id(procedure)?;
     let call = OneCall { procedure, parameters, destination: None, identity };
     let Some(deadline) = deadline else { return Ok(Some(call::run(shared, call).await?)) };
@@ -100,38 +113,39 @@ async fn judge(
     Ok(tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok().transpose()?)
 }
 
-fn parameters_of(policy: &Policy, body: &[u8]) -> Result<Vec<u8>, ApiError> {
+fn parameters_of(shared: &Shared, policy: &Policy, body: &[u8]) -> Result<Vec<u8>, ApiError> {
     let http = policy.http.as_ref().expect("it was found by its path");
     let mut parameters = Vec::with_capacity(256);
-    message::read(body, &http.inputs, &policy.event.parameters, &mut parameters).map_err(
-        |error| match error {
-            MessageError::Malformed(_) => ApiError::malformed(format!("the body: {error}")),
-            MessageError::Member { member, reason } => ApiError::parameter(&member, reason),
-        },
-    )?;
+    message::read(body, &http.inputs, &policy.event.parameters, &mut parameters)
+        .map_err(|error| unreadable(policy, error))?;
+    if policy.has_tokens() {
+        parameters = policy.tokenize(shared.router.token_key(), &parameters).map_err(Refusal::from)?;
+    }
     Ok(parameters)
+}
+
+pub(super) fn unreadable(policy: &Policy, error: MessageError) -> ApiError {
+    match error {
+        MessageError::Malformed(_) => ApiError::malformed(policy.masked(format!("the body: {error}"))),
+        MessageError::Member { member, reason } => ApiError::parameter(&member, policy.masked(reason)),
+    }
 }
 
 /// The answer without a score. Its status is 202, because it acknowledges nothing: the event is still judged,
 /// so that the windows of later ones count it, unless the node ends first.
-fn fallback(policy: &Policy, body: &[u8], began: Instant) -> Result<Response, ApiError> {
-    let row = policy.fallback_answer(
-        &parameters_of(policy, body)?,
-        clock::wall_us(),
-        "Not judged within the deadline",
-    );
+fn fallback(shared: &Shared, policy: &Policy, body: &[u8], began: Instant) -> Result<Response, ApiError> {
+    let row = policy.fallback_answer(&parameters_of(shared, policy, body)?, clock::wall_us(), PAST_DEADLINE);
     respond(StatusCode::ACCEPTED, policy, &row.map_err(Refusal::Parameter)?, began)
 }
 
-/// The one row of the reply as JSON. `policy`: as it was when the call was made; the one that decided may
-/// have taken its place since, with other members.
-fn answer(
+/// The one row of the reply, behind its policy. `policy`: as it was when the call was made; the one that
+/// decided may have taken its place since, with other members.
+pub(super) fn row_of(
     shared: &Shared,
     uri: &Uri,
     mut policy: Arc<Policy>,
     reply: &Reply,
-    began: Instant,
-) -> Result<Response, ApiError> {
+) -> Result<(Arc<Policy>, Vec<Value>), ApiError> {
     let response = reply.success()?;
     let broken = || ApiError::internal("the procedure's answer is no policy's");
     let table = response.tables.iter().next().and_then(Result::ok).ok_or_else(broken)?;
@@ -143,7 +157,7 @@ fn answer(
         }
     }
     let row = table.rows().next().and_then(|row| row.ok()?.to_values().ok()).ok_or_else(broken)?;
-    respond(StatusCode::OK, &policy, &row, began)
+    Ok((policy, row))
 }
 
 fn respond(status: StatusCode, policy: &Policy, row: &[Value], began: Instant) -> Result<Response, ApiError> {

@@ -5,6 +5,7 @@ mod cluster;
 mod kafka;
 #[path = "../../../src/wire/kafka/protocol/tests/seeds.rs"]
 mod kafka_seeds;
+mod messages;
 mod rules;
 mod sealed;
 mod store;
@@ -34,7 +35,7 @@ impl Decoder {
 /// What a target says when there is nothing wrong.
 pub const ACCEPTED: &str = "accepted";
 
-pub const DECODERS: [Decoder; 32] = [
+pub const DECODERS: [Decoder; 34] = [
     volt::FRAMES,
     volt::LOGIN,
     volt::CALL,
@@ -67,6 +68,8 @@ pub const DECODERS: [Decoder; 32] = [
     text::BACKUP,
     rules::EXPRESSION,
     rules::PACK,
+    messages::ISO_8583,
+    messages::ISO_20022,
 ];
 
 /// The decoder of that name.
@@ -74,7 +77,7 @@ pub const DECODERS: [Decoder; 32] = [
 /// # Panics
 /// If there is none.
 pub fn find(name: &str) -> &'static Decoder {
-    static DECODERS: [Decoder; 32] = self::DECODERS;
+    static DECODERS: [Decoder; 34] = self::DECODERS;
     DECODERS.iter().find(|decoder| decoder.name == name).expect("a decoder of that name")
 }
 

@@ -68,7 +68,12 @@ impl World {
             nullable: column.nullable,
         });
         let history = EventHistory { name: "payments".to_string(), table: payments, time: 1 };
-        let account = Entity { name: "account".to_string(), row: Some(accounts), histories: vec![history] };
+        let account = Entity {
+            name: "account".to_string(),
+            row: Some(accounts),
+            histories: vec![history],
+            ledgers: Vec::new(),
+        };
         Compiler::new(Names {
             catalog: &self.catalog,
             variables: variables.collect(),

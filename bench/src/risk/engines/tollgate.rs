@@ -52,7 +52,8 @@ impl Tollgate {
         let given = if has_windows { COLUMNS.len() } else { FIELDS };
         let variable = |name: String| Variable { name, column_type: Type::BigInt, nullable: false };
         let history = EventHistory { name: "payments".to_owned(), table: PAYMENTS, time: 1 };
-        let user = Entity { name: "user".to_owned(), row: None, histories: vec![history] };
+        let user =
+            Entity { name: "user".to_owned(), row: None, histories: vec![history], ledgers: Vec::new() };
         let names = Names {
             catalog: &self.catalog,
             variables: (0..given).map(|field| variable(field_name(field))).collect(),

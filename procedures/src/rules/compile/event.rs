@@ -25,6 +25,13 @@ pub(super) struct EventColumns {
     pub(super) types: Vec<(Type, bool)>,
 }
 
+impl EventColumns {
+    /// The position of the value of that name.
+    pub(super) fn value(&self, name: &str) -> Option<usize> {
+        self.table.names.iter().position(|known| known.eq_ignore_ascii_case(name))
+    }
+}
+
 type Inputs = Members<Spanned<Short<InputDefinition>>>;
 
 /// Columns that get what was decided without being told so, by their names.
@@ -39,6 +46,10 @@ const BY_NAME: [(&str, Told); 9] = [
     ("RULES", Told::Rules),
     ("RULESET", Told::Ruleset),
 ];
+
+/// The labels that count as fraud, and the values that are money, unless the policy says which.
+const FRAUD: [&str; 2] = ["fraud", "chargeback"];
+const MONEY: [&str; 2] = ["amount", "cents"];
 
 impl PolicyCompiler<'_> {
     /// `None`: something is wrong with it, and was told.
@@ -62,15 +73,17 @@ impl PolicyCompiler<'_> {
             let message = format!("{} is no TIMESTAMP", definition.time.get_ref());
             self.findings.error(definition.time.span().start, message);
         }
-        let label = match &definition.label {
-            Some(label) => Some(self.column(table, label)?),
-            None => None,
-        };
+        let later = definition.label.iter().chain(&definition.later);
+        let later: Vec<usize> = later.map(|name| self.column(table, name)).collect::<Option<_>>()?;
         let told = self.decision_columns(table, &definition.columns)?;
-        let given = self.given_columns(table, label, &told)?;
+        let given = self.given_columns(table, &later, &told)?;
         let mut event = values(table, id, &given, time);
         self.check_inputs(table, &given);
-        event.table.label = label;
+        event.table.label = definition.label.as_ref().map(|_| later[0]);
+        let named = |column: &usize| (table.columns[*column].name.to_ascii_lowercase(), *column);
+        event.table.later = later.iter().map(named).collect();
+        event.table.fraud = definition.fraud.clone().unwrap_or_else(|| FRAUD.map(str::to_string).to_vec());
+        event.table.money = self.money(&event, definition.money.as_ref());
         if let Some(identity) = &definition.id {
             let column = self.column(table, identity)?;
             event.table.id = given.iter().position(|known| *known == column);
@@ -79,9 +92,23 @@ impl PolicyCompiler<'_> {
                 self.findings.error(identity.span().start, message);
             }
         }
-        event.table.fills =
-            self.fills(table, &event, &told, at, |column| column == time || label == Some(column));
+        event.table.fills = self
+            .fills(table, &event, &told, at, |column| column == time || event.table.label == Some(column));
         Some(event)
+    }
+
+    fn money(&mut self, event: &EventColumns, named: Option<&Spanned<String>>) -> Option<usize> {
+        let is_number = |value: &usize| {
+            let (column_type, _) = event.types[*value];
+            column_type.is_integer() || matches!(column_type, Type::Decimal | Type::Float)
+        };
+        let number = |name: &str| event.value(name).filter(is_number);
+        let Some(name) = named else { return MONEY.into_iter().find_map(number) };
+        let money = number(name.get_ref());
+        if money.is_none() {
+            self.findings.error(name.span().start, format!("{} is no number of the event", name.get_ref()));
+        }
+        money
     }
 
     fn column(&mut self, table: &TableDef, name: &Spanned<String>) -> Option<usize> {
@@ -121,7 +148,7 @@ impl PolicyCompiler<'_> {
     fn given_columns(
         &mut self,
         table: &TableDef,
-        label: Option<usize>,
+        later: &[usize],
         told: &[(usize, Told)],
     ) -> Option<Vec<usize>> {
         let body = self.definition.http.as_ref().and_then(|http| http.body.as_ref());
@@ -138,7 +165,7 @@ impl PolicyCompiler<'_> {
                     || BY_NAME.iter().any(|(known, _)| known == name)
             };
             given.extend(
-                (0..table.visible().len()).filter(|column| !is_told(*column) && label != Some(*column)),
+                (0..table.visible().len()).filter(|column| !is_told(*column) && !later.contains(column)),
             );
         }
         let home = table.partition_column.expect("the table is partitioned");
@@ -192,9 +219,13 @@ impl PolicyCompiler<'_> {
         fills
     }
 
-    /// The stream that gets a row for each decision.
-    pub(super) fn publish(&mut self, event: &EventColumns) -> Option<(TableId, Vec<Fill>)> {
-        let PublishDefinition { stream, columns } = self.definition.publish.as_ref()?;
+    /// A stream that gets rows of what is decided or found.
+    pub(super) fn publish(
+        &mut self,
+        event: &EventColumns,
+        definition: Option<&PublishDefinition>,
+    ) -> Option<(TableId, Vec<Fill>)> {
+        let PublishDefinition { stream, columns } = definition?;
         let catalog = self.surroundings.catalog;
         let (name, at) = (stream.get_ref(), stream.span().start);
         let Some(id) = catalog.find(name).filter(|id| catalog.table(*id).is_stream()) else {
@@ -283,15 +314,14 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
             table_name: table.name.clone(),
             parameters: parameters.collect(),
             above: vec![None; given.len()],
+            tokens: Vec::new(),
             defaults: columns().map(default).collect(),
             time: given_time.unwrap_or(given.len()),
             is_time_given: given_time.is_some(),
             columns: stored::marks(&names),
             names,
-            id: None,
-            label: None,
-            fills: Vec::new(),
             period_us: table.ttl.as_ref().map(|ttl| ttl.period_us),
+            ..EventTable::default()
         },
         types,
     }

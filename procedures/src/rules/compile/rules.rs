@@ -6,7 +6,7 @@ use super::{
         definition::{RuleDefinition, TableDefinition},
         finding::Findings,
         language::{Compiler, ExpressionId},
-        policy::{GROUPS_MAX, Rule},
+        policy::{GROUPS_MAX, Precedence, Rule},
     },
     PolicyCompiler,
 };
@@ -30,11 +30,12 @@ impl PolicyCompiler<'_> {
 
     pub(super) fn rules(&mut self, compiler: &mut Compiler<'_>, groups: &[(String, i64)]) -> Vec<Rule> {
         let mut rules: Vec<Rule> = Vec::new();
-        for (position, table) in self.definition.tables.iter().enumerate() {
+        let tables = if self.delay_us.is_none() { &self.definition.tables[..] } else { &[] };
+        for (position, table) in tables.iter().enumerate() {
             self.table(compiler, groups, position, table, &mut rules);
         }
         let mut names: BTreeSet<String> = rules.iter().map(|rule| rule.name.clone()).collect();
-        for definition in &self.definition.rules {
+        for definition in self.own_rules() {
             if let Some(rule) = self.rule(compiler, groups, definition) {
                 if !names.insert(rule.name.clone()) {
                     let at = definition.name.span().start;
@@ -81,12 +82,7 @@ impl PolicyCompiler<'_> {
                 .map_err(|error| self.findings.error_in_text(severity.span(), error.at, error.message))
                 .ok()
         });
-        let is_without_effect =
-            definition.points == 0 && definition.action.is_none() && definition.set.is_none();
-        if is_without_effect && self.definition.score.is_none() {
-            let message = format!("the rule {} has no action", definition.name.get_ref());
-            self.findings.error(definition.name.span().start, message);
-        }
+        self.check_purpose(definition);
         Some(Rule {
             name: definition.name.get_ref().clone(),
             when: when.get_ref().clone(),
@@ -99,7 +95,31 @@ impl PolicyCompiler<'_> {
             severity,
             group,
             first_of: None,
+            precedence: definition.precedence,
+            consequences: Vec::new(),
+            guard: None,
         })
+    }
+
+    /// Refuses a rule that could not do what it says, or says nothing.
+    fn check_purpose(&mut self, rule: &RuleDefinition) {
+        let writes = rule.set.0.len() + rule.give.0.len() + rule.tag.len() + rule.list.0.len() > 0;
+        let (overrides, policy) = (rule.precedence != Precedence::Plain, self.definition);
+        let wrong = if policy.asked_by.is_some() && (writes || overrides || rule.after.is_some()) {
+            "is asked by a compiled procedure, which takes its action and nothing else"
+        } else if !self.decides() && (rule.points != 0 || overrides) {
+            "decides nothing, so it has neither points nor precedence; `give` adds to a penalty"
+        } else if !self.decides() && !writes && policy.alerts.is_none() {
+            "tells nobody what it finds: add [alerts] to the policy, or `give`, `tag`, `list` or `set`"
+        } else if self.decides()
+            && rule.action.is_none()
+            && (overrides || !writes && rule.points == 0 && policy.score.is_none())
+        {
+            "has no action"
+        } else {
+            return;
+        };
+        self.findings.error(rule.name.span().start, format!("the rule {} {wrong}", rule.name.get_ref()));
     }
 
     fn text(
@@ -164,6 +184,9 @@ impl PolicyCompiler<'_> {
                 severity: None,
                 group,
                 first_of: is_first.then_some(position),
+                precedence: Precedence::Plain,
+                consequences: Vec::new(),
+                guard: None,
             });
         }
     }

@@ -18,7 +18,7 @@ const VALUE: &str = "math.least(math.greatest(points, 0), 100)";
 
 impl PolicyCompiler<'_> {
     pub(super) fn scoring(&mut self, rules: &[Rule], groups: &[(String, i64)]) -> Option<Scoring> {
-        let score = self.definition.score.as_ref()?;
+        let score = self.definition.score.as_ref().filter(|_| self.decides())?;
         let at = self.definition.policy.span().start;
         let sum = |sign: i64| {
             let points = rules.iter().map(|rule| rule.points).filter(|points| points.signum() == sign);

@@ -5,25 +5,33 @@
 use super::{
     super::{
         definition::{ListDefinition, PolicyDefinition, Short},
-        language::{Entity, EventHistory, Names, Program, Variable, span_us},
+        language::{Entity, EventHistory, LedgerName, Names, Program, Variable, span_us},
+        ledgers::{Ledger, LedgerKind},
+        own_tables::OwnTables,
         policy::{EntityPath, HistoryPath, ListUse, ListsTable},
+        stored::row_mark,
     },
     PolicyCompiler,
+    consequences::ledgers_of,
     event::EventColumns,
 };
 use tollgate_schema::{
     catalog::{Catalog, Organisation, PackDef, TableDef, TableId, TableKind},
     nearest::did_you_mean,
     row::Slot,
-    types::Type,
+    types::{Type, VARCHAR_DEFAULT},
 };
 use toml::Spanned;
 
 pub(super) struct Surroundings<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) pack: &'a PackDef,
+    pub(super) models: super::models::ModelCache,
     /// What the events of each policy are called.
-    histories: Vec<EventHistory>,
+    pub(super) histories: Vec<EventHistory>,
+    /// Those of all policies: one reads what another gives.
+    pub(super) ledgers: Vec<Ledger>,
+    pub(super) own_tables: OwnTables,
 }
 
 /// An entity of a policy, before it is known what the rules ask of it.
@@ -37,8 +45,11 @@ impl<'a> Surroundings<'a> {
     pub(super) fn new<'d>(
         catalog: &'a Catalog,
         pack: &'a PackDef,
-        definitions: impl Iterator<Item = &'d PolicyDefinition>,
+        definitions: impl Iterator<Item = &'d PolicyDefinition> + Clone,
     ) -> Surroundings<'a> {
+        let own_tables = OwnTables::new(catalog);
+        let ledgers = definitions.clone().flat_map(|policy| ledgers_of(policy, pack, &own_tables));
+        let ledgers = ledgers.filter_map(|(_, ledger)| ledger.ok()).collect();
         let mut histories: Vec<EventHistory> = Vec::new();
         let mut add = |name: String, table: TableId, time: usize| {
             if histories.iter().all(|known| known.name != name) {
@@ -59,7 +70,11 @@ impl<'a> Surroundings<'a> {
                 add(table.name.to_ascii_lowercase(), id as TableId, time);
             }
         }
-        Surroundings { catalog, pack, histories }
+        Surroundings { catalog, pack, models: Default::default(), histories, ledgers, own_tables }
+    }
+
+    fn ledgers_of(&self, entity: &str) -> impl Iterator<Item = &Ledger> {
+        self.ledgers.iter().filter(move |ledger| ledger.entity == entity)
     }
 
     /// `None` in a catalogue without the server's own tables.
@@ -73,21 +88,17 @@ impl<'a> Surroundings<'a> {
 
 impl<'a> PolicyCompiler<'a> {
     /// Whom the policy is about. `None`: it can't be told, and was told why.
-    pub(super) fn entities(&mut self, event: Option<&EventColumns>) -> Option<Vec<EntityColumns>> {
+    pub(super) fn entities(&mut self, event: &EventColumns) -> Option<Vec<EntityColumns>> {
         let mut entities = Vec::new();
         let catalog = self.surroundings.catalog;
         for (name, definition) in &self.definition.entities.0 {
             let at = definition.span().start;
             let definition = &definition.get_ref().0;
             let column = definition.column.to_ascii_uppercase();
-            if let Some(event) = event {
-                let names = &event.table.names;
-                if !names.iter().any(|known| known.eq_ignore_ascii_case(&column)) {
-                    let hint = did_you_mean(&definition.column, names.iter().map(String::as_str));
-                    let message = format!("{} is no value of the event{hint}", definition.column);
-                    self.findings.error(at, message);
-                    return None;
-                }
+            if event.value(&column).is_none() {
+                let hint = did_you_mean(&definition.column, event.table.names.iter().map(String::as_str));
+                self.findings.error(at, format!("{} is no value of the event{hint}", definition.column));
+                return None;
             }
             if let Some(read) = definition
                 .read
@@ -109,7 +120,29 @@ impl<'a> PolicyCompiler<'a> {
             };
             let has_column = |table: TableId| catalog.table(table).column(&column).is_some();
             let histories = self.surroundings.histories.iter().filter(|history| has_column(history.table));
-            let entity = Entity { name: name.clone(), row, histories: histories.cloned().collect() };
+            let ledgers = self.surroundings.ledgers_of(name).map(|ledger| LedgerName {
+                name: ledger.name.clone(),
+                is_tag: ledger.kind == LedgerKind::Tag,
+            });
+            let entity = Entity {
+                name: name.clone(),
+                row,
+                histories: histories.cloned().collect(),
+                ledgers: ledgers.collect(),
+            };
+            for LedgerName { name: ledger, .. } in &entity.ledgers {
+                let is_column = row.is_some_and(|row| catalog.table(row).column(ledger).is_some());
+                if is_column
+                    || entity.histories.iter().any(|history| history.name.eq_ignore_ascii_case(ledger))
+                {
+                    self.findings.error(
+                        at,
+                        format!(
+                            "{name}.{ledger} is a column or a history already: call the ledger otherwise"
+                        ),
+                    );
+                }
+            }
             entities.push(EntityColumns { entity, column });
         }
         Some(entities)
@@ -134,8 +167,15 @@ impl<'a> PolicyCompiler<'a> {
     }
 
     /// What expressions may name.
-    pub(super) fn names(&self, event: Option<&EventColumns>, entities: &[EntityColumns]) -> Names<'a> {
-        let variables = event.map_or_else(Vec::new, |event| event.variables());
+    pub(super) fn names(&self, event: &EventColumns, entities: &[EntityColumns]) -> Names<'a> {
+        let mut variables = event.variables();
+        if self.delay_us.is_some() {
+            variables.push(Variable {
+                name: "decided".to_string(),
+                column_type: VARCHAR_DEFAULT,
+                nullable: false,
+            });
+        }
         Names {
             catalog: self.surroundings.catalog,
             variables,
@@ -198,7 +238,20 @@ impl<'a> PolicyCompiler<'a> {
                 );
                 self.findings.error(at, message);
             }
+            let row_columns = entity.row.map_or_else(Vec::new, |row| {
+                let table = catalog.table(row);
+                let marked = |column: usize| (column, row_mark(&entity.name, &table.columns[column].name));
+                program.row_columns(position, table).into_iter().map(marked).collect()
+            });
             paths.push(EntityPath {
+                ledgers: self.surroundings.ledgers_of(&entity.name).cloned().collect(),
+                row_columns,
+                is_token: self
+                    .definition
+                    .event
+                    .iter()
+                    .flat_map(|event| &event.tokens)
+                    .any(|name| is_name(name.get_ref())),
                 name: entity.name,
                 value,
                 key_type,
@@ -214,7 +267,9 @@ impl<'a> PolicyCompiler<'a> {
 
 impl ListUse {
     pub(super) fn new(name: &str, list: &Spanned<Short<ListDefinition>>) -> ListUse {
-        ListUse { name: name.to_string(), first: list.get_ref().0.first.clone() }
+        let ListDefinition { first, matching, .. } = &list.get_ref().0;
+        let first = first.iter().filter_map(|entry| matching.entry(entry).ok()).collect();
+        ListUse { name: name.to_string(), first, matching: *matching }
     }
 }
 

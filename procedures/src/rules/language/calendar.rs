@@ -44,11 +44,11 @@ impl Unit {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Zone(TimeZone);
+pub(crate) struct Zone(TimeZone);
 
 impl Zone {
     /// By its name in the IANA's database, `Europe/Berlin`, or as an offset, `+02:00`.
-    pub(super) fn find(name: &str) -> Option<Zone> {
+    pub(crate) fn find(name: &str) -> Option<Zone> {
         if let Some(offset) = name.strip_prefix(['+', '-']) {
             let (hours, minutes) = offset.split_once(':')?;
             let [hours, minutes] = [hours, minutes].map(|digits| digits.parse::<i32>().ok());
@@ -64,7 +64,7 @@ impl Zone {
     }
 
     /// What clocks there show more than in UTC. Times before the year -9999 or after 9999 are not shifted.
-    pub(super) fn offset_us(&self, at_us: i64) -> i64 {
+    pub(crate) fn offset_us(&self, at_us: i64) -> i64 {
         let offset = Timestamp::from_microsecond(at_us).map(|moment| self.0.to_offset(moment).seconds());
         offset.map_or(0, |seconds| i64::from(seconds) * 1_000_000)
     }

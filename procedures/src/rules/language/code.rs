@@ -10,6 +10,7 @@ use super::{
     calendar::{Unit, Zone},
     functions::{Function, Network},
     scalar::{Kind, Scalar},
+    scores::ModelCall,
     syntax::{Operator, Span},
 };
 
@@ -75,11 +76,18 @@ pub(super) enum Node {
         place: Place,
         default: Option<NodeId>,
     },
+    /// What the entity holds in one of its ledgers.
+    Balance {
+        entity: u16,
+        ledger: u16,
+    },
     Listed {
         list: u16,
         value: NodeId,
     },
     Aggregate(u32),
+    /// What a model of [`Code::models`] makes of its inputs.
+    Score(u32),
     Not(NodeId),
     And(NodeId, NodeId),
     Or(NodeId, NodeId),
@@ -192,6 +200,9 @@ pub(super) struct Code {
     facets: Vec<Facet>,
     pub(super) aggregates: Vec<Aggregate>,
     pub(super) resources: Vec<Resource>,
+    pub(super) models: Vec<ModelCall>,
+    /// The observed score of each model.
+    pub(super) scores: Vec<NodeId>,
     /// What is asked of the store for each event, in an order in which each needs only those before it.
     pub(super) questions: Vec<NodeId>,
 }
@@ -256,6 +267,7 @@ impl Code {
             | Node::Observed(_)
             | Node::Resource(_)
             | Node::Column { .. }
+            | Node::Balance { .. }
             | Node::Known(_) => {}
             Node::EntityColumn { default, .. } => default.iter().copied().for_each(visit),
             Node::Listed { value: of, .. }
@@ -270,6 +282,9 @@ impl Code {
             | Node::CompareIntegers(_, left, right)
             | Node::Arithmetic(_, left, right) => [*left, *right].into_iter().for_each(visit),
             Node::Choice(condition, this, that) => [*condition, *this, *that].into_iter().for_each(visit),
+            Node::Score(model) => {
+                self.models[*model as usize].inputs.iter().for_each(|input| visit(input.node))
+            }
             Node::Call(_, arguments) => arguments.iter().copied().for_each(visit),
             Node::Aggregate(aggregate) => self.aggregates[*aggregate as usize].visit_parts(visit),
         }

@@ -75,7 +75,7 @@ impl Computation {
 }
 
 #[inline]
-fn result(sum: i128, kind: Kind, is_average: bool, count: i64) -> Observed {
+pub(super) fn result(sum: i128, kind: Kind, is_average: bool, count: i64) -> Observed {
     if kind == Kind::Integer && !is_average {
         return i64::try_from(sum).map_or(Observed::Missing, Observed::Integer);
     }

@@ -1,5 +1,7 @@
 //! From texts to a program.
 
+use std::sync::Arc;
+
 use super::{
     check::{Checker, Seen},
     code::{NodeId, Origin},
@@ -7,8 +9,10 @@ use super::{
     names::Names,
     parser::{self, Piece},
     program::{ConditionPart, Expression, Program, TemplatePiece},
+    scores::{ModelCall, ModelInput},
     syntax::{Form, Syntax},
 };
+use crate::rules::models::Model;
 
 /// An expression of a [`Program`], in the order in which they were compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,6 +43,24 @@ impl Compiler<'_> {
         let syntax = parser::parse(text)?;
         self.checker.begin(text);
         self.checker.define(name, &syntax)
+    }
+
+    /// An expression for [`Compiler::define_model`].
+    pub(in crate::rules) fn model_input(&mut self, text: &str) -> Result<ModelInput, ExpressionError> {
+        let syntax = parser::parse(text)?;
+        self.checker.begin(text);
+        self.checker.model_input(&syntax)
+    }
+
+    /// Gives a model's score a name for the expressions that follow.
+    pub(in crate::rules) fn define_model(
+        &mut self,
+        name: &str,
+        model: Arc<Model>,
+        inputs: &[ModelInput],
+    ) -> Result<(), ExpressionError> {
+        let inputs = inputs.iter().map(|input| input.0).collect();
+        self.checker.define_model(ModelCall { name: name.to_owned(), model, inputs })
     }
 
     /// An expression that is true or false.

@@ -333,6 +333,15 @@ impl<'a> Scope<'a> {
                     (None, None) => Err(Absence::Event),
                 }
             }
+            Node::Balance { entity, ledger } => {
+                let points = self.source.balance(usize::from(*entity), usize::from(*ledger));
+                let points = points.ok_or(Absence::Event)?;
+                Ok(if self.code.kind(id) == Kind::Truth {
+                    Scalar::Truth(points > 0)
+                } else {
+                    Scalar::Integer(points)
+                })
+            }
             Node::Listed { list, value } => {
                 let value = match self.code.node(*value) {
                     Node::Variable(position) => Cow::Borrowed(self.variable(*position)),
@@ -347,6 +356,7 @@ impl<'a> Scope<'a> {
                 let value = function.call(self, arguments)?;
                 value.ok_or_else(|| self.absence(id))
             }
+            Node::Score(model) => self.code.models[*model as usize].score(self).ok_or(Absence::Event),
             Node::Aggregate(aggregate) => Tally::evaluate(self, &self.code.aggregates[*aggregate as usize]),
             _ => Err(self.absence(id)),
         }

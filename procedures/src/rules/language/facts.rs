@@ -1,6 +1,6 @@
 //! What expressions look at beside the event. Implemented over a store's rows, and by tests over lists.
 
-use tollgate_schema::{row::RowRef, value::Value};
+use tollgate_schema::{row::RowRef, store::Timeline, value::Value};
 
 /// The entities of one event, their histories, and the lists. All of it stays the same while it is looked at.
 pub trait Facts {
@@ -9,6 +9,11 @@ pub trait Facts {
 
     /// The entity's own row. `None`: there is none, and each column has its DEFAULT.
     fn row(&self, entity: usize) -> Option<RowRef<'_>>;
+
+    /// The points that the entity holds in one of its ledgers. `None`: nobody knows.
+    fn balance(&self, _entity: usize, _ledger: usize) -> Option<i64> {
+        None
+    }
 
     /// Calls `visit` with the rows of a history, newest first, beginning with the newest whose time is at
     /// most `until_us`, as long as it returns true. The rows last as long as these facts: whoever visits them
@@ -21,6 +26,12 @@ pub trait Facts {
         visit: impl FnMut(RowRef<'a>) -> bool,
     );
 
+    /// Where a store has exactly the rows that [`Facts::visit_history`] shows, so that it can keep running
+    /// totals of them. Without it every window is walked.
+    fn timeline(&self, _entity: usize, _history: usize) -> Option<Timeline<'_>> {
+        None
+    }
+
     fn is_listed(&self, list: usize, value: &Value) -> bool;
 }
 
@@ -28,6 +39,7 @@ pub trait Facts {
 pub(super) trait Source<'a> {
     fn is_known(&self, entity: usize) -> bool;
     fn row(&self, entity: usize) -> Option<RowRef<'a>>;
+    fn balance(&self, entity: usize, ledger: usize) -> Option<i64>;
     fn visit_history(
         &self,
         entity: usize,
@@ -45,6 +57,10 @@ impl<'a, F: Facts> Source<'a> for &'a F {
 
     fn row(&self, entity: usize) -> Option<RowRef<'a>> {
         F::row(self, entity)
+    }
+
+    fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
+        F::balance(self, entity, ledger)
     }
 
     fn visit_history(
@@ -69,6 +85,10 @@ pub(super) struct NoFacts;
 impl<'a> Source<'a> for NoFacts {
     fn is_known(&self, _: usize) -> bool {
         false
+    }
+
+    fn balance(&self, _: usize, _: usize) -> Option<i64> {
+        None
     }
 
     fn row(&self, _: usize) -> Option<RowRef<'a>> {

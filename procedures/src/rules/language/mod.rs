@@ -1,16 +1,17 @@
 //! The language of rules: CEL's form and meaning over an event, the rows of entities, lists, and histories.
-//! It knows catalogues and rows, but no store, no packs of rules and no transactions.
+//! It knows catalogues, rows and timelines, but no packs of rules and no transactions.
 //!
 //! An expression is worked on in this order:
 //! - [`tokens`] and [`parser`] make [`syntax`] of its text;
 //! - [`check`] finds out what its names mean ([`names`]) and gives it types: what it lets through has an end
 //!   and can't fail; the result is [`code`], in which equal parts are one;
 //! - [`program`] asks the store ([`facts`]) for each event what the expressions have to know: the
-//!   [`observations`]. Histories are walked once for all that is asked of them ([`tally`]);
+//!   [`observations`]. Histories are walked once for all that is asked of them ([`tally`]), and long
+//!   ones have running [`totals`];
 //! - [`evaluate`] computes everything else of the event and the observations alone. [`index`] spares it most
 //!   conditions, which are written as [`cases`] for that. A [`precondition`] may spare it all of them.
 //!
-//! [`regions`] finds conditions that are probably not meant as they stand.
+//! [`regions`] finds conditions that are probably not meant as they stand. [`scores`] brings in models.
 
 mod calendar;
 mod cases;
@@ -34,19 +35,22 @@ mod program;
 mod reads;
 mod regions;
 mod scalar;
+mod scores;
 mod spans;
 mod syntax;
 mod tally;
 mod tokens;
+mod totals;
 mod walk;
 
 #[cfg(test)]
 mod tests;
 
+pub(super) use calendar::Zone;
 pub use compiler::{Compiler, ExpressionId};
 pub use error::ExpressionError;
 pub use facts::Facts;
-pub use names::{Entity, EventHistory, Names, Variable};
+pub use names::{Entity, EventHistory, LedgerName, Names, Variable};
 pub use observations::{Observations, ObservationsError};
 pub use program::{Judgement, Missing, Part, Program, Truth};
 pub use reads::{HistoryWindow, Read};

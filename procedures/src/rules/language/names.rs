@@ -33,6 +33,15 @@ pub struct Entity {
     /// The table that has a row of its own for it.
     pub row: Option<TableId>,
     pub histories: Vec<EventHistory>,
+    pub ledgers: Vec<LedgerName>,
+}
+
+/// Points that an entity holds: `account.strikes`.
+#[derive(Clone, Debug)]
+pub struct LedgerName {
+    pub name: String,
+    /// Rules see only whether there are any.
+    pub is_tag: bool,
 }
 
 /// The earlier events of an entity.

@@ -1,5 +1,7 @@
 //! In which order a program's questions are answered, and which of them together.
 
+use std::sync::Arc;
+
 use rustc_hash::FxHashSet;
 use tollgate_schema::value::Value;
 
@@ -8,6 +10,7 @@ use super::{
     evaluate::Scope,
     facts::Facts,
     observed::Observed,
+    totals::WindowTotals,
     walk::Walk,
 };
 
@@ -24,25 +27,30 @@ struct Step {
     count: usize,
     /// Without one, the question is a single value.
     walk: Option<Walk>,
+    /// Spares large entities the walk, or a part of it.
+    totals: Option<WindowTotals>,
 }
 
 impl Plan {
     /// Gives the code's questions the order in which they are answered.
-    pub(super) fn new(mut code: Code) -> (Code, Plan) {
+    pub(super) fn new(mut code: Code) -> (Arc<Code>, Plan) {
         let groups = groups(&code);
         let order: Vec<usize> = groups.iter().flatten().copied().collect();
         code.reorder_questions(&order);
+        let code = Arc::new(code);
         let mut first = 0;
         let steps = groups.iter().map(|group| {
             let mut walk: Option<Walk> = None;
+            let mut questions = Vec::new();
             for question in first..first + group.len() {
                 if let Node::Aggregate(aggregate) = code.node(code.questions[question]) {
                     let place = *aggregate as usize;
                     let walk = walk.get_or_insert_with(|| Walk::new(&code.aggregates[place]));
                     walk.add(&code, question, place);
+                    questions.push((question, place));
                 }
             }
-            let step = Step { first, count: group.len(), walk };
+            let step = Step { first, count: group.len(), walk, totals: WindowTotals::new(&code, &questions) };
             first += group.len();
             step
         });
@@ -62,9 +70,11 @@ impl Plan {
         for step in &self.steps {
             let (known, open) = answers.split_at_mut(step.first);
             let scope = Scope::new(code, event, at_us, known, &facts);
-            match &step.walk {
-                Some(walk) => walk.observe(&scope, facts, step.first, &mut open[..step.count]),
-                None => open[0] = scope.scalar(code.questions[step.first]).into(),
+            let open = &mut open[..step.count];
+            match (&step.walk, &step.totals) {
+                (Some(walk), Some(totals)) => totals.observe(walk, &scope, facts, step.first, open),
+                (Some(walk), None) => _ = walk.observe(&scope, facts, step.first, open),
+                (None, _) => open[0] = scope.scalar(code.questions[step.first]).into(),
             }
         }
     }

@@ -99,7 +99,7 @@ const UNKNOWN: &str = "?";
 /// event and of what was observed, today and in a year.
 #[derive(Debug)]
 pub struct Program {
-    code: Code,
+    code: Arc<Code>,
     texts: Vec<Arc<str>>,
     expressions: Vec<Expression>,
     plan: Plan,
@@ -244,7 +244,7 @@ impl Program {
     }
 
     /// Where everything is known that will ever be.
-    fn judging<'a>(&'a self, event: &'a [Value], at_us: i64, seen: &'a Observations) -> Scope<'a> {
+    pub(super) fn judging<'a>(&'a self, event: &'a [Value], at_us: i64, seen: &'a Observations) -> Scope<'a> {
         Scope::new(&self.code, event, at_us, &seen.values, &NoFacts)
     }
 
@@ -285,6 +285,6 @@ impl Program {
     }
 }
 
-fn shown(scope: &Scope<'_>, node: NodeId) -> String {
+pub(super) fn shown(scope: &Scope<'_>, node: NodeId) -> String {
     scope.scalar(node).map_or_else(|_| UNKNOWN.to_owned(), |value| value.to_string())
 }

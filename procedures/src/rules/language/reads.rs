@@ -3,13 +3,14 @@
 
 use super::{
     calendar::Unit,
-    code::{Aggregate, End, Node, NodeId, Step, Window},
+    code::{Aggregate, End, Node, NodeId, Place, Step, Window},
     compiler::ExpressionId,
     program::Program,
+    totals::Signatures,
     walk::computation,
 };
 use rustc_hash::FxHashSet;
-use tollgate_schema::timestamp::MICROS_PER_DAY;
+use tollgate_schema::{catalog::TableDef, timestamp::MICROS_PER_DAY};
 
 /// A window of a history that ends somewhere in the past.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +30,10 @@ pub enum Read {
     List { list: usize, is_nested: bool },
     /// A lookup of that entity's own row.
     Row(usize),
+    /// A lookup in a ledger of that entity.
+    Ledger(usize),
+    /// A window that is walked while the entity has few events, and taken from running totals otherwise.
+    Totals { entity: usize, history: usize, reach_us: Option<i64> },
     /// A walk over rows of a history.
     History {
         entity: usize,
@@ -42,6 +47,8 @@ pub enum Read {
         /// It is done anew for each row of another walk.
         is_nested: bool,
     },
+    /// The score of the model at that position.
+    Model(usize),
 }
 
 impl Program {
@@ -50,6 +57,7 @@ impl Program {
         let code = self.code();
         let mut open: Vec<NodeId> = expressions.flat_map(|id| self.roots(id)).collect();
         let (mut reads, mut visited) = (Vec::new(), FxHashSet::default());
+        let mut signatures = Signatures::new(code);
         while let Some(node) = open.pop() {
             if !visited.insert(node) {
                 continue;
@@ -58,12 +66,19 @@ impl Program {
                 Node::Observed(question) => open.push(code.questions[usize::from(*question)]),
                 Node::Listed { list, .. } => reads
                     .push(Read::List { list: usize::from(*list), is_nested: code.facet(node).levels > 0 }),
+                Node::Balance { entity, .. } => reads.push(Read::Ledger(usize::from(*entity))),
                 Node::EntityColumn { entity, .. } => reads.push(Read::Row(usize::from(*entity))),
+                Node::Score(model) => reads.push(Read::Model(*model as usize)),
                 Node::Aggregate(place) => {
                     let aggregate = &code.aggregates[*place as usize];
+                    let (entity, history) = (usize::from(aggregate.entity), usize::from(aggregate.history));
+                    if signatures.of_aggregate(aggregate).is_some() {
+                        reads.push(Read::Totals { entity, history, reach_us: reach_us(aggregate) });
+                        continue;
+                    }
                     reads.push(Read::History {
-                        entity: usize::from(aggregate.entity),
-                        history: usize::from(aggregate.history),
+                        entity,
+                        history,
                         reach_us: reach_us(aggregate),
                         rows: match (aggregate.steps.first(), aggregate.end) {
                             (Some(Step::Recent(rows)), _) => Some(*rows),
@@ -86,6 +101,20 @@ impl Program {
     /// Whether any expression asks for the row or a history of that entity.
     pub fn asks(&self, entity: usize) -> bool {
         self.reads().any(|(asked, _)| asked == entity)
+    }
+
+    /// The columns of the entity's own row that expressions read. `table`: the row's.
+    pub fn row_columns(&self, entity: usize, table: &TableDef) -> Vec<usize> {
+        let code = self.code();
+        let is_read = |column: &usize| {
+            let wanted =
+                (entity, Place::new(table.layout.slots[*column], table.columns[*column].column_type));
+            code.questions.iter().any(|question| match code.node(*question) {
+                Node::EntityColumn { entity, place, .. } => (usize::from(*entity), *place) == wanted,
+                _ => false,
+            })
+        };
+        (0..table.visible().len()).filter(is_read).collect()
     }
 
     /// Whether any expression reads that history of the entity.
@@ -116,7 +145,7 @@ impl Program {
         let mut open: Vec<NodeId> = code.questions.clone();
         let mut rows = Vec::new();
         while let Some(node) = open.pop() {
-            if let Node::EntityColumn { entity, .. } = code.node(node) {
+            if let Node::EntityColumn { entity, .. } | Node::Balance { entity, .. } = code.node(node) {
                 rows.push((usize::from(*entity), None));
             }
             code.visit_parts(node, |part| open.push(part));

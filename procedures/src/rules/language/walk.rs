@@ -99,16 +99,17 @@ impl Walk {
         }
     }
 
-    /// Answers all questions. `answers`: the places from the question `first` on.
+    /// Answers all questions, and says how many rows that took.
+    /// `answers`: the places from the question `first` on.
     pub(super) fn observe<'a>(
         &'a self,
         scope: &Scope<'a>,
         facts: &'a impl Facts,
         first: usize,
         answers: &mut [Observed],
-    ) {
+    ) -> usize {
         if !facts.is_known(self.entity) {
-            return;
+            return 0;
         }
         let mut ranges = Ranges::new(self, scope);
         let mut selected = Selected::new(self.windows.len());
@@ -124,6 +125,7 @@ impl Walk {
         let mut rows: ArrayVec<RowRef<'a>, ROWS_MAX> = ArrayVec::new();
         // Only long histories have to remember what came before.
         let mut long: Option<Vec<Accumulator>> = None;
+        let mut earlier_rows = 0;
         facts.visit_history(self.entity, self.history, ranges.all.until_us, |row| {
             if row.integer(self.time_offset, 8) <= ranges.all.after_us {
                 return false;
@@ -133,6 +135,7 @@ impl Walk {
                 let goes_on =
                     self.add_up(scope, &rows, &ranges, &mut selected, sums) | tally(&mut others, &rows);
                 rows.clear();
+                earlier_rows += ROWS_MAX;
                 if !goes_on {
                     return false;
                 }
@@ -174,6 +177,7 @@ impl Walk {
                 }
             }
         }
+        earlier_rows + rows.len()
     }
 
     /// Adds rows of a long history. Whether older ones can still change anything.

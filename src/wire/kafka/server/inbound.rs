@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     calls::own::{Calls, Place},
-    format::DecodeError,
+    format::{DecodeError, Decoder},
     limits,
     wire::kafka::protocol::ErrorCode,
 };
@@ -18,7 +18,10 @@ use tollgate_engine::{
     ingest_batch::{self, Head, IngestCall, IngestRecord, IngestWriter},
     records::Batch,
 };
-use tollgate_procedures::builtin::logs::Appended;
+use tollgate_procedures::{
+    builtin::logs::Appended,
+    rules::{Policy, formats::Format, tokens},
+};
 
 /// Records that a refusal names.
 const NAMED_MAX: usize = 100;
@@ -41,6 +44,9 @@ pub(super) enum Added {
     /// Nothing: these schemas have to be learned first.
     UnknownSchemas(BTreeSet<u32>),
 }
+
+/// The parameter set of an event, and where it belongs.
+type Event = (PartitionId, Vec<u8>);
 
 /// What is kept as it came is what consumers get: the records must be there, as many as the batch says. A
 /// compacted topic takes only records with a key; those without one are named, so that a producer can send
@@ -116,18 +122,52 @@ impl Inbound<'_> {
         let mut refused: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
         let decoder = self.procedure.decoder();
+        let policy = self.translating_policy()?;
+        let has_tokens = policy.as_ref().is_some_and(|policy| policy.has_tokens());
         let (mut set, mut headers) = (Vec::new(), Vec::new());
         let mut records = self.batch.records(limits::KAFKA_PLAIN_BYTES_MAX)?;
         while let Some(record) = records.next_ref() {
             let record = record?;
             set.clear();
-            let read = match decoder.decode(record.key, record.value, &mut set) {
+            headers.clear();
+            // A number may be anywhere in a record, so no part of it is kept for a dead letter.
+            for (key, value) in record.headers.iter().filter(|_| !has_tokens) {
+                ingest_batch::put(&mut headers, Some(key));
+                ingest_batch::put(&mut headers, *value);
+            }
+            let (key, value) = if has_tokens { (None, None) } else { (record.key, record.value) };
+            let offset_delta = record.offset_delta;
+            let timestamp_ms = self.batch.head.time_ms(record.timestamp_delta_ms);
+            let mut push = |partition: PartitionId, record: IngestRecord<'_>| {
+                batches[usize::from(partition)].get_or_insert_with(|| self.ingest_batch(false)).push(&record);
+            };
+            let read = match &policy {
+                None => decoder.decode(record.key, record.value, &mut set),
+                Some(policy) => match self.events(policy, &decoder, record.key, record.value) {
+                    Ok(events) => {
+                        for (partition, set) in events {
+                            let (call, json) = (IngestCall::Parameters(&set), policy.event_json(&set));
+                            let (key, value, headers) = (None, Some(&json[..]), &[]);
+                            push(
+                                partition,
+                                IngestRecord { offset_delta, timestamp_ms, call, key, value, headers },
+                            );
+                        }
+                        continue;
+                    }
+                    Err(error) => Err(error),
+                },
+            };
+            let read = match read {
                 Ok(()) => self.partition_of(&set),
                 Err(DecodeError::UnknownSchema { id }) if !self.has_asked => {
                     unknown_schemas.insert(id);
                     continue;
                 }
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(match &policy {
+                    Some(policy) => policy.masked(error.to_string()),
+                    None => error.to_string(),
+                }),
             };
             let (partition, call) = match &read {
                 Ok(partition) => (*partition, IngestCall::Parameters(&set)),
@@ -138,26 +178,55 @@ impl Inbound<'_> {
                     (home, IngestCall::Unreadable(reason))
                 }
             };
-            headers.clear();
-            for (key, value) in &record.headers {
-                ingest_batch::put(&mut headers, Some(key));
-                ingest_batch::put(&mut headers, *value);
-            }
-            let place = &mut batches[usize::from(partition)];
-            place.get_or_insert_with(|| self.ingest_batch(false)).push(&IngestRecord {
-                offset_delta: record.offset_delta,
-                timestamp_ms: self.batch.head.time_ms(record.timestamp_delta_ms),
-                call,
-                key: record.key,
-                value: record.value,
-                headers: &headers,
-            });
+            push(partition, IngestRecord { offset_delta, timestamp_ms, call, key, value, headers: &headers });
         }
         if !unknown_schemas.is_empty() || refused.is_empty() {
             return Ok(unknown_schemas);
         }
         let text = format!("{} can't be read; nothing of the batch was done", refused[0].1);
         Err(Refused { records: refused, ..Refused::new(ErrorCode::InvalidRecord, text) })
+    }
+
+    /// The topic's policy, if a record is not simply its one event: it is a bank's message, or has numbers
+    /// that become tokens.
+    fn translating_policy(&self) -> Result<Option<Arc<Policy>>, Refused> {
+        let router = &self.front.shared.router;
+        let current = router.registry().get(self.procedure.procedure).procedure.policy.clone();
+        // A procedure that a deployment has just replaced has none, and its records become dead letters.
+        let Some(policy) = current.or_else(|| self.procedure.policy.clone()) else {
+            return Ok(None);
+        };
+        if policy.has_tokens() && router.token_key().is_none() {
+            return Err(Refused::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
+        }
+        let is_json = policy.kafka.as_ref().is_none_or(|door| matches!(door.format, Format::Json));
+        Ok((policy.has_tokens() || !is_json).then_some(policy))
+    }
+
+    /// All events of a record, with tokens for numbers.
+    fn events(
+        &self,
+        policy: &Policy,
+        decoder: &Decoder,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> Result<Vec<Event>, DecodeError> {
+        let malformed = |reason| DecodeError::Malformed { reason };
+        let mut sets = vec![Vec::new()];
+        match &policy.kafka {
+            Some(door) => {
+                let message =
+                    door.format.read(value.unwrap_or_default(), &door.inputs, &policy.event.parameters);
+                sets = message.map_err(|error| malformed(error.to_string()))?.events;
+            }
+            None => decoder.decode(key, value, &mut sets[0])?,
+        }
+        let event = |set: &Vec<u8>| {
+            let set =
+                policy.tokenize(self.front.shared.router.token_key(), set).map_err(|e| e.to_string())?;
+            Ok((self.partition_of(&set)?, set))
+        };
+        sets.iter().map(event).collect::<Result<_, String>>().map_err(malformed)
     }
 
     /// Where a parameter set's row belongs.

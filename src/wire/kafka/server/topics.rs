@@ -19,7 +19,7 @@ use std::{
     time::Instant,
 };
 use tollgate_engine::high_watermarks::{HighWatermarks, LogEnds, StreamEnds};
-use tollgate_procedures::{Kind, Registry, builtin::logs::LogRead, registry::ProcedureId};
+use tollgate_procedures::{Kind, Registry, builtin::logs::LogRead, registry::ProcedureId, rules::Policy};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, TopicDef, TopicSource},
     nearest::did_you_mean,
@@ -85,6 +85,8 @@ pub(super) struct StreamTopic {
 }
 
 pub(super) struct ProcedureTopic {
+    /// The procedure's policy as it was when the topic was made.
+    pub(super) policy: Option<Arc<Policy>>,
     pub(super) procedure: ProcedureId,
     decoder: RwLock<Arc<Decoder>>,
     pub(super) on_error: OnError,
@@ -271,7 +273,8 @@ impl Topics {
                 Content::Stream(stream) => format!("{:?}", registry.catalog().table(stream.table)),
                 Content::Procedure(topic) => {
                     let policy = registry.get(topic.procedure).procedure.policy.as_ref();
-                    let events = policy.map(|policy| (&policy.kafka, &policy.event.parameters));
+                    let events =
+                        policy.map(|policy| (&policy.kafka, &policy.event.parameters, &policy.event.tokens));
                     format!("{} {events:?}", topic.procedure)
                 }
                 Content::Log { .. } => String::new(),
@@ -390,7 +393,8 @@ impl Topics {
                 let dead_letters = number_of(&declared_id(&dead_letters_of(&def.name)));
                 let on_error = on_error(&def.properties)?;
                 let decoder = RwLock::new(Arc::new(decoder));
-                let topic = ProcedureTopic { procedure, decoder, on_error, dead_letters };
+                let topic =
+                    ProcedureTopic { procedure, policy: policy.cloned(), decoder, on_error, dead_letters };
                 Ok((Content::Procedure(topic), all))
             }
         }

@@ -124,6 +124,8 @@ fn sort(
                 if let Adapted::From { bytes, count } = adapted {
                     set.drain(..bytes as usize);
                     set[..2].copy_from_slice(&count.to_be_bytes());
+                } else if let Adapted::Replaced(other) = adapted {
+                    set = other;
                 }
                 let call = Call {
                     handle,

@@ -36,6 +36,9 @@ pub(super) fn adapt(
     procedure: &Procedure,
     call: &Invocation<'_>,
 ) -> Result<(Target, Adapted), Refusal> {
+    if let Some(set) = router.tokenize(procedure, call.params)? {
+        return Ok((router.target_of(procedure, &set, call.destination)?, Adapted::Replaced(set)));
+    }
     match (procedure.kind, call.destination) {
         (Kind::Single { parameter: 0 }, Some(number)) if call.all_partitions => {
             let partition = u16::try_from(number).ok().filter(|&p| p < router.ring().partitions());

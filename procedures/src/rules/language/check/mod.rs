@@ -3,6 +3,7 @@
 
 mod functions;
 mod histories;
+mod models;
 mod names;
 mod operators;
 
@@ -119,7 +120,7 @@ impl<'a> Checker<'a> {
         self.seen.clear();
     }
 
-    pub(super) fn define(&mut self, name: &str, syntax: &Syntax<'_>) -> Checked<()> {
+    fn check_new_name(&self, name: &str) -> Checked<()> {
         if !is_name(name) {
             return Err(ExpressionError::new(
                 0,
@@ -129,6 +130,11 @@ impl<'a> Checker<'a> {
         if let Some(other) = self.named(name) {
             return Err(ExpressionError::new(0, format!("`{name}` is {other} already; choose another name")));
         }
+        Ok(())
+    }
+
+    pub(super) fn define(&mut self, name: &str, syntax: &Syntax<'_>) -> Checked<()> {
+        self.check_new_name(name)?;
         let meaning = self.meaning(syntax)?;
         if let Meaning::Null | Meaning::Lists = meaning {
             return Err(self.error(syntax.span, "this can't be given a name"));

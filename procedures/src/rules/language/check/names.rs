@@ -135,12 +135,18 @@ impl Checker<'_> {
         if let Some(history) = described.histories.iter().position(|history| is_it(&history.name)) {
             return Ok(Meaning::Rows(self.rows(entity, history)));
         }
+        if let Some(ledger) = described.ledgers.iter().position(|ledger| is_it(&ledger.name)) {
+            let kind = if described.ledgers[ledger].is_tag { Kind::Truth } else { Kind::Integer };
+            let node = Node::Balance { entity: entity as u16, ledger: ledger as u16 };
+            return self.asked(node, kind, span).map(Meaning::Scalar);
+        }
         let table = described.row.map(|row| self.names.catalog.table(row));
         let column = table.and_then(|table| Some((table, table.column(name.text)?)));
         let Some((table, column)) = column else {
             let histories = described.histories.iter().map(|history| history.name.as_str());
             let columns = table.iter().flat_map(|table| table.columns.iter().map(|c| c.name.as_str()));
-            let hint = folded(&did_you_mean(name.text, histories.chain(columns)));
+            let ledgers = described.ledgers.iter().map(|ledger| ledger.name.as_str());
+            let hint = folded(&did_you_mean(name.text, histories.chain(columns).chain(ledgers)));
             let missing = if table.is_some() { "history or column" } else { "history" };
             let message = format!("`{}` has no {missing} `{}`{hint}", described.name, name.text);
             return Err(self.error(name.span, message));

@@ -108,7 +108,7 @@ impl Policy {
             time: self.catalog.table(find(table)).column(time).unwrap(),
         });
         let (row, histories) = (row.map(find), histories.collect());
-        self.entities.push(Entity { name: name.to_owned(), row, histories });
+        self.entities.push(Entity { name: name.to_owned(), row, histories, ledgers: Vec::new() });
         self
     }
 

@@ -1,16 +1,17 @@
-//! `tollgate rules`: packs of rules, checked and tested without a server, and put in force on a running one.
+//! `tollgate rules`: packs of rules, checked and tested here without a server. On a running one they go
+//! through [`changes`], get [`uploads`], and have [`casework`].
 
-use super::{
-    options::{self, Http},
-    output::print_line,
-};
-use crate::{packs, tools::client::http};
-use anyhow::{Context, Result, bail};
+pub(super) mod api;
+mod casework;
+mod changes;
+mod figures;
+mod uploads;
+
+use super::{options, output::print_line};
+use crate::packs;
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use serde_json::{Value as Json, json};
 use std::{
-    collections::BTreeMap,
-    io::Read,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -33,15 +34,12 @@ enum Command {
     Check(Folders),
     /// Run the test cases of packs, from their files *.test.toml
     Test(Folders),
-    /// Put a pack in force on a running server, in the place of the one of that name
-    Deploy(Deploy),
-}
-
-#[derive(Args)]
-struct Folder {
-    /// The pack's folder
-    #[arg(value_name = "DIR", value_parser = options::path())]
-    folder: PathBuf,
+    #[command(flatten)]
+    Change(changes::Change),
+    #[command(flatten)]
+    Upload(uploads::Upload),
+    #[command(flatten)]
+    Casework(casework::Casework),
 }
 
 #[derive(Args)]
@@ -51,20 +49,14 @@ struct Folders {
     folders: Vec<PathBuf>,
 }
 
-#[derive(Args)]
-struct Deploy {
-    #[command(flatten)]
-    folder: Folder,
-    #[command(flatten)]
-    http: Http,
-}
-
 impl Rules {
     pub(super) fn run(self, registry: &Registry) -> Result<ExitCode> {
         match self.command {
             Command::Check(Folders { folders }) => check_together(registry, &folders),
             Command::Test(Folders { folders }) => test(registry, &folders),
-            Command::Deploy(deploy) => deploy.run(),
+            Command::Change(change) => change.run(),
+            Command::Upload(upload) => upload.run(),
+            Command::Casework(casework) => casework.run(),
         }
     }
 }
@@ -91,9 +83,7 @@ fn check_together(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> 
 }
 
 fn print_costs(registry: &Registry, pack: &PackDef) -> Result<()> {
-    let policies =
-        registry.named().filter_map(|known| known.procedure.policy.as_ref().or(known.asked.as_ref()));
-    for policy in policies.filter(|policy| policy.pack == pack.name) {
+    for policy in registry.policies().of_pack(&pack.name) {
         print_line(&format!("what the rules of {} cost:", policy.name))?;
         for cost in policy.costs() {
             print_line(&format!("  {}: {}", cost.rules.join(", "), cost.text))?;
@@ -136,30 +126,4 @@ fn test(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> {
     let failed = outcomes.iter().filter(|outcome| outcome.failure.is_some()).count();
     print_line(&format!("{} cases, {failed} failed", outcomes.len()))?;
     Ok(code(failed == 0))
-}
-
-impl Deploy {
-    fn run(self) -> Result<ExitCode> {
-        let pack = packs::read(&self.folder.folder)?;
-        let files: BTreeMap<String, String> = pack.files.into_iter().collect();
-        let path = format!("/api/v1/packs/{}", pack.name);
-        let mut answer = String::new();
-        let body = serde_json::to_vec(&json!({ "files": files }))?;
-        http::post(&self.http.http, &path, &body)?.read_to_string(&mut answer)?;
-        let answer: Json = serde_json::from_str(&answer).context("the server's answer is cut short")?;
-        for warning in answer["warnings"].as_array().into_iter().flatten() {
-            eprintln!("warning: {}", warning.as_str().unwrap_or_default());
-        }
-        let (ruleset, before) = (answer["ruleset"].as_str(), answer["before"].as_str());
-        let ruleset = ruleset.context("the server's answer names no ruleset")?;
-        let line = match before {
-            Some(before) if before == ruleset => {
-                format!("{}: ruleset {ruleset} was in force already", pack.name)
-            }
-            Some(before) => format!("{}: ruleset {ruleset} is in force, in the place of {before}", pack.name),
-            None => format!("{}: ruleset {ruleset} is in force", pack.name),
-        };
-        print_line(&line)?;
-        Ok(ExitCode::SUCCESS)
-    }
 }

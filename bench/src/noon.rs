@@ -1,0 +1,205 @@
+//! `bench noon`: what analysts do to a node that has a long past, how long that takes, and what live payments
+//! feel of it.
+
+use std::io::{BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde::Serialize;
+
+use crate::contenders::tollgate::{Purpose, Tollgate};
+use crate::contenders::{Contender, Options};
+use crate::transit::random::Random;
+use crate::wire::volt::{Parameter, any_reply, encode_call};
+use crate::{clock, machine};
+
+pub(crate) const LIVE_PER_SECOND: u64 = 2_000;
+const FINDINGS: i32 = 2_000;
+const EVENTS_PER_USER: i32 = 20;
+
+const SCHEMA: &str = "
+CREATE TABLE payments (user_id INTEGER NOT NULL, id INTEGER NOT NULL, cents INTEGER NOT NULL, at TIMESTAMP NOT NULL,
+  action VARCHAR(8 BYTES) NOT NULL, label VARCHAR(16 BYTES));
+PARTITION TABLE payments ON COLUMN user_id;
+CREATE INDEX payments_of_user ON payments (user_id, at);
+";
+
+const POLICY: &str = r#"
+policy = "pay"
+event = { table = "payments", time = "at", id = "id", label = "label" }
+entities = { user = "user_id" }
+lists = { blocked = "user_id" }
+tags = { watched = { of = "user", lasts = "1d" } }
+let = { past = 'user.payments.within("30d")' }
+otherwise = { action = "PASS" }
+[[rule]]
+name = "known"
+when = 'user.watched || user_id in lists.blocked'
+action = "BLOCK"
+[[rule]]
+name = "unlike_before"
+when = 'past.size() >= 5 && cents * past.size() > 3 * past.map(p, p.cents).sum()'
+action = "REVIEW"
+"#;
+
+const FINDING: &str = "[[rule]]\nname = 'probe'\nafter = '0s'\nwhen = 'cents == 0'\ntag = ['watched']\n";
+
+#[derive(Serialize)]
+pub(crate) struct Phase {
+    pub(crate) what: String,
+    pub(crate) seconds: f64,
+    /// p50, p99, p99.9.
+    pub(crate) latency_ms: [f64; 3],
+}
+
+impl Phase {
+    fn new(what: &str, began_ns: u64, mut latencies_ns: Vec<u64>) -> Phase {
+        latencies_ns.sort_unstable();
+        let ms = |share: f64| {
+            latencies_ns.get((latencies_ns.len() as f64 * share) as usize).map_or(0.0, |ns| *ns as f64 / 1e6)
+        };
+        let seconds = (clock::now_ns() - began_ns) as f64 / 1e9;
+        eprintln!("{what}: {seconds:.1} s");
+        Phase { what: what.to_owned(), seconds, latency_ms: [0.5, 0.99, 0.999].map(ms) }
+    }
+}
+
+pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
+    let (node, directory) = (Tollgate::start(options, "sync", Purpose::State)?, tempfile::tempdir()?);
+    let (pack, ids) = (&directory.path().join("noon"), &directory.path().join("ids.csv"));
+    write_pack(pack, POLICY)?;
+    node.deploy(pack)?;
+    let mut load = Load { socket: node.connect()?, users: events / EVENTS_PER_USER, next_id: 0 };
+    load.fill(events)?;
+    let some = events / 10;
+    std::fs::write(ids, (0..some).map(|id| format!("{}\n", id * 10)).collect::<String>())?;
+    machine::settle()?;
+    let quiet = || {
+        clock::pause(Duration::from_secs(15));
+        Ok(())
+    };
+    let count = |words: &[&str], last: &Path, member: &str, least: i32| {
+        let found = node.rules(words, last)?.pointer(member).and_then(serde_json::Value::as_i64);
+        ensure!(found >= Some(least.into()), "{words:?}: {member} is {found:?}, not {least}");
+        Ok(())
+    };
+    write_pack(pack, &POLICY.replace("> 3 *", "> 2 *"))?;
+    let mut phases = vec![
+        load.beside("nothing else", quiet)?,
+        load.beside(&format!("a back-test of {events} events"), || {
+            count(&["backtest"], pack, "/policies/0/after/decisions", events)
+        })?,
+        load.beside("nothing else", quiet)?,
+        load.beside(&format!("{some} chargebacks"), || {
+            count(&["label", "--as", "chargeback", "noon.pay"], ids, "/labelled", some)
+        })?,
+        load.beside("a report", || count(&["report"], pack, "/policies/0/all/frauds", some))?,
+        load.beside(&format!("a list of {some}"), || {
+            count(&["list", "blocked", "--file"], ids, "/put", some)
+        })?,
+    ];
+    write_pack(pack, &[POLICY, FINDING].concat())?;
+    node.deploy(pack)?;
+    let mut findings = None;
+    phases.push(
+        load.beside("a timer for each payment", || {
+            find(node.connect()?).map(|phase| findings = Some(phase))
+        })?,
+    );
+    phases.extend(findings);
+    Ok(phases)
+}
+
+fn write_pack(folder: &Path, policy: &str) -> std::io::Result<()> {
+    std::fs::create_dir_all(folder)?;
+    std::fs::write(folder.join("schema.sql"), SCHEMA)?;
+    std::fs::write(folder.join("pay.toml"), policy)
+}
+
+fn payment(handle: u64, values: [i32; 3]) -> Vec<u8> {
+    let mut call = Vec::new();
+    encode_call("pay", handle, &values.map(Parameter::Integer), &mut call);
+    call
+}
+
+/// The handle of the next reply, and whether it blocks.
+fn reply(from: &mut impl Read) -> Result<(u64, bool)> {
+    let mut length = [0; 4];
+    from.read_exact(&mut length)?;
+    let mut frame = length.to_vec();
+    from.take(u32::from_be_bytes(length).into()).read_to_end(&mut frame)?;
+    let (_, handle, answer) = any_reply(&frame)?.context("a reply is cut short")?;
+    Ok((handle, answer.map_err(anyhow::Error::msg)?.windows(5).any(|word| word == b"BLOCK")))
+}
+
+/// Its users and ids are negative, and so none of the load's.
+fn find(mut socket: TcpStream) -> Result<Phase> {
+    let (began_ns, mut latencies_ns, mut id) = (clock::now_ns(), Vec::new(), 0);
+    for user in 1..=FINDINGS {
+        let sent_ns = clock::now_ns();
+        for cents in 0.. {
+            id -= 1;
+            socket.write_all(&payment(0, [-user, id, cents]))?;
+            if reply(&mut socket)?.1 {
+                break;
+            }
+            ensure!(cents < 100_000, "the finding never came");
+        }
+        latencies_ns.push(clock::now_ns() - sent_ns);
+    }
+    Ok(Phase::new("from a finding to its force", began_ns, latencies_ns))
+}
+
+struct Load {
+    socket: TcpStream,
+    users: i32,
+    next_id: i32,
+}
+
+impl Load {
+    fn next(&mut self, handle: u64) -> Vec<u8> {
+        let mut random = Random::new(self.next_id as u64);
+        self.next_id += 1;
+        payment(
+            handle,
+            [random.below(self.users as u32) as i32, self.next_id - 1, 1 + random.below(10_000) as i32],
+        )
+    }
+
+    fn fill(&mut self, events: i32) -> Result<()> {
+        let (mut replies, bar) =
+            (BufReader::new(self.socket.try_clone()?), indicatif::ProgressBar::new(events as u64));
+        let reader = std::thread::spawn(move || {
+            bar.wrap_iter(0..events).try_for_each(|_| reply(&mut replies).map(drop))
+        });
+        while self.next_id < events && !reader.is_finished() {
+            let calls: Vec<u8> = (self.next_id..events).take(1_000).flat_map(|_| self.next(0)).collect();
+            self.socket.write_all(&calls)?;
+        }
+        reader.join().expect("reading does not panic")
+    }
+
+    /// Sends payments for as long as the work takes. The handle of each is the time at which it was due.
+    fn beside(&mut self, what: &str, work: impl FnOnce() -> Result<()> + Send) -> Result<Phase> {
+        let (mut replies, began_ns) = (BufReader::new(self.socket.try_clone()?), clock::now_ns());
+        std::thread::scope(|scope| {
+            let (work, (sent, awaited)) = (scope.spawn(work), mpsc::channel());
+            let latency_ns =
+                move |()| reply(&mut replies).map(|(due_ns, _)| clock::now_ns().saturating_sub(due_ns));
+            let reader = scope.spawn(move || awaited.into_iter().map(latency_ns).collect::<Result<Vec<_>>>());
+            let mut due_ns = began_ns;
+            while !work.is_finished() && sent.send(()).is_ok() {
+                due_ns += 1_000_000_000 / LIVE_PER_SECOND;
+                clock::pause(Duration::from_nanos(due_ns.saturating_sub(clock::now_ns())));
+                let call = self.next(due_ns);
+                self.socket.write_all(&call)?;
+            }
+            drop(sent);
+            work.join().expect("the work does not panic")?;
+            Ok(Phase::new(what, began_ns, reader.join().expect("reading does not panic")?))
+        })
+    }
+}

@@ -1,0 +1,48 @@
+-- A bank's own messages: card authorizations in ISO 8583, credit transfers and their statuses in ISO 20022.
+
+CREATE TABLE authorizations (
+  pan             VARCHAR(36 BYTES)  NOT NULL, -- a token
+  at              TIMESTAMP          NOT NULL,
+  message_id      VARCHAR(31 BYTES)  NOT NULL,
+  mti             VARCHAR(4 BYTES)   NOT NULL,
+  cents           BIGINT             NOT NULL,
+  issuer          VARCHAR(6 BYTES),
+  terminal        VARCHAR(8),
+  reverses        VARCHAR(31 BYTES),
+  action          VARCHAR(8 BYTES)   NOT NULL
+) USING TTL 90 DAYS ON COLUMN at;
+PARTITION TABLE authorizations ON COLUMN pan;
+CREATE INDEX authorizations_of_card ON authorizations (pan, at);
+
+CREATE TABLE transfers (
+  debtor_iban     VARCHAR(36 BYTES)  NOT NULL, -- a token
+  at              TIMESTAMP          NOT NULL,
+  transfer_id     VARCHAR(80)        NOT NULL,
+  end_to_end_id   VARCHAR(35)        NOT NULL,
+  amount          DECIMAL            NOT NULL,
+  currency        VARCHAR(3 BYTES)   NOT NULL,
+  creditor_iban   VARCHAR(36 BYTES)  NOT NULL, -- a token
+  phone           VARCHAR(36 BYTES),           -- a token
+  action          VARCHAR(8 BYTES)   NOT NULL
+) USING TTL 90 DAYS ON COLUMN at;
+PARTITION TABLE transfers ON COLUMN debtor_iban;
+CREATE INDEX transfers_of_debtor ON transfers (debtor_iban, at);
+
+CREATE TABLE statuses (
+  end_to_end_id   VARCHAR(35)        NOT NULL,
+  at              TIMESTAMP          NOT NULL,
+  status_id       VARCHAR(80)        NOT NULL,
+  status          VARCHAR(4 BYTES)   NOT NULL,
+  reason          VARCHAR(4 BYTES),
+  action          VARCHAR(8 BYTES)   NOT NULL
+) USING TTL 90 DAYS ON COLUMN at;
+PARTITION TABLE statuses ON COLUMN end_to_end_id;
+CREATE INDEX statuses_of_transfer ON statuses (end_to_end_id, at);
+
+CREATE STREAM transfer_decisions PARTITION ON COLUMN debtor_iban (
+  debtor_iban     VARCHAR(36 BYTES)  NOT NULL,
+  transfer_id     VARCHAR(80)        NOT NULL,
+  end_to_end_id   VARCHAR(35)        NOT NULL,
+  action          VARCHAR(8 BYTES)   NOT NULL
+);
+CREATE TOPIC USING STREAM TRANSFER_DECISIONS PROPERTIES (topic.format=json, consumer.keys=TRANSFER_ID);

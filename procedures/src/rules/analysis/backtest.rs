@@ -1,0 +1,345 @@
+//! A *back-test* judges the past again. It begins with an empty store of its own and replays the timeline
+//! into it with the code that decides, so windows, lists, labels and ledgers are as they were at each event;
+//! and what the rules decide otherwise is the history of the events that follow.
+
+use super::{
+    Labels, Past, Period, Progress, deciding,
+    figures::{Comparison, Sample},
+    timeline::{Change, Decision, Timeline, event_mark},
+};
+use crate::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateLedgers, TollgateLists},
+    rules::{
+        self, CompiledCatalog, Policies, Policy,
+        consequences::set_columns,
+        decide::Decided,
+        facts::StoredFacts,
+        guards::ByRule,
+        hex,
+        ledgers::{self, EntryState},
+        lists,
+        own_tables::Partitions,
+        policy::Ruleset,
+        stored::StoredDecision,
+    },
+};
+use rustc_hash::FxHashMap;
+use serde_json::{Value as Json, json};
+use std::collections::{BTreeMap, BTreeSet};
+use tollgate_schema::{
+    catalog::TableId,
+    dynamic,
+    record::{column_value, default_value},
+    row::RowRef,
+    store::Store,
+    value::Value,
+};
+
+/// What is to be tried.
+pub struct Backtest<'a> {
+    pub pack: &'a str,
+    pub in_force: &'a Policies,
+    /// The catalogue with the new rules. `None`: each event is judged by the rules of its time.
+    pub candidate: Option<&'a CompiledCatalog>,
+    pub period: Period,
+}
+
+/// What has come of one policy so far.
+struct Trial<'a> {
+    policy: &'a Policy,
+    labels: Labels,
+    comparison: Comparison,
+    /// Decisions in which anything differs: a score, a reason, a rule that hit.
+    differing: u64,
+}
+
+impl Backtest<'_> {
+    /// The result, as docs/RULES_AT_NOON.md describes it.
+    pub fn run(&self, past: &Past<'_>, progress: &mut dyn Progress) -> Result<Json, Abort> {
+        let all = self.candidate.map_or_else(|| self.in_force.clone(), CompiledCatalog::policies);
+        let policies = deciding(&all, self.pack)?;
+        let mut timeline = Timeline::new(past, &policies, &self.period, progress)?;
+        let former = self.former_policies(past, &timeline)?;
+        let mut trials = Vec::new();
+        for policy in &policies {
+            trials.push(Trial {
+                policy,
+                labels: past.labels(policy, progress)?,
+                comparison: Comparison::default(),
+                differing: 0,
+            });
+        }
+        let catalog = self.candidate.map_or(past.catalog(), |candidate| candidate);
+        let mut replay = Replay { store: Store::new(catalog.clone()), effects: Vec::new() };
+        // A list begins with its first entries, also for events before it was made.
+        if self.candidate.is_some() {
+            lists::make(&mut replay.store, &self.lists_as_made(&policies, &timeline), 0)?;
+        }
+        let readers: Vec<&Policy> = policies.iter().copied().chain(former.values().flatten()).collect();
+        replay.load(past, &readers, &std::mem::take(&mut timeline.events), progress)?;
+
+        let end =
+            timeline.decisions.iter().rposition(|decision| decision.is_in_period).map_or(0, |last| last + 1);
+        progress.begin("judging", Some(end as u64));
+        let mut changes = timeline.changes.iter().peekable();
+        for decision in &timeline.decisions[..end] {
+            progress.step()?;
+            while let Some((at_us, change)) = changes.next_if(|(at_us, _)| *at_us < decision.decided_us) {
+                replay.apply(change, *at_us, &policies, &timeline.decisions)?;
+            }
+            let done = replay.decide(decision, &mut trials[usize::from(decision.policy)], &former);
+            done.map_err(|error| {
+                Abort::user(format!("decision {} can't be made again: {error}", hex(&decision.id)))
+            })?;
+        }
+        Ok(self.result(trials))
+    }
+
+    /// An entry that the pack names only now is not put on a list that is there, so it is left out here too.
+    fn lists_as_made(&self, policies: &[&Policy], timeline: &Timeline<'_>) -> Vec<rules::policy::ListUse> {
+        let was_listed = |name: &str, wanted: &str| {
+            timeline.changes.iter().any(|(_, change)| matches!(change, Change::List { list, entry, .. } if *list == name && *entry == wanted))
+        };
+        let mut lists: Vec<_> = policies.iter().flat_map(|policy| policy.lists.clone()).collect();
+        for list in lists.iter_mut().filter(|list| was_listed(&list.name, lists::MADE)) {
+            list.first.retain(|entry| was_listed(&list.name, entry));
+        }
+        lists
+    }
+
+    fn former_policies(
+        &self,
+        past: &Past<'_>,
+        timeline: &Timeline<'_>,
+    ) -> Result<FxHashMap<Ruleset, Vec<Policy>>, Abort> {
+        let compile = |ruleset: &Ruleset| {
+            let compiled =
+                past.pack(self.pack, *ruleset).and_then(|pack| rules::compile(past.catalog(), &pack).ok());
+            let refusal = || {
+                Abort::user(format!(
+                    "ruleset {ruleset} does not fit today's tables: begin the period after it"
+                ))
+            };
+            let policies = compiled.ok_or_else(refusal)?.policies;
+            Ok((*ruleset, policies.into_iter().filter(Policy::keeps_decisions).collect()))
+        };
+        timeline.rulesets.iter().filter(|_| self.candidate.is_none()).map(compile).collect()
+    }
+
+    fn result(&self, trials: Vec<Trial<'_>>) -> Json {
+        let (mut policies, mut guards) = (Vec::new(), ByRule::new());
+        for Trial { policy, mut comparison, differing, .. } in trials {
+            comparison.after.include(policy);
+            let expected = self.expected_declines(policy, &comparison);
+            guards.extend((!expected.is_empty()).then(|| (policy.name.clone(), expected)));
+            let mut shown = comparison.to_json();
+            shown["policy"] = json!(policy.name);
+            shown["differing"] = json!(differing);
+            shown["review_capacity"] = json!(policy.reviews_a_day);
+            policies.push(shown);
+        }
+        json!({ "pack": self.pack, "policies": policies, "guards": guards })
+    }
+
+    /// Of a million decisions, for the rules that are new or changed. Others get no guard: an attack would
+    /// demote the very rules that stop it.
+    fn expected_declines(&self, policy: &Policy, comparison: &Comparison) -> BTreeMap<String, u64> {
+        let before = self.in_force.get(self.pack, &policy.name).into_iter().flat_map(|known| {
+            known.rules.iter().filter(|rule| !rule.is_demoted()).map(|rule| (&rule.name, known.gist(rule)))
+        });
+        let before: FxHashMap<_, _> = before.collect();
+        let changed = policy
+            .rules
+            .iter()
+            .filter(|rule| policy.may_mute(rule) && before.get(&rule.name) != Some(&policy.gist(rule)));
+        let share = |name: &str| {
+            (comparison.after.rule(name).declines * 1_000_000).checked_div(comparison.after.decisions())
+        };
+        changed.filter_map(|rule| Some((rule.name.clone(), share(&rule.name)?))).collect()
+    }
+}
+
+/// One store in the place of all partitions.
+struct Replay {
+    store: Store,
+    effects: Vec<u8>,
+}
+
+impl Replay {
+    /// Nothing of it is ever undone or logged.
+    fn commit(&mut self) {
+        self.store.release_to(self.store.mark());
+        self.effects.clear();
+        self.store.drain_effects_into(&mut self.effects);
+    }
+
+    /// Copies the rows that rules read and no decision has written. Windows see them by their own times.
+    fn load(
+        &mut self,
+        past: &Past<'_>,
+        policies: &[&Policy],
+        decided: &[(i64, u64)],
+        progress: &mut dyn Progress,
+    ) -> Result<(), Abort> {
+        progress.begin("reading other rows", None);
+        for id in policies.iter().flat_map(|policy| tables_read(policy)).collect::<BTreeSet<_>>() {
+            let Some(source) = past.catalog().find(&self.store.catalog().table(id).name) else { continue };
+            let mut rows = match policies.iter().find(|policy| policy.event.table == id) {
+                Some(policy) => undecided_rows(past, source, policy, decided, progress)?,
+                None => past.rows(source).collect(),
+            };
+            let source = past.catalog().table(source);
+            let target = self.store.catalog().table(id).visible().to_vec();
+            let columns: Vec<_> = target.iter().map(|column| (source.column(&column.name), column)).collect();
+            // A history is read newest first, and is quickest written oldest first.
+            while let Some(row) = rows.pop() {
+                progress.step()?;
+                let values = columns.iter().map(|(place, column)| {
+                    place.map_or_else(|| default_value(column, 0), |place| column_value(source, row, place))
+                });
+                dynamic::insert(&mut self.store, id, &values.collect::<Vec<_>>(), 0)?;
+                self.commit();
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(
+        &mut self,
+        change: &Change<'_>,
+        at: i64,
+        policies: &[&Policy],
+        decisions: &[Decision<'_>],
+    ) -> Result<(), Abort> {
+        let tables = &policies[0].own_tables;
+        let tx = &mut tables.tx(&mut self.store, at);
+        match *change {
+            Change::Unlist { list, entry } => _ = tx.tollgate_lists().delete(list, entry)?,
+            Change::List { list, entry, until } => {
+                tx.tollgate_lists().upsert(TollgateLists {
+                    list,
+                    entry,
+                    until,
+                    reason: None,
+                    author: None,
+                    at,
+                })?;
+            }
+            Change::Revocation(id) => ledgers::set_state(tx, &id, EntryState::Revoked, None, None)?,
+            // A rule that ran after the decision then may run in it now, and has made the entry already.
+            Change::LedgerEntry(row) => _ = self.store.insert(tables.number(TollgateLedgers::ID), row),
+            Change::Label(label, position) => {
+                let policy = policies[usize::from(decisions[position].policy)];
+                if let Some(column) =
+                    self.store.catalog().table(policy.event.table).column(label.column_name())
+                {
+                    let mut decision = StoredDecision::read(decisions[position].bytes)?;
+                    decision.fit(&policy.event);
+                    policy.write_label(&mut self.store, &decision, column, label.label())?;
+                }
+            }
+        }
+        self.commit();
+        Ok(())
+    }
+
+    fn decide<'p>(
+        &mut self,
+        kept: &Decision<'_>,
+        trial: &mut Trial<'p>,
+        former: &'p FxHashMap<Ruleset, Vec<Policy>>,
+    ) -> Result<(), Abort> {
+        let mut decision: StoredDecision<'p> = StoredDecision::read(kept.bytes)?;
+        let of_its_time =
+            former.get(&decision.ruleset).into_iter().flatten().find(|policy| policy.name == decision.policy);
+        let (policy, now_us, mut hits) = (of_its_time.unwrap_or(trial.policy), kept.decided_us, None);
+        decision.fit(&policy.event);
+        if kept.is_in_period {
+            let mark = self.store.mark();
+            self.restore_rows(policy, &decision);
+            let (store, event, at_us) = (&self.store, &decision.event, decision.at_us);
+            let facts = StoredFacts::new(policy, store, &[], event, now_us);
+            let (judgement, found, _) = match of_its_time {
+                Some(_) => policy.evaluate(event, at_us, &facts, |rule| decision.has_muted(&rule.name)),
+                None => policy.evaluate(event, at_us, &facts, policy.muting(store, event, now_us)),
+            };
+            self.store.rollback_to(mark);
+            let sample = Sample::new(policy, &kept.id, &decision, &trial.labels);
+            trial.comparison.add(&sample, judgement.outcome, &judgement.action, &judgement.rules);
+            trial.differing += u64::from(judgement != decision.judgement);
+            (decision.judgement, decision.seen, hits) = (judgement, Vec::new(), Some(found.counted));
+        }
+        let (decided, store) = (Decided { id: kept.id, decision }, &mut [&mut self.store]);
+        let partitions = &mut Partitions::one(store, policy, now_us);
+        policy.insert(&mut partitions.at(0), policy.event.table, &policy.event.fills, &decided)?;
+        if let Some(hits) = hits {
+            policy.draw_consequences(partitions, &decided, &hits)?;
+        }
+        self.commit();
+        Ok(())
+    }
+
+    /// Gives the entities' rows what the decision has read in them.
+    fn restore_rows(&mut self, policy: &Policy, decision: &StoredDecision<'_>) {
+        for entity in &policy.entities {
+            let key = &decision.event[entity.value];
+            let Some(table) = entity.row.filter(|_| *key != Value::Null) else { continue };
+            let known = entity.row_columns.iter().filter_map(|(column, mark)| {
+                let (_, value) = decision.circumstances.row_values.iter().find(|(known, _)| known == mark)?;
+                Some(value.as_ref().map(|value| (*column, value)))
+            });
+            // A row that has been deleted since may lack columns that nobody knows any more; it stays away.
+            let _ = match known.collect::<Option<Vec<_>>>() {
+                Some(values) => set_columns(&mut self.store, table, key, values, decision.decided_us),
+                None => {
+                    dynamic::delete(&mut self.store, table, std::slice::from_ref(key)).map_err(Abort::from)
+                }
+            };
+        }
+    }
+}
+
+fn tables_read(policy: &Policy) -> impl Iterator<Item = TableId> {
+    policy.entities.iter().enumerate().flat_map(move |(entity, path)| {
+        let read = path
+            .histories
+            .iter()
+            .enumerate()
+            .filter(move |(history, _)| policy.program.reads_history(entity, *history));
+        read.map(|(_, history)| history.table).chain(path.row)
+    })
+}
+
+/// The rows of a policy's table for which no decision is kept. Two sorted lists are compared: a lookup for
+/// each row would miss the cache each time.
+fn undecided_rows<'v>(
+    past: &Past<'v>,
+    id: TableId,
+    policy: &Policy,
+    decided: &[(i64, u64)],
+    progress: &mut dyn Progress,
+) -> Result<Vec<RowRef<'v>>, Abort> {
+    let table = past.catalog().table(id);
+    let [key, time] =
+        [policy.home(), policy.event.time].map(|value| table.column(&policy.event.names[value]));
+    let (key, time) = key.zip(time).ok_or_else(|| {
+        Abort::user(format!("the past events of {} lack its entity or its time", policy.name))
+    })?;
+    let mut marks = Vec::new();
+    for (number, row) in past.rows(id).enumerate() {
+        progress.step()?;
+        if let Value::Timestamp(at_us) = column_value(table, row, time) {
+            marks.push((event_mark(policy, at_us, &column_value(table, row, key)), number));
+        }
+    }
+    marks.sort_unstable();
+    let mut decided = decided.iter().peekable();
+    marks.retain(|(mark, _)| {
+        while decided.next_if(|known| *known < mark).is_some() {}
+        decided.next_if_eq(&mark).is_none()
+    });
+    marks.sort_unstable_by_key(|(_, number)| *number);
+    let mut rows = past.rows(id).enumerate();
+    Ok(marks.iter().filter_map(|(_, wanted)| Some(rows.find(|(number, _)| number == wanted)?.1)).collect())
+}

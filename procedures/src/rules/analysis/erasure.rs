@@ -1,0 +1,225 @@
+//! Forgets somebody: finds the rows that a pack has about an entity, and deletes them. To search again, and
+//! find nothing, is the proof. Never knows: the log, snapshots and backups, which forget by their own
+//! retention.
+
+use super::{Past, Progress, rows_of};
+use crate::{
+    abort::Abort,
+    builtin::tables::{
+        TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries, TollgateLabels, TollgateLedgers,
+        TollgateLedgersRef, TollgateLists, TollgateReviews, TollgateTimers,
+    },
+    own_call::{message, own_call},
+    rules::{
+        self, Policies, Policy,
+        compile::definitions_of,
+        own_tables::{id_of, text_of},
+        policy::EntityPath,
+        stored::StoredDecision,
+    },
+    transaction::MultiTx,
+};
+use bytes::Bytes;
+use rustc_hash::FxHashSet;
+use std::collections::{BTreeMap, BTreeSet};
+use tollgate_schema::{
+    catalog::{PackDef, TableId},
+    dynamic,
+    fingerprint::fingerprint,
+    nearest::did_you_mean,
+    record::column_value,
+    row::RowRef,
+    value::Value,
+};
+
+message! {
+    /// A row that names the entity.
+    struct Trace {
+        /// `None`: every partition has it.
+        partition: Option<u16>,
+        table: u16,
+        fixed: Bytes,
+        tail: Bytes,
+    }
+}
+
+own_call! {
+    /// Deletes those of the rows that are still there.
+    Erase("@Erase") -> () {
+        /// Of the catalogue that they were found in.
+        fingerprint: u32,
+        traces: Vec<Trace>,
+    }
+}
+
+/// What a search has found.
+#[derive(Default)]
+pub struct Traces {
+    pub fingerprint: u32,
+    /// Decisions come last: what is kept beside them is found by them, should the erasure be cut short.
+    pub rows: Vec<Trace>,
+    /// How many of them each table has.
+    pub in_tables: BTreeMap<String, u64>,
+    /// Rows that can't be deleted, since consumers go by their offsets.
+    pub in_streams: BTreeMap<String, u64>,
+}
+
+struct Search<'a, 'v> {
+    past: &'a Past<'v>,
+    progress: &'a mut dyn Progress,
+    key: String,
+    traces: Traces,
+}
+
+/// All that a pack has about the entity of that name and key.
+pub fn search(
+    past: &Past<'_>,
+    policies: &Policies,
+    pack: &PackDef,
+    (entity, key): (&str, &str),
+    progress: &mut dyn Progress,
+) -> Result<Traces, Abort> {
+    let all = || {
+        policies
+            .of_pack(&pack.name)
+            .flat_map(|policy| policy.entities.iter().map(move |path| (&**policy, path)))
+    };
+    let paths: Vec<_> = all().filter(|(_, path)| path.name == entity).collect();
+    let Some((_, first)) = paths.first() else {
+        let hint = did_you_mean(entity, all().map(|(_, path)| path.name.as_str()));
+        return Err(Abort::user(format!("pack {} has no entity {entity}{hint}", pack.name)));
+    };
+    progress.begin("searching", None);
+    let traces = Traces { fingerprint: fingerprint(past.catalog()), ..Traces::default() };
+    let mut search = Search { past, progress, key: first.key(key)?.to_string(), traces };
+    let columns = paths.iter().map(|(policy, path)| policy.event.names[path.value].as_str()).collect();
+    search.tables(pack, &paths, &columns)?;
+    search.lists(pack, &columns)?;
+    search.decisions(pack, &paths)?;
+    Ok(search.traces)
+}
+
+impl Search<'_, '_> {
+    /// Tables of other packs may have a column of the same name for somebody else, so they are left alone.
+    fn tables(
+        &mut self,
+        pack: &PackDef,
+        paths: &[(&Policy, &EntityPath)],
+        columns: &BTreeSet<&str>,
+    ) -> Result<(), Abort> {
+        let (catalog, key) = (self.past.catalog(), self.key.clone());
+        let declared = rules::declare(pack).map_err(|error| Abort::Internal(error.to_string()))?.0.tables;
+        let written = paths.iter().flat_map(|(policy, path)| {
+            let streams = policy.publish.iter().chain(&policy.alerts).map(|(stream, _)| *stream);
+            streams.chain(path.row).chain([policy.event.table])
+        });
+        for id in declared
+            .iter()
+            .filter_map(|table| catalog.find(&table.name))
+            .chain(written)
+            .collect::<BTreeSet<_>>()
+        {
+            let table = catalog.table(id);
+            let columns: Vec<usize> = columns.iter().filter_map(|name| table.column(name)).collect();
+            if !columns.is_empty() && !table.is_view() {
+                self.table(id, |row| {
+                    columns.iter().any(|column| is_key(&column_value(table, row, *column), &key))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn lists(&mut self, pack: &PackDef, columns: &BTreeSet<&str>) -> Result<(), Abort> {
+        let lists = definitions_of(pack).flat_map(|(_, _, policy)| policy.lists.0);
+        let lists: Vec<_> = lists
+            .filter(|(_, list)| columns.contains(list.get_ref().0.of.as_str()))
+            .map(|(name, _)| name)
+            .collect();
+        let key = self.key.clone();
+        for table in
+            [TollgateLists::ID, TollgateFormerEntries::ID].into_iter().filter(|_| key != rules::lists::MADE)
+        {
+            // Both begin with the list and the entry.
+            self.table(self.past.tables.number(table), |row| {
+                row.tail_value(1) == Some(key.as_bytes())
+                    && lists.iter().any(|list| row.tail_value(0) == Some(list.as_bytes()))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn decisions(&mut self, pack: &PackDef, paths: &[(&Policy, &EntityPath)]) -> Result<(), Abort> {
+        let (mut ids, key) = (FxHashSet::default(), self.key.clone());
+        for row in self.past.own_rows(TollgateDecisions::ID).map(TollgateDecisionsRef::from) {
+            self.progress.step()?;
+            let decision = StoredDecision::read(row.decision())?;
+            let mut keys =
+                paths.iter().filter_map(|(policy, path)| decision.value_at(&policy.event, path.value));
+            if decision.pack == pack.name && keys.any(|known| is_key(known, &key)) {
+                ids.insert(id_of(row.id()));
+            }
+        }
+        let suppressions =
+            paths.iter().filter(|(_, path)| path.is_home).map(|(policy, _)| policy.suppressions());
+        let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
+        let ledgers: BTreeSet<String> = held.chain(suppressions).collect();
+        self.table(self.past.tables.number(TollgateLedgers::ID), |row| {
+            let entry = TollgateLedgersRef::from(row);
+            entry.holder() == key && ledgers.contains(entry.ledger())
+                || entry.decision().is_some_and(|id| ids.contains(id))
+        })?;
+        for table in [TollgateLabels::ID, TollgateTimers::ID, TollgateReviews::ID, TollgateDecisions::ID] {
+            // All begin with the decision's id.
+            self.table(self.past.tables.number(table), |row| {
+                row.tail_value(0).is_some_and(|id| ids.contains(id))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn table(&mut self, table: TableId, names_it: impl Fn(RowRef<'_>) -> bool) -> Result<(), Abort> {
+        let (past, traces) = (self.past, &mut self.traces);
+        let is_everywhere =
+            past.catalog().is_replicated(table) || table == past.tables.number(TollgateLists::ID);
+        let (views, definition) =
+            (if is_everywhere { &past.views[..1] } else { past.views }, past.catalog().table(table));
+        for (partition, view) in (0..).zip(views) {
+            for row in rows_of(view, table) {
+                self.progress.step()?;
+                if !names_it(row) {
+                    continue;
+                }
+                let counts =
+                    if definition.is_stream() { &mut traces.in_streams } else { &mut traces.in_tables };
+                *counts.entry(definition.name.clone()).or_default() += 1;
+                if !definition.is_stream() {
+                    let [fixed, tail] = [row.fixed, row.tail].map(Bytes::copy_from_slice);
+                    traces.rows.push(Trace {
+                        partition: (!is_everywhere).then_some(partition),
+                        table,
+                        fixed,
+                        tail,
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_key(value: &Value, key: &str) -> bool {
+    text_of(value).is_some_and(|text| text == key)
+}
+
+pub(in crate::rules) fn erase(tx: &mut MultiTx<'_>, call: Erase) -> Result<(), Abort> {
+    for (partition, store) in (0..).zip(tx.stores()) {
+        if store.fingerprint() != call.fingerprint {
+            return Err(Abort::user("the schema was changed meanwhile; please try again"));
+        }
+        for trace in call.traces.iter().filter(|trace| trace.partition.is_none_or(|its| its == partition)) {
+            dynamic::delete_row(store, trace.table, RowRef { fixed: &trace.fixed, tail: &trace.tail })?;
+        }
+    }
+    Ok(())
+}

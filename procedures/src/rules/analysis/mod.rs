@@ -1,0 +1,122 @@
+//! Questions to the whole past of a pack, answered from frozen views while decisions go on:
+//! - [`backtest`]: what other rules would have decided, by replaying the [`timeline`];
+//! - [`report`]: what the rules have caught and missed; both count with [`figures`];
+//! - [`erasure`]: where somebody is named.
+//!
+//! Never knows: threads, clocks, who asks.
+
+pub mod backtest;
+pub mod erasure;
+mod figures;
+pub mod report;
+mod timeline;
+
+use super::{
+    Policy,
+    decisions::KeptRuleset,
+    own_tables::{OwnTables, text_of},
+    policy::Ruleset,
+    stored::DecisionId,
+};
+use crate::{
+    abort::Abort,
+    builtin::tables::{TollgateRulesets, TollgateRulesetsRef},
+};
+use rustc_hash::FxHashMap;
+use std::sync::Arc;
+use tollgate_schema::{
+    catalog::{Catalog, PackDef, TableId},
+    record::column_value,
+    row::RowRef,
+    store::{Frozen, RowCow},
+};
+
+/// Whoever waits for long work.
+pub trait Progress {
+    /// A part of the work begins, of so many steps if that is known.
+    fn begin(&mut self, what: &'static str, steps: Option<u64>);
+    /// A step of about a microsecond is done. An error ends the work.
+    fn step(&mut self) -> Result<(), Abort>;
+}
+
+/// Which decisions count, by their events' own times: from the first moment on, and before the second.
+pub type Period = std::ops::Range<i64>;
+
+/// The label that each event has now.
+type Labels = FxHashMap<DecisionId, String>;
+
+/// All partitions at one moment.
+pub struct Past<'v> {
+    views: &'v [Frozen],
+    tables: OwnTables,
+}
+
+impl<'v> Past<'v> {
+    pub fn new(views: &'v [Frozen]) -> Past<'v> {
+        Past { views, tables: OwnTables::new(views[0].catalog()) }
+    }
+
+    fn catalog(&self) -> &'v Arc<Catalog> {
+        self.views[0].catalog()
+    }
+
+    fn rows(&self, table: TableId) -> impl Iterator<Item = RowRef<'v>> + use<'v> {
+        let views = if self.catalog().is_replicated(table) { &self.views[..1] } else { self.views };
+        views.iter().flat_map(move |view| rows_of(view, table))
+    }
+
+    /// `table`: the `ID` of the generated type of one of the server's own.
+    fn own_rows(&self, table: TableId) -> impl Iterator<Item = RowRef<'v>> + use<'v> {
+        self.rows(self.tables.number(table))
+    }
+
+    /// The files of a ruleset that was in force.
+    fn pack(&self, name: &str, ruleset: Ruleset) -> Option<PackDef> {
+        let mut kept = self.own_rows(TollgateRulesets::ID).map(TollgateRulesetsRef::from);
+        let kept = kept.find(|kept| kept.pack() == name && kept.ruleset() == ruleset.0)?;
+        KeptRuleset { at_us: kept.at(), ddl: kept.ddl().to_string() }.pack(name)
+    }
+
+    /// They are read from the events' rows, so that they count however they came there.
+    fn labels(&self, policy: &Policy, progress: &mut dyn Progress) -> Result<Labels, Abort> {
+        let (event, mut labels) = (&policy.event, Labels::default());
+        let found = event.label.and(self.catalog().find(&event.table_name)).and_then(|number| {
+            let table = self.catalog().table(number);
+            Some((number, table, table.column(&event.names[event.id?])?, table.column(&event.later[0].0)?))
+        });
+        let Some((number, table, id, label)) = found else { return Ok(labels) };
+        progress.begin("reading labels", None);
+        for row in self.rows(number) {
+            progress.step()?;
+            if let Some(label) = text_of(&column_value(table, row, label))
+                && let Some(id) = text_of(&column_value(table, row, id))
+            {
+                labels.insert(policy.decision_id(&id), label.into());
+            }
+        }
+        Ok(labels)
+    }
+}
+
+/// Only views make their rows as they are read.
+fn rows_of(view: &Frozen, table: TableId) -> impl Iterator<Item = RowRef<'_>> {
+    view.scan(table).filter_map(|row| match row {
+        RowCow::Stored(row) => Some(row),
+        RowCow::Made(_) => None,
+    })
+}
+
+/// The policies of a pack that have a past.
+fn deciding<'p>(policies: &'p super::Policies, pack: &str) -> Result<Vec<&'p Policy>, Abort> {
+    let found: Vec<&Policy> = policies
+        .iter()
+        .filter(|policy| policy.pack == pack && policy.keeps_decisions())
+        .map(|policy| &**policy)
+        .collect();
+    if found.is_empty() {
+        return Err(Abort::user(format!(
+            "pack {pack} has no policy whose decisions are kept: compiled procedures keep none"
+        )));
+    }
+    Ok(found)
+}

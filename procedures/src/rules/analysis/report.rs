@@ -1,0 +1,147 @@
+//! What each rule of each version has caught and missed, what the rules in the shadow would have done, and
+//! how the reviewers are doing. Nothing is judged again: it is a count of kept decisions and of labels.
+
+use super::{
+    Labels, Past, Period, Progress, deciding,
+    figures::{Comparison, Sample, Scorecard},
+};
+use crate::{
+    abort::Abort,
+    builtin::tables::{TollgateDecisions, TollgateDecisionsRef, TollgateReviews, TollgateReviewsRef},
+    rules::{
+        Policies, Policy,
+        answer::iso,
+        own_tables::id_of,
+        policy::Ruleset,
+        reviews,
+        stored::{DecisionId, StoredDecision},
+    },
+};
+use rustc_hash::FxHashMap;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+use tollgate_schema::timestamp::MICROS_PER_DAY;
+
+/// A rule earns nothing that has hit no fraud in so long before the last event.
+const IDLE_US: i64 = 90 * MICROS_PER_DAY;
+
+/// The report on a pack, as docs/RULES_AT_NOON.md describes it.
+pub fn run(
+    past: &Past<'_>,
+    policies: &Policies,
+    pack: &str,
+    period: &Period,
+    progress: &mut dyn Progress,
+) -> Result<Json, Abort> {
+    let mut reports = Vec::new();
+    for policy in deciding(policies, pack)? {
+        reports.push((policy, Report { labels: past.labels(policy, progress)?, ..Report::default() }));
+    }
+    progress.begin("counting decisions", Some(past.own_rows(TollgateDecisions::ID).count() as u64));
+    for row in past.own_rows(TollgateDecisions::ID).map(TollgateDecisionsRef::from) {
+        progress.step()?;
+        let decision = StoredDecision::read(row.decision())?;
+        let of_policy =
+            reports.iter_mut().find(|(policy, _)| policy.name == decision.policy && pack == decision.pack);
+        if let Some((policy, report)) = of_policy.filter(|_| period.contains(&decision.at_us)) {
+            report.add(policy, &id_of(row.id()), decision);
+        }
+    }
+    let shown = reports.into_iter().map(|(policy, report)| report.into_json(past, policy));
+    Ok(json!({ "pack": pack, "policies": shown.collect::<Json>() }))
+}
+
+#[derive(Default)]
+struct Report {
+    labels: Labels,
+    all: Scorecard,
+    versions: FxHashMap<Ruleset, Scorecard>,
+    shadows: FxHashMap<Ruleset, Comparison>,
+}
+
+impl Report {
+    fn add(&mut self, policy: &Policy, id: &DecisionId, mut decision: StoredDecision<'_>) {
+        decision.fit(&policy.event);
+        let sample = Sample::new(policy, id, &decision, &self.labels);
+        for scorecard in [&mut self.all, self.versions.entry(decision.ruleset).or_default()] {
+            scorecard.add(&sample, decision.judgement.outcome, &decision.judgement.rules);
+        }
+        if let Some(shadow) = &decision.circumstances.shadow {
+            self.shadows.entry(shadow.ruleset).or_default().add(
+                &sample,
+                shadow.outcome,
+                &shadow.action,
+                &shadow.rules,
+            );
+        }
+    }
+
+    fn into_json(mut self, past: &Past<'_>, policy: &Policy) -> Json {
+        self.all.include(policy);
+        self.versions.entry(policy.ruleset).and_modify(|in_force| in_force.include(policy));
+        let since_us = self.all.times_us.map(|(_, last_us)| last_us.saturating_sub(IDLE_US));
+        let declining = policy
+            .rules
+            .iter()
+            .filter(|rule| policy.may_mute(rule) && (rule.action.is_some() || rule.points > 0));
+        // Without any fraud nobody can tell.
+        let idle = declining
+            .filter(|rule| self.all.frauds() > 0 && self.all.rule(&rule.name).last_fraud_us < since_us);
+        json!({
+            "policy": policy.name,
+            "all": self.all.to_json(),
+            "versions": in_order(self.versions.iter().map(|(ruleset, one)| (one.times_us, *ruleset, one.to_json()))),
+            "shadows": in_order(self.shadows.iter().map(|(ruleset, one)| (one.before.times_us, *ruleset, one.to_json()))),
+            "idle_rules": idle.map(|rule| rule.name.as_str()).collect::<Json>(),
+            "review_capacity": policy.reviews_a_day,
+            "reviews": policy.reviews_a_day.map(|_| queue(past, policy, &self.labels)),
+        })
+    }
+}
+
+fn in_order(versions: impl Iterator<Item = (Option<(i64, i64)>, Ruleset, Json)>) -> Json {
+    let mut versions: Vec<_> = versions.collect();
+    versions.sort_by_key(|(times_us, ..)| *times_us);
+    let named = versions.into_iter().map(|(_, ruleset, mut shown)| {
+        shown["ruleset"] = ruleset.to_string().into();
+        shown
+    });
+    named.collect()
+}
+
+#[derive(Default)]
+struct Reviewer {
+    closed: u64,
+    frauds: u64,
+    /// Verdicts that a later label has contradicted.
+    overturned: u64,
+    /// From claim to verdict.
+    took_us: Vec<i64>,
+}
+
+fn queue(past: &Past<'_>, policy: &Policy, labels: &Labels) -> Json {
+    let (mut states, mut oldest_us) = ([0_u64; reviews::STATES.len()], i64::MAX);
+    let mut reviewers: BTreeMap<&str, Reviewer> = BTreeMap::new();
+    let reviews = past.own_rows(TollgateReviews::ID).map(TollgateReviewsRef::from);
+    for review in reviews.filter(|review| review.policy() == policy.full_name) {
+        states[review.state() as usize] += 1;
+        let Some((name, closed_us)) = review.reviewer().zip(review.closed_at()) else {
+            oldest_us = oldest_us.min(review.at());
+            continue;
+        };
+        let (reviewer, is_fraud) = (reviewers.entry(name).or_default(), policy.is_fraud(review.verdict()));
+        reviewer.closed += 1;
+        reviewer.frauds += u64::from(is_fraud);
+        reviewer.overturned +=
+            u64::from(labels.get(review.id()).is_some_and(|label| policy.is_fraud(Some(label)) != is_fraud));
+        reviewer.took_us.extend(review.claimed_at().map(|claimed_us| closed_us - claimed_us));
+    }
+    let reviewers = reviewers.into_iter().map(|(name, Reviewer { closed, frauds, overturned, mut took_us })| {
+        took_us.sort_unstable();
+        let median = took_us.get(took_us.len() / 2).map(|took_us| took_us / 1_000_000);
+        json!({ "reviewer": name, "closed": closed, "frauds": frauds, "overturned": overturned, "median_seconds": median })
+    });
+    let [open, claimed, closed] = states;
+    let waiting_since = (open + claimed > 0).then(|| iso(oldest_us));
+    json!({ "open": open, "claimed": claimed, "closed": closed, "waiting_since": waiting_since, "reviewers": reviewers.collect::<Json>() })
+}

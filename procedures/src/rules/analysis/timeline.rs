@@ -1,0 +1,156 @@
+//! All that a pack's rules could see, in the order in which it happened: decisions, labels, and changes of
+//! lists and ledgers. A transaction is later than all before it in its partitions, so its time is that order.
+
+use super::{Past, Period, Progress, rows_of};
+use crate::{
+    abort::Abort,
+    builtin::tables::{
+        TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries, TollgateFormerEntriesRef,
+        TollgateLabels, TollgateLabelsRef, TollgateLedgers, TollgateLedgersRef, TollgateLists,
+        TollgateListsRef,
+    },
+    rules::{
+        Policy, lists,
+        own_tables::{id_of, text_of},
+        policy::Ruleset,
+        stored::{DecisionId, StoredDecision},
+    },
+};
+use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
+use std::hash::BuildHasher;
+use tollgate_schema::{row::RowRef, value::Value};
+
+/// A decision of one of the policies.
+pub(super) struct Decision<'v> {
+    pub(super) decided_us: i64,
+    pub(super) id: DecisionId,
+    pub(super) bytes: &'v [u8],
+    /// Its position among the policies.
+    pub(super) policy: u16,
+    /// It is judged again; others are only history.
+    pub(super) is_in_period: bool,
+}
+
+/// Anything else. At the same time they happen in this order.
+pub(super) enum Change<'v> {
+    Unlist {
+        list: &'v str,
+        entry: &'v str,
+    },
+    List {
+        list: &'v str,
+        entry: &'v str,
+        until: Option<i64>,
+    },
+    /// With the position of its event's decision.
+    Label(TollgateLabelsRef<'v>, usize),
+    LedgerEntry(RowRef<'v>),
+    Revocation(DecisionId),
+}
+
+#[derive(Default)]
+pub(super) struct Timeline<'v> {
+    pub(super) decisions: Vec<Decision<'v>>,
+    pub(super) changes: Vec<(i64, Change<'v>)>,
+    /// Those that decided in the period.
+    pub(super) rulesets: FxHashSet<Ruleset>,
+    /// The [`event_mark`] of each decision, in order.
+    pub(super) events: Vec<(i64, u64)>,
+}
+
+/// Tells the row of an event that was decided from one that was loaded, by its time and its first entity.
+pub(super) fn event_mark(policy: &Policy, at_us: i64, key: &Value) -> (i64, u64) {
+    let key = match key.as_integer() {
+        Some(number) => number as u64,
+        None => FxBuildHasher.hash_one(text_of(key)),
+    };
+    (at_us, FxBuildHasher.hash_one((policy.event.table, key)))
+}
+
+impl<'v> Timeline<'v> {
+    pub(super) fn new(
+        past: &Past<'v>,
+        policies: &[&Policy],
+        period: &Period,
+        progress: &mut dyn Progress,
+    ) -> Result<Timeline<'v>, Abort> {
+        let mut timeline = Timeline::default();
+        progress.begin("reading decisions", Some(past.own_rows(TollgateDecisions::ID).count() as u64));
+        for row in past.own_rows(TollgateDecisions::ID).map(TollgateDecisionsRef::from) {
+            progress.step()?;
+            let decision = StoredDecision::read(row.decision())?;
+            let is_its = |policy: &&Policy| policy.name == decision.policy && policy.pack == decision.pack;
+            let Some(position) = policies.iter().position(is_its) else { continue };
+            let (policy, is_in_period) = (policies[position], period.contains(&decision.at_us));
+            let key = decision.value_at(&policy.event, policy.home()).unwrap_or(&Value::Null);
+            timeline.events.push(event_mark(policy, decision.at_us, key));
+            timeline.rulesets.extend(is_in_period.then_some(decision.ruleset));
+            let (id, bytes, policy) = (id_of(row.id()), row.decision(), position as u16);
+            timeline.decisions.push(Decision { decided_us: row.at(), id, bytes, policy, is_in_period });
+        }
+        timeline.decisions.sort_by_key(|decision| decision.decided_us);
+        timeline.events.sort_unstable();
+        timeline.add_lists(past);
+        timeline.add_labels(past);
+        timeline.add_ledgers(past, &policies[0].pack);
+        timeline.changes.sort_by_key(|(at_us, change)| (*at_us, !matches!(change, Change::Unlist { .. })));
+        Ok(timeline)
+    }
+
+    /// Whether a decision wrote something at that time that is judged again, and so writes it again or not.
+    fn is_done_again(&self, at_us: i64, decision: Option<DecisionId>) -> bool {
+        let Some(id) = decision else { return false };
+        let then = &self.decisions[self.decisions.partition_point(|known| known.decided_us < at_us)..];
+        then.iter()
+            .take_while(|known| known.decided_us == at_us)
+            .any(|known| known.id == id && known.is_in_period)
+    }
+
+    fn add_lists(&mut self, past: &Past<'v>) {
+        let present =
+            rows_of(&past.views[0], past.tables.number(TollgateLists::ID)).map(TollgateListsRef::from);
+        let present = present.map(|row| (row.list(), row.entry(), row.at(), row.until(), row.author(), None));
+        let former =
+            past.own_rows(TollgateFormerEntries::ID).map(TollgateFormerEntriesRef::from).map(|row| {
+                (
+                    row.list(),
+                    row.entry(),
+                    row.at(),
+                    row.until(),
+                    row.author(),
+                    (row.was_removed() == 1).then(|| row.ended_at()),
+                )
+            });
+        for (list, entry, at_us, until, author, removed_us) in present.chain(former) {
+            if !self.is_done_again(at_us, lists::decision_of(author)) {
+                self.changes.push((at_us, Change::List { list, entry, until }));
+            }
+            self.changes.extend(removed_us.map(|at_us| (at_us, Change::Unlist { list, entry })));
+        }
+    }
+
+    fn add_labels(&mut self, past: &Past<'v>) {
+        let labels = || past.own_rows(TollgateLabels::ID).map(TollgateLabelsRef::from);
+        let mut positions: FxHashMap<_, _> = labels().map(|label| (id_of(label.id()), None)).collect();
+        for (position, decision) in self.decisions.iter().enumerate() {
+            if let Some(known) = positions.get_mut(&decision.id) {
+                *known = Some(position);
+            }
+        }
+        self.changes.extend(
+            labels().filter_map(|label| Some((label.at(), Change::Label(label, positions[label.id()]?)))),
+        );
+    }
+
+    fn add_ledgers(&mut self, past: &Past<'v>, pack: &str) {
+        for row in past.own_rows(TollgateLedgers::ID) {
+            let entry = TollgateLedgersRef::from(row);
+            if self.is_done_again(entry.at(), entry.decision().map(id_of)) {
+                self.changes
+                    .extend(entry.revoked_at().map(|at_us| (at_us, Change::Revocation(id_of(entry.id())))));
+            } else if entry.ledger().split('.').next() == Some(pack) {
+                self.changes.push((entry.at(), Change::LedgerEntry(row)));
+            }
+        }
+    }
+}

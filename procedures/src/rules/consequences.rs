@@ -1,0 +1,154 @@
+//! What rules write when they hit, in the transaction that judges: points, tags, entries of lists, columns of
+//! entities' rows.
+
+use super::{
+    decide::Decided,
+    decision_id, hex,
+    language::Observations,
+    ledgers::{LedgerKind, NewEntry},
+    lists,
+    own_tables::{Partitions, clip, text_of},
+    policy::{EntityPath, Policy, Precedence, Rule},
+};
+use crate::{abort::Abort, builtin::tables::TollgateLists, transaction::Outcome};
+use std::borrow::Cow;
+use tollgate_schema::{
+    catalog::TableId, dynamic, record::default_value, store::Store, typed::Access, value::Value,
+};
+
+/// Numbers are positions among the policy's entities and lists, an entity's ledgers, and the event's values.
+#[derive(Debug)]
+pub(super) enum Consequence {
+    Give { entity: usize, ledger: usize, points: i64, counterpart: Option<usize> },
+    List { list: usize, value: usize, lasts_us: i64 },
+    Set { entity: usize, column: usize, value: Value },
+}
+
+impl Consequence {
+    /// Whether it stays in the event's partition.
+    pub(super) fn is_local(&self, entities: &[EntityPath]) -> bool {
+        match self {
+            Consequence::Give { entity, .. } | Consequence::Set { entity, .. } => entities[*entity].is_home,
+            Consequence::List { .. } => false,
+        }
+    }
+}
+
+impl Policy {
+    /// Does what the rules at these positions say. Whether that has changed anything.
+    pub(super) fn draw_consequences(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        decided: &Decided<'_>,
+        hits: &[u16],
+    ) -> Result<bool, Abort> {
+        let rules = || hits.iter().map(|hit| &self.rules[usize::from(*hit)]);
+        // Who is allowed past a rule is not punished by it.
+        let is_overridden = |rule: &Rule| {
+            rules().map(|rule| rule.precedence).max() == Some(Precedence::Allow)
+                && self.may_mute(rule)
+                && (rule.action.is_some() || rule.points > 0)
+        };
+        let writing = rules().filter(|rule| !rule.consequences.is_empty() && !is_overridden(rule));
+        let of_rules = writing.flat_map(|rule| rule.consequences.iter().map(move |one| (Some(rule), one)));
+        let otherwise = self.otherwise_consequences.iter().filter(|_| hits.is_empty()).map(|one| (None, one));
+        let (mut has_changed, mut columns) = (false, Vec::new());
+        for (rule, consequence) in of_rules.chain(otherwise) {
+            // Of the rules that set a column, the first counts.
+            if let Consequence::Set { entity, column, .. } = consequence {
+                if columns.contains(&(entity, column)) {
+                    continue;
+                }
+                columns.push((entity, column));
+            }
+            has_changed |= self.draw(partitions, decided, rule, consequence)?;
+        }
+        Ok(has_changed)
+    }
+
+    fn draw(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        decided: &Decided<'_>,
+        rule: Option<&Rule>,
+        consequence: &Consequence,
+    ) -> Result<bool, Abort> {
+        let (event, now_us) = (&decided.decision.event, partitions.now_us);
+        let key = match consequence {
+            Consequence::Give { entity, .. } | Consequence::Set { entity, .. } => {
+                &event[self.entities[*entity].value]
+            }
+            Consequence::List { value, .. } => &event[*value],
+        };
+        let Some(holder) = text_of(key) else { return Ok(false) };
+        let (name, reason) =
+            (rule.map_or("", |rule| &rule.name), rule.and_then(|rule| self.reason(rule, decided)));
+        match *consequence {
+            Consequence::Give { entity, ledger, points, counterpart } => {
+                let ledger = &self.entities[entity].ledgers[ledger];
+                let counterpart = counterpart.map(|value| text_of(&event[value]).unwrap_or_default());
+                if ledger.kind == LedgerKind::Reward && decided.decision.judgement.outcome != Outcome::Accept
+                {
+                    return Ok(false);
+                }
+                let entry = NewEntry {
+                    // The same cause makes the same entry, and so makes it once.
+                    id: decision_id(&ledger.full_name, &format!("{} {name}", hex(&decided.id))),
+                    holder: &holder,
+                    points,
+                    lasts_us: ledger.lasts_us,
+                    decision: self.schedule.is_none().then_some(&decided.id),
+                    rule: Some(name),
+                    counterpart: counterpart.as_deref(),
+                    reason: reason.as_deref(),
+                    author: None,
+                };
+                ledger.give(&mut partitions.of(key), entry)
+            }
+            Consequence::List { list, lasts_us, .. } => {
+                let list = &self.lists[list];
+                let Ok(entry) = &list.matching.entry(clip(&holder)) else { return Ok(false) };
+                let (until, reason) =
+                    (Some(now_us + lasts_us), Some(clip(reason.as_deref().unwrap_or(name))));
+                let row = TollgateLists { list: &list.name, entry, until, reason, author: None, at: now_us };
+                lists::put_for(partitions, &decided.id, row)
+            }
+            Consequence::Set { entity, column, ref value } => {
+                let table = self.entities[entity].row.expect("it was checked");
+                set_columns(partitions.of(key).store_mut(), table, key, [(column, value)], now_us)
+            }
+        }
+    }
+
+    fn reason(&self, rule: &Rule, Decided { decision, .. }: &Decided<'_>) -> Option<Cow<'_, str>> {
+        let (reason, seen) = (rule.reason?, Observations::decode(&self.program, &decision.seen).ok()?);
+        Some(self.program.text(reason, &decision.event, decision.at_us, &seen))
+    }
+}
+
+/// Sets columns of an entity's row. No row is made that would hold nothing but defaults. Whether anything has
+/// changed.
+pub(super) fn set_columns<'v>(
+    store: &mut Store,
+    table: TableId,
+    key: &Value,
+    columns: impl IntoIterator<Item = (usize, &'v Value)>,
+    now_us: i64,
+) -> Result<bool, Abort> {
+    let definition = store.catalog().table(table);
+    let mut row = dynamic::find(store, table, std::slice::from_ref(key))?.unwrap_or_else(|| {
+        let mut row: Vec<Value> =
+            definition.columns.iter().map(|column| default_value(column, now_us)).collect();
+        row[dynamic::lookup_columns(definition)[0]] = key.clone();
+        row
+    });
+    row.truncate(definition.visible().len());
+    let mut has_changed = false;
+    for (column, value) in columns {
+        has_changed |= std::mem::replace(&mut row[column], value.clone()) != *value;
+    }
+    if has_changed {
+        dynamic::upsert(store, table, &row, &[], now_us)?;
+    }
+    Ok(has_changed)
+}

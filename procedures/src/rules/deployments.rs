@@ -1,0 +1,174 @@
+//! The history of a pack: who put which rules in force or in the shadow, who proposed some, what a guard did.
+//! Rollbacks and the second pair of eyes go by it.
+
+use super::{
+    answer::iso,
+    decisions::KeptRuleset,
+    is_attachment,
+    own_tables::{IndexKey, OwnTables, clip},
+    policy::Ruleset,
+    ruleset,
+};
+use crate::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateDeployments, TollgateDeploymentsRef},
+    own_call::{message, own_call},
+    procedure::Procedure,
+    transaction::Tx,
+};
+use serde_json::{Value as Json, json};
+use tollgate_schema::{catalog::PackDef, ddl, store::Store, typed::Access};
+
+/// How far back an answer goes.
+const HISTORY_MAX: usize = 500;
+
+message! {
+    enum DeploymentKind {
+        Deployment,
+        Rollback,
+        /// It waits for a second person.
+        Proposal,
+        Shadow,
+        EndOfShadow,
+        Demotion,
+    }
+}
+
+/// As rows and answers have them.
+const KINDS: [(DeploymentKind, &str); 6] = [
+    (DeploymentKind::Deployment, "deployment"),
+    (DeploymentKind::Rollback, "rollback"),
+    (DeploymentKind::Proposal, "proposal"),
+    (DeploymentKind::Shadow, "shadow"),
+    (DeploymentKind::EndOfShadow, "end of shadow"),
+    (DeploymentKind::Demotion, "demotion"),
+];
+
+message! {
+    /// One line of the history.
+    struct Deployment {
+        pack: String,
+        kind: DeploymentKind,
+        ruleset: i64,
+        author: Option<String>,
+        note: Option<String>,
+        /// It is set when the line is written.
+        at_us: i64,
+    }
+}
+
+own_call! {
+    /// The latest lines, the oldest first; in partition 0.
+    DeploymentsRead("@Deployments") -> Vec<Deployment> {
+        pack: String,
+    }
+}
+
+own_call! {
+    /// Writes a line that changes no rules; in partition 0.
+    Propose("@Propose") -> () {
+        proposal: Deployment,
+    }
+}
+
+impl Deployment {
+    pub fn new(pack: &PackDef, kind: DeploymentKind) -> Deployment {
+        Deployment {
+            pack: pack.name.clone(),
+            kind,
+            ruleset: ruleset(pack).0,
+            author: None,
+            note: None,
+            at_us: 0,
+        }
+    }
+
+    pub fn to_json(&self) -> Json {
+        json!({
+            "at": iso(self.at_us),
+            "kind": KINDS[self.kind as usize].1,
+            "ruleset": Ruleset(self.ruleset).to_string(),
+            "author": self.author,
+            "note": self.note,
+        })
+    }
+
+    fn puts_in_force(&self) -> bool {
+        matches!(self.kind, DeploymentKind::Deployment | DeploymentKind::Rollback)
+    }
+}
+
+/// The ruleset that a rollback returns to. A second one goes further back, not to what was just taken back.
+pub fn ruleset_before(history: &[Deployment]) -> Option<Ruleset> {
+    let mut versions: Vec<i64> = Vec::new();
+    for line in history.iter().filter(|line| line.puts_in_force()) {
+        match versions.iter().rposition(|version| *version == line.ruleset) {
+            Some(place) if line.kind == DeploymentKind::Rollback => versions.truncate(place + 1),
+            _ if versions.last() == Some(&line.ruleset) => {}
+            _ => versions.push(line.ruleset),
+        }
+    }
+    versions.iter().rev().nth(1).copied().map(Ruleset)
+}
+
+/// Somebody else who has proposed these very rules since others were last put in force.
+pub fn other_proposer<'h>(history: &'h [Deployment], ruleset: Ruleset, author: &str) -> Option<&'h str> {
+    let open = history.iter().rev().take_while(|line| !line.puts_in_force());
+    let proposals = open.filter(|line| line.kind == DeploymentKind::Proposal && line.ruleset == ruleset.0);
+    proposals
+        .filter_map(|line| line.author.as_deref())
+        .find(|other| other.to_lowercase() != author.to_lowercase())
+}
+
+impl KeptRuleset {
+    /// The pack's own files as they were.
+    pub fn pack(&self, name: &str) -> Option<PackDef> {
+        let mut pack = ddl::parse(&self.ddl).ok()?.packs.into_iter().find(|pack| pack.name == name)?;
+        pack.files.retain(|(name, _)| !is_attachment(name));
+        Some(pack)
+    }
+}
+
+pub(super) fn procedures() -> [Procedure; 2] {
+    let propose = |tx: &mut Tx<'_>, Propose { proposal }| {
+        let now_us = tx.now_us();
+        record(tx.store_mut(), &proposal, now_us)
+    };
+    [Procedure::own(read).read_only(), Procedure::own(propose)]
+}
+
+fn lines<'t>(tx: &'t Tx<'_>, pack: &str) -> Vec<TollgateDeploymentsRef<'t>> {
+    let table = tx.tables()[usize::from(TollgateDeployments::ID)];
+    IndexKey::of(pack).rows(tx.store(), table, 0, 0).map(TollgateDeploymentsRef::from).collect()
+}
+
+fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Vec<Deployment>, Abort> {
+    let lines = lines(tx, &pack);
+    let latest = lines[lines.len().saturating_sub(HISTORY_MAX)..].iter().filter_map(|line| {
+        Some(Deployment {
+            pack: pack.clone(),
+            kind: KINDS.into_iter().find(|(_, word)| *word == line.kind())?.0,
+            ruleset: line.ruleset(),
+            author: line.author().map(str::to_string),
+            note: line.note().map(str::to_string),
+            at_us: line.at(),
+        })
+    });
+    Ok(latest.collect())
+}
+
+/// Writes a line in partition 0.
+pub(crate) fn record(store: &mut Store, line: &Deployment, now_us: i64) -> Result<(), Abort> {
+    let tables = OwnTables::new(store.catalog());
+    let tx = &mut tables.tx(store, now_us);
+    let serial = lines(tx, &line.pack).last().map_or(1, |last| last.serial() + 1);
+    Ok(tx.tollgate_deployments().insert(TollgateDeployments {
+        pack: &line.pack,
+        serial,
+        at: now_us,
+        kind: KINDS[line.kind as usize].1,
+        ruleset: line.ruleset,
+        author: line.author.as_deref(),
+        note: line.note.as_deref().map(clip),
+    })?)
+}

@@ -1,0 +1,168 @@
+//! The forms that events come in, and their answers go out in: JSON, the card networks' [`iso8583`], the
+//! banks' [`iso20022`]. docs/MESSAGES.md describes them for users.
+//!
+//! Never knows: the port that a message came to, a clock.
+
+pub mod iso20022;
+pub mod iso8583;
+#[cfg(test)]
+mod tests;
+
+use super::{
+    Policy, answer,
+    input::{Input, Reading},
+    message::{self, MessageError},
+    policy::{HttpDoor, Told},
+};
+use crate::{json, parameter::Parameter, transaction::Outcome};
+use tollgate_schema::{
+    codec::{ParamReader, ParamWriter},
+    types::Type,
+    value::Value,
+};
+
+/// The form of a door's messages.
+#[derive(Debug, Default)]
+pub enum Format {
+    #[default]
+    Json,
+    Iso8583(iso8583::Dialect),
+    Iso20022,
+}
+
+/// A message that was read.
+pub struct Message<'a> {
+    /// The parameter set of each of its events, at least one. Numbers in them are not tokens yet.
+    pub events: Vec<Vec<u8>>,
+    origin: Origin<'a>,
+}
+
+/// What an answer repeats of its message. It is in memory only, for it may hold a card's number.
+enum Origin<'a> {
+    Json,
+    Iso8583(iso8583::Request<'a>),
+    Iso20022(iso20022::References),
+}
+
+/// What an answer says of one event.
+struct Verdict<'a> {
+    id: Option<&'a str>,
+    outcome: Outcome,
+    /// The policy's own code for the action.
+    code: Option<&'a str>,
+    customer: Option<&'a str>,
+}
+
+impl Format {
+    /// The `Content-Type` of its messages.
+    pub fn media_type(&self) -> &'static str {
+        match self {
+            Format::Json => "application/json",
+            Format::Iso8583(_) => "application/octet-stream",
+            Format::Iso20022 => "application/xml",
+        }
+    }
+
+    /// Reads all events of a message, or none.
+    pub fn read<'a>(
+        &'a self,
+        bytes: &'a [u8],
+        inputs: &[Input],
+        parameters: &[Parameter],
+    ) -> Result<Message<'a>, MessageError> {
+        let mut event = Vec::new();
+        let origin = match self {
+            Format::Json => message::read(bytes, inputs, parameters, &mut event).map(|()| Origin::Json)?,
+            Format::Iso8583(dialect) => {
+                let request = dialect.read(bytes)?;
+                event = event_of(inputs, parameters, |_, input| request.member(&input.path[0]))?;
+                Origin::Iso8583(request)
+            }
+            Format::Iso20022 => {
+                let (events, references) = iso20022::read(bytes, inputs, parameters)?;
+                return Ok(Message { events, origin: Origin::Iso20022(references) });
+            }
+        };
+        Ok(Message { events: vec![event], origin })
+    }
+}
+
+impl Message<'_> {
+    /// The answer in the message's own form; nothing if it is one that is not answered. `rows`: for each
+    /// event, the version of the policy that decided it, and what its procedure answered.
+    pub fn answer(&self, door: &HttpDoor, rows: &[(&Policy, &[Value])], now_us: i64) -> Vec<u8> {
+        let mut verdicts = rows.iter().map(|(policy, row)| verdict(door, policy, row));
+        let mut out = Vec::new();
+        match &self.origin {
+            Origin::Json => rows.iter().for_each(|(policy, row)| policy.write_json(row, 0.0, &mut out)),
+            Origin::Iso8583(request) => {
+                out.extend(verdicts.next().iter().flat_map(|one| request.answer(one)))
+            }
+            Origin::Iso20022(references) => out = references.answer(&verdicts.collect::<Vec<_>>(), now_us),
+        }
+        out
+    }
+}
+
+fn verdict<'a>(door: &'a HttpDoor, policy: &Policy, row: &'a [Value]) -> Verdict<'a> {
+    let text = |wanted| match policy.answer_columns().zip(row).find(|((_, told), _)| *told == wanted) {
+        Some((_, Value::Varchar(text))) => Some(text.as_str()),
+        _ => None,
+    };
+    let action = text(Told::Action).unwrap_or_default();
+    Verdict {
+        id: text(Told::Id),
+        outcome: policy.outcome(action),
+        code: door.codes.iter().find(|(known, _)| known == action).map(|(_, code)| code.as_str()),
+        customer: text(Told::Customer),
+    }
+}
+
+impl Policy {
+    /// A parameter set as an object with the names of its columns: what a dead letter keeps of a record that
+    /// can't be kept as it came.
+    pub fn event_json(&self, parameters: &[u8]) -> Vec<u8> {
+        let values = ParamReader::new(parameters).into_iter().flatten().map_while(|raw| raw.ok()?.to_value());
+        let mut out = vec![b'{'];
+        for (name, value) in self.event.names.iter().zip(values) {
+            out.extend((out.len() > 1).then_some(b','));
+            answer::write_value(&Value::from(name.as_str()), &mut out);
+            out.push(b':');
+            answer::write_value(&value, &mut out);
+        }
+        out.push(b'}');
+        out
+    }
+}
+
+/// The parameter set of an event whose members are texts. `find` gets each input with its position.
+fn event_of(
+    inputs: &[Input],
+    parameters: &[Parameter],
+    mut find: impl FnMut(usize, &Input) -> Option<String>,
+) -> Result<Vec<u8>, MessageError> {
+    let mut out = Vec::with_capacity(256);
+    let mut writer = ParamWriter::new(&mut out);
+    for (position, (input, parameter)) in inputs.iter().zip(parameters).enumerate() {
+        let text = find(position, input);
+        let value = match (input.reading, text.as_deref()) {
+            (Reading::Given, text) => Ok(Value::from(text.is_some())),
+            (_, None | Some("")) if parameter.nullable => Ok(Value::Null),
+            (_, None | Some("")) => Err("is missing".to_string()),
+            (Reading::Bin, Some(text)) => Ok(message::bin(text)),
+            (_, Some(text @ ("true" | "false"))) if parameter.column_type == Type::TinyInt => {
+                Ok(Value::from(text == "true"))
+            }
+            (_, Some(text)) => {
+                json::value_of(&serde_json::Value::from(text).to_string(), parameter.column_type)
+            }
+        };
+        writer.put_value(&value.map_err(|reason| refusal(input.member(), reason))?);
+    }
+    writer.finish();
+    Ok(out)
+}
+
+fn refusal(member: impl ToString, reason: impl Into<String>) -> MessageError {
+    MessageError::Member { member: member.to_string(), reason: reason.into() }
+}

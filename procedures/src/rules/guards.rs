@@ -1,0 +1,155 @@
+//! A *guard* watches a new rule for a while, and demotes it if it declines much more than its back-test said.
+//! A demoted rule is still judged and noted, but does not count. Never knows: who looks at the counters, or
+//! when.
+
+use super::{
+    Policies,
+    definition::words,
+    policy::{Policy, Rule},
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
+use tollgate_schema::catalog::PackDef;
+
+const FILE: &str = "@guards.json";
+
+/// After so many decisions a watch counts anew, so that a quiet morning hides no bad noon.
+const DECISIONS_MAX: u64 = 10_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Guard {
+    /// In so many of a million decisions the rule is expected to hit, and the event not to be accepted.
+    pub per_million: u32,
+    pub until_us: i64,
+    pub is_demoted: bool,
+}
+
+/// Something for some rules, by the names of the policy and the rule.
+pub type ByRule<T> = BTreeMap<String, BTreeMap<String, T>>;
+
+impl Guard {
+    /// Twice as many as expected, and more than chance adds to that: four standard deviations and ten.
+    fn is_exceeded(self, declines: u64, decisions: u64) -> bool {
+        let expected = decisions * u64::from(self.per_million) / 1_000_000;
+        let tolerated = (2 * expected).min(expected.midpoint(decisions));
+        declines > tolerated + 4 * expected.isqrt() + 10
+    }
+}
+
+impl Rule {
+    pub(super) fn is_demoted(&self) -> bool {
+        self.guard.is_some_and(|guard| guard.is_demoted)
+    }
+}
+
+impl Policy {
+    /// Whether there is anything to watch.
+    pub fn is_guarded(&self, now_us: i64) -> bool {
+        self.rules
+            .iter()
+            .filter_map(|rule| rule.guard)
+            .any(|guard| !guard.is_demoted && now_us < guard.until_us)
+    }
+
+    /// What decides how much a rule declines: its points, its action, its condition and the definitions in
+    /// that.
+    pub(super) fn gist<'p>(&'p self, rule: &'p Rule) -> (i64, Option<&'p str>, Vec<&'p str>) {
+        let mut texts = vec![rule.when.as_str()];
+        for (name, text) in self.lets.iter().rev() {
+            if texts.iter().flat_map(|known| words(known)).any(|word| word == name) {
+                texts.push(text);
+            }
+        }
+        (rule.points, rule.action.as_deref(), texts)
+    }
+}
+
+/// The guards that go on when a pack is deployed anew: those of the rules that stay as they are. A change of
+/// another rule must not bring back one that was demoted.
+pub fn inherited(pack: &str, before: &Policies, after: &Policies) -> ByRule<Guard> {
+    let mut guards: ByRule<Guard> = ByRule::new();
+    for old in before.of_pack(pack) {
+        let Some(new) = after.get(pack, &old.name) else { continue };
+        for (rule, guard) in old.rules.iter().filter_map(|rule| Some((rule, rule.guard?))) {
+            if new.rules.iter().any(|known| known.name == rule.name && new.gist(known) == old.gist(rule)) {
+                guards.entry(old.name.clone()).or_default().insert(rule.name.clone(), guard);
+            }
+        }
+    }
+    guards
+}
+
+/// The guards of a pack that is in force.
+pub fn of(pack: &PackDef) -> ByRule<Guard> {
+    let file = pack.files.iter().find(|(name, _)| name == FILE);
+    file.and_then(|(_, text)| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
+/// The pack with these guards.
+pub fn with(mut pack: PackDef, guards: &ByRule<Guard>) -> PackDef {
+    pack.files.retain(|(name, _)| name != FILE);
+    if !guards.is_empty() {
+        pack.files.push((FILE.to_string(), serde_json::to_string(guards).expect("its keys are texts")));
+        pack.files.sort_unstable();
+    }
+    pack
+}
+
+pub(super) fn attach(pack: &PackDef, policies: &mut [Policy]) {
+    let guards = of(pack);
+    for policy in policies {
+        let Some(guards) = guards.get(&policy.name) else { continue };
+        policy.rules.iter_mut().for_each(|rule| rule.guard = guards.get(&rule.name).copied());
+    }
+}
+
+/// Compares a policy's counters with its guards.
+pub struct Watch {
+    pub policy: Arc<Policy>,
+    /// The counters when it last began to count.
+    decisions: u64,
+    declines: Vec<u64>,
+}
+
+/// A rule that is to be demoted.
+#[derive(Debug)]
+pub struct Breach {
+    pub rule: String,
+    pub reason: String,
+}
+
+impl Watch {
+    pub fn new(policy: Arc<Policy>) -> Watch {
+        Watch { decisions: 0, declines: vec![0; policy.rules.len()], policy }
+    }
+
+    /// The rule that has declined most among those that have exceeded their guards: the others may only have
+    /// hit beside it.
+    pub fn look(&mut self, now_us: i64) -> Option<Breach> {
+        let (policy, counters) = (&self.policy, &self.policy.counters);
+        let declines: Vec<u64> =
+            counters.declines.iter().map(|count| count.load(Ordering::Relaxed)).collect();
+        let decisions = counters.decisions.load(Ordering::Relaxed) - self.decisions;
+        let breaches = policy.rules.iter().enumerate().filter_map(|(position, rule)| {
+            let guard = rule.guard.filter(|guard| !guard.is_demoted && now_us < guard.until_us)?;
+            let declined = declines[position] - self.declines[position];
+            (policy.may_mute(rule) && guard.is_exceeded(declined, decisions))
+                .then_some((declined, rule, guard))
+        });
+        let breach = breaches.max_by_key(|(declined, ..)| *declined).map(|(declined, rule, guard)| {
+            let (name, percent) = (&rule.name, f64::from(guard.per_million) / 10_000.0);
+            let reason = format!(
+                "{}.{name} declined {declined} of {decisions}; its back-test said {percent} %",
+                policy.name
+            );
+            Breach { rule: name.clone(), reason }
+        });
+        if breach.is_none() && decisions >= DECISIONS_MAX {
+            (self.decisions, self.declines) = (self.decisions + decisions, declines);
+        }
+        breach
+    }
+}

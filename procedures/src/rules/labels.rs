@@ -1,0 +1,217 @@
+//! What became of an event: a chargeback, the issuer's answer, a challenge. A *label* comes later, by the
+//! event's id alone, and is written into a column of its row, where rules see it from then on.
+
+use super::{
+    Policies, PolicyName,
+    own_tables::Partitions,
+    policy::{Fill, Policy},
+    stored::{DecisionId, StoredDecision},
+};
+use crate::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateLabels},
+    own_call::{message, own_call},
+    parameter::{FromParameter, Parameter, ParameterError},
+    procedure::{Code, Kind, Procedure},
+    transaction::MultiTx,
+};
+use std::sync::Arc;
+use tollgate_schema::{
+    catalog::{Organisation, TableKind},
+    codec::ParamReader,
+    dynamic::{self, RowChange},
+    record,
+    row::{RowBuf, RowRef},
+    store::Store,
+    types::VARCHAR_DEFAULT,
+    value::Value,
+};
+
+message! {
+    struct EventLabel {
+        /// The event's own id.
+        id: String,
+        /// `None` takes a label back.
+        label: Option<String>,
+    }
+}
+
+own_call! {
+    /// Labels events. Answers the ids that are not known.
+    Label("@Label") -> Vec<String> {
+        policy: PolicyName,
+        /// `None`: the policy's `label`.
+        column: Option<String>,
+        labels: Vec<EventLabel>,
+    }
+}
+
+pub(super) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> Result<Vec<String>, Abort> {
+    let policy = policies.find(&call.policy)?;
+    let column = policy.label_column(call.column.as_deref())?;
+    let (partitions, mut unknown) = (&mut Partitions::all(tx, policy), Vec::new());
+    for EventLabel { id, label } in call.labels {
+        match policy.label(partitions, &policy.decision_id(&id), column, label.as_deref()) {
+            Ok(true) => {}
+            Ok(false) => unknown.push(id),
+            Err(Abort::Row(reason)) => return Err(Abort::user(format!("the label of {id}: {reason}"))),
+            Err(other) => return Err(other),
+        }
+    }
+    Ok(unknown)
+}
+
+impl Policy {
+    /// The procedure that says later what became of an event, by the event's id alone:
+    /// `JudgePayment.label(id, label)`. Answers 1, or 0 if the event is not known. `None`: the policy has no
+    /// column for that.
+    pub(crate) fn label_procedure(self: &Arc<Policy>) -> Option<Procedure> {
+        let (label, id) = (self.event.label?, self.event.id?);
+        let name = format!("{}.label", self.procedure);
+        let parameter = |name: &str, column_type, nullable| Parameter {
+            name: name.to_string(),
+            column_type,
+            nullable,
+            omittable: false,
+        };
+        let parameters = vec![
+            parameter(&self.event.names[id], self.event.parameters[id].column_type, false),
+            parameter("label", VARCHAR_DEFAULT, true),
+        ];
+        let (policy, procedure) = (self.clone(), name.clone());
+        let code = move |tx: &mut MultiTx<'_>, bytes: &[u8], results: &mut crate::Results<'_>| {
+            let mut reader = ParamReader::new(bytes).map_err(ParameterError::from)?;
+            if reader.total() != 2 {
+                return Err(ParameterError::count(&procedure, 2, reader.total()).into());
+            }
+            let mut text = |position, name: &str| {
+                let raw = reader.next_param().map_err(ParameterError::from)?.expect("they were counted");
+                let read = Option::<String>::from_parameter(&raw);
+                read.map_err(|reason| Abort::from(ParameterError::value(name, position, reason)))
+            };
+            let event = text(0, &policy.event.names[id])?.unwrap_or_default();
+            let value = text(1, "label")?;
+            let partitions = &mut Partitions::all(tx, &policy);
+            let is_known = policy.label(partitions, &policy.decision_id(&event), label, value.as_deref())?;
+            results.scalar("modified_tuples", i64::from(is_known));
+            Ok(())
+        };
+        let procedure = Procedure::new(&name, parameters, Kind::Multi, Code::Multi(Box::new(code)));
+        Some(procedure.bounded())
+    }
+
+    pub(super) fn label_column(&self, name: Option<&str>) -> Result<usize, Abort> {
+        let named = |name| self.event.later.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+        let column = name.map_or(self.event.label, |name| Some(named(name)?.1));
+        column.filter(|_| self.event.id.is_some()).ok_or_else(|| {
+            let key = name.map_or("`label`".to_string(), |name| format!("later = [\"{name}\"]"));
+            Abort::user(format!("{} takes no such labels: its [event] needs `id` and {key}", self.full_name))
+        })
+    }
+
+    pub(super) fn is_fraud(&self, label: Option<&str>) -> bool {
+        self.event.fraud.iter().any(|fraud| Some(fraud.as_str()) == label)
+    }
+
+    pub(super) fn has_label(&self, store: &Store, id: &DecisionId, column: usize) -> Result<bool, Abort> {
+        let Some(known) = self.decision_in(store, id)? else { return Ok(false) };
+        let (table, row) = (store.catalog().table(self.event.table), self.event_row(store, &known.decision)?);
+        Ok(row.is_some_and(|row| {
+            record::column_value(table, row.as_ref(), column) != table.columns[column].default
+        }))
+    }
+
+    /// Whether the event is known, and so has the label now.
+    pub(super) fn label(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        id: &DecisionId,
+        column: usize,
+        label: Option<&str>,
+    ) -> Result<bool, Abort> {
+        for partition in 0..partitions.count() {
+            let Some(known) = self.decision_in(partitions.store(partition), id)? else { continue };
+            match self.write_label(partitions.store_mut(partition), &known.decision, column, label)? {
+                None => continue,
+                Some(false) => return Ok(true),
+                Some(true) => {}
+            }
+            let mut later = self.event.later.iter();
+            let (column_name, _) = later.find(|(_, known)| *known == column).expect("it is set later");
+            let (at, expires) = (partitions.now_us, self.expiry_us(&known.decision));
+            partitions.at(partition).tollgate_labels().upsert(TollgateLabels {
+                id,
+                at,
+                column_name,
+                label,
+                expires,
+            })?;
+            if self.event.label == Some(column) && self.is_fraud(label) {
+                self.revoke_rewards(partitions, &known)?;
+            }
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// Whether that has changed the event's row. `None`: the row is gone.
+    pub(super) fn write_label(
+        &self,
+        store: &mut Store,
+        decision: &StoredDecision<'_>,
+        column: usize,
+        label: Option<&str>,
+    ) -> Result<Option<bool>, Abort> {
+        let Some(old) = self.event_row(store, decision)? else { return Ok(None) };
+        let table = store.catalog().table(self.event.table);
+        let mut values = record::decode_row(table, old.as_ref());
+        values[column] = label.map_or(Value::Null, Value::from);
+        let mut new = RowBuf::default();
+        record::encode_row(table, &values, decision.decided_us, &mut new.fixed, &mut new.tail)
+            .map_err(|error| Abort::Row(error.to_string()))?;
+        if new == old {
+            return Ok(Some(false));
+        }
+        dynamic::change_rows(store, self.event.table, &[RowChange { old, new: Some(new) }])?;
+        Ok(Some(true))
+    }
+
+    /// The event's own row, if it is still there.
+    fn event_row(&self, store: &Store, decision: &StoredDecision<'_>) -> Result<Option<RowBuf>, Abort> {
+        let table = store.catalog().table(self.event.table);
+        let value = |column: usize| match self.event.fills.get(column) {
+            Some(Fill::Value(position)) => decision.event.get(*position),
+            _ => None,
+        };
+        let key: Option<Vec<Value>> =
+            dynamic::lookup_columns(table).iter().map(|column| value(*column).cloned()).collect();
+        let Some(key) = key.filter(|key| !key.is_empty()) else { return Ok(None) };
+        let id = self.event.id.and_then(|id| {
+            let column = self.event.fills.iter().position(|fill| *fill == Fill::Value(id))?;
+            Some((column, &decision.event[id]))
+        });
+        let mut found = None;
+        let mut visit = |row: RowRef<'_>| {
+            let is_it = id.is_none_or(|(column, id)| record::column_value(table, row, column) == *id);
+            if is_it && found.is_none() {
+                found = Some(row.to_buf());
+            }
+            Ok::<(), dynamic::DynamicError>(())
+        };
+        match table.kind {
+            TableKind::Table(Organisation::History { key: column, .. }) => {
+                let key_type = table.columns[column].column_type;
+                let bytes = super::facts::encoded(&key[0], key_type);
+                let rows = store.history_bytes(self.event.table, &bytes).up_to(decision.at_us);
+                let time = self.event.fills.iter().position(|fill| *fill == Fill::Value(self.event.time));
+                let is_then = |row: &RowRef<'_>| {
+                    let at = time.map(|column| record::column_value(table, *row, column));
+                    at == Some(Value::Timestamp(decision.at_us))
+                };
+                rows.take_while(is_then).try_for_each(&mut visit)?;
+            }
+            _ => dynamic::visit_rows(store, self.event.table, &key, &mut visit)?,
+        }
+        Ok(found)
+    }
+}

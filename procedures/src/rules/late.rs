@@ -1,0 +1,140 @@
+//! An event that comes after younger ones of its entity is counted by its own time. Their decisions stay; an
+//! alert tells of each that would have been another.
+
+use super::{
+    decide::Decided,
+    facts::{StoredFacts, encoded},
+    language::Facts,
+    own_tables::{Partitions, text_of},
+    policy::{Fill, Judgement, Policy},
+    stored::StoredDecision,
+};
+use crate::abort::Abort;
+use tollgate_schema::{
+    record::column_value,
+    row::{RowBuf, RowRef},
+    value::Value,
+};
+
+/// So many of the youngest are judged again: the late event's caller waits for that.
+const DECISIONS_MAX: usize = 32;
+
+/// A decision about a younger event.
+pub(super) struct Overtaker {
+    decided: Decided<'static>,
+    row: RowBuf,
+}
+
+impl Policy {
+    /// To be asked before the event has its row. Decisions that today's rules and facts would change anyway
+    /// are left out: this event is not the reason.
+    pub(super) fn overtaking_decisions(
+        &self,
+        partitions: &Partitions<'_, '_>,
+        home: usize,
+        late: &StoredDecision<'_>,
+    ) -> Result<Vec<Overtaker>, Abort> {
+        if !self.alerts_if_late {
+            return Ok(Vec::new());
+        }
+        let store = partitions.store(home);
+        let value = |row, value| {
+            let column = self.event.fills.iter().position(|fill| *fill == Fill::Value(value));
+            column.map_or(Value::Null, |column| {
+                column_value(store.catalog().table(self.event.table), row, column)
+            })
+        };
+        let key = encoded(&late.event[self.home()], self.entities[0].key_type);
+        let rows = store.history_bytes(self.event.table, &key).take(DECISIONS_MAX);
+        let mut found = Vec::new();
+        for row in rows.take_while(
+            |row| matches!(value(*row, self.event.time), Value::Timestamp(at_us) if at_us > late.at_us),
+        ) {
+            let id = value(row, self.event.id.expect("it was checked"));
+            let Some(decided) =
+                self.decision_in(store, &self.decision_id(&text_of(&id).unwrap_or_default()))?
+            else {
+                continue;
+            };
+            let overtaker = Overtaker { decided, row: row.to_buf() };
+            if self.judge_again(partitions, home, &overtaker).action
+                == overtaker.decided.decision.judgement.action
+            {
+                found.push(overtaker);
+            }
+        }
+        Ok(found)
+    }
+
+    /// To be called when the late event has its row.
+    pub(super) fn alert_of_changes(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        home: usize,
+        overtakers: Vec<Overtaker>,
+        late: &Decided<'_>,
+    ) -> Result<(), Abort> {
+        for overtaker in overtakers {
+            let mut judgement = self.judge_again(partitions, home, &overtaker);
+            let Decided { id, decision } = overtaker.decided;
+            let (was, would) = (&decision.judgement.action, &judgement.action);
+            if was != would {
+                let late = &late.decision.event[self.event.id.expect("it was checked")];
+                judgement
+                    .reasons
+                    .insert(0, format!("{was} would have been {would} if {late} had come in time").into());
+                self.alert(
+                    &mut partitions.at(home),
+                    &Decided { id, decision: StoredDecision { judgement, ..decision } },
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn judge_again(
+        &self,
+        partitions: &Partitions<'_, '_>,
+        home: usize,
+        overtaker: &Overtaker,
+    ) -> Judgement<'_> {
+        let (stores, decision) = (partitions.stores(), &overtaker.decided.decision);
+        let facts = StoredFacts::new(self, stores[home], &stores, &decision.event, partitions.now_us);
+        let facts = WithoutRow { facts, row: overtaker.row.as_ref() };
+        self.evaluate(&decision.event, decision.at_us, &facts, |rule| decision.has_muted(&rule.name)).0
+    }
+}
+
+/// An event is not among those before it.
+struct WithoutRow<'a> {
+    facts: StoredFacts<'a>,
+    row: RowRef<'a>,
+}
+
+impl Facts for WithoutRow<'_> {
+    fn is_known(&self, entity: usize) -> bool {
+        self.facts.is_known(entity)
+    }
+
+    fn row(&self, entity: usize) -> Option<RowRef<'_>> {
+        self.facts.row(entity)
+    }
+
+    fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
+        self.facts.balance(entity, ledger)
+    }
+
+    fn visit_history<'a>(
+        &'a self,
+        entity: usize,
+        history: usize,
+        until_us: i64,
+        mut visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+        self.facts.visit_history(entity, history, until_us, |row| row == self.row || visit(row));
+    }
+
+    fn is_listed(&self, list: usize, value: &Value) -> bool {
+        self.facts.is_listed(list, value)
+    }
+}

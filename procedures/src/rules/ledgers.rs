@@ -1,0 +1,420 @@
+//! Penalties, rewards and tags. A *ledger* has entries for each *holder*, which say until when they count,
+//! why, and by whom or by which decision. A balance is never stored: it is the sum of the entries at the
+//! transaction's time, so decay needs no timer and a revoked entry leaves nothing behind.
+
+use super::{
+    Policies, Policy,
+    answer::iso,
+    decide::{Decided, random_id},
+    hex,
+    own_tables::{IndexKey, Partitions, clip, id_of, text_of},
+    parse_id,
+    policy::EntityPath,
+    stored::DecisionId,
+};
+use crate::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef},
+    own_call::{message, own_call},
+    transaction::{MultiTx, Tx},
+};
+use serde_json::{Value as Json, json};
+use tollgate_schema::{
+    catalog::TableId,
+    nearest::did_you_mean,
+    store::Store,
+    timestamp::MICROS_PER_DAY,
+    typed::Access,
+    value::{Value, convert},
+};
+
+/// The highest cap. An entry has a point at least, so the cap also bounds how many a rule reads.
+pub(super) const POINTS_MAX: i64 = 10_000;
+
+/// Entries of one answer.
+const SHOWN_MAX: usize = 200;
+
+/// The table's indexes.
+const OF_HOLDER: usize = 0;
+const BY_STATE: usize = 1;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LedgerKind {
+    Penalty,
+    Reward,
+    Tag,
+}
+
+/// As a pack declares it.
+#[derive(Clone, Debug)]
+pub(super) struct Ledger {
+    pub(super) table: TableId,
+    pub(super) name: String,
+    /// `pack.name`, as rows have it.
+    pub(super) full_name: String,
+    pub(super) entity: String,
+    pub(super) kind: LedgerKind,
+    pub(super) lasts_us: i64,
+    /// An entry's points fall evenly to none while it lasts.
+    pub(super) decays: bool,
+    pub(super) most: i64,
+    pub(super) most_a_day: Option<i64>,
+    pub(super) counterpart: Option<String>,
+}
+
+message! {
+    /// Rows keep its number.
+    enum EntryState {
+        Given,
+        /// It counts until somebody rules on it.
+        Appealed,
+        Upheld,
+        Revoked,
+    }
+}
+
+const STATES: [&str; 4] = ["given", "appealed", "upheld", "revoked"];
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct NewEntry<'a> {
+    pub(super) id: DecisionId,
+    pub(super) holder: &'a str,
+    pub(super) points: i64,
+    pub(super) lasts_us: i64,
+    pub(super) decision: Option<&'a DecisionId>,
+    pub(super) rule: Option<&'a str>,
+    pub(super) counterpart: Option<&'a str>,
+    pub(super) reason: Option<&'a str>,
+    pub(super) author: Option<&'a str>,
+}
+
+impl NewEntry<'_> {
+    pub(super) fn write(self, tx: &mut Tx<'_>, ledger: &str) -> Result<(), Abort> {
+        let at = tx.now_us();
+        Ok(tx.tollgate_ledgers().insert(TollgateLedgers {
+            id: &self.id,
+            ledger,
+            holder: clip(self.holder),
+            at,
+            until: at + self.lasts_us,
+            points: self.points,
+            decision: self.decision.map(|id| &id[..]),
+            rule_name: self.rule.map(clip),
+            counterpart: self.counterpart.map(clip),
+            reason: self.reason.map(clip),
+            author: self.author,
+            state: EntryState::Given as i8,
+            appeal: None,
+            ruling: None,
+            ruled_by: None,
+            revoked_at: None,
+        })?)
+    }
+}
+
+/// A holder's entries that last beyond a moment, revoked ones too.
+pub(super) fn entries<'s>(
+    store: &'s Store,
+    table: TableId,
+    ledger: &str,
+    holder: &str,
+    beyond_us: i64,
+) -> impl Iterator<Item = TollgateLedgersRef<'s>> + use<'s> {
+    IndexKey::of(ledger)
+        .text(clip(holder))
+        .rows(store, table, OF_HOLDER, beyond_us)
+        .map(TollgateLedgersRef::from)
+}
+
+/// A back-test has entries that were revoked later than its time.
+pub(super) fn counts(entry: &TollgateLedgersRef<'_>, now_us: i64) -> bool {
+    now_us < entry.until() && entry.revoked_at().is_none_or(|revoked_us| now_us < revoked_us)
+}
+
+/// Revokes all that counts of a holder's entries.
+pub(super) fn revoke_all(
+    tx: &mut Tx<'_>,
+    ledger: &str,
+    holder: &str,
+    reason: Option<&str>,
+    author: Option<&str>,
+) -> Result<(), Abort> {
+    let (table, now_us) = (tx.tables()[usize::from(TollgateLedgers::ID)], tx.now_us());
+    let counting = entries(tx.store(), table, ledger, holder, now_us).filter(|entry| counts(entry, now_us));
+    let ids: Vec<_> = counting.map(|entry| id_of(entry.id())).collect();
+    ids.iter().try_for_each(|id| set_state(tx, id, EntryState::Revoked, reason, author))
+}
+
+pub(super) fn set_state(
+    tx: &mut Tx<'_>,
+    id: &DecisionId,
+    state: EntryState,
+    reason: Option<&str>,
+    author: Option<&str>,
+) -> Result<(), Abort> {
+    let now_us = tx.now_us();
+    tx.tollgate_ledgers().update(id, |entry| {
+        entry.set_state(state as i8);
+        if state == EntryState::Appealed {
+            entry.set_appeal(reason.map(clip));
+        } else {
+            entry.set_ruling(reason.map(clip));
+            entry.set_ruled_by(author);
+            entry.set_revoked_at((state == EntryState::Revoked).then_some(now_us));
+        }
+    })?;
+    Ok(())
+}
+
+impl Ledger {
+    pub(super) fn balance(&self, store: &Store, holder: &str, now_us: i64) -> i64 {
+        let mut entries = entries(store, self.table, &self.full_name, holder, now_us);
+        match self.kind {
+            LedgerKind::Tag => entries.any(|entry| counts(&entry, now_us)).into(),
+            _ => entries.map(|entry| self.worth(&entry, now_us)).sum::<i64>().min(self.most),
+        }
+    }
+
+    /// Decay rounds up: an entry is worth something as long as it lasts.
+    fn worth(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> i64 {
+        match (counts(entry, now_us), self.decays) {
+            (false, _) => 0,
+            (true, false) => entry.points(),
+            (true, true) => {
+                let [left, whole] =
+                    [now_us, entry.at()].map(|from_us| (entry.until() - from_us).max(1) as u128);
+                (entry.points() as u128 * left).div_ceil(whole) as i64
+            }
+        }
+    }
+
+    /// Gives as much as the caps allow. Whether that was anything.
+    pub(super) fn give(&self, tx: &mut Tx<'_>, mut new: NewEntry<'_>) -> Result<bool, Abort> {
+        let (store, now_us) = (tx.store(), tx.now_us());
+        let beyond = |time_us| entries(store, self.table, &self.full_name, new.holder, time_us);
+        let is_farmed = new.counterpart.is_some_and(|other| {
+            let is_same = |known: &str| known.trim().eq_ignore_ascii_case(clip(other).trim());
+            is_same("")
+                || is_same(new.holder)
+                || beyond(now_us).any(|entry| entry.counterpart().is_some_and(is_same))
+        });
+        let room = match self.kind {
+            // A tag is renewed once a hundredth of its time has passed: a flood must not fill the ledger.
+            LedgerKind::Tag => {
+                i64::from(!beyond(now_us + new.lasts_us / 100 * 99).any(|entry| counts(&entry, now_us)))
+            }
+            _ => self.most - self.balance(store, new.holder, now_us),
+        };
+        let room_today = self.most_a_day.map_or(room, |most| {
+            let today = beyond(now_us - MICROS_PER_DAY).filter(|entry| entry.at() > now_us - MICROS_PER_DAY);
+            most - today.map(|entry| entry.points()).sum::<i64>()
+        });
+        new.points = new.points.min(room).min(room_today);
+        if is_farmed || new.points <= 0 || tx.read().tollgate_ledgers().find(&new.id).is_some() {
+            return Ok(false);
+        }
+        new.write(tx, &self.full_name).map(|()| true)
+    }
+
+    fn statement(&self, tx: &Tx<'_>, holder: &str) -> Json {
+        let (store, now_us) = (tx.store(), tx.now_us());
+        let all: Vec<_> = entries(store, self.table, &self.full_name, holder, 0).collect();
+        let latest: Vec<Json> =
+            all.iter().rev().take(SHOWN_MAX).map(|entry| self.show(entry, now_us)).collect();
+        json!({ "holder": holder, "balance": self.balance(store, holder, now_us), "entries": latest })
+    }
+
+    fn show(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> Json {
+        json!({
+            "entry": hex(&id_of(entry.id())),
+            "holder": entry.holder(),
+            "at": iso(entry.at()),
+            "until": iso(entry.until()),
+            "points": entry.points(),
+            "worth": self.worth(entry, now_us),
+            "decision": entry.decision().map(|id| hex(&id_of(id))),
+            "rule": entry.rule_name(),
+            "reason": entry.reason(),
+            "author": entry.author(),
+            "state": STATES.get(entry.state() as usize),
+            "appeal": entry.appeal(),
+            "ruling": entry.ruling(),
+            "ruled_by": entry.ruled_by(),
+        })
+    }
+}
+
+impl Policy {
+    /// An event has turned out to be fraud: whom it was about loses all rewards.
+    pub(super) fn revoke_rewards(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        fraud: &Decided<'_>,
+    ) -> Result<(), Abort> {
+        for entity in &self.entities {
+            let key = &fraud.decision.event[entity.value];
+            for ledger in entity.ledgers.iter().filter(|ledger| ledger.kind == LedgerKind::Reward) {
+                let Some(holder) = text_of(key) else { continue };
+                let reason = format!("decision {} was about fraud", hex(&fraud.id));
+                revoke_all(&mut partitions.of(key), &ledger.full_name, &holder, Some(&reason), None)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl EntityPath {
+    /// The key that somebody has typed.
+    pub(super) fn key(&self, text: &str) -> Result<Value, Abort> {
+        if self.is_token && !super::tokens::is_token(text) {
+            return Err(Abort::user(format!(
+                "a {} is known by its token, which POST /api/v1/tokens tells",
+                self.name
+            )));
+        }
+        let key = convert(&Value::from(text), self.key_type).ok().filter(|key| *key != Value::Null);
+        key.ok_or_else(|| Abort::user(format!("'{text}' is no {}, which is a {}", self.name, self.key_type)))
+    }
+}
+
+message! {
+    /// One holder in one ledger.
+    #[derive(serde::Deserialize)]
+    struct Holding {
+        pack: String,
+        ledger: String,
+        holder: String,
+    }
+}
+
+own_call! {
+    /// A holder's balance and latest entries.
+    LedgerStatement("@LedgerStatement") -> Json {
+        holding: Holding,
+    }
+}
+
+own_call! {
+    /// The oldest entries whose appeals wait for a ruling.
+    LedgerAppeals("@LedgerAppeals") -> Json {
+        pack: String,
+        ledger: String,
+    }
+}
+
+own_call! {
+    /// Makes an entry by hand. Answers the statement.
+    LedgerGive("@LedgerGive") -> Json {
+        holding: Holding,
+        points: u32,
+        /// `None`: as long as the ledger says.
+        lasts_us: Option<i64>,
+        reason: Option<String>,
+        author: Option<String>,
+    }
+}
+
+own_call! {
+    /// Appeals against entries, upholds them, or revokes them. Answers the statement.
+    LedgerDispute("@LedgerDispute") -> Json {
+        holding: Holding,
+        /// `None`: all that count.
+        entry: Option<String>,
+        state: EntryState,
+        reason: Option<String>,
+        author: Option<String>,
+    }
+}
+
+fn find<'p>(policies: &'p Policies, pack: &str, name: &str) -> Result<(&'p EntityPath, &'p Ledger), Abort> {
+    let entities = || policies.iter().flat_map(|policy| &policy.entities);
+    let all = || entities().flat_map(|entity| entity.ledgers.iter().map(move |ledger| (entity, ledger)));
+    let name = format!("{pack}.{name}");
+    all().find(|(_, ledger)| ledger.full_name == name).ok_or_else(|| {
+        let hint = did_you_mean(&name, all().map(|(_, ledger)| ledger.full_name.as_str()));
+        Abort::user(format!("there is no penalty, reward or tag {name}{hint}"))
+    })
+}
+
+impl Holding {
+    /// Does something in the holder's partition, and answers the statement after it.
+    fn change(
+        &self,
+        policies: &Policies,
+        tx: &mut MultiTx<'_>,
+        work: impl FnOnce(&mut Tx<'_>, &Ledger, &str) -> Result<(), Abort>,
+    ) -> Result<Json, Abort> {
+        let (entity, ledger) = find(policies, &self.pack, &self.ledger)?;
+        let key = entity.key(&self.holder)?;
+        let (holder, tx) = (key.to_string(), &mut tx.partition_of(key));
+        work(tx, ledger, &holder)?;
+        Ok(ledger.statement(tx, &holder))
+    }
+}
+
+pub(super) fn statement(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    call: LedgerStatement,
+) -> Result<Json, Abort> {
+    call.holding.change(policies, tx, |_, _, _| Ok(()))
+}
+
+pub(super) fn appeals(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerAppeals) -> Result<Json, Abort> {
+    let ((_, ledger), now_us) = (find(policies, &call.pack, &call.ledger)?, tx.now_us());
+    let waiting = tx.stores().iter().flat_map(|store| {
+        let key = IndexKey::of(&ledger.full_name).state(EntryState::Appealed as i8);
+        key.rows(store, ledger.table, BY_STATE, 0).take(SHOWN_MAX).map(TollgateLedgersRef::from)
+    });
+    let mut waiting: Vec<_> = waiting.collect();
+    waiting.sort_by_key(|entry| entry.at());
+    Ok(
+        json!({ "entries": waiting.iter().take(SHOWN_MAX).map(|entry| ledger.show(entry, now_us)).collect::<Json>() }),
+    )
+}
+
+pub(super) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) -> Result<Json, Abort> {
+    call.holding.change(policies, tx, |tx, ledger, holder| {
+        let entry = NewEntry {
+            id: random_id(tx),
+            holder,
+            points: call.points.into(),
+            lasts_us: call.lasts_us.unwrap_or(ledger.lasts_us),
+            reason: call.reason.as_deref(),
+            author: call.author.as_deref(),
+            ..NewEntry::default()
+        };
+        match ledger.give(tx, entry)? {
+            true => Ok(()),
+            false => Err(Abort::user(format!("{holder} has as much of {} as it allows", ledger.full_name))),
+        }
+    })
+}
+
+pub(super) fn dispute(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerDispute) -> Result<Json, Abort> {
+    use EntryState::{Appealed, Given, Revoked, Upheld};
+    let from: &[EntryState] = match call.state {
+        Given => &[],
+        Appealed => &[Given],
+        Upheld => &[Appealed],
+        Revoked => &[Given, Appealed, Upheld],
+    };
+    call.holding.change(policies, tx, |tx, ledger, holder| {
+        let is_meant = |entry: &TollgateLedgersRef<'_>| match &call.entry {
+            Some(id) => parse_id(id) == Some(id_of(entry.id())),
+            None => counts(entry, tx.now_us()) || entry.state() == Appealed as i8,
+        };
+        let meant = entries(tx.store(), ledger.table, &ledger.full_name, holder, 0).filter(is_meant);
+        let open = meant.filter(|entry| from.iter().any(|state| *state as i8 == entry.state()));
+        let ids: Vec<_> = open.map(|entry| id_of(entry.id())).collect();
+        if ids.is_empty() {
+            let state = STATES[call.state as usize];
+            return Err(Abort::user(format!(
+                "{holder} has no such entry in {} that can be {state}",
+                ledger.full_name
+            )));
+        }
+        ids.iter()
+            .try_for_each(|id| set_state(tx, id, call.state, call.reason.as_deref(), call.author.as_deref()))
+    })
+}

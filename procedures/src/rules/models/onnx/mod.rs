@@ -1,0 +1,204 @@
+//! Translates the operators of an ONNX [`graph`] into steps. One event is scored at a time, so every value
+//! between operators is a single row of floats; what would make anything else of it is refused.
+
+mod graph;
+mod protobuf;
+mod trees;
+
+use super::{
+    require,
+    steps::{Model, Step, Vector, logistic},
+};
+use graph::{FLOAT, Graph, Operator, Tensor};
+use rustc_hash::FxHashMap;
+use std::ops::{Add, Div, Mul, Neg, Sub};
+
+const UNSUPPORTED: &str = "it is not supported; docs/MODELS.md lists those that are";
+
+pub(super) fn read(bytes: &[u8]) -> Result<Model, String> {
+    let Graph { input, width, output, constants, operators } = Graph::read(bytes)?;
+    let (model, inputs) = Model::new(width)?;
+    let mut translator = Translator { model, constants, rows: FxHashMap::from_iter([(input, inputs)]) };
+    for operator in &operators {
+        let row = match operator.domain {
+            "" | "ai.onnx" => translator.general(operator),
+            "ai.onnx.ml" => translator.classical(operator),
+            other => Err(format!("its domain {other} is not supported")),
+        };
+        let row = row.map_err(|error| format!("operator {}: {error}", operator.kind))?;
+        // The first output of a classifier is its label, which is not computed.
+        let name = operator.outputs.get(usize::from(operator.kind.ends_with("Classifier")));
+        translator.rows.extend(name.map(|name| (*name, row)));
+    }
+    let scores = translator.row(output)?;
+    require!(scores.width <= 2, "it gives {} numbers; train it for one, or for two classes", scores.width);
+    translator.model.push(Step::Fold(scores, |_, second| second))?;
+    Ok(translator.model)
+}
+
+struct Translator<'a> {
+    model: Model,
+    constants: FxHashMap<&'a str, Tensor>,
+    /// What is computed so far, by its name in the graph.
+    rows: FxHashMap<&'a str, Vector>,
+}
+
+impl Translator<'_> {
+    /// The operators that networks are made of.
+    fn general(&mut self, operator: &Operator<'_>) -> Result<Vector, String> {
+        if let "Concat" | "Softmax" = operator.kind {
+            require!(matches!(operator.integer("axis", 1)?, 1 | -1), "its axis must be 1");
+        }
+        let mut input = |position| self.input(operator, position);
+        let step = match operator.kind {
+            "Identity" => return input(0),
+            "Cast" => {
+                require!(operator.integer("to", 0)? == FLOAT, "only a cast to float is supported");
+                return input(0);
+            }
+            "Reshape" => {
+                let row = input(0)?;
+                require!(row.width == 1, "only a single number can be given another shape");
+                return Ok(row);
+            }
+            "Add" => Step::Binary(input(0)?, input(1)?, f32::add),
+            "Sub" => Step::Binary(input(0)?, input(1)?, f32::sub),
+            "Mul" => Step::Binary(input(0)?, input(1)?, f32::mul),
+            "Div" => Step::Binary(input(0)?, input(1)?, f32::div),
+            // `max` would make 0 of a missing number.
+            "Relu" => Step::Unary(input(0)?, |number| if number < 0.0 { 0.0 } else { number }),
+            "Sigmoid" => Step::Unary(input(0)?, logistic),
+            "Tanh" => Step::Unary(input(0)?, libm::tanhf),
+            "Concat" => Step::Concat((0..operator.inputs.len()).map(input).collect::<Result<_, _>>()?),
+            "Softmax" => return input(0).and_then(|row| self.softmax(row)),
+            "MatMul" | "Gemm" => return self.layer(operator),
+            _ => return Err(UNSUPPORTED.into()),
+        };
+        self.model.push(step)
+    }
+
+    /// The operators of trees, linear models, and what prepares their inputs.
+    fn classical(&mut self, operator: &Operator<'_>) -> Result<Vector, String> {
+        let row = self.input(operator, 0)?;
+        if operator.kind.ends_with("Classifier") {
+            let classes = operator.texts("classlabels_strings")?.len()
+                + operator.integers("classlabels_ints")?.len()
+                + operator.integers("classlabels_int64s")?.len();
+            require!(classes == 2, "it has {classes} classes; train it for two");
+        }
+        let transform = operator.text("post_transform", "NONE")?;
+        let result = match operator.kind {
+            "ZipMap" => row,
+            "Scaler" => {
+                let centred = self.with(row, operator.floats("offset")?, f32::sub)?;
+                self.with(centred, operator.floats("scale")?, f32::mul)?
+            }
+            "Imputer" => {
+                require!(operator.float("replaced_value_float", 0.0)?.is_nan(), "only NaN can be replaced");
+                let imputed = |number: f32, default| if number.is_nan() { default } else { number };
+                self.with(row, operator.floats("imputed_value_floats")?, imputed)?
+            }
+            "Normalizer" => {
+                require!(operator.text("norm", "MAX")? == "L1", "its norm must be L1");
+                self.shares(row)?
+            }
+            "LinearRegressor" => self.linear(operator, row, 1)?,
+            "LinearClassifier" => self.linear(operator, row, 2)?,
+            "TreeEnsembleRegressor" => {
+                self.model.push(Step::Forest(row, trees::forest(operator, "target", row.width)?))?
+            }
+            "TreeEnsembleClassifier" => {
+                // The leaves speak of the second class: as shares of a probability, or as a margin.
+                let second =
+                    self.model.push(Step::Forest(row, trees::forest(operator, "class", row.width)?))?;
+                let has_negative = operator.floats("class_weights")?.iter().any(|weight| *weight < 0.0);
+                let other = if has_negative || transform != "NONE" { f32::neg } else { |share| 1.0 - share };
+                let first = self.model.push(Step::Unary(second, other))?;
+                self.model.push(Step::Concat(vec![first, second]))?
+            }
+            _ => return Err(UNSUPPORTED.into()),
+        };
+        match (transform, operator.kind) {
+            ("NONE", _) => Ok(result),
+            ("LOGISTIC", "LinearClassifier" | "TreeEnsembleClassifier") => {
+                self.model.push(Step::Unary(result, logistic))
+            }
+            ("SOFTMAX", "LinearClassifier") => self.softmax(result),
+            _ => Err(format!("the post_transform {transform} is not supported")),
+        }
+    }
+
+    fn input(&mut self, operator: &Operator<'_>, position: usize) -> Result<Vector, String> {
+        self.row(operator.inputs.get(position).ok_or("it lacks an input")?)
+    }
+
+    fn row(&mut self, name: &str) -> Result<Vector, String> {
+        if let Some(row) = self.rows.get(name) {
+            return Ok(*row);
+        }
+        let constant = self.constants.get(name).filter(|Tensor { shape, floats }| match shape[..] {
+            [] => floats.len() == 1,
+            [width] | [1, width] => floats.len() as i64 == width,
+            _ => false,
+        });
+        let constant = constant.ok_or_else(|| format!("'{name}' is no row of floats"))?;
+        self.model.push(Step::Constant(constant.floats.clone()))
+    }
+
+    /// A function of a row and of constants.
+    fn with(
+        &mut self,
+        row: Vector,
+        constants: Vec<f32>,
+        function: fn(f32, f32) -> f32,
+    ) -> Result<Vector, String> {
+        let constants = self.model.push(Step::Constant(constants))?;
+        self.model.push(Step::Binary(row, constants, function))
+    }
+
+    fn linear(&mut self, operator: &Operator<'_>, row: Vector, width: usize) -> Result<Vector, String> {
+        let sums = self.model.push(Step::Dense(row, operator.floats("coefficients")?))?;
+        require!(sums.width == width, "it has {} rows of coefficients instead of {width}", sums.width);
+        let intercepts = operator.floats("intercepts")?;
+        if intercepts.is_empty() { Ok(sums) } else { self.with(sums, intercepts, f32::add) }
+    }
+
+    /// A row times a constant matrix, and a bias if there is one.
+    fn layer(&mut self, operator: &Operator<'_>) -> Result<Vector, String> {
+        let factors = [operator.float("alpha", 1.0)?, operator.float("beta", 1.0)?];
+        require!(
+            factors == [1.0; 2] && operator.integer("transA", 0)? == 0,
+            "alpha and beta must be 1, transA 0"
+        );
+        let row = self.input(operator, 0)?;
+        let matrix = operator.inputs.get(1).and_then(|name| self.constants.get(name));
+        let Tensor { shape, floats } = matrix.ok_or("its second input must be a constant")?;
+        let (is_transposed, outputs) = (operator.integer("transB", 0)? != 0, floats.len() / row.width);
+        let expected = if is_transposed { [outputs, row.width] } else { [row.width, outputs] };
+        require!(
+            *shape == expected.map(|length| length as i64) && outputs * row.width == floats.len(),
+            "its weights must be floats in this file, a matrix for {} inputs",
+            row.width
+        );
+        let column = |output| floats.iter().copied().skip(output).step_by(outputs);
+        let weights = if is_transposed { floats.clone() } else { (0..outputs).flat_map(column).collect() };
+        let sums = self.model.push(Step::Dense(row, weights))?;
+        let Some(bias) = operator.inputs.get(2).filter(|name| !name.is_empty()) else { return Ok(sums) };
+        let bias = self.row(bias)?;
+        self.model.push(Step::Binary(sums, bias, f32::add))
+    }
+
+    fn softmax(&mut self, row: Vector) -> Result<Vector, String> {
+        // With the greatest taken off, no power overflows.
+        let greatest = self.model.push(Step::Fold(row, f32::max))?;
+        let powers = self.model.push(Step::Binary(row, greatest, |number, top| libm::expf(number - top)))?;
+        self.shares(powers)
+    }
+
+    /// Each number divided by the sum of their magnitudes.
+    fn shares(&mut self, row: Vector) -> Result<Vector, String> {
+        let magnitudes = self.model.push(Step::Unary(row, f32::abs))?;
+        let sum = self.model.push(Step::Fold(magnitudes, f32::add))?;
+        self.model.push(Step::Binary(row, sum, |number, sum| if sum == 0.0 { number } else { number / sum }))
+    }
+}

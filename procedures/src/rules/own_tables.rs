@@ -1,0 +1,170 @@
+//! How rules reach the server's own tables, and the partitions that a transaction has: one, all, or the
+//! single store of a back-test. Never knows: what the rows mean.
+
+use super::{
+    policy::Policy,
+    stored::{DecisionId, StoredDecision},
+};
+use crate::{
+    abort::Abort,
+    builtin::{
+        self,
+        tables::{TollgateDecisions, TollgateDecisionsRef},
+    },
+    transaction::{MultiTx, Tx},
+};
+use std::{borrow::Cow, ops::Bound, sync::Arc};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    ring::Ring,
+    row::RowRef,
+    store::{Store, key},
+    types::Type,
+    value::Value,
+};
+
+/// The numbers that a catalogue has for the server's own tables.
+#[derive(Clone, Debug)]
+pub(super) struct OwnTables(Arc<[TableId]>);
+
+impl OwnTables {
+    pub(super) fn new(catalog: &Catalog) -> OwnTables {
+        OwnTables(builtin::numbers_in(catalog).into())
+    }
+
+    /// `table`: the `ID` of its generated type.
+    pub(super) fn number(&self, table: TableId) -> TableId {
+        self.0[usize::from(table)]
+    }
+
+    pub(super) fn tx<'a>(&'a self, store: &'a mut Store, now_us: i64) -> Tx<'a> {
+        Tx::new(store, &self.0, now_us, now_us as u64)
+    }
+
+    pub(super) fn decision(
+        &self,
+        store: &Store,
+        id: &DecisionId,
+    ) -> Result<Option<StoredDecision<'static>>, Abort> {
+        let table = self.number(TollgateDecisions::ID);
+        let Some(row) = store.find(table, &IndexKey::of(id).0) else { return Ok(None) };
+        Ok(Some(StoredDecision::read(TollgateDecisionsRef::from(store.row(table, row)).decision())?))
+    }
+}
+
+/// The partitions of a transaction.
+pub(super) struct Partitions<'a, 's> {
+    stores: &'a mut [&'s mut Store],
+    /// `None`: there is one store, and every key that is asked for belongs there.
+    ring: Option<&'a Ring>,
+    tables: &'a OwnTables,
+    pub(super) now_us: i64,
+}
+
+impl<'a, 's> Partitions<'a, 's> {
+    pub(super) fn one(store: &'a mut [&'s mut Store; 1], policy: &'a Policy, now_us: i64) -> Self {
+        Partitions { stores: store, ring: None, tables: &policy.own_tables, now_us }
+    }
+
+    pub(super) fn all(tx: &'a mut MultiTx<'s>, policy: &'a Policy) -> Self {
+        Partitions {
+            now_us: tx.now_us(),
+            ring: Some(tx.ring()),
+            stores: tx.stores(),
+            tables: &policy.own_tables,
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.stores.len()
+    }
+
+    /// Which of them a key belongs to.
+    pub(super) fn place_of(&self, key: &Value) -> usize {
+        self.ring.and_then(|ring| ring.partition_of_value(key)).map_or(0, usize::from)
+    }
+
+    pub(super) fn at(&mut self, place: usize) -> Tx<'_> {
+        self.tables.tx(self.stores[place], self.now_us)
+    }
+
+    pub(super) fn of(&mut self, key: &Value) -> Tx<'_> {
+        self.at(self.place_of(key))
+    }
+
+    pub(super) fn store(&self, place: usize) -> &Store {
+        self.stores[place]
+    }
+
+    pub(super) fn store_mut(&mut self, place: usize) -> &mut Store {
+        self.stores[place]
+    }
+
+    pub(super) fn stores(&self) -> Vec<&Store> {
+        self.stores.iter().map(|store| &**store).collect()
+    }
+
+    /// Does all of some work or, after an error, nothing of it; the transaction goes on.
+    pub(super) fn attempt<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, Abort>,
+    ) -> Result<T, Abort> {
+        let marks: Vec<_> = self.stores.iter().map(|store| store.mark()).collect();
+        let outcome = work(self);
+        if outcome.is_err() {
+            self.stores.iter_mut().zip(marks).for_each(|(store, mark)| store.rollback_to(mark));
+        }
+        outcome
+    }
+}
+
+/// The first columns of an index.
+pub(super) struct IndexKey(Vec<u8>);
+
+impl IndexKey {
+    pub(super) fn of(text: impl AsRef<[u8]>) -> IndexKey {
+        IndexKey(Vec::with_capacity(64)).text(text)
+    }
+
+    pub(super) fn text(mut self, text: impl AsRef<[u8]>) -> IndexKey {
+        key::push_text(Some(text.as_ref()), &mut self.0);
+        self
+    }
+
+    pub(super) fn state(mut self, state: i8) -> IndexKey {
+        key::push_integer(state.into(), Type::TinyInt, &mut self.0);
+        self
+    }
+
+    /// The rows that begin so, and whose next column, a time or a BIGINT, is greater than `after`.
+    pub(super) fn rows(
+        mut self,
+        store: &Store,
+        table: TableId,
+        index: usize,
+        after: i64,
+    ) -> impl Iterator<Item = RowRef<'_>> {
+        let length = self.0.len();
+        key::push_integer(after, Type::BigInt, &mut self.0);
+        store.index_range(table, index, Bound::Excluded(&self.0), Bound::Included(&self.0[..length]))
+    }
+}
+
+/// A key as the server's own tables have it; `None` for NULL.
+pub(super) fn text_of(value: &Value) -> Option<Cow<'_, str>> {
+    match value {
+        Value::Null => None,
+        Value::Varchar(text) => Some(text.into()),
+        other => Some(other.to_string().into()),
+    }
+}
+
+/// As much of a text as their columns take: a decision must not fail because a reason is long.
+pub(super) fn clip(text: &str) -> &str {
+    &text[..text.floor_char_boundary(1024)]
+}
+
+/// The id in a column of theirs.
+pub(super) fn id_of(bytes: &[u8]) -> DecisionId {
+    bytes.try_into().expect("an id has sixteen bytes")
+}

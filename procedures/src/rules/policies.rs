@@ -1,0 +1,97 @@
+//! The policies of all packs, and the server's own procedures that go by them. Those are made anew with each
+//! catalogue, so a call finds the rules that are in force at its position of the log.
+
+use super::{
+    Policy, analysis::erasure, labels, ledgers, links, lists::Matching, reviews, schedules, suppression,
+    timers,
+};
+use crate::{
+    abort::Abort,
+    own_call::{OwnCall, message},
+    procedure::Procedure,
+    transaction::MultiTx,
+};
+use std::sync::Arc;
+use tollgate_schema::nearest::did_you_mean;
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Policies(Arc<[Arc<Policy>]>);
+
+message! {
+    #[derive(serde::Deserialize)]
+    struct PolicyName {
+        pack: String,
+        policy: String,
+    }
+}
+
+impl From<&Policy> for PolicyName {
+    fn from(policy: &Policy) -> PolicyName {
+        PolicyName { pack: policy.pack.clone(), policy: policy.name.clone() }
+    }
+}
+
+impl FromIterator<Arc<Policy>> for Policies {
+    fn from_iter<I: IntoIterator<Item = Arc<Policy>>>(policies: I) -> Policies {
+        Policies(policies.into_iter().collect())
+    }
+}
+
+impl Policies {
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Policy>> {
+        self.0.iter()
+    }
+
+    pub fn of_pack(&self, pack: &str) -> impl Iterator<Item = &Arc<Policy>> {
+        self.iter().filter(move |policy| policy.pack == pack)
+    }
+
+    pub fn get(&self, pack: &str, name: &str) -> Option<&Arc<Policy>> {
+        self.iter().find(|policy| policy.pack == pack && policy.name == name)
+    }
+
+    /// An error says which one may have been meant.
+    pub fn find(&self, PolicyName { pack, policy }: &PolicyName) -> Result<&Arc<Policy>, Abort> {
+        self.get(pack, policy).ok_or_else(|| {
+            let name = format!("{pack}.{policy}");
+            let hint = did_you_mean(&name, self.iter().map(|policy| policy.full_name.as_str()));
+            Abort::user(format!("there is no policy {name}{hint}"))
+        })
+    }
+
+    /// How rules match the entries of a list, those in the shadow too.
+    pub fn matching_of(&self, list: &str) -> Matching {
+        let of_shadows = self.iter().flat_map(|policy| &policy.shadow).flat_map(|shadow| shadow.lists());
+        let mut lists = self.iter().flat_map(|policy| &policy.lists).chain(of_shadows);
+        lists
+            .find(|known| known.name == list && known.matching != Matching::Exact)
+            .map_or(Matching::Exact, |list| list.matching)
+    }
+
+    pub(crate) fn procedures(&self) -> Vec<Procedure> {
+        vec![
+            self.procedure(labels::label),
+            self.procedure(ledgers::statement).read_only(),
+            self.procedure(ledgers::appeals).read_only(),
+            self.procedure(ledgers::give),
+            self.procedure(ledgers::dispute),
+            self.procedure(suppression::suppress),
+            self.procedure(reviews::list).read_only(),
+            self.procedure(reviews::work),
+            self.procedure(timers::fire),
+            self.procedure(schedules::step),
+            self.procedure(schedules::record),
+            self.procedure(links::find).read_only(),
+            Procedure::own_everywhere(erasure::erase).that_frees(),
+        ]
+    }
+
+    fn procedure<C: OwnCall>(
+        &self,
+        code: impl Fn(&Policies, &mut MultiTx<'_>, C) -> Result<C::Answer, Abort> + Send + Sync + 'static,
+    ) -> Procedure {
+        let policies = self.clone();
+        Procedure::own_everywhere(move |tx, call| code(&policies, tx, call))
+    }
+}

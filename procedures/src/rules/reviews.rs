@@ -1,0 +1,215 @@
+//! The queue of decisions that a person has to look at. A review is open, claimed by one reviewer, or closed
+//! with a verdict, which becomes the event's label unless it has one.
+
+use super::{
+    Policies, Policy, PolicyName,
+    answer::iso,
+    decide::Decided,
+    explanation, hex,
+    own_tables::{IndexKey, Partitions, clip, id_of},
+    parse_id,
+    stored::DecisionId,
+};
+use crate::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateReviews, TollgateReviewsRef},
+    own_call::{message, own_call},
+    transaction::{MultiTx, Outcome, Tx},
+};
+use serde_json::{Value as Json, json};
+use std::sync::Arc;
+use tollgate_schema::typed::Access;
+
+/// Reviews of one answer.
+const SHOWN_MAX: usize = 100;
+
+message! {
+    /// Rows keep its number.
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    enum ReviewState {
+        Open,
+        Claimed,
+        Closed,
+    }
+}
+
+pub(super) const STATES: [&str; 3] = ["open", "claimed", "closed"];
+
+own_call! {
+    /// The oldest reviews in a state whose decisions are later than a moment.
+    ReviewsList("@Reviews") -> Json {
+        policy: PolicyName,
+        state: ReviewState,
+        after_us: i64,
+    }
+}
+
+own_call! {
+    /// Claims a review, gives it back or closes it. Answers it, or none if none is open.
+    ReviewWork("@ReviewWork") -> Json {
+        policy: PolicyName,
+        /// Of the event or the decision. `None`: the one that the reviewer has, else the oldest open one.
+        id: Option<String>,
+        state: ReviewState,
+        reviewer: String,
+        verdict: Option<String>,
+        note: Option<String>,
+    }
+}
+
+/// A review, and its partition.
+type Place = (DecisionId, usize);
+
+impl Policy {
+    pub(super) fn queue_review(
+        &self,
+        tx: &mut Tx<'_>,
+        Decided { id, decision }: &Decided<'_>,
+    ) -> Result<(), Abort> {
+        if self.reviews_a_day.is_none() || decision.judgement.outcome != Outcome::Review {
+            return Ok(());
+        }
+        tx.tollgate_reviews().upsert(TollgateReviews {
+            id,
+            policy: &self.full_name,
+            state: ReviewState::Open as i8,
+            at: decision.decided_us,
+            reviewer: None,
+            claimed_at: None,
+            closed_at: None,
+            verdict: None,
+            note: None,
+            expires: self.expiry_us(decision),
+        })?;
+        Ok(())
+    }
+}
+
+struct Queue<'a, 's> {
+    policy: &'a Arc<Policy>,
+    partitions: Partitions<'a, 's>,
+}
+
+impl<'a, 's> Queue<'a, 's> {
+    fn new(policies: &'a Policies, tx: &'a mut MultiTx<'s>, name: &PolicyName) -> Result<Self, Abort> {
+        let policy = policies.find(name)?;
+        if policy.reviews_a_day.is_none() {
+            return Err(Abort::user(format!("{} has no queue: give it a [review]", policy.full_name)));
+        }
+        Ok(Queue { policy, partitions: Partitions::all(tx, policy) })
+    }
+
+    fn oldest(&self, state: ReviewState, after_us: i64, reviewer: Option<&str>, count: usize) -> Vec<Place> {
+        let (table, mut found) = (self.policy.own_tables.number(TollgateReviews::ID), Vec::new());
+        for (partition, store) in self.partitions.stores().into_iter().enumerate() {
+            let rows =
+                IndexKey::of(&self.policy.full_name).state(state as i8).rows(store, table, 0, after_us);
+            let rows = rows
+                .map(TollgateReviewsRef::from)
+                .filter(|row| reviewer.is_none() || row.reviewer() == reviewer);
+            found.extend(rows.take(count).map(|row| (row.at(), (id_of(row.id()), partition))));
+        }
+        found.sort_unstable();
+        // The next page begins after the last one's time, which several partitions may have.
+        let last_us = found.get(count - 1).map_or(i64::MAX, |(at_us, _)| *at_us);
+        found.into_iter().take_while(|(at_us, _)| *at_us <= last_us).map(|(_, place)| place).collect()
+    }
+
+    fn find(&mut self, text: &str) -> Result<Place, Abort> {
+        for id in parse_id(text).into_iter().chain([self.policy.decision_id(text)]) {
+            for partition in 0..self.partitions.count() {
+                let tx = self.partitions.at(partition);
+                if tx
+                    .read()
+                    .tollgate_reviews()
+                    .get(&id)
+                    .is_some_and(|row| row.policy() == self.policy.full_name)
+                {
+                    return Ok((id, partition));
+                }
+            }
+        }
+        Err(Abort::user(format!("{} has no review of {text}", self.policy.full_name)))
+    }
+
+    fn show(&mut self, places: &[Place]) -> Result<Json, Abort> {
+        let mut shown = Vec::new();
+        for (id, partition) in places {
+            let tx = self.partitions.at(*partition);
+            let (read, decision) = (tx.read(), self.policy.own_tables.decision(tx.store(), id)?);
+            let row = read.tollgate_reviews().get(id).expect("it was just found");
+            shown.push(json!({
+                "id": hex(id),
+                "at": iso(row.at()),
+                "state": STATES.get(row.state() as usize),
+                "reviewer": row.reviewer(),
+                "verdict": row.verdict(),
+                "note": row.note(),
+                "decision": decision.map(|decision| explanation::summary(id, &decision, Some(self.policy))),
+            }));
+        }
+        Ok(json!({ "reviews": shown }))
+    }
+
+    fn change(&mut self, (id, partition): Place, call: &ReviewWork) -> Result<(), Abort> {
+        let (now_us, tx) = (self.partitions.now_us, &mut self.partitions.at(partition));
+        let read = tx.read();
+        let row = read.tollgate_reviews().get(&id).expect("it was just found");
+        match row.reviewer() {
+            Some(other) if row.state() == ReviewState::Closed as i8 => {
+                return Err(Abort::user(format!(
+                    "{other} has closed this review as {}",
+                    row.verdict().unwrap_or_default()
+                )));
+            }
+            // Anybody may give a review back: its reviewer may have gone home.
+            Some(other) if other != call.reviewer && call.state != ReviewState::Open => {
+                return Err(Abort::user(format!("{other} has claimed this review: release it first")));
+            }
+            _ => {}
+        }
+        let claimed_at = match call.state {
+            ReviewState::Open => None,
+            ReviewState::Claimed => row.claimed_at().or(Some(now_us)),
+            ReviewState::Closed => row.claimed_at(),
+        };
+        tx.tollgate_reviews().update(&id, |review| {
+            review.set_state(call.state as i8);
+            review.set_reviewer((call.state != ReviewState::Open).then_some(&call.reviewer));
+            review.set_claimed_at(claimed_at);
+            review.set_closed_at((call.state == ReviewState::Closed).then_some(now_us));
+            review.set_verdict(call.verdict.as_deref());
+            review.set_note(call.note.as_deref().map(clip));
+        })?;
+        // A chargeback that has come meanwhile knows better than a reviewer.
+        if let (Some(verdict), Ok(column)) = (&call.verdict, self.policy.label_column(None))
+            && !self.policy.has_label(self.partitions.store(partition), &id, column)?
+        {
+            self.policy.label(&mut self.partitions, &id, column, Some(verdict))?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewsList) -> Result<Json, Abort> {
+    let mut queue = Queue::new(policies, tx, &call.policy)?;
+    queue.show(&queue.oldest(call.state, call.after_us, None, SHOWN_MAX))
+}
+
+pub(super) fn work(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork) -> Result<Json, Abort> {
+    let mut queue = Queue::new(policies, tx, &call.policy)?;
+    if call.verdict.is_some() != (call.state == ReviewState::Closed) {
+        return Err(Abort::user("a review gets a verdict when it is closed, and only then"));
+    }
+    let place = match &call.id {
+        Some(id) => Some(queue.find(id)?),
+        None if call.state != ReviewState::Claimed => return Err(Abort::user("say which review, by its id")),
+        None => {
+            let own = queue.oldest(ReviewState::Claimed, 0, Some(&call.reviewer), 1).pop();
+            own.or_else(|| queue.oldest(ReviewState::Open, 0, None, 1).pop())
+        }
+    };
+    place.into_iter().try_for_each(|place| queue.change(place, &call))?;
+    queue.show(place.as_slice())
+}

@@ -1,0 +1,99 @@
+//! Rules in the *shadow*: another version of a pack, which judges every event beside the one in force. What
+//! it would have done is kept with the decision. It is given no way to write.
+
+use super::{
+    Finding, Policy, compile, facts::StoredFacts, is_attachment, policy::ListUse, stored::ShadowJudgement,
+};
+use tollgate_schema::{
+    catalog::{Catalog, PackDef},
+    store::Store,
+    value::Value,
+};
+
+/// What the names of its files begin with, among those of the pack in force.
+const PREFIX: &str = "@shadow/";
+
+/// A policy that can only be asked.
+#[derive(Debug)]
+pub(super) struct Shadow(Box<Policy>);
+
+impl Shadow {
+    pub(super) fn judge(
+        &self,
+        home: &Store,
+        all: &[&Store],
+        event: &[Value],
+        at_us: i64,
+        now_us: i64,
+    ) -> ShadowJudgement<'_> {
+        let policy = &self.0;
+        let facts = StoredFacts::new(policy, home, all, event, now_us);
+        let (judgement, ..) = policy.evaluate(event, at_us, &facts, policy.muting(home, event, now_us));
+        ShadowJudgement {
+            ruleset: policy.ruleset,
+            outcome: judgement.outcome,
+            action: judgement.action,
+            rules: judgement.rules,
+        }
+    }
+
+    pub(super) fn lists(&self) -> &[ListUse] {
+        &self.0.lists
+    }
+}
+
+/// The pack that is in the shadow of this one.
+pub fn pack_of(pack: &PackDef) -> Option<PackDef> {
+    let files = pack
+        .files
+        .iter()
+        .filter_map(|(name, text)| Some((name.strip_prefix(PREFIX)?.to_string(), text.clone())));
+    let files: Vec<_> = files.filter(|(name, _)| !is_attachment(name)).collect();
+    (!files.is_empty()).then(|| PackDef { name: pack.name.clone(), files })
+}
+
+/// The pack with these files in its shadow; without any, it has none.
+pub fn with(pack: &PackDef, files: &[(String, String)]) -> PackDef {
+    let kept = pack.files.iter().filter(|(name, _)| !name.starts_with(PREFIX)).cloned();
+    let mut files: Vec<_> =
+        files.iter().map(|(name, text)| (format!("{PREFIX}{name}"), text.clone())).chain(kept).collect();
+    files.sort_unstable();
+    PackDef { name: pack.name.clone(), files }
+}
+
+/// Gives the policies of a pack their shadows. What is found on the way.
+pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy]) -> Vec<Finding> {
+    let shadows = match pack_of(pack).map(|shadow| compile(catalog, &shadow)) {
+        None => return Vec::new(),
+        Some(Ok(compiled)) => compiled.policies,
+        Some(Err(found)) => {
+            return found
+                .into_iter()
+                .map(|found| Finding { file: format!("{PREFIX}{}", found.file), ..found })
+                .collect();
+        }
+    };
+    let refusal = |message| vec![Finding::of_file(PREFIX, 1, 1, message)];
+    for shadow in shadows.into_iter().filter(Policy::keeps_decisions) {
+        let Some(policy) =
+            policies.iter_mut().find(|policy| policy.name == shadow.name && policy.keeps_decisions())
+        else {
+            continue;
+        };
+        if (policy.event.table, &policy.event.names) != (shadow.event.table, &shadow.event.names) {
+            return refusal(format!(
+                "{} would get other values than the policy in force does: deploy that change first",
+                shadow.name
+            ));
+        }
+        let mut entities = shadow.entities.iter().enumerate();
+        policy.is_local &= entities.all(|(entity, path)| path.is_home || !shadow.program.asks(entity));
+        policy.shadow = Some(Shadow(Box::new(shadow)));
+    }
+    if policies.iter().all(|policy| policy.shadow.is_none()) {
+        return refusal(
+            "none of its policies is called like one in force that keeps its decisions".to_string(),
+        );
+    }
+    Vec::new()
+}

@@ -1,0 +1,85 @@
+//! Lets one customer past rules until a time, so that the second try after a false alarm passes. A
+//! suppression is an entry in a ledger that each policy has for its first entity.
+
+use super::{
+    Policies, Policy, PolicyName,
+    answer::iso,
+    decide::random_id,
+    ledgers::{self, NewEntry},
+    own_tables::text_of,
+    policy::Rule,
+};
+use crate::{abort::Abort, builtin::tables::TollgateLedgers, own_call::own_call, transaction::MultiTx};
+use serde_json::{Value as Json, json};
+use tollgate_schema::{nearest::did_you_mean, store::Store, value::Value};
+
+own_call! {
+    /// Takes the place of the suppression that the holder had.
+    Suppress("@Suppress") -> Json {
+        policy: PolicyName,
+        holder: String,
+        /// None: all that can be.
+        rules: Vec<String>,
+        lasts_us: i64,
+        reason: Option<String>,
+        author: Option<String>,
+    }
+}
+
+pub(super) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress) -> Result<Json, Abort> {
+    let policy = policies.find(&call.policy)?;
+    let entity = policy.entities.first().filter(|_| !policy.is_asked).ok_or_else(|| {
+        Abort::user(format!(
+            "{} has no entity, or a compiled procedure asks it: let its rules ask a list",
+            policy.full_name
+        ))
+    })?;
+    let rules = || policy.rules.iter().chain(policy.follow_ups.iter().flat_map(|later| &later.rules.rules));
+    for name in &call.rules {
+        let Some(rule) = rules().find(|rule| rule.name == *name) else {
+            let hint = did_you_mean(name, rules().map(|rule| rule.name.as_str()));
+            return Err(Abort::user(format!("{} has no rule {name}{hint}", policy.full_name)));
+        };
+        if !policy.may_mute(rule) {
+            return Err(Abort::user(format!(
+                "{name} can't be suppressed: it is final, or in the customer's favour"
+            )));
+        }
+    }
+    let key = entity.key(&call.holder)?;
+    let (holder, tx, ledger) = (&key.to_string(), &mut tx.partition_of(key), policy.suppressions());
+    let (lasts_us, reason, author) = (call.lasts_us, call.reason.as_deref(), call.author.as_deref());
+    ledgers::revoke_all(tx, &ledger, holder, reason, author)?;
+    let named = rules().filter(|rule| call.rules.contains(&rule.name)).map(|rule| Some(rule.name.as_str()));
+    for rule in named.chain(call.rules.is_empty().then_some(None)) {
+        NewEntry { id: random_id(tx), holder, lasts_us, rule, reason, author, ..NewEntry::default() }
+            .write(tx, &ledger)?;
+    }
+    Ok(json!({ "holder": holder, "rules": call.rules, "until": iso(tx.now_us() + lasts_us) }))
+}
+
+impl Policy {
+    /// The name of its ledger of suppressions.
+    pub(super) fn suppressions(&self) -> String {
+        [&self.full_name, " suppressions"].concat()
+    }
+
+    /// Says of a rule that hits whether it is demoted, or suppressed for whom the event is about. The ledger
+    /// is read at the first hit: most events have none.
+    pub(super) fn muting(&self, home: &Store, event: &[Value], now_us: i64) -> impl FnMut(&Rule) -> bool {
+        let table = self.own_tables.number(TollgateLedgers::ID);
+        let read = move || {
+            if home.count(table) == 0 {
+                return Vec::new();
+            }
+            let holder = text_of(&event[self.home()]).unwrap_or_default();
+            let entries = ledgers::entries(home, table, &self.suppressions(), &holder, now_us);
+            entries.filter(|entry| ledgers::counts(entry, now_us)).collect()
+        };
+        let mut entries = None;
+        move |rule| {
+            let mut suppressed = entries.get_or_insert_with(read).iter().map(|entry| entry.rule_name());
+            rule.is_demoted() || suppressed.any(|name| name.is_none_or(|name| name == rule.name))
+        }
+    }
+}

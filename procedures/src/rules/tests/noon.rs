@@ -1,0 +1,395 @@
+//! Rules that change and remember, on the pack `wallet`: random histories are judged again and counted by
+//! hand.
+
+use super::pack;
+use crate::{
+    Abort, Registry,
+    rules::{
+        self, PolicyName,
+        analysis::{Past, Progress, backtest::Backtest, erasure, report},
+        labels::{EventLabel, Label},
+        ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
+        links::LinksFind,
+        lists::{ListChange, ListEntry},
+        reviews::{ReviewState, ReviewWork},
+        shadow,
+        suppression::Suppress,
+        timers::TimersFire,
+    },
+    schema_change::SchemaChange,
+    testing::Database,
+};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+use serde_json::{Value as Json, json};
+use tollgate_schema::{catalog::PackDef, value::Value};
+
+const MINUTE_US: i64 = 60_000_000;
+const DAY_US: i64 = 1440 * MINUTE_US;
+
+struct Nobody;
+
+impl Progress for Nobody {
+    fn begin(&mut self, _: &'static str, _: Option<u64>) {}
+
+    fn step(&mut self) -> Result<(), Abort> {
+        Ok(())
+    }
+}
+
+fn wallet_with(changes: &[(&str, &str)]) -> PackDef {
+    let mut pack = pack("wallet");
+    pack.files.retain(|(name, _)| !name.ends_with(rules::TEST_SUFFIX));
+    for (from, to) in changes {
+        assert!(pack.files.iter().any(|(_, text)| text.contains(from)), "{from}");
+        pack.files.iter_mut().for_each(|(_, text)| *text = text.replace(from, to));
+    }
+    pack
+}
+
+fn spends() -> PolicyName {
+    PolicyName { pack: "wallet".to_string(), policy: "spends".to_string() }
+}
+
+fn heat(holder: &str) -> Holding {
+    Holding { pack: "wallet".to_string(), ledger: "heat".to_string(), holder: holder.to_string() }
+}
+
+struct World(Database);
+
+impl World {
+    fn new(pack: &PackDef) -> World {
+        let mut world = World(Database::new(Registry::new()));
+        world.deploy(pack);
+        world
+    }
+
+    fn deploy(&mut self, pack: &PackDef) {
+        self.0.change(SchemaChange::by_pack(self.0.registry(), pack, self.0.now_us).unwrap().0);
+    }
+
+    fn spend(&mut self, wallet: &str, id: &str, cents: i64, device: &str) -> String {
+        self.0.now_us += MINUTE_US;
+        self.0.call("Spend", (wallet, id, cents, Value::Null, device)).unwrap().get("action")
+    }
+
+    fn label(&mut self, column: &str, id: String, label: &str) {
+        let labels = vec![EventLabel { id, label: Some(label.to_string()) }];
+        self.0.call_own(&Label { policy: spends(), column: Some(column.to_string()), labels }).unwrap();
+    }
+
+    fn dispute(&mut self, holder: &str, state: EntryState) -> Result<Json, Abort> {
+        self.0.call_own(&LedgerDispute {
+            holding: heat(holder),
+            entry: None,
+            state,
+            reason: None,
+            author: None,
+        })
+    }
+
+    fn suppress(&mut self, holder: &str, rules: &[&str]) -> Result<Json, Abort> {
+        let (holder, rules) = (holder.to_string(), rules.iter().map(|rule| rule.to_string()).collect());
+        self.0.call_own(&Suppress {
+            policy: spends(),
+            holder,
+            rules,
+            lasts_us: 90 * MINUTE_US,
+            reason: None,
+            author: None,
+        })
+    }
+
+    /// Events, and all that people do. Timers and pardons depend on what was decided, so they come only where
+    /// two worlds need not go the same way.
+    fn live(&mut self, seed: u64, steps: std::ops::Range<u32>, reacts: bool) {
+        let random = &mut StdRng::seed_from_u64(seed);
+        for step in steps {
+            self.0.now_us += [1_000, MINUTE_US / 10, MINUTE_US, 120 * MINUTE_US][random.random_range(0..4)];
+            let (now_us, earlier) =
+                (self.0.now_us, random.random_range(step.saturating_sub(30)..=step).to_string());
+            let [wallet, payee, device] =
+                ["w", "w", "d"].map(|kind| format!("{kind}{}", random.random_range(0..8)));
+            match random.random_range(0..30) {
+                0 => self.label("challenge", earlier, "failed"),
+                1 | 2 if reacts => self.label("label", earlier, "fraud"),
+                3 => _ = self.0.call("WALLETS.upsert", (wallet, random.random_range(0..3_i8))).unwrap(),
+                4 => _ = self.0.call("WALLETS.delete", (wallet,)).unwrap(),
+                5 => _ = self.suppress(&wallet, &[]).unwrap(),
+                6 | 7 => {
+                    let entry = ListEntry {
+                        entry: payee,
+                        until_us: Some(now_us + DAY_US),
+                        reason: None,
+                        author: None,
+                        at_us: 0,
+                    };
+                    self.0
+                        .call_own(&ListChange {
+                            list: "sanctioned_payees".to_string(),
+                            put: vec![entry],
+                            remove: vec![wallet],
+                        })
+                        .unwrap();
+                }
+                8 | 9 if reacts => _ = self.dispute(&wallet, EntryState::Revoked),
+                10 if reacts => {
+                    _ = self.0.call_own(&LedgerGive {
+                        holding: heat(&wallet),
+                        points: 5,
+                        lasts_us: Some(DAY_US),
+                        reason: None,
+                        author: None,
+                    })
+                }
+                11..14 if reacts => assert_eq!(self.0.call_own(&TimersFire {}).unwrap().failures, [""; 0]),
+                _ => {
+                    let at = Value::Timestamp(now_us - random.random_range(0..3) * MINUTE_US);
+                    self.0
+                        .call(
+                            "Spend",
+                            (wallet, step.to_string(), random.random_range(0..70_000), payee, device, at),
+                        )
+                        .unwrap();
+                }
+            }
+        }
+    }
+
+    fn backtest(&self, candidate: Option<&PackDef>, since_us: i64) -> Json {
+        let change = candidate.map(|pack| SchemaChange::by_pack(self.0.registry(), pack, 0).unwrap().0);
+        let (in_force, candidate) = (self.0.registry().policies(), change.as_ref().map(SchemaChange::after));
+        let backtest = Backtest { pack: "wallet", in_force, candidate, period: since_us..i64::MAX };
+        backtest.run(&Past::new(&self.0.freeze()), &mut Nobody).unwrap()["policies"][0].take()
+    }
+
+    fn report(&self) -> Json {
+        let (views, policies) = (self.0.freeze(), self.0.registry().policies());
+        report::run(&Past::new(&views), policies, "wallet", &(0..i64::MAX), &mut Nobody).unwrap()["policies"]
+            [0]
+        .take()
+    }
+}
+
+#[test]
+fn the_past_is_judged_again_as_it_was() {
+    let versions = [
+        wallet_with(&[]),
+        wallet_with(&[("50000", "30000"), ("after = \"0s\"\n", ""), ("size() >= 3", "size() >= 1")]),
+    ];
+    for seed in 0..4 {
+        let mut world = World::new(&versions[0]);
+        let began_us = world.0.now_us;
+        // Rows that were loaded are history, too.
+        for id in ["a", "b"] {
+            let none = || Value::Null;
+            world
+                .0
+                .call(
+                    "SPENDS.insert",
+                    (
+                        "w1",
+                        id,
+                        1,
+                        none(),
+                        "d1",
+                        Value::Timestamp(began_us - 9 * MINUTE_US),
+                        none(),
+                        "BLOCK",
+                        none(),
+                        "failed",
+                    ),
+                )
+                .unwrap();
+        }
+        for part in 0..4 {
+            world.deploy(&versions[part as usize % 2]);
+            world.live(seed * 4 + u64::from(part), part * 200..(part + 1) * 200, true);
+        }
+        for since_us in [0, began_us.midpoint(world.0.now_us)] {
+            let result = world.backtest(None, since_us);
+            assert!(result["before"]["decisions"].as_u64() > Some(150), "{result}");
+            assert_eq!(result["differing"], 0, "seed {seed}: {result}");
+        }
+        assert_ne!(world.backtest(Some(&versions[0]), 0)["differing"], 0);
+    }
+}
+
+#[test]
+fn a_back_test_says_what_a_world_with_those_rules_has_decided() {
+    let candidate = wallet_with(&[("50000", "20000"), ("heat = 70", "heat = 5"), ("\"1m\"", "\"5h\"")]);
+    for seed in 0..3 {
+        let [mut old, mut new] = [&wallet_with(&[]), &candidate].map(World::new);
+        old.live(seed, 0..500, false);
+        new.live(seed, 0..500, false);
+        let result = old.backtest(Some(&candidate), 0);
+        assert_eq!(result["after"], new.report()["all"]);
+        let [before, after] = [old, new].map(|world| world.0.table("spends").column::<String>("action"));
+        let changed = before.iter().zip(&after).filter(|(before, after)| before != after).count();
+        let told: u64 = result["changes"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|change| change["decisions"].as_u64().unwrap())
+            .sum();
+        assert!(changed > 20 && told == changed as u64, "{changed} {told}");
+    }
+}
+
+#[test]
+fn a_shadow_changes_nothing_and_a_report_is_a_count() {
+    let (pack, strict) = (wallet_with(&[]), wallet_with(&[("50000", "100")]));
+    let [mut plain, mut shadowed] = [&pack, &shadow::with(&pack, &strict.files)].map(World::new);
+    plain.live(1, 0..600, true);
+    shadowed.live(1, 0..600, true);
+    for table in ["spends", "wallet_alerts", "tollgate_ledgers", "tollgate_lists", "tollgate_reviews"] {
+        assert_eq!(plain.0.table(table), shadowed.0.table(table));
+    }
+    let (report, rows) = (shadowed.report(), shadowed.0.table("spends").rows);
+    let frauds = || rows.iter().filter(|row| row[8] == Value::from("fraud"));
+    let caught: Vec<i64> =
+        frauds().filter(|row| row[7] != Value::from("PASS")).filter_map(|row| row[2].as_integer()).collect();
+    let declined = &report["all"]["declined"];
+    assert!(!caught.is_empty() && caught.len() < frauds().count());
+    assert_eq!(declined["frauds_missed"], frauds().count() - caught.len());
+    assert_eq!(declined["fraud_money"], caught.iter().sum::<i64>());
+    assert!(report["shadows"][0]["after"]["declined"]["hits"].as_u64() > declined["hits"].as_u64());
+}
+
+#[test]
+fn a_penalty_counts_once_is_capped_decays_and_can_be_appealed() {
+    let mut world = World::new(&wallet_with(&[]));
+    let balance = |world: &mut World| {
+        world.0.call_own(&LedgerStatement { holding: heat("w") }).unwrap()["balance"].take()
+    };
+    for (id, expected) in [("1", 0), ("2", 0), ("3", 70), ("3", 70), ("4", 100)] {
+        assert_eq!(world.spend("w", id, 90_000, "d"), "BLOCK");
+        assert_eq!(balance(&mut world), expected);
+    }
+    world.0.now_us += 7 * DAY_US / 2;
+    assert!(world.dispute("w", EntryState::Upheld).is_err(), "nobody has appealed");
+    assert_eq!(world.dispute("w", EntryState::Appealed).unwrap()["balance"], 50);
+    let appeals = LedgerAppeals { pack: "wallet".to_string(), ledger: "heat".to_string() };
+    assert_eq!(world.0.call_own(&appeals).unwrap()["entries"][1]["reason"], "Three blocks in a day");
+    assert_eq!(world.dispute("w", EntryState::Revoked).unwrap()["balance"], 0);
+    assert_eq!(world.0.call_own(&appeals).unwrap()["entries"], json!([]));
+    assert_eq!(world.spend("w", "5", 20_000, "d"), "PASS");
+}
+
+#[test]
+fn a_suppression_is_for_one_customer_for_a_while_and_not_for_what_is_final() {
+    let mut world = World::new(&wallet_with(&[]));
+    assert!(world.suppress("w", &["forbidden"]).is_err() && world.suppress("w", &["over_limt"]).is_err());
+    world.suppress("w", &["burst"]).unwrap();
+    assert_eq!(world.spend("w", "0", 90_000, "d"), "BLOCK");
+    world.suppress("w", &["over_limit"]).unwrap();
+    assert_eq!([world.spend("w", "1", 90_000, "d"), world.spend("x", "2", 90_000, "d")], ["PASS", "BLOCK"]);
+    world.0.now_us += 90 * MINUTE_US;
+    assert_eq!(world.spend("w", "3", 90_000, "d"), "BLOCK");
+    world.suppress("w", &[]).unwrap();
+    world.0.call("WALLETS.upsert", ("w", 0)).unwrap();
+    assert_eq!(world.spend("w", "4", 1, "d"), "BLOCK");
+}
+
+#[test]
+fn a_review_has_one_reviewer_and_its_verdict_is_a_label() {
+    let mut world = World::new(&wallet_with(&[]));
+    world.0.put_on_list("crowded_devices", &["d".to_string()]).unwrap();
+    assert_eq!(["1", "2"].map(|id| world.spend(id, id, 1, "d")), ["REVIEW"; 2]);
+    world.label("label", "2".to_string(), "chargeback");
+    let mut work = |reviewer: &str, id: Option<&str>| {
+        let state = if id.is_some() { ReviewState::Closed } else { ReviewState::Claimed };
+        let (id, verdict, reviewer) =
+            (id.map(str::to_string), id.map(|_| "genuine".to_string()), reviewer.to_string());
+        let answer =
+            world.0.call_own(&ReviewWork { policy: spends(), id, state, reviewer, verdict, note: None });
+        answer.map_or(json!("refused"), |answer| answer["reviews"][0]["decision"]["event"].clone())
+    };
+    assert_eq!(json!(["ann", "ann", "bob", "eve"].map(|who| work(who, None))), json!(["1", "1", "2", null]));
+    let closings = [("bob", "1"), ("ann", "1"), ("ann", "1"), ("bob", "2")];
+    assert_eq!(closings.map(|(who, id)| work(who, Some(id))), ["refused", "1", "refused", "2"]);
+    assert_eq!(world.0.table("spends").column::<String>("label"), ["genuine", "chargeback"]);
+    let report = world.report();
+    assert_eq!([0, 1].map(|who| report["reviews"]["reviewers"][who]["overturned"].clone()), [0, 1]);
+    assert_eq!(report["idle_rules"], json!(["over_limit", "burst"]));
+}
+
+#[test]
+fn links_are_followed_to_a_depth_of_two() {
+    let mut world = World::new(&wallet_with(&[]));
+    for pair in ["a1", "b1", "b2", "c2", "c3", "d3", "e4"] {
+        world.spend(&pair[..1], pair, 1, &pair[1..]);
+    }
+    let [entity, key, via] = ["wallet", "a", "device"].map(str::to_string);
+    let links = json!([{ "key": "b", "shares": "1", "with": "a", "depth": 1 }, { "key": "c", "shares": "2", "with": "b", "depth": 2 }]);
+    assert_eq!(
+        world.0.call_own(&LinksFind { policy: spends(), entity, key, via, depth: 2 }),
+        Ok(json!({ "links": links, "complete": true }))
+    );
+}
+
+#[test]
+fn an_erasure_leaves_the_key_in_no_table_and_others_as_they_were() {
+    let pack = wallet_with(&[]);
+    let mut world = World::new(&pack);
+    world.live(1, 0..100, true);
+    let tables = |world: &World| -> Vec<_> {
+        world
+            .0
+            .catalog()
+            .tables
+            .iter()
+            .filter(|table| !table.is_stream())
+            .map(|table| world.0.table(&table.name))
+            .collect()
+    };
+    let before = tables(&world);
+    world.0.call("WALLETS.upsert", ("jane", 2)).unwrap();
+    for (id, cents) in [("a", 90_000), ("b", 90_000), ("c", 90_000), ("d", 1)] {
+        world.spend("jane", id, cents, "d");
+        world.label("challenge", id.to_string(), "failed");
+    }
+    world.suppress("jane", &[]).unwrap();
+    let views = world.0.freeze();
+    let found = erasure::search(
+        &Past::new(&views),
+        world.0.registry().policies(),
+        &pack,
+        ("wallet", "jane"),
+        &mut Nobody,
+    )
+    .unwrap();
+    assert_eq!(found.in_tables.len(), 7, "{:?}", found.in_tables);
+    world.0.call_own(&erasure::Erase { fingerprint: found.fingerprint, traces: found.rows }).unwrap();
+    assert!(tables(&world) == before);
+}
+
+#[test]
+fn a_night_begins_at_its_hour_in_its_zone() {
+    let world = World::new(&wallet_with(&[]));
+    let schedule = world.0.registry().policies().get("wallet", "nightly").unwrap().schedule.as_ref().unwrap();
+    for night in ["2026-01-10 02:00:00", "2026-07-10 01:00:00"] {
+        let night_us = tollgate_schema::value::timestamp::parse_moment(night).unwrap();
+        assert_eq!(schedule.period_us(night_us) - schedule.period_us(night_us - 1), DAY_US);
+    }
+}
+
+#[test]
+fn what_could_not_work_is_refused() {
+    let mistakes = [
+        ("heat = 70", "haet = 70", "did you mean heat"),
+        ("heat = 70", "heat = 0", "from 1 to"),
+        ("heat = 70", "watched = 1", "has no points"),
+        (", counterpart = \"payee_id\"", "", "who pays himself"),
+        ("\"10m\"", "\"soon\"", "no length of time"),
+        ("\"10m\"", "\"10m\"\npoints = 5", "decides nothing"),
+        ("\"wallet.tier\" = 0", "\"wallet.tier\" = 300", "wallet.tier"),
+        ("\"wallet.tier\"", "\"wallet.wallet_id\"", "can't be set"),
+        ("03:00", "25:00", "no time of day"),
+        ("wallet_alerts PARTITION ON COLUMN wallet_id", "wallet_alerts", "needs PARTITION"),
+        ("match = \"network\"", "match = \"network\", first = [\"10.0.0.0/33\"]", "no network"),
+    ];
+    for (from, to, expected) in mistakes {
+        let found = rules::check(&Registry::new(), &wallet_with(&[(from, to)])).err().unwrap_or_default();
+        assert!(found.iter().any(|finding| finding.message.contains(expected)), "{to}: {found:?}");
+    }
+}

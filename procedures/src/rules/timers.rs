@@ -1,0 +1,94 @@
+//! Rules that run some time `after` a decision. The decision writes a *timer*, and one transaction deletes it
+//! and writes what its rules find: so no kill loses a finding or tells it twice. Never knows: who calls, or
+//! how often.
+
+use super::{
+    Policies, Policy, hex,
+    own_tables::{OwnTables, Partitions, id_of},
+    stored::DecisionId,
+};
+use crate::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateTimers, TollgateTimersRef},
+    own_call::{message, own_call},
+    transaction::{MultiTx, Tx},
+};
+use std::ops::Bound;
+use tollgate_schema::value::Value;
+
+/// Timers of one transaction. All partitions wait for it.
+const TIMERS_MAX: usize = 128;
+
+/// The rules of a policy that have the same delay.
+#[derive(Debug)]
+pub(super) struct FollowUp {
+    pub(super) delay_us: i64,
+    pub(super) rules: Policy,
+}
+
+own_call! {
+    /// Fires the oldest timers that are due.
+    TimersFire("@TimersFire") -> TimerReport {}
+}
+
+message! {
+    struct TimerReport {
+        /// When the next one is due, or was.
+        next_us: Option<i64>,
+        /// Findings that could not be written. Their timers are gone, or they would hold up all others.
+        failures: Vec<String>,
+    }
+}
+
+impl Policy {
+    pub fn has_follow_ups(&self) -> bool {
+        !self.follow_ups.is_empty()
+    }
+
+    pub(super) fn set_timers(&self, tx: &mut Tx<'_>, id: &DecisionId) -> Result<(), Abort> {
+        for &FollowUp { delay_us, .. } in &self.follow_ups {
+            let due = tx.now_us() + delay_us;
+            tx.tollgate_timers().upsert(TollgateTimers { id, delay_us, due })?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn fire(policies: &Policies, tx: &mut MultiTx<'_>, _: TimersFire) -> Result<TimerReport, Abort> {
+    let known = policies.iter().next().map(|policy| policy.own_tables.clone());
+    let (tables, now_us) = (known.unwrap_or_else(|| OwnTables::new(tx.stores()[0].catalog())), tx.now_us());
+    let mut timers = Vec::new();
+    for (partition, store) in tx.stores().iter().enumerate() {
+        let oldest =
+            store.index_range(tables.number(TollgateTimers::ID), 0, Bound::Unbounded, Bound::Unbounded);
+        for timer in oldest.take(TIMERS_MAX + 1).map(TollgateTimersRef::from) {
+            timers.push((timer.due(), partition, id_of(timer.id()), timer.delay_us()));
+            if timer.due() > now_us {
+                break;
+            }
+        }
+    }
+    timers.sort_unstable();
+    let due = timers.partition_point(|(due_us, ..)| *due_us <= now_us).min(TIMERS_MAX);
+    let mut report =
+        TimerReport { next_us: timers.get(due).map(|(due_us, ..)| *due_us), failures: Vec::new() };
+    for &(_, partition, id, delay_us) in &timers[..due] {
+        tx.partition(partition).tollgate_timers().delete(&id, delay_us)?;
+        // The event may have been erased since, or the rules taken out.
+        let Some(decision) = tables.decision(tx.stores()[partition], &id)? else { continue };
+        let mut follow_ups =
+            policies.get(&decision.pack, &decision.policy).into_iter().flat_map(|policy| &policy.follow_ups);
+        let Some(FollowUp { rules, .. }) = follow_ups.find(|known| known.delay_us == delay_us) else {
+            continue;
+        };
+        let (mut values, judgement) = (decision.event_for(&rules.event), &decision.judgement);
+        values.push(Value::from(&*judgement.action));
+        let at_us = decision.at_us.saturating_add(delay_us);
+        let done = Partitions::all(tx, rules)
+            .attempt(|partitions| rules.judge_unasked(partitions, id, values, at_us, judgement.outcome));
+        report.failures.extend(
+            done.err().map(|error| format!("{} after decision {}: {error}", rules.full_name, hex(&id))),
+        );
+    }
+    Ok(report)
+}

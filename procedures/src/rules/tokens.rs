@@ -1,0 +1,172 @@
+//! Keyed tokens, which stand for card numbers and phones. A front end exchanges a number for its token before
+//! the call is given a partition, so nothing behind it sees the number; and the procedure takes only tokens,
+//! so a way in that forgot the exchange stores nothing.
+//!
+//! Never knows: where the key comes from.
+
+use super::{Policy, hex, policy::EventTable};
+use crate::{
+    Registry,
+    parameter::{ParameterError, is_null},
+};
+use hmac::{Hmac, Mac};
+use regex::{Captures, Regex};
+use sha2::Sha256;
+use std::sync::LazyLock;
+use tollgate_schema::{
+    codec::{ParamReader, ParamWriter, RawParam},
+    value::Value,
+};
+
+const PREFIX: &str = "tok_";
+
+/// The length of every token: the prefix, and 128 bits in hexadecimal.
+pub(super) const TOKEN_BYTES: usize = PREFIX.len() + 32;
+
+/// There are few card numbers, so a token is only as hard to reverse as its key is to guess.
+const KEY_BYTES_MIN: usize = 32;
+
+/// Why a value has no token. It never repeats the value.
+pub const NO_NUMBER: &str = "must be a text of 1 to 36 letters, digits, blanks and + - . / ( ), or its token";
+
+/// What a server without a key says to whatever needs one.
+pub const NO_KEY: &str =
+    "the server has no key for tokens: name its file as token_key_file in the configuration";
+
+/// The secret that tokens are made with. It has no `Debug`, so that no log can show it.
+pub struct TokenKey(Hmac<Sha256>);
+
+impl TokenKey {
+    /// Blanks and line ends around the secret are not part of it, because editors add them.
+    pub fn new(secret: &[u8]) -> Result<TokenKey, String> {
+        let secret = secret.trim_ascii();
+        if secret.len() < KEY_BYTES_MIN {
+            return Err(format!(
+                "a key has at least {KEY_BYTES_MIN} bytes; `openssl rand -hex 32` makes one"
+            ));
+        }
+        Ok(TokenKey(Hmac::new_from_slice(secret).expect("HMAC takes keys of any length")))
+    }
+
+    /// The key of a pack's test cases, which run without a server.
+    pub(super) fn of_cases() -> TokenKey {
+        TokenKey::new(&[0; KEY_BYTES_MIN]).expect("it is long enough")
+    }
+
+    /// The token of a number, however its digits are grouped. A token is its own token. `None`: see
+    /// [`NO_NUMBER`].
+    pub fn token(&self, number: &str) -> Option<String> {
+        if is_token(number) {
+            return Some(number.to_string());
+        }
+        if number.len() > TOKEN_BYTES {
+            return None;
+        }
+        let plain = number.replace([' ', '+', '-', '.', '/', '(', ')'], "").to_ascii_uppercase();
+        let is_number = !plain.is_empty() && plain.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        is_number.then(|| format!("{PREFIX}{}", self.digest(&plain)))
+    }
+
+    /// Tells two keys apart, and says nothing else of them.
+    pub fn fingerprint(&self) -> String {
+        self.digest("")
+    }
+
+    fn digest(&self, text: &str) -> String {
+        let hash: [u8; 32] = self.0.clone().chain_update(text).finalize().into_bytes().into();
+        hex(hash.first_chunk().expect("16 of 32 bytes"))
+    }
+}
+
+pub(super) fn is_token(text: &str) -> bool {
+    let is_hex = |digits: &str| digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    text.len() == TOKEN_BYTES && text.strip_prefix(PREFIX).is_some_and(is_hex)
+}
+
+impl Policy {
+    /// Whether columns of its events are kept as tokens.
+    pub fn has_tokens(&self) -> bool {
+        !self.event.tokens.is_empty()
+    }
+
+    /// The parameter set with tokens in the place of numbers.
+    pub fn tokenize(&self, key: Option<&TokenKey>, parameters: &[u8]) -> Result<Vec<u8>, ParameterError> {
+        let (mut reader, declared) = (ParamReader::new(parameters)?, &self.event.parameters);
+        if reader.total() > declared.len() {
+            return Err(ParameterError::count(&self.procedure, declared.len(), reader.total()));
+        }
+        let mut out = Vec::with_capacity(parameters.len() + TOKEN_BYTES * self.event.tokens.len());
+        let mut writer = ParamWriter::new(&mut out);
+        for (position, parameter) in declared.iter().enumerate() {
+            let Some(raw) = reader.next_param()? else { break };
+            let refused = |reason: &str| ParameterError::value(&parameter.name, position, reason.to_string());
+            if is_null(&raw, parameter.column_type) {
+                writer.put_null();
+            } else if self.event.tokens.contains(&position) {
+                let key = key.ok_or_else(|| refused(NO_KEY))?;
+                let token = if let RawParam::Varchar(number) = raw { key.token(number) } else { None };
+                writer.put_str(&token.ok_or_else(|| refused(NO_NUMBER))?);
+            } else {
+                // The procedure would repeat what does not fit, which may be a number in the wrong place.
+                let value = crate::parameter::value_of(&raw, parameter.column_type);
+                writer.put_value(&value.map_err(|reason| refused(&mask(&reason)))?);
+            }
+        }
+        reader.finish()?;
+        writer.finish();
+        Ok(out)
+    }
+
+    /// Why a message was refused, as it may be told and kept.
+    pub fn masked(&self, reason: String) -> String {
+        if self.has_tokens() { mask(&reason) } else { reason }
+    }
+}
+
+impl EventTable {
+    /// Refuses a number where its token belongs.
+    pub(super) fn check_tokens(&self, values: &[Value]) -> Result<(), ParameterError> {
+        let is_clear =
+            |position: &&usize| matches!(&values[**position], Value::Varchar(text) if !is_token(text));
+        let Some(&position) = self.tokens.iter().find(is_clear) else { return Ok(()) };
+        let reason = "is kept as a token, and came without being made one: send the event again";
+        Err(ParameterError::value(&self.names[position], position, reason.to_string()))
+    }
+}
+
+/// Hides six digits and more in a row, however they are grouped. Parsers quote what they stumble over, before
+/// anybody knows which column it is.
+fn mask(reason: &str) -> String {
+    static NUMBER: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"[0-9]([ +./()-]*[0-9]){5,}").expect("it is a pattern"));
+    NUMBER.replace_all(reason, "******").into_owned()
+}
+
+/// A file of test cases with the tokens that `token(4111111111111111)` stands for.
+pub(super) fn expand(cases: &str) -> String {
+    let (call, key) = (Regex::new(r"\btoken\(([^()]*)\)").expect("it is a pattern"), TokenKey::of_cases());
+    let token = |call: &Captures<'_>| key.token(&call[1]).unwrap_or_else(|| call[0].to_string());
+    call.replace_all(cases, token).into_owned()
+}
+
+/// Why a server must not run these policies: it has no key, or one of them would store in clear what another
+/// keeps as a token.
+pub fn check(registry: &Registry, key: Option<&TokenKey>) -> Result<(), String> {
+    let policies = || registry.named().filter_map(|registered| registered.procedure.policy.as_deref());
+    for policy in policies() {
+        for column in policy.event.tokens.iter().map(|position| &policy.event.names[*position]) {
+            let claim = format!("policy {} of pack {} keeps {column} as a token", policy.name, policy.pack);
+            if key.is_none() {
+                return Err(format!("{claim}, and {NO_KEY}"));
+            }
+            let is_clear = |Policy { event, .. }: &&Policy| {
+                let position = event.names.iter().position(|name| name == column);
+                event.table == policy.event.table && position.is_some_and(|at| !event.tokens.contains(&at))
+            };
+            if let Some(Policy { name, .. }) = policies().find(is_clear) {
+                return Err(format!("{claim}, and policy {name} would not: add it to its [event] tokens"));
+            }
+        }
+    }
+    Ok(())
+}

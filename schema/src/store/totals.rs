@@ -1,0 +1,196 @@
+//! Which keys of a table have running totals, and of what. Readers make them and every change of a row
+//! corrects them. They are neither logged nor in snapshots, and to lose them costs time only. Never knows:
+//! what is summed up.
+
+use std::{
+    fmt::Debug,
+    sync::{Arc, Mutex, MutexGuard, OnceLock},
+};
+
+use rustc_hash::FxHashMap;
+
+use super::{
+    history::TimeColumn,
+    key::{self, KeyColumn},
+    key_totals::KeyTotals,
+    timeline::LocalTimeline,
+};
+use crate::row::RowRef;
+
+/// Totals are dropped when they take so many bytes for each row that they cover.
+const ROW_BYTES_MAX: usize = 8;
+/// A table has totals of so many measures. One more replaces the one that was idle longest.
+const MEASURES_MAX: usize = 32;
+/// A measure is dropped when nobody asked for it during so many changes, and one more for each of its bytes:
+/// by then its upkeep has cost about as much as to count anew.
+const IDLE_CHANGES: usize = 4096;
+
+/// What a row adds to totals: a pure function of the row.
+pub trait Summands: Debug + Send + Sync {
+    /// Adds to each total, wrapping around.
+    fn add(&self, row: RowRef<'_>, totals: &mut [i128]);
+}
+
+/// Some totals that are always asked for together, at several times: the edges of windows.
+#[derive(Clone, Debug)]
+pub struct Measure {
+    /// Measures with the same signature are equal, and share what the store keeps.
+    pub signature: u128,
+    /// How many totals there are.
+    pub width: usize,
+    pub edges: usize,
+    pub summands: Arc<dyn Summands>,
+}
+
+impl Measure {
+    /// With so many rows a key's totals are kept. The margin is for checkpoints, and for rows that expire.
+    #[inline]
+    pub(super) fn rows_min(&self, key_bytes: usize) -> usize {
+        (slot_bytes(key_bytes) + KeyTotals::bytes_min(self)) / (ROW_BYTES_MAX - 2)
+    }
+}
+
+/// What a key takes in a hash table that is half full.
+fn slot_bytes(key_bytes: usize) -> usize {
+    2 * size_of::<(Box<[u8]>, Box<KeyTotals>)>() + key_bytes
+}
+
+/// Where rows have their key and their time. Unlike the number of an index, this lasts as long as the rows.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct TimelineColumns {
+    pub(super) key: KeyColumn,
+    pub(super) time: TimeColumn,
+}
+
+/// Readers only borrow the store, hence the lock; nobody waits for it, as a partition has one thread.
+#[derive(Debug, Default)]
+pub(crate) struct TableTotals(OnceLock<Mutex<Vec<MeasureTotals>>>);
+
+#[derive(Debug)]
+struct MeasureTotals {
+    measure: Measure,
+    columns: TimelineColumns,
+    keys: FxHashMap<Box<[u8]>, Box<KeyTotals>>,
+    bytes: usize,
+    /// Changes of the table since anybody asked.
+    idle_changes: usize,
+}
+
+impl TableTotals {
+    #[inline]
+    pub(super) fn is_used(&self) -> bool {
+        self.0.get().is_some()
+    }
+
+    pub(super) fn contains(&self, local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
+        self.is_used()
+            && find(&mut self.lock(), local, measure).is_some_and(|of| of.keys.contains_key(local.key))
+    }
+
+    /// Adds the key's totals at each edge to `sums`.
+    pub(super) fn read(
+        &self,
+        local: LocalTimeline<'_, '_>,
+        measure: &Measure,
+        edges_us: &[i64],
+        sums: &mut [i128],
+    ) {
+        let mut measures = self.lock();
+        let mut read =
+            |totals: &mut KeyTotals, measure: &Measure| totals.read(local, measure, edges_us, sums);
+        if find(&mut measures, local, measure).is_some_and(|of| of.update(local.key, &mut read)) {
+            return;
+        }
+        let mut totals = KeyTotals::new(local, measure, edges_us);
+        read(&mut totals, measure);
+        let bytes = slot_bytes(local.key.len()) + totals.bytes(measure);
+        if bytes >= ROW_BYTES_MAX * totals.rows() {
+            return;
+        }
+        if find(&mut measures, local, measure).is_none() {
+            measures.sort_by_key(|of| of.idle_changes);
+            measures.truncate(MEASURES_MAX - 1);
+            let (measure, columns, keys) = (measure.clone(), local.columns(), FxHashMap::default());
+            measures.insert(0, MeasureTotals { measure, columns, keys, bytes: 0, idle_changes: 0 });
+        }
+        let of = find(&mut measures, local, measure).expect("it was just added");
+        of.bytes += bytes;
+        of.keys.insert(local.key.into(), Box::new(totals));
+    }
+
+    #[inline]
+    pub(super) fn insert(&mut self, row: RowRef<'_>) {
+        if self.is_used() {
+            self.change(row, 1);
+        }
+    }
+
+    #[inline]
+    pub(super) fn remove(&mut self, row: RowRef<'_>) {
+        if self.is_used() {
+            self.change(row, -1);
+        }
+    }
+
+    #[inline(never)]
+    fn change(&mut self, row: RowRef<'_>, sign: i64) {
+        if let Some(Ok(measures)) = self.0.get_mut().map(Mutex::get_mut) {
+            measures.retain_mut(|of| {
+                let (key, time_us) = (key::of_row(row, &[of.columns.key]), of.columns.time.of(row.fixed));
+                of.update(&key, |totals, measure| totals.change(measure, time_us, row, sign));
+                of.idle_changes += 1;
+                !of.keys.is_empty() && of.idle_changes < IDLE_CHANGES + of.bytes
+            });
+            if !measures.is_empty() {
+                return;
+            }
+        }
+        self.0.take();
+    }
+
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        if self.is_used() { self.lock().iter().map(|of| of.bytes as u64).sum() } else { 0 }
+    }
+
+    /// A reader that panicked may have left totals half moved, so all are forgotten then.
+    fn lock(&self) -> MutexGuard<'_, Vec<MeasureTotals>> {
+        let mutex = self.0.get_or_init(Mutex::default);
+        mutex.lock().unwrap_or_else(|poison| {
+            mutex.clear_poison();
+            let mut measures = poison.into_inner();
+            measures.clear();
+            measures
+        })
+    }
+}
+
+/// Finds the totals of a measure, and notes that they were asked for.
+fn find<'t>(
+    measures: &'t mut [MeasureTotals],
+    local: LocalTimeline<'_, '_>,
+    measure: &Measure,
+) -> Option<&'t mut MeasureTotals> {
+    let columns = local.columns();
+    let found =
+        measures.iter_mut().find(|of| of.measure.signature == measure.signature && of.columns == columns)?;
+    found.idle_changes = 0;
+    Some(found)
+}
+
+impl MeasureTotals {
+    /// Works on a key's totals, and drops them if they are too large for their rows then. Whether it had any.
+    fn update(&mut self, key: &[u8], update: impl FnOnce(&mut KeyTotals, &Measure)) -> bool {
+        let Some(totals) = self.keys.get_mut(key) else { return false };
+        let bytes = |totals: &KeyTotals| slot_bytes(key.len()) + totals.bytes(&self.measure);
+        let before = bytes(totals);
+        update(totals, &self.measure);
+        self.bytes -= before;
+        if bytes(totals) < ROW_BYTES_MAX * totals.rows() {
+            self.bytes += bytes(totals);
+        } else {
+            self.keys.remove(key);
+            self.keys.shrink_to(2 * self.keys.len());
+        }
+        true
+    }
+}

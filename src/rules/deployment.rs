@@ -1,0 +1,194 @@
+//! The ways in which a pack changes: it is deployed, rolled back, gets a shadow, or has a rule demoted. Each
+//! is one change of the schema, planned over the pack that is in force when its turn has come.
+
+use crate::{
+    calls::{own, schema_change::SchemaRefusal},
+    status::node::Shared,
+};
+use tollgate_procedures::{
+    Registry,
+    rules::{
+        self, Policy,
+        decisions::RulesetFind,
+        deployments::{self, Deployment, DeploymentKind, DeploymentsRead, Propose},
+        guards::{self, Breach, ByRule, Guard},
+        policy::Ruleset,
+        shadow,
+    },
+    schema_change::SchemaChange,
+};
+use tollgate_schema::{catalog::PackDef, nearest::did_you_mean};
+
+/// Who changes a pack, and on what condition.
+#[derive(Default)]
+pub(crate) struct Order {
+    pub(crate) author: Option<String>,
+    pub(crate) note: Option<String>,
+    /// The ruleset that the pack must have until then.
+    pub(crate) only_over: Option<String>,
+    pub(crate) guards: ByRule<Guard>,
+    /// Demoted rules count again.
+    pub(crate) reinstates: bool,
+}
+
+pub(crate) struct Receipt {
+    pub(crate) ruleset: Ruleset,
+    /// Nothing has changed yet: a second person has to ask for the same.
+    pub(crate) is_proposal: bool,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The pack of that name, in any case.
+pub(crate) fn in_force<'r>(registry: &'r Registry, name: &str) -> Result<&'r PackDef, SchemaRefusal> {
+    let packs = &registry.catalog().packs;
+    packs.iter().find(|pack| pack.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
+        let hint = did_you_mean(name, packs.iter().map(|pack| pack.name.as_str()));
+        SchemaRefusal::Unknown(format!("there is no pack {name}{hint}"))
+    })
+}
+
+fn ruleset_of(registry: &Registry, pack: &str) -> String {
+    in_force(registry, pack).map_or("none".to_string(), |known| rules::ruleset(known).to_string())
+}
+
+impl Order {
+    fn check(&self, registry: &Registry, pack: &str) -> Result<(), SchemaRefusal> {
+        let now = ruleset_of(registry, pack);
+        match self.only_over.clone().filter(|expected| *expected != now) {
+            Some(expected) => Err(SchemaRefusal::RulesetChanged { pack: pack.to_string(), now, expected }),
+            None => Ok(()),
+        }
+    }
+
+    fn line(&self, pack: &PackDef, kind: DeploymentKind) -> Deployment {
+        Deployment { author: self.author.clone(), note: self.note.clone(), ..Deployment::new(pack, kind) }
+    }
+
+    /// What is concluded from the history holds only until the next deployment.
+    async fn history(&mut self, shared: &Shared, pack: &str) -> Result<Vec<Deployment>, SchemaRefusal> {
+        self.only_over.get_or_insert_with(|| ruleset_of(&shared.router.registry(), pack));
+        Ok(own::call(&shared.router, Some(0), DeploymentsRead { pack: pack.to_string() }).await?)
+    }
+
+    /// Puts a pack in force, which ends its shadow.
+    pub(crate) async fn deploy(self, shared: &Shared, pack: PackDef) -> Result<Receipt, SchemaRefusal> {
+        self.put_in_force(shared, pack, DeploymentKind::Deployment).await
+    }
+
+    /// Goes back to a ruleset that was in force: without `to`, the one before.
+    pub(crate) async fn roll_back(
+        mut self,
+        shared: &Shared,
+        pack: &str,
+        to: Option<Ruleset>,
+    ) -> Result<Receipt, SchemaRefusal> {
+        let before = deployments::ruleset_before(&self.history(shared, pack).await?);
+        let to = to
+            .or(before)
+            .ok_or_else(|| SchemaRefusal::Unknown(format!("{pack} has no earlier rules to go back to")))?;
+        let kept =
+            own::call(&shared.router, Some(0), RulesetFind { pack: pack.to_string(), ruleset: to.0 }).await?;
+        let former = kept.and_then(|kept| kept.pack(pack));
+        let former = former
+            .ok_or_else(|| SchemaRefusal::Unknown(format!("ruleset {to} of {pack} was never in force")))?;
+        self.put_in_force(shared, former, DeploymentKind::Rollback).await
+    }
+
+    async fn put_in_force(
+        mut self,
+        shared: &Shared,
+        pack: PackDef,
+        kind: DeploymentKind,
+    ) -> Result<Receipt, SchemaRefusal> {
+        let ruleset = rules::ruleset(&pack);
+        let change_by =
+            if kind == DeploymentKind::Rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
+        if shared.config.four_eyes && !self.has_second_person(shared, &pack).await? {
+            let (registry, proposal) = (shared.router.registry(), self.line(&pack, DeploymentKind::Proposal));
+            self.check(&registry, &pack.name)?;
+            let checked = tokio::task::spawn_blocking(move || change_by(&registry, &pack, 0).map(drop)).await;
+            checked.map_err(|error| SchemaRefusal::User(error.to_string()))??;
+            own::call(&shared.router, Some(0), Propose { proposal }).await?;
+            return Ok(Receipt { ruleset, is_proposal: true, warnings: Vec::new() });
+        }
+        let plan = move |registry: &Registry, now_us| {
+            self.check(registry, &pack.name)?;
+            let (line, (mut change, warnings)) =
+                (self.line(&pack, kind), change_by(registry, &pack, now_us)?);
+            let mut guards = self.guards;
+            for (policy, mut inherited) in
+                guards::inherited(&pack.name, registry.policies(), &change.after().policies())
+            {
+                inherited.retain(
+                    |_, guard| if guard.is_demoted { !self.reinstates } else { now_us < guard.until_us },
+                );
+                guards.entry(policy).or_default().extend(inherited);
+            }
+            guards.retain(|_, rules| !rules.is_empty());
+            if !guards.is_empty() {
+                change = change_by(registry, &guards::with(pack, &guards), now_us)?.0;
+            }
+            change.describe(&line);
+            Ok((change, warnings))
+        };
+        Ok(Receipt { ruleset, is_proposal: false, warnings: shared.schema_changes.by_plan(plan).await? })
+    }
+
+    async fn has_second_person(&mut self, shared: &Shared, pack: &PackDef) -> Result<bool, SchemaRefusal> {
+        let refusal = || {
+            SchemaRefusal::User(
+                "this server wants four eyes on a change of rules: name its author".to_string(),
+            )
+        };
+        let author = self.author.clone().ok_or_else(refusal)?;
+        let history = self.history(shared, &pack.name).await?;
+        Ok(deployments::other_proposer(&history, rules::ruleset(pack), &author).is_some())
+    }
+
+    /// Puts a pack in the shadow of the one in force. One without files ends the shadow.
+    pub(crate) async fn shadow(self, shared: &Shared, candidate: PackDef) -> Result<Receipt, SchemaRefusal> {
+        let (ruleset, before) = (rules::ruleset(&candidate), shared.router.registry());
+        let plan = move |registry: &Registry, now_us| {
+            self.check(registry, &candidate.name)?;
+            let pack = in_force(registry, &candidate.name)?;
+            let line = match shadow::pack_of(pack) {
+                _ if !candidate.files.is_empty() => self.line(&candidate, DeploymentKind::Shadow),
+                Some(former) => self.line(&former, DeploymentKind::EndOfShadow),
+                None => return Err(SchemaRefusal::Unknown(format!("{} has no shadow", pack.name))),
+            };
+            let (mut change, _) =
+                SchemaChange::by_rules(registry, &shadow::with(pack, &candidate.files), now_us)?;
+            change.describe(&line);
+            Ok((change, Vec::new()))
+        };
+        shared.schema_changes.by_plan(plan).await?;
+        let after = shared.router.registry();
+        let is_slower = |was: &Policy| {
+            was.is_local && after.policies().get(&was.pack, &was.name).is_some_and(|now| !now.is_local)
+        };
+        let warnings = before.policies().iter().filter(|was| is_slower(was)).map(|was| {
+            format!("{} now judges one event at a time: its shadow reads other partitions", was.full_name)
+        });
+        Ok(Receipt { ruleset, is_proposal: false, warnings: warnings.collect() })
+    }
+}
+
+/// Has a rule no longer count, unless other rules were deployed meanwhile.
+pub(super) async fn demote(
+    shared: &Shared,
+    policy: &Policy,
+    Breach { rule, reason }: Breach,
+) -> Result<(), SchemaRefusal> {
+    let order = Order { note: Some(reason), only_over: Some(policy.ruleset.to_string()), ..Order::default() };
+    let (pack, policy) = (policy.pack.clone(), policy.name.clone());
+    let plan = move |registry: &Registry, now_us| {
+        order.check(registry, &pack)?;
+        let pack = in_force(registry, &pack)?;
+        let mut guards = guards::of(pack);
+        guards.entry(policy).or_default().entry(rule).and_modify(|guard| guard.is_demoted = true);
+        let (mut change, _) = SchemaChange::by_rules(registry, &guards::with(pack.clone(), &guards), now_us)?;
+        change.describe(&order.line(pack, DeploymentKind::Demotion));
+        Ok((change, Vec::new()))
+    };
+    shared.schema_changes.by_plan(plan).await.map(drop)
+}

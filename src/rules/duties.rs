@@ -1,0 +1,133 @@
+//! What the leader does for rules although nobody asks: it fires timers, runs schedules and watches guards.
+//! What is still to be done is rows, so a successor goes on where this one was killed.
+
+use super::{deployment, jobs::Job};
+use crate::{calls::own, os::clock, status::node::Shared};
+use rustc_hash::FxHashMap;
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::time::sleep;
+use tollgate_procedures::rules::{
+    Policy, PolicyName, guards::Watch, schedules::ScheduleRecord, timers::TimersFire,
+};
+
+/// Timers that become due within this time share a transaction.
+const TIMER_TICK: Duration = Duration::from_millis(4);
+const GUARD_TICK: Duration = Duration::from_millis(100);
+const SCHEDULE_TICK: Duration = Duration::from_millis(500);
+/// A run that has failed reads all rows again, so it is not tried at every tick.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// Works whenever this node leads, until the task is ended.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    loop {
+        let tenure = shared.replication.wait_for(|now| now.is_serving).await.tenure;
+        tokio::select! {
+            _ = shared.replication.wait_for(|now| !now.is_serving || now.tenure != tenure) => {}
+            () = fire_timers(&shared) => {}
+            () = watch_guards(&shared) => {}
+            () = run_schedules(&shared) => {}
+        }
+    }
+}
+
+/// Waits until some policies are so, and returns them: a server without any is never woken.
+async fn policies_with(shared: &Shared, is_so: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
+    loop {
+        let next_change = shared.schema_changes.next();
+        let found: Vec<_> =
+            shared.router.registry().policies().iter().filter(|policy| is_so(policy)).cloned().collect();
+        if !found.is_empty() {
+            return found;
+        }
+        next_change.await;
+    }
+}
+
+async fn fire_timers(shared: &Shared) {
+    let (mut next_us, mut seen) = (None, Vec::<(u64, Arc<Policy>)>::new());
+    loop {
+        let is_due = |next_us: Option<i64>| next_us.is_some_and(|next_us| next_us <= clock::wall_us());
+        // Timers may outlive their rules, and are deleted all the same.
+        let policies = policies_with(shared, |policy| policy.has_follow_ups() || next_us.is_some()).await;
+        // Only decisions set timers, so the partitions are left alone while there are none.
+        let setting = policies.into_iter().filter(|policy| policy.has_follow_ups());
+        let counts: Vec<_> =
+            setting.map(|policy| (policy.counters.decisions.load(Ordering::Relaxed), policy)).collect();
+        let is_same =
+            counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
+        if is_due(next_us) || counts.len() != seen.len() || !is_same {
+            match own::call(&shared.router, None, TimersFire {}).await {
+                Ok(report) => {
+                    report
+                        .failures
+                        .iter()
+                        .for_each(|failure| tracing::error!("a finding could not be written: {failure}"));
+                    (next_us, seen) = (report.next_us, counts);
+                }
+                Err(error) => {
+                    if !error.is_temporary() {
+                        tracing::error!(%error, "timers could not be fired");
+                    }
+                    sleep(SCHEDULE_TICK).await;
+                }
+            }
+        }
+        if !is_due(next_us) {
+            sleep(TIMER_TICK).await;
+        }
+    }
+}
+
+async fn watch_guards(shared: &Shared) {
+    let mut watches: FxHashMap<String, Watch> = FxHashMap::default();
+    loop {
+        for policy in policies_with(shared, |policy| policy.is_guarded(clock::wall_us())).await {
+            let known = watches.remove(&policy.full_name).filter(|watch| Arc::ptr_eq(&watch.policy, &policy));
+            let mut watch = known.unwrap_or_else(|| Watch::new(policy.clone()));
+            if let Some(breach) = watch.look(clock::wall_us()) {
+                tracing::warn!(pack = policy.pack, "a guard demotes a rule: {}", breach.reason);
+                if let Err(error) = deployment::demote(shared, &policy, breach).await {
+                    tracing::warn!(%error, "the rule was not demoted this time");
+                    sleep(SCHEDULE_TICK).await;
+                }
+            }
+            watches.insert(policy.full_name.clone(), watch);
+        }
+        sleep(GUARD_TICK).await;
+    }
+}
+
+async fn run_schedules(shared: &Arc<Shared>) {
+    let mut done: FxHashMap<String, i64> = FxHashMap::default();
+    loop {
+        let mut pause = SCHEDULE_TICK;
+        for policy in policies_with(shared, |policy| policy.schedule.is_some()).await {
+            let period_us =
+                policy.schedule.as_ref().expect("it was chosen for that").period_us(clock::wall_us());
+            if done.get(&policy.full_name) == Some(&period_us) || shared.router.is_refusing() {
+                continue;
+            }
+            match run_if_due(shared, PolicyName::from(&*policy), period_us).await {
+                Ok(()) => _ = done.insert(policy.full_name.clone(), period_us),
+                Err(error) => {
+                    tracing::warn!(policy = policy.full_name, "a scheduled run will begin again: {error}");
+                    pause = RETRY;
+                }
+            }
+        }
+        sleep(pause).await;
+    }
+}
+
+async fn run_if_due(shared: &Arc<Shared>, policy: PolicyName, period_us: i64) -> anyhow::Result<()> {
+    let record = ScheduleRecord { policy: policy.clone(), period_us, is_done: false };
+    if own::call(&shared.router, None, record.clone()).await? {
+        let result = Job::finish(shared, move |job| job.run_schedule(&policy, period_us)).await?;
+        tracing::debug!(%result, "a scheduled policy has run");
+        own::call(&shared.router, None, ScheduleRecord { is_done: true, ..record }).await?;
+    }
+    Ok(())
+}

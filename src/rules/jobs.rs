@@ -1,0 +1,209 @@
+//! Long work on frozen views: back-tests, reports, scheduled runs, erasures. A *job* has a thread of its own,
+//! gives way to decisions, tells how far it is, and ends when nobody listens any more or memory gets short.
+
+use super::deployment::in_force;
+use crate::{
+    calls::own,
+    node::executors::FREEZE_MAX,
+    os::{
+        clock,
+        threads::{leave_first_processor, lower_priority},
+        throttle::Throttle,
+        usage,
+    },
+    status::node::Shared,
+};
+use anyhow::{Result, bail, ensure};
+use serde_json::{Value as Json, json};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::sync::{mpsc, oneshot};
+use tollgate_procedures::{
+    Abort, Registry,
+    own_call::OwnCall,
+    rules::{
+        PolicyName,
+        analysis::{
+            Past, Period, Progress,
+            backtest::Backtest,
+            erasure::{self, Erase},
+            report,
+        },
+        schedules::ScheduleStep,
+    },
+    schema_change::SchemaChange,
+};
+use tollgate_schema::{catalog::PackDef, store::Frozen};
+
+const TELL_EVERY: Duration = Duration::from_millis(250);
+
+/// Entities or rows of one transaction. All partitions wait for it.
+const STEP: usize = 128;
+
+/// Who keeps paying while he is erased leaves new rows each time.
+const SEARCHES_MAX: usize = 4;
+
+/// What a job tells.
+pub(crate) enum News {
+    Progress { what: &'static str, done: u64, of: Option<u64> },
+    End(Result<Json>),
+}
+
+pub(crate) struct Job {
+    shared: Arc<Shared>,
+    runtime: tokio::runtime::Handle,
+    news: mpsc::Sender<News>,
+    throttle: Throttle,
+    what: &'static str,
+    done: u64,
+    of: Option<u64>,
+    told: Instant,
+}
+
+impl Progress for Job {
+    fn begin(&mut self, what: &'static str, steps: Option<u64>) {
+        (self.what, self.done, self.of) = (what, 0, steps);
+    }
+
+    fn step(&mut self) -> Result<(), Abort> {
+        self.throttle.step();
+        self.done += 1;
+        if !self.done.is_multiple_of(64) || self.told.elapsed() < TELL_EVERY {
+            return Ok(());
+        }
+        self.told = clock::now();
+        if self.news.is_closed() {
+            return Err(Abort::user("nobody waits for it any more"));
+        }
+        // Who reads slowly only misses some progress.
+        let _ = self.news.try_send(News::Progress { what: self.what, done: self.done, of: self.of });
+        let (usage, limit) =
+            (usage::usage(&self.shared.config.data_dir), self.shared.config.limits.memory_bytes);
+        if usage::room_bytes(usage, limit) < usage::memory_max(usage, limit) / 20 {
+            return Err(Abort::user(
+                "memory is getting short, and decisions come first: raise limits.memory_bytes",
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Job {
+    pub(crate) fn start(
+        shared: &Arc<Shared>,
+        work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
+    ) -> std::io::Result<mpsc::Receiver<News>> {
+        let (shared, runtime, (news, receiver)) =
+            (shared.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
+        std::thread::Builder::new().name("rules".to_string()).spawn(move || {
+            leave_first_processor();
+            lower_priority();
+            let mut job = Job {
+                shared,
+                runtime,
+                news,
+                throttle: Throttle::new(),
+                what: "",
+                done: 0,
+                of: None,
+                told: clock::now(),
+            };
+            let result = work(&mut job);
+            // Whoever asked may have gone.
+            let _ = job.news.blocking_send(News::End(result));
+        })?;
+        Ok(receiver)
+    }
+
+    /// Starts it and waits for its end.
+    pub(super) async fn finish(
+        shared: &Arc<Shared>,
+        work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
+    ) -> Result<Json> {
+        let mut news = Job::start(shared, work)?;
+        loop {
+            match news.recv().await {
+                Some(News::Progress { .. }) => {}
+                Some(News::End(result)) => return result,
+                None => bail!("the job has failed; the log says where"),
+            }
+        }
+    }
+
+    /// All partitions at one moment, and the rules of that moment.
+    fn freeze(&self) -> Result<(Vec<Frozen>, Arc<Registry>)> {
+        let views: Vec<Frozen> =
+            self.shared.executors.freeze_all(FREEZE_MAX)?.into_iter().map(|view| view.rows).collect();
+        let registry = self.shared.router.registry();
+        ensure!(
+            views.iter().all(|view| view.catalog() == registry.catalog()),
+            "the schema was changed meanwhile; please try again"
+        );
+        Ok((views, registry))
+    }
+
+    /// The call is made from the net thread: this one must not hold an executor at its low priority.
+    fn call<C: OwnCall<Answer: Send> + Send>(&self, call: C) -> Result<C::Answer> {
+        let (router, (reply, answer)) = (self.shared.router.clone(), oneshot::channel());
+        self.runtime.spawn(async move { drop(reply.send(own::call(&router, None, call).await)) });
+        Ok(answer.blocking_recv()??)
+    }
+
+    /// A candidate without files stands for the rules of each event's time.
+    pub(crate) fn backtest(&mut self, candidate: &PackDef, period: Period) -> Result<Json> {
+        let (views, registry) = self.freeze()?;
+        let change = (!candidate.files.is_empty())
+            .then(|| SchemaChange::by_pack(&registry, candidate, 0))
+            .transpose()?;
+        let (pack, candidate) = (&candidate.name, change.as_ref().map(|(change, _)| change.after()));
+        Ok(Backtest { pack, in_force: registry.policies(), candidate, period }
+            .run(&Past::new(&views), self)?)
+    }
+
+    pub(crate) fn report(&mut self, pack: &str, period: &Period) -> Result<Json> {
+        let (views, registry) = self.freeze()?;
+        Ok(report::run(&Past::new(&views), registry.policies(), pack, period, self)?)
+    }
+
+    pub(crate) fn run_schedule(&mut self, policy: &PolicyName, period_us: i64) -> Result<Json> {
+        let (views, registry) = self.freeze()?;
+        let keys = registry.policies().find(policy)?.keys(&views, &mut || self.throttle.step())?;
+        drop(views);
+        self.begin("judging", Some(keys.len() as u64));
+        let mut changed = 0;
+        for keys in keys.chunks(STEP) {
+            changed += self.call(ScheduleStep { policy: policy.clone(), period_us, keys: keys.to_vec() })?;
+            keys.iter().try_for_each(|_| self.step())?;
+        }
+        Ok(json!({ "policy": policy.policy, "entities": keys.len(), "changed": changed }))
+    }
+
+    /// Deletes until a search finds nothing.
+    pub(crate) fn erase(&mut self, pack: &str, entity: &str, key: &str) -> Result<Json> {
+        let mut deleted: BTreeMap<String, u64> = BTreeMap::new();
+        for _ in 0..SEARCHES_MAX {
+            let (views, registry) = self.freeze()?;
+            let found = erasure::search(
+                &Past::new(&views),
+                registry.policies(),
+                in_force(&registry, pack)?,
+                (entity, key),
+                self,
+            )?;
+            drop(views);
+            if found.rows.is_empty() {
+                return Ok(json!({ "deleted": deleted, "left_in_streams": found.in_streams }));
+            }
+            self.begin("deleting", Some(found.rows.len() as u64));
+            for traces in found.rows.chunks(STEP) {
+                self.call(Erase { fingerprint: found.fingerprint, traces: traces.to_vec() })?;
+                traces.iter().try_for_each(|_| self.step())?;
+            }
+            found.in_tables.into_iter().for_each(|(table, rows)| *deleted.entry(table).or_default() += rows);
+        }
+        bail!("events about this {entity} keep coming: stop them, and erase it again")
+    }
+}

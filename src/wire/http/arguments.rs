@@ -1,0 +1,89 @@
+//! What people say in requests about rules: JSON bodies, and the names, times and lengths of time in them.
+
+use super::{body, call::to_json, error::ApiError, procedures::json_response};
+use axum::{
+    extract::{FromRequest, FromRequestParts, Query, Request},
+    http::{StatusCode, request::Parts},
+    response::Response,
+};
+use serde::{Deserialize, de::DeserializeOwned};
+use tollgate_procedures::rules::length_us;
+use tollgate_schema::value::timestamp::parse_moment;
+
+/// A body; an empty one is `{}`. An error names the member.
+pub(super) struct JsonBody<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequest<S> for JsonBody<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, _: &S) -> Result<JsonBody<T>, ApiError> {
+        let body = body::read(request.into_body()).await?;
+        let mut json = serde_json::Deserializer::from_slice(if body.is_empty() { b"{}" } else { &body });
+        let read = serde_path_to_error::deserialize(&mut json).map_err(|error| error.to_string());
+        let whole =
+            read.and_then(|read| json.end().map(|()| JsonBody(read)).map_err(|error| error.to_string()));
+        whole.map_err(|error| ApiError::malformed(format!("the body: {error}")))
+    }
+}
+
+/// What stands behind the `?`.
+pub(super) struct Options<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Options<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Options<T>, ApiError> {
+        let Query(options) = Query::try_from_uri(&parts.uri)
+            .map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
+        Ok(Options(options))
+    }
+}
+
+pub(super) fn ok(answer: &serde_json::Value) -> Result<Response, ApiError> {
+    json_response(StatusCode::OK, to_json(answer)?)
+}
+
+/// Who does something, by his own word.
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Person(pub(super) String);
+
+impl TryFrom<String> for Person {
+    type Error = &'static str;
+
+    fn try_from(name: String) -> Result<Person, &'static str> {
+        let name = name.trim();
+        (1..=128)
+            .contains(&name.len())
+            .then(|| Person(name.to_string()))
+            .ok_or("a name has from 1 to 128 bytes")
+    }
+}
+
+/// `7d`, in microseconds.
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Length(pub(super) i64);
+
+impl TryFrom<String> for Length {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Length, String> {
+        length_us(&text).map(Length)
+    }
+}
+
+/// In microseconds since 1970.
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Moment(pub(super) i64);
+
+impl TryFrom<String> for Moment {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Moment, String> {
+        parse_moment(text.trim())
+            .map(Moment)
+            .ok_or_else(|| format!("'{text}' is no time: 2026-03-02 10:00:00"))
+    }
+}

@@ -1,0 +1,196 @@
+//! What people do about one customer or one event: ledgers and appeals, suppressions, labels, reviews, links.
+
+use super::{
+    arguments::{JsonBody, Length, Moment, Options, Person, ok},
+    error::ApiError,
+};
+use crate::{calls::own, status::node::Shared};
+use axum::{
+    Router,
+    extract::{Path, State},
+    response::Response,
+    routing::{get, post},
+};
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use std::{num::NonZeroU32, sync::Arc};
+use tollgate_procedures::{
+    own_call::OwnCall,
+    rules::{
+        PolicyName,
+        labels::{EventLabel, Label},
+        ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
+        links::LinksFind,
+        reviews::{ReviewState, ReviewWork, ReviewsList},
+        suppression::Suppress,
+    },
+};
+
+/// Labels of one transaction. All partitions wait for it.
+const LABELS_AT_ONCE: usize = 200;
+
+type Node = State<Arc<Shared>>;
+
+pub(super) fn routes() -> Router<Arc<Shared>> {
+    let ruling = |state| post(move |node, holding, body| dispute(node, holding, body, state));
+    Router::new()
+        .route("/api/v1/packs/{pack}/ledgers/{ledger}", get(appeals))
+        .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}", get(statement))
+        .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/give", post(give))
+        .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/appeal", ruling(EntryState::Appealed))
+        .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/uphold", ruling(EntryState::Upheld))
+        .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/revoke", ruling(EntryState::Revoked))
+        .route("/api/v1/packs/{pack}/policies/{policy}/suppress", post(suppress))
+        .route("/api/v1/packs/{pack}/policies/{policy}/labels", post(label))
+        .route("/api/v1/packs/{pack}/policies/{policy}/reviews", get(reviews).post(review))
+        .route("/api/v1/packs/{pack}/policies/{policy}/links", get(links))
+}
+
+async fn answer(State(shared): Node, call: impl OwnCall<Answer = Json>) -> Result<Response, ApiError> {
+    ok(&own::call(&shared.router, None, call).await?)
+}
+
+async fn appeals(node: Node, Path((pack, ledger)): Path<(String, String)>) -> Result<Response, ApiError> {
+    answer(node, LedgerAppeals { pack, ledger }).await
+}
+
+async fn statement(node: Node, Path(holding): Path<Holding>) -> Result<Response, ApiError> {
+    answer(node, LedgerStatement { holding }).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Entry {
+    points: Option<NonZeroU32>,
+    lasts: Option<Length>,
+    reason: Option<String>,
+    author: Option<Person>,
+}
+
+async fn give(
+    node: Node,
+    Path(holding): Path<Holding>,
+    JsonBody(entry): JsonBody<Entry>,
+) -> Result<Response, ApiError> {
+    let (points, lasts_us) = (entry.points.map_or(1, u32::from), entry.lasts.map(|lasts| lasts.0));
+    let (reason, author) = (entry.reason, entry.author.map(|author| author.0));
+    answer(node, LedgerGive { holding, points, lasts_us, reason, author }).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Dispute {
+    entry: Option<String>,
+    reason: Option<String>,
+    author: Option<Person>,
+}
+
+async fn dispute(
+    node: Node,
+    Path(holding): Path<Holding>,
+    JsonBody(dispute): JsonBody<Dispute>,
+    state: EntryState,
+) -> Result<Response, ApiError> {
+    let Dispute { entry, reason, author } = dispute;
+    answer(node, LedgerDispute { holding, entry, state, reason, author: author.map(|author| author.0) }).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Suppression {
+    holder: String,
+    #[serde(default)]
+    rules: Vec<String>,
+    lasts: Length,
+    reason: Option<String>,
+    author: Option<Person>,
+}
+
+async fn suppress(
+    node: Node,
+    Path(policy): Path<PolicyName>,
+    JsonBody(wanted): JsonBody<Suppression>,
+) -> Result<Response, ApiError> {
+    let Suppression { holder, mut rules, lasts: Length(lasts_us), reason, author } = wanted;
+    rules.sort_unstable();
+    rules.dedup();
+    answer(node, Suppress { policy, holder, rules, lasts_us, reason, author: author.map(|author| author.0) })
+        .await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Labels {
+    column: Option<String>,
+    /// Ids, each with its label.
+    labels: Vec<(String, Option<String>)>,
+}
+
+async fn label(
+    State(shared): Node,
+    Path(policy): Path<PolicyName>,
+    JsonBody(all): JsonBody<Labels>,
+) -> Result<Response, ApiError> {
+    let mut unknown = Vec::new();
+    for labels in all.labels.chunks(LABELS_AT_ONCE) {
+        let labels = labels.iter().cloned().map(|(id, label)| EventLabel { id, label }).collect();
+        let call = Label { policy: policy.clone(), column: all.column.clone(), labels };
+        unknown.extend(own::call(&shared.router, None, call).await?);
+        // A call that writes nothing waits for no log, and sockets have to be read meanwhile.
+        tokio::task::yield_now().await;
+    }
+    ok(&json!({ "labelled": all.labels.len() - unknown.len(), "unknown": unknown }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Page {
+    state: Option<ReviewState>,
+    after: Option<Moment>,
+}
+
+async fn reviews(
+    node: Node,
+    Path(policy): Path<PolicyName>,
+    Options(page): Options<Page>,
+) -> Result<Response, ApiError> {
+    let (state, after_us) = (page.state.unwrap_or(ReviewState::Open), page.after.map_or(0, |after| after.0));
+    answer(node, ReviewsList { policy, state, after_us }).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Review {
+    id: Option<String>,
+    state: ReviewState,
+    reviewer: Person,
+    verdict: Option<String>,
+    note: Option<String>,
+}
+
+async fn review(
+    node: Node,
+    Path(policy): Path<PolicyName>,
+    JsonBody(review): JsonBody<Review>,
+) -> Result<Response, ApiError> {
+    let Review { id, state, reviewer: Person(reviewer), verdict, note } = review;
+    answer(node, ReviewWork { policy, id, state, reviewer, verdict, note }).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Links {
+    entity: String,
+    key: String,
+    via: String,
+    depth: Option<u16>,
+}
+
+async fn links(
+    node: Node,
+    Path(policy): Path<PolicyName>,
+    Options(wanted): Options<Links>,
+) -> Result<Response, ApiError> {
+    let Links { entity, key, via, depth } = wanted;
+    answer(node, LinksFind { policy, entity, key, via, depth: depth.unwrap_or(2) }).await
+}

@@ -1,0 +1,141 @@
+//! Long work on a pack: a back-test, a report, a run, an erasure. The answer is lines of JSON: `progress`
+//! while it takes, then the result or an `error`.
+
+use super::{
+    admin::OneAtATime,
+    arguments::{JsonBody, Moment},
+    backup::Chunks,
+    error::ApiError,
+    packs::{Files, candidate, known},
+};
+use crate::{
+    os::clock,
+    rules::jobs::{Job, News},
+    status::node::Shared,
+};
+use axum::{
+    Router,
+    body::Body,
+    extract::{Path, State},
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+    routing::post,
+};
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use std::{sync::Arc, time::Duration};
+use tokio::{sync::mpsc, time::timeout};
+use tollgate_procedures::rules::{PolicyName, analysis::Period};
+
+/// A job that has nothing to tell for so long sends an empty line: clients give up on silence.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+type Jobs = State<(Arc<Shared>, OneAtATime)>;
+
+pub(super) fn routes(shared: &Arc<Shared>) -> Router {
+    Router::new()
+        .route("/api/v1/packs/{pack}/backtest", post(backtest))
+        .route("/api/v1/packs/{pack}/report", post(report))
+        .route("/api/v1/packs/{pack}/erase", post(erase))
+        .route("/api/v1/packs/{pack}/policies/{policy}/run", post(run))
+        .with_state((shared.clone(), OneAtATime::default()))
+}
+
+fn period(since: Option<Moment>, until: Option<Moment>) -> Period {
+    since.map_or(i64::MIN, |since| since.0)..until.map_or(i64::MAX, |until| until.0)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Backtest {
+    #[serde(default)]
+    files: Files,
+    since: Option<Moment>,
+    until: Option<Moment>,
+}
+
+async fn backtest(
+    State((shared, one)): Jobs,
+    Path(pack): Path<String>,
+    JsonBody(wanted): JsonBody<Backtest>,
+) -> Result<Response, ApiError> {
+    let pack = candidate(known(&shared, &pack)?.name, wanted.files)?;
+    answer(&shared, &one, move |job| job.backtest(&pack, period(wanted.since, wanted.until))).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Report {
+    since: Option<Moment>,
+    until: Option<Moment>,
+}
+
+async fn report(
+    State((shared, one)): Jobs,
+    Path(pack): Path<String>,
+    JsonBody(wanted): JsonBody<Report>,
+) -> Result<Response, ApiError> {
+    let pack = known(&shared, &pack)?.name;
+    answer(&shared, &one, move |job| job.report(&pack, &period(wanted.since, wanted.until))).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Erasure {
+    entity: String,
+    key: String,
+}
+
+async fn erase(
+    State((shared, one)): Jobs,
+    Path(pack): Path<String>,
+    JsonBody(whom): JsonBody<Erasure>,
+) -> Result<Response, ApiError> {
+    answer(&shared, &one, move |job| job.erase(&pack, &whom.entity, &whom.key)).await
+}
+
+async fn run(
+    State((shared, one)): Jobs,
+    Path(policy): Path<PolicyName>,
+    _: JsonBody<Json>,
+) -> Result<Response, ApiError> {
+    answer(&shared, &one, move |job| job.run_schedule(&policy, clock::wall_us())).await
+}
+
+async fn answer(
+    shared: &Arc<Shared>,
+    one: &OneAtATime,
+    work: impl FnOnce(&mut Job) -> anyhow::Result<Json> + Send + 'static,
+) -> Result<Response, ApiError> {
+    let permit = one.begin("another back-test, report, run or erasure is under way")?;
+    let job = Job::start(shared, move |job| {
+        let _permit = permit;
+        work(job)
+    });
+    let mut news = job.map_err(|error| ApiError::internal(format!("no thread could be started: {error}")))?;
+    let mut next = timeout(SILENCE_MAX / 10, news.recv()).await;
+    if let Ok(Some(News::End(Err(error)))) = &next {
+        return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", format!("{error:#}")));
+    }
+    let (lines, body) = mpsc::channel(1);
+    tokio::spawn(async move {
+        while let Some(line) = next.map_or(Some(String::new()), |news| news.map(line)) {
+            if lines.send(format!("{line}\n").into()).await.is_err() {
+                return;
+            }
+            next = timeout(SILENCE_MAX, news.recv()).await;
+        }
+    });
+    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::new(Chunks(body))).into_response())
+}
+
+fn line(news: News) -> String {
+    let json = match news {
+        News::Progress { what, done, of } => json!({ "progress": what, "done": done, "of": of }),
+        News::End(Ok(result)) => result,
+        News::End(Err(error)) => {
+            json!({ "error": { "code": "job_failed", "message": format!("{error:#}") } })
+        }
+    };
+    json.to_string()
+}

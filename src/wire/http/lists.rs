@@ -1,0 +1,106 @@
+//! `/api/v1/lists`: the lists that rules ask.
+
+use super::{
+    arguments::{JsonBody, Options, ok},
+    error::ApiError,
+};
+use crate::{calls::own, status::node::Shared};
+use axum::{
+    extract::{Path, State},
+    response::Response,
+};
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use std::sync::Arc;
+use tollgate_procedures::rules::{
+    answer::iso,
+    lists::{ENTRIES_MAX, ListChange, ListEntry, ListNames, ListRead},
+};
+use tollgate_schema::value::timestamp::parse_moment;
+
+/// The names of all lists.
+pub(super) async fn names(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {
+    let names = own::call(&shared.router, Some(0), ListNames {}).await?;
+    ok(&json!({ "lists": names }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Page {
+    /// The last entry of the page before.
+    after: Option<String>,
+    limit: Option<i64>,
+}
+
+/// Entries of one list, in their order.
+pub(super) async fn entries(
+    State(shared): State<Arc<Shared>>,
+    Path(list): Path<String>,
+    Options(page): Options<Page>,
+) -> Result<Response, ApiError> {
+    let limit = page.limit.unwrap_or(1000).clamp(1, ENTRIES_MAX as i64);
+    let wanted = ListRead { list: list.clone(), after: page.after.unwrap_or_default(), limit };
+    let entries = own::call(&shared.router, Some(0), wanted).await?;
+    let entries = entries.ok_or_else(|| ApiError::not_found(format!("there is no list {list}")))?;
+    let shown = entries.iter().map(|entry| {
+        json!({
+            "entry": entry.entry,
+            "until": entry.until_us.map(iso),
+            "reason": entry.reason,
+            "author": entry.author,
+            "at": iso(entry.at_us),
+        })
+    });
+    ok(&json!({ "list": list, "entries": shown.collect::<Vec<_>>() }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Change {
+    #[serde(default)]
+    put: Vec<Put>,
+    #[serde(default)]
+    remove: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Put {
+    entry: String,
+    /// A time; without it, for good.
+    until: Option<String>,
+    reason: Option<String>,
+    author: Option<String>,
+}
+
+/// Puts entries on a list and takes others off it.
+pub(super) async fn change(
+    State(shared): State<Arc<Shared>>,
+    Path(list): Path<String>,
+    JsonBody(Change { put, remove }): JsonBody<Change>,
+) -> Result<Response, ApiError> {
+    if put.len() + remove.len() > ENTRIES_MAX {
+        return Err(ApiError::malformed(format!("more than {ENTRIES_MAX} entries at once")));
+    }
+    let matching = shared.router.registry().policies().matching_of(&list);
+    let remove = remove.into_iter().map(|entry| matching.entry(&entry).unwrap_or(entry)).collect();
+    let entry = |put: Put| -> Result<ListEntry, ApiError> {
+        let until_us = put.until.as_deref().map(|until| {
+            parse_moment(until.trim()).ok_or_else(|| {
+                ApiError::parameter("until", format!("'{until}' is no time: 2026-03-02 10:00:00"))
+            })
+        });
+        Ok(ListEntry {
+            entry: matching.entry(&put.entry).map_err(|reason| ApiError::parameter("entry", reason))?,
+            until_us: until_us.transpose()?,
+            reason: put.reason,
+            author: put.author,
+            at_us: 0,
+        })
+    };
+    let count = put.len();
+    let put = put.into_iter().map(entry).collect::<Result<Vec<_>, _>>()?;
+    let removed = own::call(&shared.router, None, ListChange { list, put, remove }).await?;
+    let changed: Json = json!({ "put": count, "removed": removed });
+    ok(&changed)
+}

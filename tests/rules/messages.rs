@@ -1,0 +1,144 @@
+//! The messages of banks at a real server, and their numbers, which must be nowhere afterwards.
+
+use super::{deploy, folder, kafka::read, succeed_to_deploy};
+use crate::support::{Server, Settings, http, line, stream, wait};
+use rdkafka::{
+    ClientConfig, Message as _,
+    message::{Header, OwnedHeaders},
+    producer::{BaseProducer, BaseRecord, Producer as _},
+};
+use serde_json::json;
+use std::{fs, path::Path};
+use tollgate_schema::value::Value;
+
+const PAN: &str = "4111111111111111";
+const JSON: &str = "application/json";
+const KEY_LINE: &str = "token_key_file = 'key'";
+
+fn start(packs: &[&str]) -> Server {
+    let (packs, shell) =
+        (packs.iter().copied().map(folder).collect(), "echo a-key-that-is-long-enough-for-tokens >key");
+    Server::with(&Settings { packs, keys: KEY_LINE, shell, ..Settings::default() })
+}
+
+fn fixture(name: &str) -> String {
+    fs::read_to_string(folder("../tests/messages").join(name)).expect("a message")
+}
+
+/// A 0100 with the card's number, an amount, a time and a trace number.
+fn authorization(trace: u32, cents: u32) -> String {
+    format!("0100522000000000000016{PAN}{cents:012}0302100000{trace:06}")
+}
+
+fn post(server: &Server, path: &str, media_type: &str, body: &str, status: u16) -> http::Reply {
+    let reply = http::post(server.http, path, media_type, body).expect("an answer");
+    assert_eq!(reply.status, status, "{}", reply.body);
+    assert!(status == 200 || !reply.body.contains(PAN), "{}", reply.body);
+    reply
+}
+
+/// The card's number is also in the key and in a header of each record.
+fn produce(server: &Server, topic: &str, values: &[String]) {
+    let producer = ClientConfig::new().set("bootstrap.servers", server.kafka.to_string()).create();
+    let producer: BaseProducer = producer.expect("a producer");
+    for value in values {
+        let headers = OwnedHeaders::new().insert(Header { key: "card", value: Some(PAN) });
+        let record = BaseRecord::to(topic).key(PAN).payload(value).headers(headers);
+        producer.send(record).map_err(|(error, _)| error).expect("there is room");
+    }
+    producer.flush(wait::PATIENCE).expect("all records are acknowledged");
+}
+
+fn token(server: &Server, number: &str) -> String {
+    let reply = post(server, "/api/v1/tokens", JSON, &json!({ "numbers": [number] }).to_string(), 200);
+    reply.json()["tokens"][0].as_str().expect("a token").to_string()
+}
+
+/// The texts in all files below a path.
+fn contents(path: &Path) -> String {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.map(|entry| contents(&entry.expect("an entry").path())).collect(),
+        Err(_) => String::from_utf8_lossy(&fs::read(path).expect("a file")).into_owned(),
+    }
+}
+
+/// Ends the server. Finding the tokens shows that the numbers would be found, too.
+fn check_only_tokens_are_kept(server: &mut Server, numbers: &[&str]) {
+    let tokens: Vec<String> = numbers.iter().map(|number| token(server, number)).collect();
+    server.kill();
+    let kept = contents(&server.data_directory()) + &server.log();
+    for (number, token) in numbers.iter().zip(tokens) {
+        assert_eq!((kept.contains(&token), kept.contains(&number[2..])), (true, false), "{number}");
+    }
+    assert!(!kept.contains("long-enough"), "the key is kept");
+}
+
+#[test]
+fn a_card_is_one_card_at_every_door_and_its_number_is_nowhere() {
+    let mut server = start(&["bank"]);
+    let authorize = |message: &str, status| {
+        post(&server, "/bank/authorizations", "application/octet-stream", message, status).body
+    };
+    let approval = format!("0110522000000200000016{PAN}000000005000030210000000000100");
+    assert_eq!(authorize(&authorization(1, 5000), 200), approval);
+    authorize(&authorization(1, 5001), 409);
+    authorize(&authorization(1, 5000)[..50], 422);
+
+    let event = ["4111 1111 1111 1111".into(), "volt".into(), "0100".into(), Value::BigInt(1)];
+    line::succeed(&mut server.connect(), "Authorize", &event);
+    let call = |pan| format!(r#"{{"parameters": [{pan}, "call", "0100", 1, null, null, null]}}"#);
+    post(&server, "/api/v1/procedures/Authorize", JSON, &call(format!("{PAN:?}")), 200);
+    post(&server, "/api/v1/procedures/Authorize", JSON, &call(PAN.to_string()), 422);
+    produce(&server, "card_messages", &[authorization(2, 1), authorization(2, 2), authorization(3, 1) + "0"]);
+    let dead = read(&server, "card_messages.errors", 2);
+    assert_eq!(dead.iter().filter(|letter| letter.payload().is_some()).count(), 1, "one could be read");
+    assert!(authorize(&authorization(4, 5000), 200).ends_with("05"), "three tiny payments, one at each door");
+
+    let stolen = json!({ "put": [{ "entry": token(&server, PAN) }] }).to_string();
+    post(&server, "/api/v1/lists/stolen_cards", JSON, &stolen, 200);
+    assert!(authorize(&authorization(5, 5000), 200).ends_with("43"));
+    check_only_tokens_are_kept(&mut server, &[PAN]);
+}
+
+#[test]
+fn transfers_are_judged_in_their_order_and_once() {
+    let mut server = start(&["bank"]);
+    let send = |xml: &str, status| post(&server, "/bank/transfers", "application/xml", xml, status).body;
+    let transfers = fixture("pacs.008.001.08.xml");
+    send(&transfers.replace(">4000<", ">0<"), 422);
+    assert_eq!(stream::rows(&server, "TRANSFER_DECISIONS").len(), 0, "nothing of a wrong message is judged");
+    let statuses = |xml: String| xml.split_once("</GrpHdr>").expect("a report").1.to_string();
+    assert_eq!(statuses(send(&transfers, 200)), statuses(fixture("pacs.008.001.08.answer.xml")));
+    produce(&server, "transfer_messages", &[transfers, fixture("pain.001.001.09.xml")]);
+    assert_eq!(stream::rows(&server, "TRANSFER_DECISIONS").len(), 4);
+    post(&server, "/bank/statuses", "text/xml", &fixture("pacs.002.001.10.xml"), 204);
+    check_only_tokens_are_kept(
+        &mut server,
+        &["DE89370400440532013000", "NL91ABNA0417164300", "447700900123"],
+    );
+}
+
+#[test]
+fn json_and_csv_have_tokens_too_and_nothing_runs_without_the_key() {
+    let schema = "CREATE TABLE uses (pan VARCHAR(36) NOT NULL, at TIMESTAMP NOT NULL);
+        PARTITION TABLE uses ON COLUMN pan; CREATE TOPIC lines EXECUTE PROCEDURE Uses;";
+    let policy = "policy = 'Uses'\nevent = { table = 'uses', time = 'at', tokens = ['pan'] }\n\
+        entities.card = 'pan'\notherwise.action = 'PASS'\nhttp = { path = '/uses', body = { pan = 'pan' } }";
+    let files = [("schema.sql", schema), ("uses.toml", policy)];
+    let refused = deploy(&Server::start(), "uses", &files, None);
+    assert!(refused.status >= 400 && refused.body.contains("token_key_file"), "{}", refused.body);
+
+    let mut server = start(&[]);
+    succeed_to_deploy(&server, "uses", &files, None);
+    post(&server, "/uses", JSON, &json!({ "pan": PAN }).to_string(), 200);
+    post(&server, "/uses", JSON, &format!(r#"{{"pan": {PAN}}}"#), 422);
+    post(&server, "/uses", JSON, PAN, 400);
+    produce(&server, "lines", &[PAN.to_string(), PAN.repeat(3)]);
+    let query = format!("SELECT COUNT(*) FROM uses WHERE pan = '{}'", token(&server, PAN));
+    assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &[query.into()]), Some(Value::BigInt(2)));
+    check_only_tokens_are_kept(&mut server, &[PAN]);
+
+    server.change_config(KEY_LINE, "");
+    server.start_unwatched();
+    assert!(!server.end().success() && server.log().contains("token_key_file"), "{}", server.log());
+}
