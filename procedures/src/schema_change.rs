@@ -269,6 +269,8 @@ struct NewRules {
     /// The rulesets that were not there before, by their packs.
     rulesets: Vec<(String, Ruleset)>,
     deployments: Vec<Deployment>,
+    /// What they replace, for packs that were deployed before histories were kept.
+    predecessors: Vec<Deployment>,
     /// The catalogue that they were written for, as DDL.
     ddl: String,
 }
@@ -281,12 +283,23 @@ impl NewRules {
         }
         let rulesets = new.iter().map(|pack| (pack.name.clone(), rules::ruleset(pack))).collect();
         let deployments = new.iter().map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
-        NewRules { lists: rules::lists_of(after), rulesets, deployments, ddl: ddl::render(after) }
+        let replaced = before.packs.iter().filter(|old| new.iter().any(|pack| pack.name == old.name));
+        let predecessors = replaced.map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
+        NewRules {
+            lists: rules::lists_of(after),
+            rulesets,
+            predecessors,
+            deployments,
+            ddl: ddl::render(after),
+        }
     }
 
     /// Lists are in every partition, rulesets in the first.
     fn keep(&self, store: &mut Store, is_first: bool, now_us: i64) -> Result<(), Abort> {
         lists::make(store, &self.lists, now_us)?;
+        for predecessor in self.predecessors.iter().filter(|_| is_first) {
+            deployments::begin_history(store, predecessor)?;
+        }
         for deployment in self.deployments.iter().filter(|_| is_first) {
             deployments::record(store, deployment, now_us)?;
         }

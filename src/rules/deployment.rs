@@ -82,7 +82,8 @@ impl Order {
         pack: &str,
         to: Option<Ruleset>,
     ) -> Result<Receipt, SchemaRefusal> {
-        let before = deployments::ruleset_before(&self.history(shared, pack).await?);
+        let history = self.history(shared, pack).await?;
+        let before = deployments::ruleset_before(&history);
         let to = to
             .or(before)
             .ok_or_else(|| SchemaRefusal::Unknown(format!("{pack} has no earlier rules to go back to")))?;
@@ -91,6 +92,8 @@ impl Order {
         let former = kept.and_then(|kept| kept.pack(pack));
         let former = former
             .ok_or_else(|| SchemaRefusal::Unknown(format!("ruleset {to} of {pack} was never in force")))?;
+        // A rule that was demoted then does not come back unnoticed.
+        self.guards = deployments::last_guards(&history, to);
         self.put_in_force(shared, former, DeploymentKind::Rollback).await
     }
 
@@ -104,7 +107,10 @@ impl Order {
         let change_by =
             if kind == DeploymentKind::Rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
         if shared.config.four_eyes && !self.has_second_person(shared, &pack).await? {
-            let (registry, proposal) = (shared.router.registry(), self.line(&pack, DeploymentKind::Proposal));
+            let (registry, proposal) = (
+                shared.router.registry(),
+                self.line(&guards::with(pack.clone(), &self.guards), DeploymentKind::Proposal),
+            );
             self.check(&registry, &pack.name)?;
             let checked = tokio::task::spawn_blocking(move || change_by(&registry, &pack, 0).map(drop)).await;
             checked.map_err(|error| SchemaRefusal::User(error.to_string()))??;
@@ -113,9 +119,8 @@ impl Order {
         }
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &pack.name)?;
-            let (line, (mut change, warnings)) =
-                (self.line(&pack, kind), change_by(registry, &pack, now_us)?);
-            let mut guards = self.guards;
+            let (mut change, warnings) = change_by(registry, &pack, now_us)?;
+            let mut guards = self.guards.clone();
             for (policy, mut inherited) in
                 guards::inherited(&pack.name, registry.policies(), &change.after().policies())
             {
@@ -125,10 +130,11 @@ impl Order {
                 guards.entry(policy).or_default().extend(inherited);
             }
             guards.retain(|_, rules| !rules.is_empty());
+            let pack = guards::with(pack, &guards);
             if !guards.is_empty() {
-                change = change_by(registry, &guards::with(pack, &guards), now_us)?.0;
+                change = change_by(registry, &pack, now_us)?.0;
             }
-            change.describe(&line);
+            change.describe(&self.line(&pack, kind));
             Ok((change, warnings))
         };
         Ok(Receipt { ruleset, is_proposal: false, warnings: shared.schema_changes.by_plan(plan).await? })
@@ -142,7 +148,13 @@ impl Order {
         };
         let author = self.author.clone().ok_or_else(refusal)?;
         let history = self.history(shared, &pack.name).await?;
-        Ok(deployments::other_proposer(&history, rules::ruleset(pack), &author).is_some())
+        let Some(proposal) = deployments::proposal_of_another(&history, rules::ruleset(pack), &author) else {
+            return Ok(false);
+        };
+        if self.guards.is_empty() {
+            self.guards = proposal.guards();
+        }
+        Ok(true)
     }
 
     /// Puts a pack in the shadow of the one in force. One without files ends the shadow.
@@ -186,7 +198,8 @@ pub(super) async fn demote(
         let pack = in_force(registry, &pack)?;
         let mut guards = guards::of(pack);
         guards.entry(policy).or_default().entry(rule).and_modify(|guard| guard.is_demoted = true);
-        let (mut change, _) = SchemaChange::by_rules(registry, &guards::with(pack.clone(), &guards), now_us)?;
+        let pack = &guards::with(pack.clone(), &guards);
+        let (mut change, _) = SchemaChange::by_rules(registry, pack, now_us)?;
         change.describe(&order.line(pack, DeploymentKind::Demotion));
         Ok((change, Vec::new()))
     };

@@ -94,7 +94,7 @@ fn a_card_is_one_card_at_every_door_and_its_number_is_nowhere() {
     assert_eq!(dead.iter().filter(|letter| letter.payload().is_some()).count(), 1, "one could be read");
     assert!(authorize(&authorization(4, 5000), 200).ends_with("05"), "three tiny payments, one at each door");
 
-    let stolen = json!({ "put": [{ "entry": token(&server, PAN) }] }).to_string();
+    let stolen = json!({ "put": [{ "entry": PAN }] }).to_string();
     post(&server, "/api/v1/lists/stolen_cards", JSON, &stolen, 200);
     assert!(authorize(&authorization(5, 5000), 200).ends_with("43"));
     check_only_tokens_are_kept(&mut server, &[PAN]);

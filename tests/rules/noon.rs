@@ -91,10 +91,15 @@ fn a_change_is_tried_deployed_demoted_and_taken_back() {
     assert_eq!(large(&server), "PASS", "neither a restart nor another change brings it back");
     analyst.rules(&server, "history wallet", "spends.over_limit declined");
     analyst.rules(&server, "deploy ~/wallet --reinstate", "in force");
-    for expected in ["BLOCK", "PASS"] {
+    assert_eq!(large(&server), "BLOCK");
+    analyst.edit(&[("50000", "95000")]);
+    analyst.rules(&server, "deploy ~/wallet", "in force");
+    // The versions before: with the rule reinstated, with the rule demoted, and the first.
+    for (id, expected) in (60..).zip(["BLOCK", "PASS", "BLOCK"]) {
         analyst.rules(&server, "rollback wallet", "in the place of");
-        assert_eq!(large(&server), expected);
+        assert_eq!(spend(&server, id, id, 90_000), expected);
     }
+    assert_eq!(large(&server), "PASS");
     analyst.rules(&server, "verify wallet", ", 0 differ");
 }
 
@@ -123,12 +128,12 @@ fn four_eyes_see_the_same_rules() {
     let settings =
         Settings { packs: vec![folder("wallet")], keys: "four_eyes = true", ..Settings::default() };
     let (analyst, server) = (Analyst::new(), Server::with(&settings));
-    for (id, (limit, author)) in (0..).zip([("100", "ann"), ("100", "Ann"), ("200", "bob")]) {
+    for (id, (limit, author)) in (0..).zip([("100", "ann"), ("100", "Ann"), ("200", "bob --guard 1d")]) {
         analyst.edit(&[("50000", limit)]);
         analyst.rules(&server, &format!("deploy ~/wallet --author {author}"), "is proposed");
         assert_eq!(spend(&server, id, id, 500), "PASS");
     }
-    analyst.rules(&server, "deploy ~/wallet --author ann", "in the place of");
+    analyst.rules(&server, "deploy ~/wallet --author ann", "guarded until");
     analyst.rules(&server, "rollback wallet --author ann", "is proposed");
     analyst.edit(&[("50000", "100")]);
     analyst.rules(&server, "deploy ~/wallet --author bob", "is proposed");

@@ -46,8 +46,8 @@ impl Policy {
         // Who is allowed past a rule is not punished by it.
         let is_overridden = |rule: &Rule| {
             rules().map(|rule| rule.precedence).max() == Some(Precedence::Allow)
-                && self.may_mute(rule)
-                && (rule.action.is_some() || rule.points > 0)
+                && rule.precedence == Precedence::Plain
+                && self.is_against(rule)
         };
         let writing = rules().filter(|rule| !rule.consequences.is_empty() && !is_overridden(rule));
         let of_rules = writing.flat_map(|rule| rule.consequences.iter().map(move |one| (Some(rule), one)));

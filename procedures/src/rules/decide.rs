@@ -200,7 +200,7 @@ impl Policy {
         let Some(id) = event.id else { return Ok(None) };
         let read = tx.read();
         let Some(known) = read.tollgate_decisions().get(&id) else { return Ok(None) };
-        let mut known = StoredDecision::read(known.decision())?;
+        let mut known = StoredDecision::read(known.decision())?.into_owned();
         known.event = known.event_for(&self.event);
         let given = self.event.parameters.len();
         let differs = |position: &usize| {
@@ -343,9 +343,12 @@ impl Policy {
         Ok(())
     }
 
-    /// When the event's row goes, and all that is kept about it.
+    /// When the event's row goes, and all that is kept about it. A caller who dates an event back escapes
+    /// neither its review nor its timers.
     pub(super) fn expiry_us(&self, decision: &StoredDecision<'_>) -> i64 {
-        self.event.period_us.map_or(NEVER_US, |period_us| decision.at_us.saturating_add(period_us))
+        let is_open = self.has_follow_ups() || self.is_reviewed(decision.judgement.outcome);
+        let from_us = if is_open { decision.at_us.max(decision.decided_us) } else { decision.at_us };
+        self.event.period_us.map_or(NEVER_US, |period_us| from_us.saturating_add(period_us))
     }
 
     /// The decision of that id, if the partition has it, with the columns that the event has now.

@@ -4,6 +4,7 @@
 use super::{
     answer::iso,
     decisions::KeptRuleset,
+    guards::{self, ByRule, Guard},
     is_attachment,
     own_tables::{IndexKey, OwnTables, clip},
     policy::Ruleset,
@@ -52,6 +53,8 @@ message! {
         ruleset: i64,
         author: Option<String>,
         note: Option<String>,
+        /// Those that the pack has with it, as it keeps them.
+        guards: Option<String>,
         /// It is set when the line is written.
         at_us: i64,
     }
@@ -79,6 +82,7 @@ impl Deployment {
             ruleset: ruleset(pack).0,
             author: None,
             note: None,
+            guards: guards::text(pack).map(str::to_string),
             at_us: 0,
         }
     }
@@ -91,6 +95,10 @@ impl Deployment {
             "author": self.author,
             "note": self.note,
         })
+    }
+
+    pub fn guards(&self) -> ByRule<Guard> {
+        guards::read(self.guards.as_deref())
     }
 
     fn puts_in_force(&self) -> bool {
@@ -111,13 +119,24 @@ pub fn ruleset_before(history: &[Deployment]) -> Option<Ruleset> {
     versions.iter().rev().nth(1).copied().map(Ruleset)
 }
 
-/// Somebody else who has proposed these very rules since others were last put in force.
-pub fn other_proposer<'h>(history: &'h [Deployment], ruleset: Ruleset, author: &str) -> Option<&'h str> {
+/// The guards that a ruleset had when it was last in force.
+pub fn last_guards(history: &[Deployment], ruleset: Ruleset) -> ByRule<Guard> {
+    let mut lines =
+        history.iter().filter(|line| line.puts_in_force() || line.kind == DeploymentKind::Demotion);
+    lines.rfind(|line| line.ruleset == ruleset.0).map(Deployment::guards).unwrap_or_default()
+}
+
+/// Somebody else's proposal of these very rules, since others were last put in force.
+pub fn proposal_of_another<'h>(
+    history: &'h [Deployment],
+    ruleset: Ruleset,
+    author: &str,
+) -> Option<&'h Deployment> {
     let open = history.iter().rev().take_while(|line| !line.puts_in_force());
-    let proposals = open.filter(|line| line.kind == DeploymentKind::Proposal && line.ruleset == ruleset.0);
+    let mut proposals =
+        open.filter(|line| line.kind == DeploymentKind::Proposal && line.ruleset == ruleset.0);
     proposals
-        .filter_map(|line| line.author.as_deref())
-        .find(|other| other.to_lowercase() != author.to_lowercase())
+        .find(|line| line.author.as_ref().is_some_and(|other| other.to_lowercase() != author.to_lowercase()))
 }
 
 impl KeptRuleset {
@@ -151,10 +170,22 @@ fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Ve
             ruleset: line.ruleset(),
             author: line.author().map(str::to_string),
             note: line.note().map(str::to_string),
+            guards: line.guards().map(str::to_string),
             at_us: line.at(),
         })
     });
     Ok(latest.collect())
+}
+
+/// Writes the line of the rules that are in force, if the history has none.
+pub(crate) fn begin_history(store: &mut Store, in_force: &Deployment) -> Result<(), Abort> {
+    let tables = OwnTables::new(store.catalog());
+    let tx = tables.tx(store, 0);
+    let is_new = lines(&tx, &in_force.pack)
+        .iter()
+        .all(|line| line.kind() == KINDS[DeploymentKind::Proposal as usize].1);
+    let since_us = tx.read().tollgate_rulesets().get(&in_force.pack, in_force.ruleset).map(|kept| kept.at());
+    since_us.filter(|_| is_new).map_or(Ok(()), |since_us| record(store, in_force, since_us))
 }
 
 /// Writes a line in partition 0.
@@ -170,5 +201,6 @@ pub(crate) fn record(store: &mut Store, line: &Deployment, now_us: i64) -> Resul
         ruleset: line.ruleset,
         author: line.author.as_deref(),
         note: line.note.as_deref().map(clip),
+        guards: line.guards.as_deref(),
     })?)
 }

@@ -2,6 +2,7 @@
 
 use super::{
     language::Facts,
+    lists::MADE,
     own_tables::text_of,
     policy::{EntityPath, Policy},
 };
@@ -127,7 +128,7 @@ impl Facts for StoredFacts<'_> {
         let (Some(lists), Some(text)) = (self.policy.lists_table, text_of(value)) else { return false };
         let list = &self.policy.lists[list];
         let mut key = Vec::with_capacity(64);
-        list.matching.any_entry(&text, |entry| {
+        let mut is_there = |entry: &str| {
             key.clear();
             key::push_text(Some(list.name.as_bytes()), &mut key);
             key::push_text(Some(entry.as_bytes()), &mut key);
@@ -135,7 +136,11 @@ impl Facts for StoredFacts<'_> {
                 let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);
                 until_us == NULL_BIGINT || until_us > self.now_us
             })
-        })
+        };
+        if list.is_provisional && !is_there(MADE) {
+            return list.matching.any_entry(&text, |entry| list.first.iter().any(|first| first == entry));
+        }
+        list.matching.any_entry(&text, is_there)
     }
 
     fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {

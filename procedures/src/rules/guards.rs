@@ -84,8 +84,15 @@ pub fn inherited(pack: &str, before: &Policies, after: &Policies) -> ByRule<Guar
 
 /// The guards of a pack that is in force.
 pub fn of(pack: &PackDef) -> ByRule<Guard> {
-    let file = pack.files.iter().find(|(name, _)| name == FILE);
-    file.and_then(|(_, text)| serde_json::from_str(text).ok()).unwrap_or_default()
+    read(text(pack))
+}
+
+pub(super) fn text(pack: &PackDef) -> Option<&str> {
+    pack.files.iter().find(|(name, _)| name == FILE).map(|(_, text)| text.as_str())
+}
+
+pub(super) fn read(text: Option<&str>) -> ByRule<Guard> {
+    text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 /// The pack with these guards.

@@ -110,7 +110,7 @@ impl Policy {
     }
 
     pub(super) fn is_fraud(&self, label: Option<&str>) -> bool {
-        self.event.fraud.iter().any(|fraud| Some(fraud.as_str()) == label)
+        self.event.fraud.iter().any(|fraud| label.is_some_and(|label| fraud.eq_ignore_ascii_case(label)))
     }
 
     pub(super) fn has_label(&self, store: &Store, id: &DecisionId, column: usize) -> Result<bool, Abort> {
@@ -129,12 +129,14 @@ impl Policy {
         column: usize,
         label: Option<&str>,
     ) -> Result<bool, Abort> {
+        let mut is_known = false;
         for partition in 0..partitions.count() {
             let Some(known) = self.decision_in(partitions.store(partition), id)? else { continue };
-            match self.write_label(partitions.store_mut(partition), &known.decision, column, label)? {
-                None => continue,
-                Some(false) => return Ok(true),
-                Some(true) => {}
+            let has_changed =
+                self.write_label(partitions.store_mut(partition), &known.decision, column, label)?;
+            is_known |= has_changed.is_some();
+            if has_changed != Some(true) {
+                continue;
             }
             let mut later = self.event.later.iter();
             let (column_name, _) = later.find(|(_, known)| *known == column).expect("it is set later");
@@ -149,9 +151,8 @@ impl Policy {
             if self.event.label == Some(column) && self.is_fraud(label) {
                 self.revoke_rewards(partitions, &known)?;
             }
-            return Ok(true);
         }
-        Ok(false)
+        Ok(is_known)
     }
 
     /// Whether that has changed the event's row. `None`: the row is gone.

@@ -203,7 +203,13 @@ impl Ledger {
             LedgerKind::Tag => {
                 i64::from(!beyond(now_us + new.lasts_us / 100 * 99).any(|entry| counts(&entry, now_us)))
             }
-            _ => self.most - self.balance(store, new.holder, now_us),
+            // Entries that will soon be gone leave room, or what happens meanwhile would be forgotten with
+            // them.
+            LedgerKind::Penalty => {
+                self.most
+                    - beyond(now_us + new.lasts_us / 2).map(|entry| self.worth(&entry, now_us)).sum::<i64>()
+            }
+            LedgerKind::Reward => self.most - self.balance(store, new.holder, now_us),
         };
         let room_today = self.most_a_day.map_or(room, |most| {
             let today = beyond(now_us - MICROS_PER_DAY).filter(|entry| entry.at() > now_us - MICROS_PER_DAY);

@@ -213,9 +213,7 @@ pub(crate) fn own_procedures() -> Vec<Procedure> {
 
 /// The lists that the packs of a catalogue name.
 pub(crate) fn lists_of(catalog: &Catalog) -> Vec<policy::ListUse> {
-    let of_shadows =
-        catalog.packs.iter().filter_map(shadow::pack_of).flat_map(|pack| compile::lists_of(&pack));
-    catalog.packs.iter().flat_map(compile::lists_of).chain(of_shadows).collect()
+    catalog.packs.iter().flat_map(compile::lists_of).collect()
 }
 
 #[cfg(test)]

@@ -48,7 +48,9 @@ impl OwnTables {
     ) -> Result<Option<StoredDecision<'static>>, Abort> {
         let table = self.number(TollgateDecisions::ID);
         let Some(row) = store.find(table, &IndexKey::of(id).0) else { return Ok(None) };
-        Ok(Some(StoredDecision::read(TollgateDecisionsRef::from(store.row(table, row)).decision())?))
+        Ok(Some(
+            StoredDecision::read(TollgateDecisionsRef::from(store.row(table, row)).decision())?.into_owned(),
+        ))
     }
 }
 

@@ -60,13 +60,22 @@ impl Policies {
         })
     }
 
-    /// How rules match the entries of a list, those in the shadow too.
+    /// How rules match the entries of a list.
     pub fn matching_of(&self, list: &str) -> Matching {
-        let of_shadows = self.iter().flat_map(|policy| &policy.shadow).flat_map(|shadow| shadow.lists());
-        let mut lists = self.iter().flat_map(|policy| &policy.lists).chain(of_shadows);
+        let mut lists = self.iter().flat_map(|policy| &policy.lists);
         lists
             .find(|known| known.name == list && known.matching != Matching::Exact)
             .map_or(Matching::Exact, |list| list.matching)
+    }
+
+    /// Whether a list is of a value that is kept as a token.
+    pub fn has_tokens_on(&self, list: &str) -> bool {
+        self.iter().any(|policy| {
+            let is_token = |of: &str| {
+                policy.event.tokens.iter().any(|value| policy.event.names[*value].eq_ignore_ascii_case(of))
+            };
+            policy.lists.iter().any(|known| known.name == list && is_token(&known.of))
+        })
     }
 
     pub(crate) fn procedures(&self) -> Vec<Procedure> {

@@ -173,6 +173,10 @@ pub struct ListUse {
     /// Its entries when it is made.
     pub first: Vec<String>,
     pub matching: Matching,
+    /// The value of the event that it holds.
+    pub of: String,
+    /// A shadow asks it, which makes no list: until somebody does, it has its first entries.
+    pub(super) is_provisional: bool,
 }
 
 /// What fills a column.
@@ -438,6 +442,11 @@ impl Policy {
     pub(super) fn may_mute(&self, rule: &Rule) -> bool {
         let accepts = rule.action.as_ref().is_some_and(|action| self.outcome(action) == Outcome::Accept);
         rule.precedence == Precedence::Plain && rule.points >= 0 && !accepts
+    }
+
+    /// Whether a rule speaks against the events that it hits; others only allow, or keep a ledger.
+    pub(super) fn is_against(&self, rule: &Rule) -> bool {
+        rule.points > 0 || rule.action.as_ref().is_some_and(|action| self.outcome(action) != Outcome::Accept)
     }
 
     /// Whether it is a procedure, whose decisions are kept.

@@ -62,12 +62,16 @@ own_call! {
 type Place = (DecisionId, usize);
 
 impl Policy {
+    pub(super) fn is_reviewed(&self, outcome: Outcome) -> bool {
+        self.reviews_a_day.is_some() && outcome == Outcome::Review
+    }
+
     pub(super) fn queue_review(
         &self,
         tx: &mut Tx<'_>,
         Decided { id, decision }: &Decided<'_>,
     ) -> Result<(), Abort> {
-        if self.reviews_a_day.is_none() || decision.judgement.outcome != Outcome::Review {
+        if !self.is_reviewed(decision.judgement.outcome) {
             return Ok(());
         }
         tx.tollgate_reviews().upsert(TollgateReviews {

@@ -1,9 +1,7 @@
 //! Rules in the *shadow*: another version of a pack, which judges every event beside the one in force. What
 //! it would have done is kept with the decision. It is given no way to write.
 
-use super::{
-    Finding, Policy, compile, facts::StoredFacts, is_attachment, policy::ListUse, stored::ShadowJudgement,
-};
+use super::{Finding, Policy, compile, facts::StoredFacts, is_attachment, stored::ShadowJudgement};
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
     store::Store,
@@ -12,6 +10,8 @@ use tollgate_schema::{
 
 /// What the names of its files begin with, among those of the pack in force.
 const PREFIX: &str = "@shadow/";
+/// And what they end with, so that no version of the server takes them for policies in force.
+const SUFFIX: &str = "~";
 
 /// A policy that can only be asked.
 #[derive(Debug)]
@@ -36,18 +36,13 @@ impl Shadow {
             rules: judgement.rules,
         }
     }
-
-    pub(super) fn lists(&self) -> &[ListUse] {
-        &self.0.lists
-    }
 }
 
 /// The pack that is in the shadow of this one.
 pub fn pack_of(pack: &PackDef) -> Option<PackDef> {
-    let files = pack
-        .files
-        .iter()
-        .filter_map(|(name, text)| Some((name.strip_prefix(PREFIX)?.to_string(), text.clone())));
+    let files = pack.files.iter().filter_map(|(name, text)| {
+        Some((name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.to_string(), text.clone()))
+    });
     let files: Vec<_> = files.filter(|(name, _)| !is_attachment(name)).collect();
     (!files.is_empty()).then(|| PackDef { name: pack.name.clone(), files })
 }
@@ -55,8 +50,11 @@ pub fn pack_of(pack: &PackDef) -> Option<PackDef> {
 /// The pack with these files in its shadow; without any, it has none.
 pub fn with(pack: &PackDef, files: &[(String, String)]) -> PackDef {
     let kept = pack.files.iter().filter(|(name, _)| !name.starts_with(PREFIX)).cloned();
-    let mut files: Vec<_> =
-        files.iter().map(|(name, text)| (format!("{PREFIX}{name}"), text.clone())).chain(kept).collect();
+    let mut files: Vec<_> = files
+        .iter()
+        .map(|(name, text)| (format!("{PREFIX}{name}{SUFFIX}"), text.clone()))
+        .chain(kept)
+        .collect();
     files.sort_unstable();
     PackDef { name: pack.name.clone(), files }
 }
@@ -74,7 +72,7 @@ pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
         }
     };
     let refusal = |message| vec![Finding::of_file(PREFIX, 1, 1, message)];
-    for shadow in shadows.into_iter().filter(Policy::keeps_decisions) {
+    for mut shadow in shadows.into_iter().filter(Policy::keeps_decisions) {
         let Some(policy) =
             policies.iter_mut().find(|policy| policy.name == shadow.name && policy.keeps_decisions())
         else {
@@ -88,6 +86,7 @@ pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
         }
         let mut entities = shadow.entities.iter().enumerate();
         policy.is_local &= entities.all(|(entity, path)| path.is_home || !shadow.program.asks(entity));
+        shadow.lists.iter_mut().for_each(|list| list.is_provisional = true);
         policy.shadow = Some(Shadow(Box::new(shadow)));
     }
     if policies.iter().all(|policy| policy.shadow.is_none()) {

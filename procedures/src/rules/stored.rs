@@ -7,7 +7,7 @@ use crate::{abort::Abort, transaction::Outcome};
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use tollgate_schema::{
-    codec::{ParamReader, ParamWriter},
+    codec::{ParamReader, ParamWriter, RawParam},
     value::{Value, convert},
 };
 
@@ -33,7 +33,13 @@ pub struct StoredDecision<'a> {
     pub circumstances: Circumstances<'a>,
 }
 
-/// What most decisions have nothing of. Those are written in version 1, which older servers read.
+const VERSION: i8 = 1;
+
+/// Stands for the circumstances among the event's columns.
+const CIRCUMSTANCES: [u8; MARK_BYTES] = [0; MARK_BYTES];
+
+/// What most decisions have nothing of. It is written as one more value of the event: a server that does not
+/// know it passes it over like a dropped column, so an upgrade can be taken back.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Circumstances<'a> {
     /// Rules that hit and did not count: they were suppressed or demoted.
@@ -116,14 +122,20 @@ impl StoredDecision<'_> {
     pub fn write(&self, out: &mut Vec<u8>) {
         let judgement = &self.judgement;
         let mut writer = ParamWriter::new(out);
-        let version = if self.circumstances == Circumstances::default() { 1 } else { 2 };
-        writer.put_i8(version).put_str(&self.pack).put_str(&self.policy);
+        writer.put_i8(VERSION).put_str(&self.pack).put_str(&self.policy);
         writer.put_i64(self.ruleset.0).put_i64(self.decided_us).put_i64(self.at_us);
-        writer.put_i16(self.event.len() as i16);
+        let has_circumstances = self.circumstances != Circumstances::default();
+        writer.put_i16(self.event.len() as i16 + i16::from(has_circumstances));
         for value in &self.event {
             writer.put_value(value);
         }
-        writer.put_bytes(&self.columns).put_bytes(&self.seen);
+        match has_circumstances {
+            true => writer
+                .put_bytes(&self.circumstances.to_bytes())
+                .put_bytes(&[&self.columns[..], &CIRCUMSTANCES].concat()),
+            false => writer.put_bytes(&self.columns),
+        };
+        writer.put_bytes(&self.seen);
         writer.put_i8(judgement.outcome as i8).put_str(&judgement.action);
         writer.put_value(&Value::from(judgement.score));
         for text in [&judgement.level, &judgement.severity, &judgement.customer] {
@@ -136,20 +148,54 @@ impl StoredDecision<'_> {
         for texts in [&judgement.rules, &judgement.reasons, &judgement.advice] {
             write_texts(&mut writer, texts);
         }
-        if version == 2 {
-            self.circumstances.write(&mut writer);
-        }
         writer.finish();
     }
 
-    pub fn read(bytes: &[u8]) -> Result<StoredDecision<'static>, Unreadable> {
+    pub fn into_owned(self) -> StoredDecision<'static> {
+        let own = |text: Cow<'_, str>| Cow::from(text.into_owned());
+        let all = |texts: Vec<Cow<'_, str>>| texts.into_iter().map(own).collect();
+        let StoredDecision { policy, pack, ruleset, decided_us, at_us, event, columns, seen, .. } = self;
+        let Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer } =
+            self.judgement;
+        let Circumstances { muted, row_values, shadow } = self.circumstances;
+        let [policy, pack, action] = [policy, pack, action].map(own);
+        let [level, severity, customer] = [level, severity, customer].map(|text| text.map(own));
+        let [rules, reasons, advice, muted] = [rules, reasons, advice, muted].map(all);
+        let shadow = shadow.map(|ShadowJudgement { ruleset, outcome, action, rules }| ShadowJudgement {
+            ruleset,
+            outcome,
+            action: own(action),
+            rules: all(rules),
+        });
+        let judgement =
+            Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
+        let (columns, circumstances) =
+            (columns.into_owned().into(), Circumstances { muted, row_values, shadow });
+        StoredDecision {
+            policy,
+            pack,
+            ruleset,
+            decided_us,
+            at_us,
+            event,
+            columns,
+            seen,
+            judgement,
+            circumstances,
+        }
+    }
+
+    /// Its texts stay where they are: back-tests and reports read millions.
+    pub fn read(bytes: &[u8]) -> Result<StoredDecision<'_>, Unreadable> {
         Values::new(bytes).and_then(|mut values| values.decision()).ok_or(Unreadable)
     }
 }
 
 impl Circumstances<'_> {
-    fn write(&self, writer: &mut ParamWriter<'_>) {
-        write_texts(writer, &self.muted);
+    fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(64);
+        let mut writer = ParamWriter::new(&mut bytes);
+        write_texts(&mut writer, &self.muted);
         writer.put_i16(self.row_values.len() as i16);
         for (mark, value) in &self.row_values {
             writer.put_i64(*mark).put_i8(value.is_some().into());
@@ -160,8 +206,10 @@ impl Circumstances<'_> {
         writer.put_i8(self.shadow.is_some().into());
         if let Some(shadow) = &self.shadow {
             writer.put_i64(shadow.ruleset.0).put_i8(shadow.outcome as i8).put_str(&shadow.action);
-            write_texts(writer, &shadow.rules);
+            write_texts(&mut writer, &shadow.rules);
         }
+        writer.finish();
+        bytes
     }
 }
 
@@ -186,13 +234,17 @@ impl<'a> Values<'a> {
         ParamReader::new(bytes).ok().map(Values)
     }
 
-    fn decision(&mut self) -> Option<StoredDecision<'static>> {
-        let version = self.integer().filter(|version| matches!(version, 1 | 2))?;
+    fn decision(&mut self) -> Option<StoredDecision<'a>> {
+        self.integer().filter(|version| *version == i64::from(VERSION))?;
         let (pack, policy) = (self.text()?, self.text()?);
         let ruleset = Ruleset(self.integer()?);
         let (decided_us, at_us) = (self.integer()?, self.integer()?);
-        let event = self.list(|values| values.value())?;
-        let (Value::Varbinary(columns), Value::Varbinary(seen)) = (self.value()?, self.value()?) else {
+        let mut last = RawParam::Null;
+        let mut event = self.list(|values| {
+            last = values.raw()?;
+            last.to_value()
+        })?;
+        let (RawParam::Varbinary(columns), RawParam::Varbinary(seen)) = (self.raw()?, self.raw()?) else {
             return None;
         };
         let outcome = self.outcome()?;
@@ -205,13 +257,19 @@ impl<'a> Values<'a> {
         let coverage = i8::try_from(self.integer()?).ok()?;
         let rules = self.list(Values::text)?;
         let (reasons, advice) = (self.list(Values::text)?, self.list(Values::text)?);
-        let circumstances = if version == 2 { self.circumstances()? } else { Circumstances::default() };
+        let (columns, circumstances) = match (columns.strip_suffix(&CIRCUMSTANCES), last) {
+            (Some(columns), RawParam::Varbinary(bytes)) => {
+                event.pop();
+                (columns, Values::new(bytes)?.circumstances()?)
+            }
+            _ => (columns, Circumstances::default()),
+        };
         if self.0.position() != self.0.total() || self.0.finish().is_err() {
             return None;
         }
         let judgement =
             Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
-        let columns = columns.into();
+        let (columns, seen) = (columns.into(), seen.to_vec());
         Some(StoredDecision {
             policy,
             pack,
@@ -226,7 +284,7 @@ impl<'a> Values<'a> {
         })
     }
 
-    fn circumstances(&mut self) -> Option<Circumstances<'static>> {
+    fn circumstances(&mut self) -> Option<Circumstances<'a>> {
         let muted = self.list(Values::text)?;
         let row_values = self.list(|values| Some((values.integer()?, values.if_there(Values::value)?)))?;
         let shadow = self.if_there(|values| {
@@ -250,21 +308,26 @@ impl<'a> Values<'a> {
     }
 
     fn value(&mut self) -> Option<Value> {
-        self.0.next_param().ok()??.to_value()
+        self.raw()?.to_value()
+    }
+
+    #[inline(always)]
+    fn raw(&mut self) -> Option<RawParam<'a>> {
+        self.0.next_param().ok()?
     }
 
     fn integer(&mut self) -> Option<i64> {
-        self.value()?.as_integer()
+        self.0.take_integer()
     }
 
-    fn text(&mut self) -> Option<Cow<'static, str>> {
+    fn text(&mut self) -> Option<Cow<'a, str>> {
         self.optional()?
     }
 
-    fn optional(&mut self) -> Option<Option<Cow<'static, str>>> {
-        match self.value()? {
-            Value::Varchar(text) => Some(Some(text.into())),
-            Value::Null => Some(None),
+    fn optional(&mut self) -> Option<Option<Cow<'a, str>>> {
+        match self.raw()? {
+            RawParam::Varchar(text) => Some(Some(text.into())),
+            RawParam::Null => Some(None),
             _ => None,
         }
     }
@@ -324,7 +387,7 @@ pub(super) mod tests {
     fn what_is_written_is_read() {
         let mut bytes = Vec::new();
         decision().write(&mut bytes);
-        assert_eq!(StoredDecision::read(&bytes), Ok(decision()));
+        assert_eq!(StoredDecision::read(&bytes).map(StoredDecision::into_owned), Ok(decision()));
         for cut in 0..bytes.len() {
             assert_eq!(StoredDecision::read(&bytes[..cut]), Err(Unreadable), "cut at {cut}");
         }

@@ -53,7 +53,7 @@ pub use guard::Scope;
 pub use history::History;
 pub use pages::{PageNumber, TablePages};
 pub use partition::{IndexRange, Store};
-pub use prefetch::{GroupAhead, KeyTag, RowPrefetch, prefetch_behind, prefetch_line};
+pub use prefetch::{GroupAhead, KeyTag, RowPrefetch, prefetch_behind, prefetch_bytes, prefetch_line};
 pub use preparation::Preparation;
 pub use stream::StreamSlice;
 pub use sweep::SweepPlace;

@@ -145,7 +145,7 @@ impl Store {
 
 /// Asks for the beginning of these bytes.
 #[inline]
-pub(crate) fn prefetch_bytes(bytes: &[u8]) {
+pub fn prefetch_bytes(bytes: &[u8]) {
     bytes.chunks(LINE).take(STRING_LINES_MAX).for_each(|line| prefetch_line(line.as_ptr()));
     // They may begin in the middle of a line and end on one more.
     bytes.last().into_iter().for_each(|last| prefetch_line(&raw const *last));

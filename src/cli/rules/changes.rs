@@ -183,6 +183,10 @@ impl Deploy {
             let result = self.folder.post(&["backtest"], json!({}))?;
             let has_past = items(&result["policies"]).iter().any(|policy| policy["after"]["decisions"] != 0);
             ensure!(has_past, "there is no decision yet, so a guard would not know what to expect");
+            ensure!(
+                result["guards"] != json!({}),
+                "a guard would watch nothing: no rule that has a past and can be demoted is new or changed"
+            );
             body["guard"] = json!({ "lasts": lasts, "rules": result["guards"] });
         }
         self.folder.api.print(&self.folder.post(&[], body)?, receipt)

@@ -144,7 +144,9 @@ async fn page_before(
 
 fn read(kept: KeptDecision) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {
     let decision = StoredDecision::read(&kept.decision);
-    decision.map(|decision| (kept.id, decision)).map_err(|error| ApiError::internal(error.to_string()))
+    decision
+        .map(|decision| (kept.id, decision.into_owned()))
+        .map_err(|error| ApiError::internal(error.to_string()))
 }
 
 /// The policy as it is now.

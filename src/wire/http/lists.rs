@@ -15,6 +15,7 @@ use std::sync::Arc;
 use tollgate_procedures::rules::{
     answer::iso,
     lists::{ENTRIES_MAX, ListChange, ListEntry, ListNames, ListRead},
+    tokens::NO_NUMBER,
 };
 use tollgate_schema::value::timestamp::parse_moment;
 
@@ -82,8 +83,15 @@ pub(super) async fn change(
     if put.len() + remove.len() > ENTRIES_MAX {
         return Err(ApiError::malformed(format!("more than {ENTRIES_MAX} entries at once")));
     }
-    let matching = shared.router.registry().policies().matching_of(&list);
-    let remove = remove.into_iter().map(|entry| matching.entry(&entry).unwrap_or(entry)).collect();
+    let registry = shared.router.registry();
+    let (matching, has_tokens) =
+        (registry.policies().matching_of(&list), registry.policies().has_tokens_on(&list));
+    let stored = |entry: &str| match shared.router.token_key().filter(|_| has_tokens) {
+        Some(key) => key.token(entry).ok_or_else(|| NO_NUMBER.to_string()),
+        None => matching.entry(entry),
+    };
+    // An entry may have been put there before the list was matched so.
+    let remove = remove.into_iter().flat_map(|entry| stored(&entry).into_iter().chain([entry])).collect();
     let entry = |put: Put| -> Result<ListEntry, ApiError> {
         let until_us = put.until.as_deref().map(|until| {
             parse_moment(until.trim()).ok_or_else(|| {
@@ -91,7 +99,7 @@ pub(super) async fn change(
             })
         });
         Ok(ListEntry {
-            entry: matching.entry(&put.entry).map_err(|reason| ApiError::parameter("entry", reason))?,
+            entry: stored(&put.entry).map_err(|reason| ApiError::parameter("entry", reason))?,
             until_us: until_us.transpose()?,
             reason: put.reason,
             author: put.author,

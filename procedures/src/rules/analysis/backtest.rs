@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateLedgers, TollgateLists},
+    builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef, TollgateLists},
     rules::{
         self, CompiledCatalog, Policies, Policy,
         consequences::set_columns,
@@ -19,7 +19,7 @@ use crate::{
         hex,
         ledgers::{self, EntryState},
         lists,
-        own_tables::Partitions,
+        own_tables::{Partitions, id_of},
         policy::Ruleset,
         stored::StoredDecision,
     },
@@ -32,7 +32,8 @@ use tollgate_schema::{
     dynamic,
     record::{column_value, default_value},
     row::RowRef,
-    store::Store,
+    store::{RowPrefetch, Store, prefetch_bytes},
+    typed::Access,
     value::Value,
 };
 
@@ -83,8 +84,11 @@ impl Backtest<'_> {
             timeline.decisions.iter().rposition(|decision| decision.is_in_period).map_or(0, |last| last + 1);
         progress.begin("judging", Some(end as u64));
         let mut changes = timeline.changes.iter().peekable();
-        for decision in &timeline.decisions[..end] {
+        for (position, decision) in timeline.decisions[..end].iter().enumerate() {
             progress.step()?;
+            if position % RowPrefetch::KEYS == 0 {
+                replay.prefetch(&timeline.decisions[position..], &policies);
+            }
             while let Some((at_us, change)) = changes.next_if(|(at_us, _)| *at_us < decision.decided_us) {
                 replay.apply(change, *at_us, &policies, &timeline.decisions)?;
             }
@@ -174,6 +178,22 @@ impl Replay {
         self.store.drain_effects_into(&mut self.effects);
     }
 
+    /// Asks for the memory that the next decisions need.
+    fn prefetch(&self, next: &[Decision<'_>], policies: &[&Policy]) {
+        const NEWEST_ROWS: usize = 32;
+        let mut rows = RowPrefetch::default();
+        for decision in next.iter().take(RowPrefetch::KEYS) {
+            prefetch_bytes(decision.bytes);
+            rows.add(
+                &self.store,
+                policies[usize::from(decision.policy)].event.table,
+                decision.key,
+                NEWEST_ROWS,
+            );
+        }
+        rows.run();
+    }
+
     /// Copies the rows that rules read and no decision has written. Windows see them by their own times.
     fn load(
         &mut self,
@@ -226,7 +246,23 @@ impl Replay {
                     at,
                 })?;
             }
-            Change::Revocation(id) => ledgers::set_state(tx, &id, EntryState::Revoked, None, None)?,
+            Change::Revocation(entry) => {
+                // The rule may have another name now, and its entry another id.
+                let is_alike = |other: &TollgateLedgersRef<'_>| {
+                    (other.at(), other.decision()) == (entry.at(), entry.decision())
+                };
+                let all = ledgers::entries(
+                    tx.store(),
+                    tables.number(TollgateLedgers::ID),
+                    entry.ledger(),
+                    entry.holder(),
+                    at,
+                );
+                let alike = all.filter(|other| is_alike(other) && ledgers::counts(other, at));
+                if let Some(id) = alike.map(|other| id_of(other.id())).max_by_key(|id| id == entry.id()) {
+                    ledgers::set_state(tx, &id, EntryState::Revoked, None, None)?;
+                }
+            }
             // A rule that ran after the decision then may run in it now, and has made the entry already.
             Change::LedgerEntry(row) => _ = self.store.insert(tables.number(TollgateLedgers::ID), row),
             Change::Label(label, position) => {
@@ -244,13 +280,13 @@ impl Replay {
         Ok(())
     }
 
-    fn decide<'p>(
+    fn decide(
         &mut self,
         kept: &Decision<'_>,
-        trial: &mut Trial<'p>,
-        former: &'p FxHashMap<Ruleset, Vec<Policy>>,
+        trial: &mut Trial<'_>,
+        former: &FxHashMap<Ruleset, Vec<Policy>>,
     ) -> Result<(), Abort> {
-        let mut decision: StoredDecision<'p> = StoredDecision::read(kept.bytes)?;
+        let mut decision = StoredDecision::read(kept.bytes)?;
         let of_its_time =
             former.get(&decision.ruleset).into_iter().flatten().find(|policy| policy.name == decision.policy);
         let (policy, now_us, mut hits) = (of_its_time.unwrap_or(trial.policy), kept.decided_us, None);

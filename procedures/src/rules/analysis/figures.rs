@@ -115,7 +115,7 @@ pub(super) struct RuleFigures {
     hits: Catch,
     /// Hits in events that were not accepted.
     pub(super) declines: u64,
-    /// Frauds that no other rule hit.
+    /// Frauds that no other rule spoke against.
     alone: u64,
     pub(super) last_fraud_us: Option<i64>,
 }
@@ -126,6 +126,8 @@ pub(super) struct Scorecard {
     all: Catch,
     declined: Catch,
     reviews: u64,
+    /// Those that had events.
+    days: FxHashSet<i64>,
     /// The times of the first event and of the last.
     pub(super) times_us: Option<(i64, i64)>,
     pub(super) rules: FxHashMap<String, RuleFigures>,
@@ -134,7 +136,9 @@ pub(super) struct Scorecard {
 
 impl Scorecard {
     pub(super) fn add(&mut self, sample: &Sample<'_>, outcome: Outcome, rules: &[Cow<'_, str>]) {
-        let at_us = sample.decision.at_us;
+        // One event from a wrong clock must not stretch the period.
+        let at_us = sample.decision.at_us.min(sample.decision.decided_us);
+        self.days.insert(at_us.div_euclid(MICROS_PER_DAY));
         let (first_us, last_us) = self.times_us.unwrap_or((at_us, at_us));
         self.times_us = Some((first_us.min(at_us), last_us.max(at_us)));
         self.all.add(sample);
@@ -144,12 +148,17 @@ impl Scorecard {
         } else if sample.is_fraud {
             sample.add_to_examples(&mut self.missed);
         }
+        let is_against = |name: &&Cow<'_, str>| {
+            let known = sample.policy.rules.iter().find(|rule| rule.name == **name);
+            known.is_none_or(|rule| sample.policy.is_against(rule))
+        };
+        let catchers: Vec<_> = rules.iter().filter(|name| sample.is_fraud && is_against(name)).collect();
         for name in rules {
             let rule = self.rules.entry(name.to_string()).or_default();
             rule.hits.add(sample);
             rule.declines += u64::from(outcome != Outcome::Accept);
             if sample.is_fraud {
-                rule.alone += u64::from(rules.len() == 1);
+                rule.alone += u64::from(catchers == [name]);
                 rule.last_fraud_us = rule.last_fraud_us.max(Some(at_us));
             }
         }
@@ -184,7 +193,7 @@ impl Scorecard {
         let (first_us, last_us) = self.times_us.unzip();
         let span_us = self.times_us.map_or(0, |(first_us, last_us)| last_us.saturating_sub(first_us));
         // Less than a day says little of a whole one, so it is not scaled up.
-        let days = span_us.max(MICROS_PER_DAY) as f64 / MICROS_PER_DAY as f64;
+        let days = (span_us as f64 / MICROS_PER_DAY as f64).min(self.days.len() as f64).max(1.0);
         json!({
             "from": first_us.map(iso),
             "to": last_us.map(iso),

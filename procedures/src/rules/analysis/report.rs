@@ -80,10 +80,7 @@ impl Report {
         self.all.include(policy);
         self.versions.entry(policy.ruleset).and_modify(|in_force| in_force.include(policy));
         let since_us = self.all.times_us.map(|(_, last_us)| last_us.saturating_sub(IDLE_US));
-        let declining = policy
-            .rules
-            .iter()
-            .filter(|rule| policy.may_mute(rule) && (rule.action.is_some() || rule.points > 0));
+        let declining = policy.rules.iter().filter(|rule| policy.may_mute(rule) && policy.is_against(rule));
         // Without any fraud nobody can tell.
         let idle = declining
             .filter(|rule| self.all.frauds() > 0 && self.all.rule(&rule.name).last_fraud_us < since_us);

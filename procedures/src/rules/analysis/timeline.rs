@@ -10,7 +10,9 @@ use crate::{
         TollgateListsRef,
     },
     rules::{
-        Policy, lists,
+        Policy,
+        facts::encoded,
+        lists,
         own_tables::{id_of, text_of},
         policy::Ruleset,
         stored::{DecisionId, StoredDecision},
@@ -18,7 +20,7 @@ use crate::{
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use std::hash::BuildHasher;
-use tollgate_schema::{row::RowRef, value::Value};
+use tollgate_schema::{row::RowRef, store::KeyTag, types::VARCHAR_DEFAULT, value::Value};
 
 /// A decision of one of the policies.
 pub(super) struct Decision<'v> {
@@ -27,6 +29,8 @@ pub(super) struct Decision<'v> {
     pub(super) bytes: &'v [u8],
     /// Its position among the policies.
     pub(super) policy: u16,
+    /// Of its first entity.
+    pub(super) key: KeyTag,
     /// It is judged again; others are only history.
     pub(super) is_in_period: bool,
 }
@@ -45,7 +49,7 @@ pub(super) enum Change<'v> {
     /// With the position of its event's decision.
     Label(TollgateLabelsRef<'v>, usize),
     LedgerEntry(RowRef<'v>),
-    Revocation(DecisionId),
+    Revocation(TollgateLedgersRef<'v>),
 }
 
 #[derive(Default)]
@@ -84,9 +88,12 @@ impl<'v> Timeline<'v> {
             let (policy, is_in_period) = (policies[position], period.contains(&decision.at_us));
             let key = decision.value_at(&policy.event, policy.home()).unwrap_or(&Value::Null);
             timeline.events.push(event_mark(policy, decision.at_us, key));
+            let key = key
+                .as_integer()
+                .map_or_else(|| KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)), KeyTag::of_integer);
             timeline.rulesets.extend(is_in_period.then_some(decision.ruleset));
             let (id, bytes, policy) = (id_of(row.id()), row.decision(), position as u16);
-            timeline.decisions.push(Decision { decided_us: row.at(), id, bytes, policy, is_in_period });
+            timeline.decisions.push(Decision { decided_us: row.at(), id, bytes, policy, key, is_in_period });
         }
         timeline.decisions.sort_by_key(|decision| decision.decided_us);
         timeline.events.sort_unstable();
@@ -146,8 +153,7 @@ impl<'v> Timeline<'v> {
         for row in past.own_rows(TollgateLedgers::ID) {
             let entry = TollgateLedgersRef::from(row);
             if self.is_done_again(entry.at(), entry.decision().map(id_of)) {
-                self.changes
-                    .extend(entry.revoked_at().map(|at_us| (at_us, Change::Revocation(id_of(entry.id())))));
+                self.changes.extend(entry.revoked_at().map(|at_us| (at_us, Change::Revocation(entry))));
             } else if entry.ledger().split('.').next() == Some(pack) {
                 self.changes.push((entry.at(), Change::LedgerEntry(row)));
             }

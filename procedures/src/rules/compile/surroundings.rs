@@ -267,9 +267,9 @@ impl<'a> PolicyCompiler<'a> {
 
 impl ListUse {
     pub(super) fn new(name: &str, list: &Spanned<Short<ListDefinition>>) -> ListUse {
-        let ListDefinition { first, matching, .. } = &list.get_ref().0;
+        let ListDefinition { of, first, matching } = &list.get_ref().0;
         let first = first.iter().filter_map(|entry| matching.entry(entry).ok()).collect();
-        ListUse { name: name.to_string(), first, matching: *matching }
+        ListUse { name: name.to_string(), first, matching: *matching, of: of.clone(), is_provisional: false }
     }
 }
 

@@ -273,6 +273,8 @@ fn a_penalty_counts_once_is_capped_decays_and_can_be_appealed() {
     assert_eq!(world.dispute("w", EntryState::Revoked).unwrap()["balance"], 0);
     assert_eq!(world.0.call_own(&appeals).unwrap()["entries"], json!([]));
     assert_eq!(world.spend("w", "5", 20_000, "d"), "PASS");
+    let renamed = wallet_with(&[("third_block", "thrice")]);
+    assert_eq!(world.backtest(Some(&renamed), 0)["changes"], json!([]), "the pardon holds under any name");
 }
 
 #[test]
@@ -392,4 +394,47 @@ fn what_could_not_work_is_refused() {
         let found = rules::check(&Registry::new(), &wallet_with(&[(from, to)])).err().unwrap_or_default();
         assert!(found.iter().any(|finding| finding.message.contains(expected)), "{to}: {found:?}");
     }
+}
+
+#[test]
+fn a_shadow_makes_no_list() {
+    let with_first = |device: &str| {
+        wallet_with(&[
+            (
+                "crowded_devices = \"device_id\"",
+                &format!("bad = {{ of = 'device_id', first = ['{device}'] }}"),
+            ),
+            ("crowded_devices", "bad"),
+        ])
+    };
+    let mut world = World::new(&shadow::with(&wallet_with(&[]), &with_first("oops").files));
+    assert_eq!(world.spend("w", "1", 1, "oops"), "PASS");
+    assert_eq!(world.report()["shadows"][0]["changes"][0]["to"], "REVIEW");
+    world.deploy(&with_first("crook"));
+    assert_eq!(["oops", "crook"].map(|device| world.spend("w", device, 1, device)), ["PASS", "REVIEW"]);
+}
+
+#[test]
+fn a_short_penalty_at_the_cap_swallows_no_long_one() {
+    let mut world = World::new(&wallet_with(&[]));
+    for (points, lasts_us) in [(100, Some(MINUTE_US)), (70, None)] {
+        world
+            .0
+            .call_own(&LedgerGive { holding: heat("w"), points, lasts_us, reason: None, author: None })
+            .unwrap();
+    }
+    world.0.now_us += 2 * MINUTE_US;
+    assert_eq!(world.0.call_own(&LedgerStatement { holding: heat("w") }).unwrap()["balance"], 70);
+}
+
+#[test]
+fn neither_a_wrong_clock_nor_a_reward_spoils_a_report() {
+    let mut world = World::new(&wallet_with(&[]));
+    world.spend("w", "1", 90_000, "d");
+    world.label("label", "1".to_string(), "Chargeback");
+    world.0.call("Spend", ("x", "2", 1, "p", "d", Value::Timestamp(world.0.now_us + 9999 * DAY_US))).unwrap();
+    let report = world.report();
+    assert_eq!(report["idle_rules"], json!(["suspect", "burst"]));
+    let alone = report["all"]["rules"].as_array().unwrap().iter().filter(|rule| rule["frauds_alone"] == 1);
+    assert_eq!(alone.map(|rule| &rule["rule"]).collect::<Vec<_>>(), ["over_limit"]);
 }
