@@ -109,7 +109,7 @@ fn a_model_is_part_of_the_ruleset_and_of_the_cost() {
     let mut pack = pack("forest_classifier.onnx", POLICY);
     assert_eq!(rules::model_files(&pack), ["forest_classifier.onnx"]);
     let compiled = rules::compile(Registry::new().pack(&pack).unwrap().catalog(), &pack).unwrap();
-    expect!["a walk over 30d of customer.payments; up to 29 operations of the model fraud"]
+    expect!["running totals over 30d of customer.payments; up to 29 operations of the model fraud"]
         .assert_eq(&compiled.policies[0].costs()[0].text);
     pack.files[0].1 = text("logistic.onnx");
     assert_ne!(rules::ruleset(&pack), compiled.ruleset);
