@@ -1,7 +1,7 @@
 //! `tollgate new`: the project it makes builds against this repository, without a warning, and passes its own
 //! test.
 
-use std::{path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 #[test]
 fn a_new_project_passes_its_test() {
@@ -11,15 +11,16 @@ fn a_new_project_passes_its_test() {
     let new = ["new", "--tollgate", repository];
     crate::support::programs::run(Command::new(env!("CARGO_BIN_EXE_tollgate")).args(new).arg(&project));
 
-    // With the dependencies that are built already. Tollgate's own crates are built again, for cargo tells
-    // those of another workspace apart: as quickly as it can, and not as the project would have it.
+    // With this workspace's profile in the place of its own, the project uses dependencies that are built
+    // already. To optimise all of them anew takes ten minutes.
+    let manifest =
+        |root: &Path| fs::read_to_string(root.join("Cargo.toml")).unwrap().parse::<toml::Table>().unwrap();
+    let mut own = manifest(&project);
+    own["profile"]["dev"] = manifest(Path::new(repository))["profile"]["dev"].clone();
+    fs::write(project.join("Cargo.toml"), own.to_string()).unwrap();
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["test", "--offline"]).current_dir(&project).env("CARGO_TARGET_DIR", target);
-    let own = ["tollgate", "tollgate-cluster", "tollgate-engine", "tollgate-procedures", "tollgate-schema"];
-    for package in own {
-        cargo.args(["--config", &format!("profile.dev.package.{package}.opt-level=0")]);
-    }
     let output = cargo.output().unwrap();
     let (printed, errors) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
