@@ -44,7 +44,7 @@ pub struct CompiledPack {
 /// A file of test cases: `assess.test.toml` has those of the policy in `assess.toml`.
 pub const TEST_SUFFIX: &str = ".test.toml";
 
-/// Which rules a pack has: the first bytes of a hash over its files.
+/// Which rules a pack has: the first bytes of a hash over its files, without test cases and attachments.
 pub fn ruleset(pack: &PackDef) -> Ruleset {
     let mut hash = Sha256::new();
     for (name, text) in

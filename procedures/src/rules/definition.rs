@@ -1,5 +1,5 @@
 //! What the TOML files of a pack say, as read: names are not looked up, expressions not compiled.
-//! docs/RULES.md describes each key.
+//! docs/RULES.md and the pages that it links describe each key.
 
 use super::{lists::Matching, policy::Precedence};
 use serde::{

@@ -1,4 +1,4 @@
-//! What rules look at, in the store: the rows of the entities that an event is about, and lists.
+//! What rules look at, in the store: the rows of the entities that an event is about, ledgers, and lists.
 
 use super::{
     language::Facts,

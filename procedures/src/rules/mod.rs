@@ -1,5 +1,5 @@
 //! Rules that users bring, without Rust. A *pack* is a folder of files: policies, decision tables, the tables
-//! of its events. The catalogue keeps it like a table, and each of its policies is a procedure.
+//! of its events. The catalogue keeps it like a table, and each policy with an event is a procedure.
 //!
 //! In reading order:
 //! - [`definition`] is what the files say, [`decision_table`] what a CSV file of rules says;

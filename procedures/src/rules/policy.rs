@@ -45,7 +45,7 @@ pub struct Policy {
     /// That procedure is a compiled one, which asks the rules and does the rest itself.
     pub is_asked: bool,
     pub event: EventTable,
-    /// All that it looks at is in the event's own partition.
+    /// All that it reads and writes, and all that its shadow reads, is in the event's own partition.
     pub is_local: bool,
     /// Whom an event is about; the first has its rows in the event's partition.
     pub entities: Vec<EntityPath>,

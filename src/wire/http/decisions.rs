@@ -1,7 +1,10 @@
 //! `/api/v1/decisions`: what policies decided lately, what they decided in all, and why one decision was
 //! made.
 
-use super::{arguments::Options, call::to_json, error::ApiError, procedures::json_response};
+use super::{
+    arguments::{Options, ok},
+    error::ApiError,
+};
 use crate::{
     calls::own::{self, Calls},
     os::clock,
@@ -9,7 +12,6 @@ use crate::{
 };
 use axum::{
     extract::{Path, State},
-    http::StatusCode,
     response::Response,
 };
 use serde::Deserialize;
@@ -82,7 +84,7 @@ pub(super) async fn list(
         }
     }
     let answer = json!({ "as_of": iso(now_us), "cursor": newest_us.to_string(), "decisions": found });
-    json_response(StatusCode::OK, to_json(&answer)?)
+    ok(&answer)
 }
 
 impl Wanted {
@@ -151,9 +153,11 @@ fn read(kept: KeptDecision) -> Result<(DecisionId, StoredDecision<'static>), Api
 
 /// The policy as it is now.
 fn policy_of(registry: &Registry, decision: &StoredDecision<'_>) -> Option<Arc<Policy>> {
-    let policies = registry.named().filter_map(|registered| registered.procedure.policy.as_ref());
-    let is_it = |policy: &&Arc<Policy>| policy.name == decision.policy && policy.pack == decision.pack;
-    policies.into_iter().find(is_it).cloned()
+    registry
+        .policies()
+        .get(&decision.pack, &decision.policy)
+        .filter(|policy| policy.keeps_decisions())
+        .cloned()
 }
 
 /// Why a decision was made. `id`: the decision's, or the event's own.
@@ -174,7 +178,7 @@ pub(super) async fn explain(
         let events = rows.iter().filter_map(|row| explanation::event(&policy, registry.catalog(), row));
         explained.insert("history".to_string(), events.collect::<Vec<_>>().into());
     }
-    json_response(StatusCode::OK, to_json(&explained)?)
+    ok(&explained.into())
 }
 
 /// Looks in all partitions: an id does not say where its event belongs.
@@ -259,5 +263,5 @@ pub(super) async fn summary(State(shared): State<Arc<Shared>>) -> Result<Respons
         "latency_ms": { "p50": ms(0.5), "p99": ms(0.99) },
         "policies": policies,
     });
-    json_response(StatusCode::OK, to_json(&answer)?)
+    ok(&answer)
 }

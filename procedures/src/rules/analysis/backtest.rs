@@ -1,11 +1,12 @@
-//! A *back-test* judges the past again. It begins with an empty store of its own and replays the timeline
+//! A *back-test* judges the past again. It begins with an empty store of its own and replays the chronology
 //! into it with the code that decides, so windows, lists, labels and ledgers are as they were at each event;
 //! and what the rules decide otherwise is the history of the events that follow.
 
 use super::{
-    Labels, Past, Period, Progress, deciding,
+    Labels, Past, Period, Progress,
+    chronology::{Change, Chronology, PastDecision, event_mark},
+    deciding,
     figures::{Comparison, Sample},
-    timeline::{Change, Decision, Timeline, event_mark},
 };
 use crate::{
     abort::Abort,
@@ -60,8 +61,8 @@ impl Backtest<'_> {
     pub fn run(&self, past: &Past<'_>, progress: &mut dyn Progress) -> Result<Json, Abort> {
         let all = self.candidate.map_or_else(|| self.in_force.clone(), CompiledCatalog::policies);
         let policies = deciding(&all, self.pack)?;
-        let mut timeline = Timeline::new(past, &policies, &self.period, progress)?;
-        let former = self.former_policies(past, &timeline)?;
+        let mut chronology = Chronology::new(past, &policies, &self.period, progress)?;
+        let former = self.former_policies(past, &chronology)?;
         let mut trials = Vec::new();
         for policy in &policies {
             trials.push(Trial {
@@ -75,22 +76,25 @@ impl Backtest<'_> {
         let mut replay = Replay { store: Store::new(catalog.clone()), effects: Vec::new() };
         // A list begins with its first entries, also for events before it was made.
         if self.candidate.is_some() {
-            lists::make(&mut replay.store, &self.lists_as_made(&policies, &timeline), 0)?;
+            lists::make(&mut replay.store, &self.lists_as_made(&policies, &chronology), 0)?;
         }
         let readers: Vec<&Policy> = policies.iter().copied().chain(former.values().flatten()).collect();
-        replay.load(past, &readers, &std::mem::take(&mut timeline.events), progress)?;
+        replay.load(past, &readers, &std::mem::take(&mut chronology.events), progress)?;
 
-        let end =
-            timeline.decisions.iter().rposition(|decision| decision.is_in_period).map_or(0, |last| last + 1);
+        let end = chronology
+            .decisions
+            .iter()
+            .rposition(|decision| decision.is_in_period)
+            .map_or(0, |last| last + 1);
         progress.begin("judging", Some(end as u64));
-        let mut changes = timeline.changes.iter().peekable();
-        for (position, decision) in timeline.decisions[..end].iter().enumerate() {
+        let mut changes = chronology.changes.iter().peekable();
+        for (position, decision) in chronology.decisions[..end].iter().enumerate() {
             progress.step()?;
             if position % RowPrefetch::KEYS == 0 {
-                replay.prefetch(&timeline.decisions[position..], &policies);
+                replay.prefetch(&chronology.decisions[position..], &policies);
             }
             while let Some((at_us, change)) = changes.next_if(|(at_us, _)| *at_us < decision.decided_us) {
-                replay.apply(change, *at_us, &policies, &timeline.decisions)?;
+                replay.apply(change, *at_us, &policies, &chronology.decisions)?;
             }
             let done = replay.decide(decision, &mut trials[usize::from(decision.policy)], &former);
             done.map_err(|error| {
@@ -101,9 +105,13 @@ impl Backtest<'_> {
     }
 
     /// An entry that the pack names only now is not put on a list that is there, so it is left out here too.
-    fn lists_as_made(&self, policies: &[&Policy], timeline: &Timeline<'_>) -> Vec<rules::policy::ListUse> {
+    fn lists_as_made(
+        &self,
+        policies: &[&Policy],
+        chronology: &Chronology<'_>,
+    ) -> Vec<rules::policy::ListUse> {
         let was_listed = |name: &str, wanted: &str| {
-            timeline.changes.iter().any(|(_, change)| matches!(change, Change::List { list, entry, .. } if *list == name && *entry == wanted))
+            chronology.changes.iter().any(|(_, change)| matches!(change, Change::List { list, entry, .. } if *list == name && *entry == wanted))
         };
         let mut lists: Vec<_> = policies.iter().flat_map(|policy| policy.lists.clone()).collect();
         for list in lists.iter_mut().filter(|list| was_listed(&list.name, lists::MADE)) {
@@ -115,7 +123,7 @@ impl Backtest<'_> {
     fn former_policies(
         &self,
         past: &Past<'_>,
-        timeline: &Timeline<'_>,
+        chronology: &Chronology<'_>,
     ) -> Result<FxHashMap<Ruleset, Vec<Policy>>, Abort> {
         let compile = |ruleset: &Ruleset| {
             let compiled =
@@ -128,7 +136,7 @@ impl Backtest<'_> {
             let policies = compiled.ok_or_else(refusal)?.policies;
             Ok((*ruleset, policies.into_iter().filter(Policy::keeps_decisions).collect()))
         };
-        timeline.rulesets.iter().filter(|_| self.candidate.is_none()).map(compile).collect()
+        chronology.rulesets.iter().filter(|_| self.candidate.is_none()).map(compile).collect()
     }
 
     fn result(&self, trials: Vec<Trial<'_>>) -> Json {
@@ -179,7 +187,7 @@ impl Replay {
     }
 
     /// Asks for the memory that the next decisions need.
-    fn prefetch(&self, next: &[Decision<'_>], policies: &[&Policy]) {
+    fn prefetch(&self, next: &[PastDecision<'_>], policies: &[&Policy]) {
         const NEWEST_ROWS: usize = 32;
         let mut rows = RowPrefetch::default();
         for decision in next.iter().take(RowPrefetch::KEYS) {
@@ -230,7 +238,7 @@ impl Replay {
         change: &Change<'_>,
         at: i64,
         policies: &[&Policy],
-        decisions: &[Decision<'_>],
+        decisions: &[PastDecision<'_>],
     ) -> Result<(), Abort> {
         let tables = &policies[0].own_tables;
         let tx = &mut tables.tx(&mut self.store, at);
@@ -282,7 +290,7 @@ impl Replay {
 
     fn decide(
         &mut self,
-        kept: &Decision<'_>,
+        kept: &PastDecision<'_>,
         trial: &mut Trial<'_>,
         former: &FxHashMap<Ruleset, Vec<Policy>>,
     ) -> Result<(), Abort> {

@@ -1,15 +1,15 @@
 //! Questions to the whole past of a pack, answered from frozen views while decisions go on:
-//! - [`backtest`]: what other rules would have decided, by replaying the [`timeline`];
+//! - [`backtest`]: what other rules would have decided, by replaying the [`chronology`];
 //! - [`report`]: what the rules have caught and missed; both count with [`figures`];
 //! - [`erasure`]: where somebody is named.
 //!
 //! Never knows: threads, clocks, who asks.
 
 pub mod backtest;
+mod chronology;
 pub mod erasure;
 mod figures;
 pub mod report;
-mod timeline;
 
 use super::{
     Policy,

@@ -23,7 +23,7 @@ use std::hash::BuildHasher;
 use tollgate_schema::{row::RowRef, store::KeyTag, types::VARCHAR_DEFAULT, value::Value};
 
 /// A decision of one of the policies.
-pub(super) struct Decision<'v> {
+pub(super) struct PastDecision<'v> {
     pub(super) decided_us: i64,
     pub(super) id: DecisionId,
     pub(super) bytes: &'v [u8],
@@ -53,8 +53,8 @@ pub(super) enum Change<'v> {
 }
 
 #[derive(Default)]
-pub(super) struct Timeline<'v> {
-    pub(super) decisions: Vec<Decision<'v>>,
+pub(super) struct Chronology<'v> {
+    pub(super) decisions: Vec<PastDecision<'v>>,
     pub(super) changes: Vec<(i64, Change<'v>)>,
     /// Those that decided in the period.
     pub(super) rulesets: FxHashSet<Ruleset>,
@@ -71,14 +71,14 @@ pub(super) fn event_mark(policy: &Policy, at_us: i64, key: &Value) -> (i64, u64)
     (at_us, FxBuildHasher.hash_one((policy.event.table, key)))
 }
 
-impl<'v> Timeline<'v> {
+impl<'v> Chronology<'v> {
     pub(super) fn new(
         past: &Past<'v>,
         policies: &[&Policy],
         period: &Period,
         progress: &mut dyn Progress,
-    ) -> Result<Timeline<'v>, Abort> {
-        let mut timeline = Timeline::default();
+    ) -> Result<Chronology<'v>, Abort> {
+        let mut chronology = Chronology::default();
         progress.begin("reading decisions", Some(past.own_rows(TollgateDecisions::ID).count() as u64));
         for row in past.own_rows(TollgateDecisions::ID).map(TollgateDecisionsRef::from) {
             progress.step()?;
@@ -87,21 +87,28 @@ impl<'v> Timeline<'v> {
             let Some(position) = policies.iter().position(is_its) else { continue };
             let (policy, is_in_period) = (policies[position], period.contains(&decision.at_us));
             let key = decision.value_at(&policy.event, policy.home()).unwrap_or(&Value::Null);
-            timeline.events.push(event_mark(policy, decision.at_us, key));
+            chronology.events.push(event_mark(policy, decision.at_us, key));
             let key = key
                 .as_integer()
                 .map_or_else(|| KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)), KeyTag::of_integer);
-            timeline.rulesets.extend(is_in_period.then_some(decision.ruleset));
+            chronology.rulesets.extend(is_in_period.then_some(decision.ruleset));
             let (id, bytes, policy) = (id_of(row.id()), row.decision(), position as u16);
-            timeline.decisions.push(Decision { decided_us: row.at(), id, bytes, policy, key, is_in_period });
+            chronology.decisions.push(PastDecision {
+                decided_us: row.at(),
+                id,
+                bytes,
+                policy,
+                key,
+                is_in_period,
+            });
         }
-        timeline.decisions.sort_by_key(|decision| decision.decided_us);
-        timeline.events.sort_unstable();
-        timeline.add_lists(past);
-        timeline.add_labels(past);
-        timeline.add_ledgers(past, &policies[0].pack);
-        timeline.changes.sort_by_key(|(at_us, change)| (*at_us, !matches!(change, Change::Unlist { .. })));
-        Ok(timeline)
+        chronology.decisions.sort_by_key(|decision| decision.decided_us);
+        chronology.events.sort_unstable();
+        chronology.add_lists(past);
+        chronology.add_labels(past);
+        chronology.add_ledgers(past, &policies[0].pack);
+        chronology.changes.sort_by_key(|(at_us, change)| (*at_us, !matches!(change, Change::Unlist { .. })));
+        Ok(chronology)
     }
 
     /// Whether a decision wrote something at that time that is judged again, and so writes it again or not.
