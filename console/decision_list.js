@@ -60,7 +60,7 @@ function content(rows, filter) {
   if (!rows) return loading();
   if (rows.length > 0) {
     return table(
-      ["Time", "Id", "About", "Decision", "Why"],
+      ["Time", "Event", "About", "Decision", "Why"],
       rows.map((row) => line(row, filter)),
     );
   }

@@ -54,3 +54,20 @@ export function span(ms) {
   const [length, name] = units.find(([length]) => ms >= length) ?? units.at(-1);
   return plural(Math.round(ms / length), name);
 }
+
+/** A time that is given in microseconds since 1970. */
+export function micros(us) {
+  const at = new Date(Number(us) / 1000);
+  return Number.isNaN(at.getTime()) ? String(us) : time(at.toISOString());
+}
+
+/** A value of a row. */
+export function cell(value, isTime) {
+  if (value === null || value === undefined) return h("i.quiet", "null");
+  return isTime ? micros(value) : String(value);
+}
+
+export function bytes(size) {
+  const power = Math.min(Math.floor(Math.log10(Math.max(size, 1)) / 3), 4);
+  return `${number(size / 1000 ** power)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
+}

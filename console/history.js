@@ -11,14 +11,19 @@ import { windowStart } from "./windows.js";
 /** So many values of each event have room beside its decision. */
 const VALUES_MAX = 5;
 
+/** A compiled procedure's history also has what was only recorded, as the exits of the metro. */
+const isUndecided = (event) => event.what !== undefined && event.id === null;
+
 /** The known events before a decision that lie in a rule's window, oldest first. */
 export function counted(rule, decision) {
   const at = Date.parse(decision.event_at ?? decision.at);
-  const [entity] = Object.keys(decision.about ?? {});
-  const start = windowStart(rule.when ?? "", entity, at);
+  const [entity, other] = Object.keys(decision.about ?? {});
+  const start = windowStart(rule.when ?? "", entity, at, !other);
   const isInside = (event) => Date.parse(event.at) >= start && Date.parse(event.at) <= at;
   if (start === null) return [];
-  return decision.history.filter((event) => event.id !== decision.id && isInside(event)).reverse();
+  return decision.history
+    .filter((event) => event.id !== decision.id && !isUndecided(event) && isInside(event))
+    .reverse();
 }
 
 export function history(decision, hits) {
@@ -32,14 +37,15 @@ export function history(decision, hits) {
     hasCounted: countedIds.has(event.id),
   }));
   const refused = events.filter((event) => isRefusal(event.outcome)).length;
+  const hasScores = events.some((event) => event.score !== null);
   const names = tellingValues(decision, hits);
   const line = ({ id, at, action, outcome, score, values, isThis }) =>
     h(
       "tr",
       { "aria-current": isThis && "true" },
       h("td", id ? h("a", { href: links.why(id), "data-row": true }, time(at)) : time(at)),
-      h("td", badge(action, outcome)),
-      h("td", score ?? "–"),
+      h("td", action ? badge(action, outcome) : "–"),
+      hasScores && h("td", score ?? "–"),
       names.map((name) => h("td", values[name] == null ? "–" : value(values[name]))),
     );
   return section(
@@ -49,8 +55,8 @@ export function history(decision, hits) {
       links.about({ [kind]: entity }),
       `: ${plural(events.length, "event")}, ${refused} refused`,
     ],
-    timeLine(events),
-    table(["Time", "Decision", "Score", ...names], events.map(line)),
+    timeLine(events.filter((event) => !isUndecided(event))),
+    table(["Time", "Decision", ...(hasScores ? ["Score"] : []), ...names], events.map(line)),
   );
 }
 

@@ -8,12 +8,16 @@ const PAUSE_MS = 1000;
 const FIRST_PAUSE_MS = 250;
 const PAUSE_MAX_MS = 10_000;
 
-/** Why there is no answer: `busy`, `lost`, `missing` or `refused`. */
+const KINDS = { 401: "login", 403: "forbidden", 404: "missing", 503: "busy" };
+
+/**
+ * Why there is no answer: `busy`, `lost`, `missing`, `login`, `forbidden` or `refused`. `code` and
+ * `parameter` are those of the server's error, if it sent one.
+ */
 export class Failure extends Error {
-  constructor(kind, message, retryMs) {
+  constructor(kind, message, { retryMs, code, parameter } = {}) {
     super(message);
-    this.kind = kind;
-    this.retryMs = retryMs;
+    Object.assign(this, { kind, retryMs, code, parameter });
   }
 
   /** Whether it is worth asking again. */
@@ -22,32 +26,66 @@ export class Failure extends Error {
   }
 }
 
+/** The answer, if it is a good one; else a `Failure` is thrown. `options` are those of `fetch`. */
+export async function request(address, options = {}) {
+  let response;
+  try {
+    response = await fetch(address, { signal: AbortSignal.timeout(PATIENCE_MS), ...options });
+  } catch {
+    throw new Failure("lost", "This node does not answer");
+  }
+  if (response.ok) return response;
+  const body = await response.json().catch(() => null);
+  const { message = `${address} answered with ${response.status}`, code, parameter } = body?.error ?? {};
+  // The frame leads to the login page, whichever page has asked.
+  if (code === "login_required") dispatchEvent(new Event("login-required"));
+  const retryMs = 1000 * (Number(response.headers.get("retry-after")) || 1);
+  const failure = new Failure(KINDS[response.status] ?? "refused", message, { retryMs, code, parameter });
+  throw Object.assign(failure, { body });
+}
+
+const json = async (address, options) => parse(await request(address, options));
+
+/** The JSON of an answer with rows. A whole number that a script would round comes as its text. */
+export function exactly(response) {
+  const isRounded = (value) => Number.isInteger(value) && !Number.isSafeInteger(value);
+  return parse(response, (_, value, written) => (isRounded(value) ? (written?.source ?? value) : value));
+}
+
+async function parse(response, revive) {
+  const address = new URL(response.url).pathname;
+  try {
+    const text = (await response.text()) || "null";
+    // To look at every value takes seconds for a million rows, and few have so many digits.
+    return JSON.parse(text, revive && /9\d{15}|\d{17}/.test(text) ? revive : undefined);
+  } catch (error) {
+    if (error instanceof SyntaxError) throw new Failure("refused", `${address} did not answer with JSON`);
+    throw new Failure("lost", "This node does not answer");
+  }
+}
+
 /** Reads JSON; the parameters that are null or empty are left out. */
-export async function get(path, parameters = {}) {
+export function get(path, parameters = {}) {
   const given = Object.entries(parameters).filter(
     ([, value]) => value !== null && value !== undefined && value !== "",
   );
   const query = new URLSearchParams(given).toString();
-  let response, body;
-  try {
-    response = await fetch(query ? `${path}?${query}` : path, { signal: AbortSignal.timeout(PATIENCE_MS) });
-    body = await response.json();
-  } catch (error) {
-    if (response && error instanceof SyntaxError)
-      throw new Failure("refused", `${path} did not answer with JSON`);
-    throw new Failure("lost", "This node does not answer");
-  }
-  if (response.ok) return body;
-  const text = body.error?.message ?? `${path} answered with ${response.status}`;
-  if (response.status === 503) {
-    throw new Failure("busy", text, 1000 * (Number(response.headers.get("retry-after")) || 1));
-  }
-  throw new Failure(response.status === 404 ? "missing" : "refused", text);
+  return json(query ? `${path}?${query}` : path);
 }
+
+/** Sends JSON, and reads the answer's. It is never repeated: the first one may have been done. */
+export function post(path, body = {}, headers = {}) {
+  const all = { "Content-Type": "application/json", ...headers };
+  return json(path, { method: "POST", headers: all, body: JSON.stringify(body) });
+}
+
+export const remove = (path) => json(path, { method: "DELETE" });
 
 export const summary = () => get("/api/v1/decisions/summary");
 export const decisions = (parameters) => get("/api/v1/decisions", parameters);
 export const decision = (id) => get(`/api/v1/decisions/${encodeURIComponent(id)}`);
+export const histories = async (key, parameters) =>
+  (await get(`/api/v1/decisions/about/${encodeURIComponent(key)}`, parameters)).histories;
 
 /** Reads once, and as often as it takes if there is no answer for now. Returns how to stop. */
 export function ask(read, answered, failed) {

@@ -6,6 +6,13 @@ const FILTERS = ["show", "policy", "rule", "about"];
 
 export const why = (id) => `/console/why/${encodeURIComponent(id)}`;
 
+/** The page of one card, account or whatever else decisions are about. */
+export const entity = (kind, id) => `/console/about/${encodeURIComponent(kind)}/${encodeURIComponent(id)}`;
+
+/** The login page, which leads on to this address. */
+export const login = ({ pathname, search }) =>
+  `/console/login?${new URLSearchParams({ next: pathname + search })}`;
+
 /** The id in the address of a decision's page, as it was written if that is no proper address. */
 export function idOf(url) {
   const written = url.pathname.split("/").slice(3).join("/");
@@ -34,9 +41,9 @@ export const rule = (name, filter = {}) => h("a.rule", { href: live({ ...filter,
 export function about(entities) {
   return Object.entries(entities ?? {}).flatMap(([kind, id], index) => [
     index > 0 && " ",
-    h("a", { href: live({ show: "all", about: id }), title: `All decisions about ${kind} ${id}` }, id),
+    h("a", { href: entity(kind, id), title: `All about ${kind} ${id}` }, id),
   ]);
 }
 
-/** What people call a decision: the id of its event, or else the beginning of its own. */
-export const nameOf = (decision) => decision.event ?? decision.id.slice(0, 8);
+/** What people call a decision: the id of its event, or what that was, or else the beginning of its own. */
+export const nameOf = (decision) => decision.event ?? decision.what ?? decision.id.slice(0, 8);

@@ -7,12 +7,10 @@ import { Feed } from "./feed.js";
 import { clock, number, percent, plural, time } from "./format.js";
 import { Poll, summary } from "./http.js";
 import * as links from "./links.js";
-import { loading, notice, section } from "./parts.js";
+import { LOADING_AFTER_MS, loading, notice, section } from "./parts.js";
 import { Readings } from "./readings.js";
 import { ruleHits } from "./rule_hits.js";
-
-/** An answer that comes sooner is shown without a word about waiting. */
-const LOADING_AFTER_MS = 300;
+import { may } from "./session.js";
 
 /**
  * They outlive the page: the chart is still there after a look at a decision, and all of it with another
@@ -91,8 +89,7 @@ function view(state) {
 /** The page in one sentence. */
 function answer(totals, rules) {
   if (totals.decisions_total === 0) {
-    const isReady = totals.policies.length > 0;
-    return isReady ? "Nobody asked for a decision yet." : "No policy is deployed yet, so nothing is decided.";
+    return "Nobody has asked for a decision since this node started.";
   }
   const distance = ({ hits, usual }) => Math.abs(hits - usual);
   const unusual = rules.filter((rule) => rule.deviation).sort((a, b) => distance(b) - distance(a));
@@ -123,7 +120,15 @@ function beginning({ policies }) {
       ? [h("p", "Send an event; its decision is here a second later."), h("ul", policies.map(call))]
       : h("p", "A policy says what is refused, and why. What it decides appears here once it is deployed.");
   const all = h("a", { href: "/openapi.json" }, "The HTTP interface");
-  return section("beginning", "How to begin", next, h("p", all, " lists all calls with their parameters."));
+  const trial =
+    may("ALLPROC") && h("p", h("a", { href: "/console/start" }, "Try it"), " has something decided at once.");
+  return section(
+    "beginning",
+    "How to begin",
+    trial,
+    next,
+    h("p", all, " lists all calls with their parameters."),
+  );
 }
 
 function asOf({ isPaused, failure, totals }) {

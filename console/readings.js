@@ -1,6 +1,6 @@
 // Rates, made of the totals that the server counts: a reading is what it had counted at one moment, and
 // between two readings lies a rate, however long nobody looked. Totals begin anew with the server, and with
-// the ruleset of a policy.
+// the ruleset of a policy, unless a compiled procedure asks that.
 
 import { isRefusal } from "./outcomes.js";
 
@@ -13,11 +13,12 @@ const RECENT = 6;
 /** Fewer earlier decisions say nothing of what is usual. */
 const USUAL_DECISIONS_MIN = 100;
 
-function totalsOf({ policy, ruleset, decisions_total, outcomes, rules }) {
+function totalsOf({ policy, compiled, ruleset, decisions_total, outcomes, rules }) {
   const sum = (test) =>
     Object.entries(outcomes).reduce((total, [outcome, number]) => total + (test(outcome) ? number : 0), 0);
   return {
     policy,
+    compiled,
     ruleset,
     decisions: decisions_total,
     refused: sum(isRefusal),
@@ -31,7 +32,8 @@ const NOTHING = { decisions: 0, refused: 0, review: 0, hits: new Map() };
 /** What a policy had counted at an earlier reading, which is nothing if it began anew since. */
 function before(reading, totals) {
   const earlier = reading.policies.get(totals.policy);
-  const isSame = earlier?.ruleset === totals.ruleset && earlier.decisions <= totals.decisions;
+  const isSame =
+    (totals.compiled || earlier?.ruleset === totals.ruleset) && earlier?.decisions <= totals.decisions;
   return isSame ? earlier : NOTHING;
 }
 

@@ -14,7 +14,7 @@ const MIDDLE = HEIGHT / 2;
 export function timeLine(events) {
   const times = events.map((event) => Date.parse(event.at));
   const [first, last] = [Math.min(...times), Math.max(...times)];
-  if (first === last) return null;
+  if (first >= last) return null;
   const x = (at) => MARGIN + ((Date.parse(at) - first) / (last - first)) * (WIDTH - 2 * MARGIN);
   const dot = ({ id, at, action, outcome, isThis, hasCounted }) =>
     svg(

@@ -7,9 +7,7 @@ import { counted, history } from "./history.js";
 import { ask, decision as readDecision, decisions, summary } from "./http.js";
 import * as links from "./links.js";
 import { badge, remember } from "./outcomes.js";
-import { loading, notice, section, table } from "./parts.js";
-
-const LOADING_AFTER_MS = 300;
+import { LOADING_AFTER_MS, copy, loading, notice, section, table } from "./parts.js";
 
 /** So many rules that did not hit are shown until somebody asks for all. */
 const RULES_SHOWN = 20;
@@ -57,25 +55,11 @@ export function why(page, url) {
 async function read(id) {
   const decision = await readDecision(id);
   const [entity] = Object.values(decision.about ?? {});
-  const others = entity ? decisions({ about: entity }) : { decisions: [] };
+  const others = entity && !decision.what ? decisions({ about: entity }) : { decisions: [] };
   // The page is good without them, so it does not wait for a server that is busy.
   const [totals, found] = await Promise.allSettled([summary(), others]);
   remember([...(found.value?.decisions ?? []), decision]);
   return { decision, policy: totals.value?.policies.find((policy) => policy.policy === decision.policy) };
-}
-
-async function copy(text) {
-  try {
-    await navigator.clipboard.writeText(text);
-    return true;
-  } catch {
-    // Browsers keep the clipboard from pages that came without TLS from another machine; the old way is left.
-    const field = document.body.appendChild(h("textarea", text));
-    field.select();
-    const isCopied = document.execCommand("copy");
-    field.remove();
-    return isCopied;
-  }
 }
 
 function view(state) {
@@ -97,41 +81,69 @@ function view(state) {
 }
 
 function whole(state, decision) {
-  // Of a decision whose rules can't be read any more, only their names are left.
-  const rules = decision.unexplained ? [] : decision.rules;
-  const hits = rules.filter((rule) => rule.hit).sort((a, b) => (b.points ?? 0) - (a.points ?? 0));
-  const others = rules.filter((rule) => rule.hit === false);
-  const unknown = rules.filter((rule) => rule.hit === null);
-  const reasons = hits.map((rule) => reason(rule, decision));
+  const hits = hitsOf(decision);
   return [
     h("h1", sentence(decision, hits)),
     facts(state, decision),
-    decision.unexplained && h("p.notice", `Its rules can't be shown any more: ${decision.unexplained}.`),
-    hits.length > 0 && section("reasons", "The rules that hit", h("ol", reasons)),
-    unknown.length > 0 && section("unknown", "Not judged, for something was missing", list(unknown, true)),
-    others.length > 0 && section("others", "Checked, and not the reason", list(others, state.showsAll)),
+    findings(decision, state.showsAll),
     known(decision.values),
     history(decision, hits),
   ];
 }
 
-/** The answer. Policies write their reasons as sentences of their own; here they are parts of one. */
-function sentence({ outcome, action, reasons }, hits) {
+/** Of a decision whose rules can't be read any more, only their names are left. */
+const rulesOf = (decision) => (decision.unexplained ? [] : decision.rules);
+
+function hitsOf(decision) {
+  const hits = rulesOf(decision).filter((rule) => rule.hit);
+  return hits.sort((a, b) => (b.points ?? 0) - (a.points ?? 0));
+}
+
+/** The rules that hit, and all that was not the reason. */
+export function findings(decision, showsAll) {
+  const reasons = hitsOf(decision).map((rule) => reason(rule, decision));
+  const others = rulesOf(decision).filter((rule) => rule.hit === false);
+  const unknown = rulesOf(decision).filter((rule) => rule.hit === null);
+  const { passed = [], judged_again, judged_otherwise } = decision;
+  const check = (text) => h("li.holds-true", h("span.mark", { "aria-hidden": "true" }, "✓ "), text);
+  const cleared = [
+    passed.length > 0 && h("ul.passed", passed.map(check)),
+    others.length > 0 && list(others, showsAll),
+  ];
+  const again =
+    "Only the outcome of such an event is kept. The rules in force now have judged it again to say why.";
+  return [
+    decision.unexplained && h("p.notice", `Its rules can't be shown any more: ${decision.unexplained}.`),
+    judged_otherwise && h("p.notice", "The rules in force now judge it otherwise. Below is what they see."),
+    reasons.length > 0 &&
+      section("reasons", "The rules that hit", h("ol", reasons), judged_again && h("p.hint", again)),
+    unknown.length > 0 && section("unknown", "Not judged, for something was missing", list(unknown, true)),
+    cleared.some(Boolean) && section("others", "Checked, and not the reason", cleared),
+  ];
+}
+
+/** The answer. */
+export function sentence(decision, hits) {
+  return `${WORDS[decision.outcome] ?? decision.action}: ${because(decision, hits)}.`;
+}
+
+/** Policies write their reasons as sentences of their own; here they are parts of one. */
+export function because(decision, hits = hitsOf(decision)) {
   const inside = (reason) =>
     /^[A-Z][a-z ]/.test(reason) ? reason[0].toLowerCase() + reason.slice(1) : reason;
-  const all = reasons.length > 0 ? reasons : hits.map((rule) => rule.name);
-  const because = all.map((reason, index) => (index > 0 ? inside(reason) : reason)).join("; ");
-  return `${WORDS[outcome] ?? action}: ${because || "no rule hit"}.`;
+  const all = decision.reasons.length > 0 ? decision.reasons : hits.map((rule) => rule.name);
+  const none = decision.judged_otherwise ? "no rule hit then" : "no rule hit";
+  return all.map((reason, index) => (index > 0 ? inside(reason) : reason)).join("; ") || none;
 }
 
 function facts({ policy, isCopied }, decision) {
-  const { id, event, about, at, score, level, coverage, ruleset } = decision;
+  const { id, event, what, about, at, score, level, coverage, ruleset } = decision;
   const ofPolicy = { href: links.live({ show: "all", policy: decision.policy }) };
   const entities = Object.entries(about ?? {}).map(([kind, name]) => [
     `, ${kind} `,
     links.about({ [kind]: name }),
   ]);
-  const json = { href: `/api/v1/decisions/${id}`, title: "The same as JSON" };
+  const json = { href: `/api/v1/decisions/${encodeURIComponent(id)}`, title: "The same as JSON" };
   return h(
     "div.facts",
     h(
@@ -142,8 +154,8 @@ function facts({ policy, isCopied }, decision) {
     ),
     h(
       "p",
-      event ? "event " : "decision ",
-      h("b", event ?? id),
+      !what && (event ? "event " : "decision "),
+      h("b", event ?? what ?? id),
       entities,
       ", ",
       h("a", json, time(at)),
@@ -155,7 +167,7 @@ function facts({ policy, isCopied }, decision) {
       h("a", ofPolicy, decision.policy),
       ", ruleset ",
       h("a", ofPolicy, h("code", ruleset)),
-      policy && (policy.ruleset === ruleset ? ", still in force" : ", replaced since"),
+      policy && !what && (policy.ruleset === ruleset ? ", still in force" : ", replaced since"),
     ),
     h("button", { type: "button", id: "copy", "aria-keyshortcuts": "c" }, isCopied ? "Copied" : "Copy link"),
   );
@@ -170,13 +182,17 @@ function late({ at, event_at }) {
 /**
  * A rule that hit: its reason, what it says, the values that made it true, and the events that it looked at.
  */
-function reason(rule, decision) {
+export function reason(rule, decision) {
   const { name, points, advise } = rule;
   return h(
     "li",
     h(
       "div",
-      h("h3", rule.reason || name, points !== null && h("span.points", ` +${points}`)),
+      h(
+        "h3",
+        rule.reason || name,
+        points ? h("span.points", points > 0 ? ` +${points}` : ` ${points}`) : null,
+      ),
       h("p", "rule ", links.rule(name, { show: "all" })),
       advise && h("p", "advice: ", advise),
     ),
@@ -187,8 +203,8 @@ function reason(rule, decision) {
 function events(all) {
   if (all.length === 0) return null;
   const earlier = all.length - EVENTS_SHOWN;
-  const event = ({ id, at, action }) =>
-    h("li", h("a", { href: links.why(id) }, time(at)), " ", badge(action));
+  const event = ({ id, at, action, outcome, what }) =>
+    h("li", h("a", { href: links.why(id) }, time(at)), " ", what && `${what} `, badge(action, outcome));
   return [
     h("p", `It looked at ${plural(all.length, "event")} before this one:`),
     h("ol.events", earlier > 0 && h("li", `${earlier} earlier`), all.slice(-EVENTS_SHOWN).map(event)),
@@ -233,7 +249,7 @@ function list(rules, showsAll) {
   ];
 }
 
-function known(values) {
+export function known(values) {
   const all = Object.entries(values ?? {});
   const line = ([name, known]) => h("div", h("dt", name), h("dd", value(known)));
   return all.length > 0 && section("values", "What was known", h("dl", all.map(line)));

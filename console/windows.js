@@ -16,11 +16,14 @@ function start(kind, width, at) {
   return unit && at - number * UNITS_MS[unit];
 }
 
-/** When the longest window of an expression over the entity's own events begins, or null if it has none. */
-export function windowStart(expression, entity, at) {
-  const windows = expression.matchAll(/(\w+)\.\w+\.(within|this)\("(\w+)"\)/g);
+/**
+ * When the longest window of an expression over the entity's own events begins, or null if it has none. A
+ * name of `[let]` does not say whose events it means, unless the entity `isAlone` in its policy.
+ */
+export function windowStart(expression, entity, at, isAlone = false) {
+  const windows = expression.matchAll(/(?:(\w+)\.)?\w+\.(within|around|this)\("(\w+)"\)/g);
   const starts = [...windows]
-    .filter(([, of]) => of === entity)
+    .filter(([, of]) => of === entity || (of === undefined && isAlone))
     .map(([, , kind, width]) => start(kind, width, at));
   return starts.filter(Boolean).sort((a, b) => a - b)[0] ?? null;
 }

@@ -227,3 +227,23 @@ CREATE TABLE TOLLGATE_REVIEWS (
   PRIMARY KEY (ID)
 ) USING TTL 1 SECONDS ON COLUMN EXPIRES;
 CREATE INDEX TOLLGATE_REVIEWS_IN_ORDER ON TOLLGATE_REVIEWS (POLICY, STATE, AT);
+
+-- Users, roles and browsers' sessions; in partition 0. The entry '' has the version of them all.
+CREATE TABLE TOLLGATE_ACCOUNTS (
+  NAME           VARCHAR(512 BYTES)  NOT NULL,  -- its kind, a slash, and its name
+  ENTRY          VARCHAR(65536 BYTES) NOT NULL, -- JSON
+  PRIMARY KEY (NAME)
+);
+CREATE INDEX TOLLGATE_ACCOUNTS_IN_ORDER ON TOLLGATE_ACCOUNTS (NAME);
+
+-- Who logged in, was refused, changed something or read personal data; in partition 0.
+CREATE STREAM TOLLGATE_AUDIT (
+  SERIAL         BIGINT              NOT NULL,  -- its offset
+  AT_US          BIGINT              NOT NULL,
+  KIND           VARCHAR(1024 BYTES) NOT NULL,
+  USER_NAME      VARCHAR(1024 BYTES) NOT NULL,
+  ORIGIN         VARCHAR(1024 BYTES) NOT NULL,
+  SUBJECT        VARCHAR(1024 BYTES) NOT NULL,
+  PREVIOUS       VARCHAR(64 BYTES)   NOT NULL,
+  HASH           VARCHAR(64 BYTES)   NOT NULL
+);

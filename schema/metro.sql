@@ -53,9 +53,9 @@ CREATE TABLE cards (
   card_type      TINYINT           DEFAULT 0 NOT NULL, -- 0 pay per ride, 1 unlimited
   balance        INTEGER           DEFAULT 0 NOT NULL, -- cents
   expires        TIMESTAMP,
-  name           VARCHAR(50),
-  phone          VARCHAR(10),
-  email          VARCHAR(50),
+  name           VARCHAR(50)       PERSONAL,
+  phone          VARCHAR(10)       PERSONAL,
+  email          VARCHAR(50)       PERSONAL,
   notify         TINYINT           DEFAULT 0 NOT NULL, -- 0 none, 1 email, 2 text
   accepted_entries INTEGER         DEFAULT 0 NOT NULL HIDDEN, -- rides are numbered by it
   PRIMARY KEY (card_id)
@@ -69,7 +69,8 @@ CREATE TABLE card_events (
   activity_code  TINYINT           NOT NULL, -- 1 entry, 2 purchase, -1 exit
   amount         INTEGER           NOT NULL, -- cents
   accept         TINYINT           NOT NULL, -- 1 accepted, 0 rejected, -1 fraud
-  ride           INTEGER           DEFAULT 0 NOT NULL HIDDEN -- n: entry n waits for its exit, -n: it had one
+  ride           INTEGER           DEFAULT 0 NOT NULL HIDDEN -- n: entry n waits for its exit, -n: it had one,
+                                                             -- of a rejected entry: the check that it failed
 );
 PARTITION TABLE card_events ON COLUMN card_id;
 CREATE INDEX card_events_by_card ON card_events (card_id, date_time, activity_code);
@@ -86,9 +87,9 @@ CREATE STREAM card_alert_export PARTITION ON COLUMN card_id (
   card_id        INTEGER           NOT NULL,
   export_time    TIMESTAMP         NOT NULL,
   station_name   VARCHAR(25),
-  name           VARCHAR(50),
-  phone          VARCHAR(10),
-  email          VARCHAR(50),
+  name           VARCHAR(50)       PERSONAL,
+  phone          VARCHAR(10)       PERSONAL,
+  email          VARCHAR(50)       PERSONAL,
   notify         TINYINT           DEFAULT 0 NOT NULL,
   alert_message  VARCHAR(64)       NOT NULL
 );

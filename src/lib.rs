@@ -4,8 +4,10 @@
 //! (what may change it), `tollgate_cluster` (the replicated log) and `tollgate_engine` (partitions). Here is
 //! the server around them, in reading order:
 //! - [`server`] starts and stops everything; [`config`] says how, [`limits`] how much;
-//! - [`os`]: clock, memory, threads; `ports`: who comes in; `tls`: certificates;
+//! - [`os`]: clock, memory, threads; `ports`: who comes in; `tls`: certificates; `outgoing`: requests to
+//!   other services; `traces`: spans of sampled calls;
 //! - [`node`]: the threads around the engine; [`peers`]: the other nodes; `calls`: how calls get there;
+//! - [`security`]: users, logins, permissions, the audit trail;
 //! - [`format`]: rows as messages, messages as parameters; `schema_registry`: their schemas; [`sql`]: ad
 //!   hoc queries; `export`: streams that leave for a Kafka cluster; [`backup`]: a running node's files
 //!   copied elsewhere, and back;
@@ -24,16 +26,19 @@ pub mod format;
 pub mod limits;
 pub mod node;
 pub mod os;
+mod outgoing;
 mod packs;
 pub mod peers;
 mod ports;
 mod rules;
 mod schema_registry;
+pub mod security;
 pub mod server;
 pub mod sql;
 mod status;
 mod tls;
 pub mod tools;
+mod traces;
 pub mod wire;
 
 use std::process::ExitCode;

@@ -174,6 +174,11 @@ pub const BACKUP_CHUNK_BYTES: usize = 128 << 10;
 /// Parts that were read and wait for the net thread.
 pub const BACKUP_CHUNKS_WAITING_MAX: usize = 4;
 
+/// Spans that wait for the collector, some 400 bytes each; more are dropped, so that no call waits.
+pub const SPANS_WAITING_MAX: usize = 8192;
+/// A producer says which of its records are sampled, and a span is larger than most records.
+pub const SPANS_OF_A_BATCH_MAX: usize = 256;
+
 /// How long an HTTP call waits for room in the executor's queue before it is told that the server is busy.
 pub const HTTP_ADMISSION_MAX_MS: u64 = 200;
 
@@ -213,6 +218,43 @@ pub const QUERY_PARAMETERS_MAX: usize = 1025;
 
 /// Rows that `@AdHoc` or a stream read answers with.
 pub const RESULT_ROWS_MAX: usize = 100_000;
+
+/// A user's or a role's name, in bytes: it fits where rules keep who changed them.
+pub const ACCOUNT_NAME_BYTES_MAX: usize = 128;
+
+/// Characters of a password, as PCI DSS 4, 8.3.6, asks.
+pub const PASSWORD_CHARS_MIN: usize = 12;
+
+/// A password in bytes; it is hashed on a thread that has other connections.
+pub const PASSWORD_BYTES_MAX: usize = 1024;
+
+/// Users and roles together: every node reads all of them again at each change.
+pub const ACCOUNTS_MAX: usize = 2_000;
+
+/// Roles of a user, and grants of a role.
+pub const GRANTS_MAX: usize = 200;
+
+/// Browsers' sessions; the one that would end first makes room.
+pub const BROWSER_SESSIONS_MAX: usize = 2_000;
+
+/// Those of one user, so that nobody ends the sessions of others.
+pub const BROWSER_SESSIONS_PER_USER_MAX: usize = 20;
+
+/// Names whose wrong passwords are counted. Beyond these, names that nobody has are forgotten.
+pub const LOGIN_NAMES_MAX: usize = 10_000;
+
+/// Addresses that are remembered of a user who has logged in from them.
+pub const LOGIN_ADDRESSES_MAX: usize = 256;
+
+/// A refused login takes so long, so that guessing is slow and the time tells nothing.
+pub const LOGIN_REFUSAL_MS: u64 = 200;
+
+/// Events that wait for the audit trail while there is no leader. Further ones are counted.
+pub const AUDIT_EVENTS_WAITING_MAX: usize = 10_000;
+
+/// Different events of one kind and user within a minute. Further ones are counted without their details, so
+/// that nobody pushes older rows out of the trail at will.
+pub const AUDIT_VARIETY_MAX: usize = 1_000;
 
 const _: () = assert!(READ_BYTES <= FRAME_BYTES_MAX);
 // A web page can have its browser send a request over HTTP to any port. Its first letters, read as the length

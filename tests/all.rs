@@ -5,6 +5,7 @@
 
 mod avro;
 mod backup;
+mod backup_to_s3;
 mod cluster;
 mod command_line;
 mod console;
@@ -25,15 +26,18 @@ mod kill9;
 mod long_calls;
 mod new_project;
 mod online_ddl;
+mod packages;
 mod python_client;
 mod readme;
 mod rules;
 mod schema_change;
 mod schema_files;
 mod scripts;
+mod security;
 mod server_process;
 mod simulator;
 mod snapshots;
 mod support;
 mod system;
 mod tidy;
+mod traces;

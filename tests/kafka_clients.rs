@@ -3,12 +3,15 @@
 //! and the metro's own topics. The programs are in tests/kafka; each checks its results itself.
 
 use crate::support::{
-    Server, Settings, line,
+    Server, Settings,
+    certificates::Authority,
+    line,
     programs::{self, java_sources},
     programs_kafka,
 };
-use std::{path::Path, process::Command};
+use std::process::Command;
 use tollgate::tools::client::Connection;
+use tollgate::tools::client::Credentials;
 use tollgate_schema::value::Value;
 
 /// What a client that can everything is asked.
@@ -85,42 +88,20 @@ fn balance(connection: &mut Connection, card: i32) -> i64 {
     one(connection, &format!("SELECT balance FROM cards WHERE card_id = {card}"))
 }
 
-/// A certificate for the server, and the authority that signed it, as PEM files.
-fn certificates(directory: &Path) -> [String; 3] {
-    let mut authority = rcgen::CertificateParams::default();
-    authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    authority.distinguished_name.push(rcgen::DnType::CommonName, "an authority of the tests");
-    authority.key_usages =
-        vec![rcgen::KeyUsagePurpose::KeyCertSign, rcgen::KeyUsagePurpose::DigitalSignature];
-    let authority_key = rcgen::KeyPair::generate().expect("a key");
-    let authority_certificate = authority.self_signed(&authority_key).expect("a certificate");
-    let issuer = rcgen::Issuer::new(authority, authority_key);
-    let key = rcgen::KeyPair::generate().expect("a key");
-    let names = vec!["localhost".to_string(), "127.0.0.1".to_string()];
-    let certificate = rcgen::CertificateParams::new(names).expect("names of hosts");
-    let certificate = certificate.signed_by(&key, &issuer).expect("a certificate");
-    let texts = [
-        ("ca.pem", authority_certificate.pem()),
-        ("server.pem", certificate.pem()),
-        ("server.key", key.serialize_pem()),
-    ];
-    texts.map(|(name, text)| {
-        let path = directory.join(name);
-        std::fs::write(&path, text).expect("the directory takes files");
-        path.display().to_string()
-    })
-}
-
 /// Over TLS: each mechanism lets in who knows the password, and nobody else.
 fn logins(start: Start<'_>, more: &[&str]) {
-    let directory = tempfile::tempdir().expect("a directory for certificates");
-    let [authority, certificate, key] = certificates(directory.path());
-    let made = format!(
-        "[kafka]\nsasl = [\"PLAIN\", \"SCRAM-SHA-256\", \"SCRAM-SHA-512\"]\n\
-         [kafka.tls]\ncertificate = {certificate:?}\nkey = {key:?}\n\
-         [[users]]\nname = \"alice\"\npassword = \"alice-secret\"\n"
-    );
-    let server = Server::with(&Settings { keys: "insecure = true", made, ..Settings::default() });
+    let signer = Authority::new();
+    let authority = signer.file().display().to_string();
+    let more_keys = "[[users]]\nname = 'alice'\npassword = 'alice-secret'\nroles = ['application']\n\
+        [[users]]\nname = 'admin'\npassword = 'admin-secret'\nroles = ['admin']\n";
+    let (user, password) = ("admin".to_string(), "admin-secret".to_string());
+    let credentials = Credentials { user, password, authorities: Some(signer.file()), certificate: None };
+    let server = Server::with(&Settings {
+        more: more_keys,
+        made: signer.section(),
+        credentials,
+        ..Settings::default()
+    });
     line::load(&server);
     line::new_card(&mut server.connect(), 1, 0);
     let login = |scenario: &[&str], mechanism: &str, password: &str| {

@@ -11,7 +11,6 @@ use tollgate::wire::kafka::protocol::{
     create_topics::{CreatableTopic, CreateTopicsRequest},
     delete_topics::DeleteTopicsRequest,
     join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
-    offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     sync_group::SyncGroupRequest,
 };
 use tollgate_engine::records::Compression;
@@ -40,21 +39,6 @@ fn make(client: &mut KafkaClient, name: &str, num_partitions: i32) {
     assert_eq!(made.topics[0].error, ErrorCode::None);
 }
 
-/// By someone who keeps offsets in the group only.
-fn commit(client: &mut KafkaClient, group: &str, topic: &str, offsets: &[(i32, i64)]) {
-    let partitions = offsets.iter().map(|&(partition_index, committed_offset)| {
-        OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }
-    });
-    let topics = OffsetCommitRequestTopic { name: topic.to_string(), partitions: partitions.collect() };
-    let group_id = group.to_string();
-    let request = OffsetCommitRequest { group_id, topics: vec![topics], ..OffsetCommitRequest::default() };
-    let Response::OffsetCommit(done) = client.ask(5, &Request::OffsetCommit(request)) else {
-        panic!("another answer")
-    };
-    let mut errors = done.topics.iter().flat_map(|topic| &topic.partitions).map(|part| part.error);
-    assert!(errors.all(|error| error == ErrorCode::None));
-}
-
 const LAG: &str = "kafka_consumergroup_lag{";
 const CURRENT: &str = "kafka_consumergroup_current_offset{";
 const MEMBERS: &str = "kafka_consumergroup_members{";
@@ -68,10 +52,10 @@ fn is_what_groups_have_not_read() {
     make(&mut client, "plain", 2);
     let values: Vec<String> = (0..5).map(|n| n.to_string()).collect();
     client.produce("plain", 1, batch(&values, Compression::None, None).into());
-    commit(&mut client, "readers", "plain", &[(0, 0), (1, 2)]);
-    commit(&mut client, "a \"b\"\\\nc", "plain", &[(1, 5)]);
-    commit(&mut client, "wild", "plain", &[(0, i64::MIN + 1), (1, i64::MAX)]);
-    commit(&mut client, "wild", "FRAUD", &[(3, 0)]);
+    client.commit("readers", "plain", &[(0, 0), (1, 2)]);
+    client.commit("a \"b\"\\\nc", "plain", &[(1, 5)]);
+    client.commit("wild", "plain", &[(0, i64::MIN + 1), (1, i64::MAX)]);
+    client.commit("wild", "FRAUD", &[(3, 0)]);
     let join = JoinGroupRequest {
         group_id: "members".to_string(),
         session_timeout_ms: 300_000,
@@ -138,7 +122,7 @@ fn is_bounded_and_the_rest_counted() {
     make(&mut client, "wide", PARTITIONS);
     let offsets: Vec<(i32, i64)> = (0..PARTITIONS).map(|part| (part, 0)).collect();
     for group in 0..GROUPS {
-        commit(&mut client, &format!("group {group}"), "wide", &offsets);
+        client.commit(&format!("group {group}"), "wide", &offsets);
     }
     // A partition that is busy may be late once.
     let lags = wait::until(|| Some(samples(&server, LAG)).filter(|lags| !lags.is_empty()));

@@ -5,6 +5,7 @@ mod assessment;
 mod cards;
 mod deployment;
 mod explanation;
+mod histories;
 mod hostile;
 mod kafka;
 mod limits;

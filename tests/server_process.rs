@@ -66,21 +66,6 @@ fn it_raises_its_limit_of_open_files() {
     assert!(limit > 300, "{limit}");
 }
 
-/// Whoever writes users into the configuration, or has the node listen elsewhere, learns who can come in
-/// before it serves.
-#[test]
-fn it_says_who_can_reach_it() {
-    let user = "[[users]]\nname = \"ann\"\npassword = \"pencil\"\n";
-    let keys = "insecure = true";
-    let mut server = Server::with(&Settings { keys, more: user, ..Settings::default() });
-    assert!(server.log().contains("every program on this machine, without a login"), "{}", server.log());
-    server.stop();
-    server.change_config(keys, "");
-    server.start_unwatched();
-    assert_eq!(server.end().code(), Some(1));
-    assert!(server.log().contains("set insecure = true at the top of the configuration"), "{}", server.log());
-}
-
 /// What it is told to have ready is there when it serves: memory, and segments that the log goes on in.
 #[test]
 fn it_has_ready_what_it_is_told_to() {

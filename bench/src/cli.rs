@@ -41,6 +41,8 @@ pub(crate) enum Command {
     Memory(NodeArgs),
     /// Time from a crash to the first answer, from the log alone and with a snapshot
     Recovery(NodeArgs),
+    /// How far a continuous backup is behind under load, and the time to restore it
+    Backup(BackupArgs),
     /// Slowest replies while a snapshot is taken under load
     Snapshot(SnapshotArgs),
     /// Slowest replies while the schema is changed under load
@@ -58,6 +60,8 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
         calls: u32,
     },
+    /// The check whether a user may make a call, in process
+    Permissions,
     /// Whole decisions about an entity with many events in its windows, beside one with ten
     Windows {
         /// Events in the longest window of the largest entity
@@ -208,6 +212,18 @@ pub(crate) struct SnapshotArgs {
     /// Length of each phase; one with a change of the schema takes as long as the change
     #[arg(long, default_value_t = 10.0)]
     pub(crate) seconds: f64,
+    #[command(flatten)]
+    pub(crate) node: NodeArgs,
+}
+
+#[derive(Args)]
+pub(crate) struct BackupArgs {
+    /// s3://BUCKET, which AWS's environment variables lead to, or a directory. What is written there stays
+    #[arg(long)]
+    pub(crate) to: String,
+    /// Taps a second
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rate: u32,
     #[command(flatten)]
     pub(crate) node: NodeArgs,
 }

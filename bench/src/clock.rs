@@ -32,3 +32,8 @@ pub(crate) fn wait_until(limit: Duration, mut ready: impl FnMut() -> bool) -> bo
         pause(Duration::from_millis(10));
     }
 }
+
+/// Milliseconds since 1970, to compare with what a node says of its own time.
+pub(crate) fn wall_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
+}

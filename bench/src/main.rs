@@ -23,6 +23,7 @@ mod median;
 mod mock;
 mod node;
 mod noon;
+mod permissions;
 mod physical;
 #[path = "../../tests/support/published_assessment.rs"]
 mod published_assessment;
@@ -57,6 +58,11 @@ fn main() -> anyhow::Result<()> {
             let recovery = node::recovery::run(&args.history(), &args.tollgate.options())?;
             publish(&output, "recovery", &[&recovery], &report::recovery(&recovery))
         }
+        Command::Backup(args) => {
+            let (history, options) = (args.node.history(), args.node.tollgate.options());
+            let backup = node::backup::run(&history, &args.to, args.rate.into(), &options)?;
+            publish(&output, "backup", &[&backup], &report::backup(&backup))
+        }
         Command::Snapshot(args) => {
             let history = args.node.history();
             let snapshot = node::snapshot::run(&history, args.seconds, &args.node.tollgate.options())?;
@@ -87,6 +93,15 @@ fn main() -> anyhow::Result<()> {
         Command::Decisions { calls } => {
             let figures = decisions::run(calls)?;
             publish(&output, "decisions", &figures.iter().collect::<Vec<_>>(), &report::decisions(&figures))
+        }
+        Command::Permissions => {
+            let figures = permissions::run()?;
+            publish(
+                &output,
+                "permissions",
+                &figures.iter().collect::<Vec<_>>(),
+                &permissions::report(&figures),
+            )
         }
         Command::Windows { events, calls } => {
             let figures = windows::run(events, calls)?;

@@ -8,6 +8,7 @@ use anyhow::Context;
 use crate::decisions;
 use crate::kafka;
 use crate::machine;
+use crate::node::backup::Backup;
 use crate::node::memory::Memory;
 use crate::node::recovery::Recovery;
 use crate::node::schema::Schema;
@@ -19,12 +20,13 @@ use crate::taps::Figures;
 use crate::windows;
 
 /// Sections of the results file, in its order.
-const SECTIONS: [(&str, &str); 12] = [
+const SECTIONS: [(&str, &str); 13] = [
     ("taps", "ValidateEntry beside its peers"),
     ("cluster", "Three nodes beside one"),
     ("limits", "What the machine allows"),
     ("memory", "Memory"),
     ("recovery", "Recovery"),
+    ("backup", "Continuous backup"),
     ("snapshot", "Snapshots under load"),
     ("schema", "Changes of the schema under load"),
     ("kafka", "The Kafka port beside Apache Kafka"),
@@ -339,6 +341,22 @@ pub(crate) fn recovery(recovery: &Recovery) -> String {
         thousands(recovery.taps as f64),
         recovery.directory_mib,
         recovery.taking_snapshot_s
+    )
+}
+
+pub(crate) fn backup(backup: &Backup) -> String {
+    let mut table = Table::new(&["what", "seconds"]);
+    table.row(vec!["the backup is behind, at most".into(), format!("{:.1}", backup.behind_max_s)]);
+    table.row(vec!["`tollgate restore`".into(), format!("{:.1}", backup.restore_s)]);
+    table.row(vec!["the same, up to the first answered tap".into(), format!("{:.1}", backup.back_s)]);
+    format!(
+        "{}\n{} taps at {} a second (p99.9 {:.1} ms), with a snapshot halfway; {} MiB were copied. The process was \
+         killed (SIGKILL) and its directory removed; every tap was there again.\n",
+        table.text(),
+        thousands(backup.taps as f64),
+        thousands(backup.taps_per_s),
+        backup.p999_ms,
+        backup.written_mib
     )
 }
 

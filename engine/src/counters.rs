@@ -16,6 +16,8 @@ pub struct ProcedureCounters {
     pub repeats: u64,
     /// Bad parameters, constraint violations, panics.
     pub failures: u64,
+    /// Committed calls, by the number of their [`Outcome`].
+    pub outcomes: [u64; Outcome::ALL.len()],
     pub timed: Timed,
     /// Decisions in which its rule n hit; absent until one has.
     pub rules: Option<Box<[u64; RULES_MAX]>>,
@@ -117,6 +119,7 @@ impl Counters {
             CallOutcome::Repeated => counters.repeats += 1,
             CallOutcome::Interrupted => unreachable!("it is counted when it ran to its end"),
             CallOutcome::Committed(decision) => {
+                counters.outcomes[decision.outcome as usize] += 1;
                 match decision.outcome {
                     Outcome::None => {}
                     Outcome::Accept => self.accepted += 1,
@@ -169,6 +172,7 @@ impl Counters {
             mine.aborts += theirs.aborts;
             mine.repeats += theirs.repeats;
             mine.failures += theirs.failures;
+            mine.outcomes.iter_mut().zip(theirs.outcomes).for_each(|(mine, theirs)| *mine += theirs);
             mine.timed.add(&theirs.timed);
             if let Some(theirs) = &theirs.rules {
                 let mine = mine.rules.get_or_insert_default();

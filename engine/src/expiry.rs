@@ -56,7 +56,8 @@ impl Retention {
             let position = exports::position(store, &export.export, name).unwrap_or(0);
             position.max(next.saturating_sub(export.backlog_rows_max))
         });
-        waiting.fold(next.saturating_sub(self.stream_rows), u64::min)
+        let rows_min = if name == builtin::audit::STREAM { builtin::audit::ROWS_KEPT_MIN } else { 0 };
+        waiting.fold(next.saturating_sub(self.stream_rows.max(rows_min)), u64::min)
     }
 }
 

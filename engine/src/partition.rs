@@ -459,7 +459,7 @@ impl Partition {
     /// First and next offset of each stream.
     pub fn streams(&self) -> Vec<(TableId, u64, u64)> {
         let tables = self.store.catalog().tables.iter().zip(0..);
-        let streams = tables.filter(|(def, _)| def.is_stream());
+        let streams = tables.filter(|(def, _)| def.is_clients_stream());
         streams
             .map(|(_, id)| {
                 let (first, next) = self.store.stream_bounds(id);

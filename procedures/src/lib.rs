@@ -14,6 +14,7 @@
 //!   what tables there are;
 //! - [`own_call`]: how the server calls procedures of its own;
 //! - [`builtin`]: what every server has: its own tables and procedures, and how a stream is read;
+//! - [`rights`]: who may call what;
 //! - [`rules`]: rules that users bring, and the procedures that decide by them; [`packs`] come along;
 //! - [`transit`]: the metro's procedures: where a tap is judged.
 
@@ -29,6 +30,7 @@ pub mod parameter;
 pub mod procedure;
 pub mod registry;
 pub mod results;
+pub mod rights;
 pub mod rules;
 pub mod schema_change;
 pub mod tasks;

@@ -9,7 +9,7 @@ use crate::{
     abort::Abort,
     parameter::{FromParameter, Parameter, ParameterError},
     results::{Results, ToResults},
-    rules::Policy,
+    rules::{Policy, histories::EventReader},
     transaction::{MultiTx, RULES_MAX, Tx},
 };
 use std::sync::Arc;
@@ -71,6 +71,8 @@ pub struct Procedure {
     pub policy: Option<Arc<Policy>>,
     /// Names of its rules: bit n of [`Decision::hits`](crate::transaction::Decision) is the n-th.
     pub rules: Vec<String>,
+    /// What its rows mean, if it asks rules and keeps its events itself.
+    pub(crate) event_reader: Option<&'static dyn EventReader>,
     pub code: Code,
 }
 
@@ -89,6 +91,7 @@ impl Procedure {
             prefetch_hint: None,
             policy: None,
             rules: Vec::new(),
+            event_reader: None,
             code,
         }
     }
@@ -152,6 +155,12 @@ impl Procedure {
     pub fn deciding_by<const N: usize>(mut self, rules: [&str; N]) -> Procedure {
         assert!(N <= RULES_MAX, "{} has {N} rules, a decision tells {RULES_MAX} apart", self.name);
         self.rules = rules.map(str::to_string).to_vec();
+        self
+    }
+
+    /// Has its decisions shown and explained like those of a policy.
+    pub(crate) fn read_by(mut self, reader: &'static dyn EventReader) -> Procedure {
+        self.event_reader = Some(reader);
         self
     }
 

@@ -10,6 +10,7 @@ pub use shared::SharedRegistry;
 use crate::{
     builtin, defaults, loaders,
     procedure::Procedure,
+    rights::Permission,
     rules::{self, CompiledCatalog, Finding, Policies, Policy},
     tasks::{self, Tasks},
     transaction::RULES_MAX,
@@ -80,6 +81,25 @@ enum Origin {
 }
 
 impl Registered {
+    /// The permission that lets a client call it without a grant of its own.
+    #[inline]
+    pub fn permission(&self) -> Permission {
+        match (self.origin == Origin::Table, self.procedure.name.starts_with('@'), self.procedure.read_only) {
+            (true, _, true) => Permission::DefaultProcRead,
+            // The bulk loaders do what TABLE.insert does.
+            (true, _, false) | (_, true, false) => Permission::DefaultProc,
+            // @StreamRead knows neither masks nor ALLOW.
+            (false, true, true) => Permission::Admin,
+            (false, false, _) => Permission::AllProc,
+        }
+    }
+
+    /// The table that has it by itself, as `CARDS` has `CARDS.select`.
+    pub fn default_of(&self, catalog: &Catalog) -> Option<TableId> {
+        let (table, _) = (self.origin == Origin::Table).then(|| self.procedure.name.rsplit_once('.'))??;
+        catalog.find(table)
+    }
+
     /// Names of the rules it decides by: bit n of a decision's hits is the n-th.
     pub fn rules(&self) -> Vec<&str> {
         match &self.asked {
@@ -285,7 +305,9 @@ impl Registry {
     pub fn over(&self, data: impl Into<CompiledCatalog>) -> Registry {
         let data = data.into();
         let mut next = self.with_tables(Arc::clone(&data));
-        let mut of_data = next.procedures_of_data(&data);
+        let all = self.procedures.iter().map(|registered| &registered.procedure);
+        let readers = all.filter_map(|procedure| Some((procedure.name.clone(), procedure.event_reader?)));
+        let mut of_data = next.procedures_of_data(&data, readers.collect());
         for registered in &self.procedures {
             let known = &registered.procedure;
             let goes_on = |now: &Procedure| {
@@ -319,6 +341,7 @@ impl Registry {
     fn procedures_of_data(
         &mut self,
         catalog: &CompiledCatalog,
+        readers: rules::histories::EventReaders,
     ) -> BTreeMap<String, (Arc<Procedure>, Origin)> {
         let tables = 0..catalog.tables.len() as TableId;
         let of_tables = tables.filter(|&table| !catalog.table(table).is_internal());
@@ -342,7 +365,8 @@ impl Registry {
             }
         }
         self.policies = catalog.policies();
-        for procedure in self.policies.procedures() {
+        let histories = rules::histories::procedures(&self.policies, readers);
+        for procedure in self.policies.procedures().into_iter().chain(histories) {
             procedures.insert(procedure.name.clone(), (Arc::new(procedure.bounded()), Origin::Pack));
         }
         procedures

@@ -76,6 +76,8 @@ pub struct ColumnDef {
     /// Kept for the procedures alone: not among the columns that clients insert, list or select by `*`.
     /// Hidden columns are the last ones, of fixed width, and have a default or may be NULL.
     pub hidden: bool,
+    /// Declared `PERSONAL`: see [`crate::mask`].
+    pub personal: bool,
     /// 0: the column came with its table. Those added to a table later count from 1: in a row they lie behind
     /// all that were there before, wherever they stand among the columns.
     pub added: u16,
@@ -301,7 +303,7 @@ impl Catalog {
 
     /// The streams that clients know.
     pub fn streams(&self) -> impl Iterator<Item = &TableDef> {
-        self.tables.iter().filter(|table| table.is_stream() && !table.is_internal())
+        self.tables.iter().filter(|table| table.is_clients_stream())
     }
 }
 
@@ -315,6 +317,7 @@ impl TableDef {
             default: Value::Null,
             default_now: false,
             hidden: false,
+            personal: false,
             added: 0,
         };
         TableDef {
@@ -359,6 +362,11 @@ impl TableDef {
         self.name.starts_with(INTERNAL_PREFIX)
     }
 
+    /// Whether a column is declared personal. A view declares none; its [`Mask`](crate::mask::Mask) knows.
+    pub fn has_personal(&self) -> bool {
+        self.columns.iter().any(|column| column.personal)
+    }
+
     /// What it is, in a message.
     pub fn kind_word(&self) -> &'static str {
         match self.kind {
@@ -370,6 +378,11 @@ impl TableDef {
 
     pub fn is_stream(&self) -> bool {
         matches!(self.kind, TableKind::Stream { .. })
+    }
+
+    /// Whether it is a stream that clients know, and not the audit trail.
+    pub fn is_clients_stream(&self) -> bool {
+        self.is_stream() && !self.is_internal()
     }
 
     pub fn is_view(&self) -> bool {

@@ -78,6 +78,7 @@ fn strip(table: &mut TableDef) {
     for column in &mut table.columns {
         column.default = Value::Null;
         column.default_now = false;
+        column.personal = false;
     }
 }
 

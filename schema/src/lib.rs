@@ -10,6 +10,7 @@
 //! - [`dynamic`]: rows by value, for whoever has no typed rows.
 //! - [`typed`]: what generated rows and handles stand on.
 //! - [`codec`]: VoltDB's binary form of values, parameter sets and result tables.
+//! - [`mask`]: what stands for a personal value.
 //! - [`ring`]: which partition a key belongs to.
 //! - [`nearest`]: which name was meant by one that is not known.
 
@@ -19,6 +20,7 @@ pub mod ddl;
 pub mod dynamic;
 pub mod expression;
 pub mod fingerprint;
+pub mod mask;
 pub mod nearest;
 pub mod record;
 pub mod ring;

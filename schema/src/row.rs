@@ -244,6 +244,7 @@ mod tests {
             default: crate::value::Value::Null,
             default_now: false,
             hidden: false,
+            personal: false,
             added,
         };
         let columns = [

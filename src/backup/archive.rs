@@ -4,14 +4,17 @@ use super::{
     Progress,
     manifest::{Manifest, Piece, StoredFile, parse_piece_name},
     protocol,
-    target::Target,
+    target::{Target, in_parallel},
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     io::{self, Read},
 };
+
+/// A node that backs up continuously may replace its newest manifest between a listing and the reading.
+const LISTINGS_MAX: u32 = 10;
 
 /// The backups that a target holds, read from their manifests.
 pub struct Archive<'a> {
@@ -42,18 +45,48 @@ pub struct Chosen<'a> {
 impl<'a> Archive<'a> {
     /// Reads every manifest.
     pub fn open(target: &'a dyn Target) -> Result<Archive<'a>> {
-        let (mut backups, mut damaged) = (Vec::new(), BTreeMap::new());
-        for (name, _) in target.list("backups")? {
-            match Manifest::parse(&target.get(&name)?) {
-                Ok(backup) => backups.push(backup),
+        let mut archive = Archive { target, backups: Vec::new(), damaged: BTreeMap::new() };
+        archive.refresh()?;
+        Ok(archive)
+    }
+
+    /// Reads the manifests that are new, and forgets those that are gone.
+    pub(super) fn refresh(&mut self) -> Result<()> {
+        let target = self.target;
+        let mut unread: Option<(String, anyhow::Error)> = None;
+        for _ in 0..LISTINGS_MAX {
+            let mut names: BTreeSet<String> =
+                target.list("backups")?.into_iter().map(|(name, _)| name).collect();
+            if let Some((_, error)) = unread.take().filter(|(name, _)| names.contains(name)) {
+                return Err(error);
+            }
+            self.backups.retain(|backup| names.remove(&backup.name()));
+            self.damaged.clear();
+            // The newest first, for that is the one that goes.
+            let names: Vec<String> = names.into_iter().rev().collect();
+            unread =
+                names.chunks(target.parallel_requests()).find_map(|names| self.read_manifests(names).err());
+            self.backups.sort_by_key(|backup| backup.taken_us);
+            if unread.is_none() {
+                break;
+            }
+        }
+        unread.map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    /// The error has the name of the first that could not be read.
+    fn read_manifests(&mut self, names: &[String]) -> Result<(), (String, anyhow::Error)> {
+        let target = self.target;
+        for (name, content) in names.iter().zip(in_parallel(target, names, |name| target.get(name))) {
+            match Manifest::parse(&content.map_err(|error| (name.clone(), error))?) {
+                Ok(backup) => self.backups.push(backup),
                 Err(error) => {
                     let text = format!("{name} in {} is damaged: {error:#}", target.describe());
-                    damaged.insert(name, text);
+                    self.damaged.insert(name.clone(), text);
                 }
             }
         }
-        backups.sort_by_key(|backup| backup.taken_us);
-        Ok(Archive { target, backups, damaged })
+        Ok(())
     }
 
     /// Oldest first.
@@ -110,8 +143,8 @@ impl<'a> Archive<'a> {
     ) -> StoredFile {
         let mut whole = StoredFile { pieces: Vec::new(), ..file.clone() };
         let mut is_whole = true;
-        for (name, piece) in file.named_pieces() {
-            let damage = match self.target.get(&name) {
+        for (name, piece, content) in Fetch::new(self.target, file.named_pieces()) {
+            let damage = match content {
                 Ok(content) => damage(self.target, &name, piece, &content),
                 Err(error) => Some(format!("{error:#}")),
             };
@@ -127,8 +160,17 @@ impl<'a> Archive<'a> {
 
     fn mark(&self, file: &StoredFile) -> Result<u32> {
         let mut read_at = |at: u64, buffer: &mut [u8]| {
-            let mut reader = self.read(file);
-            reader.skip(at);
+            let (mut wanted, mut before, mut end) = (Vec::new(), 0, 0);
+            for (name, piece) in file.named_pieces() {
+                if end + piece.bytes <= at {
+                    before += piece.bytes;
+                } else if end < at + buffer.len() as u64 {
+                    wanted.push((name, piece));
+                }
+                end += piece.bytes;
+            }
+            let mut reader = Pieces { fetch: Fetch::new(self.target, wanted), content: Bytes::new() };
+            io::copy(&mut reader.by_ref().take(at - before), &mut io::sink())?;
             reader.read_exact(buffer)
         };
         protocol::mark(file.bytes(), &mut read_at).with_context(|| file.name.clone())
@@ -136,16 +178,15 @@ impl<'a> Archive<'a> {
 
     /// Reads a file from its pieces, and verifies each.
     pub fn read(&self, file: &StoredFile) -> Pieces<'a> {
-        let pieces: Vec<_> = file.named_pieces().collect();
-        Pieces { target: self.target, left: pieces.into_iter(), skip: 0, content: Bytes::new() }
+        Pieces { fetch: Fetch::new(self.target, file.named_pieces()), content: Bytes::new() }
     }
 
     /// A segment of the log, in memory. The records in it have checksums of their own: one that is damaged
     /// comes up to the end of the first piece that is, with what is wrong.
     pub fn read_segment(&self, file: &StoredFile) -> (Bytes, Option<String>) {
         let mut content = Vec::new();
-        for (name, piece) in file.named_pieces() {
-            let damage = match self.target.get(&name) {
+        for (name, piece, read) in Fetch::new(self.target, file.named_pieces()) {
+            let damage = match read {
                 Ok(read) => {
                     content.extend_from_slice(&read);
                     damage(self.target, &name, piece, &read)
@@ -168,18 +209,27 @@ impl<'a> Archive<'a> {
     /// A new backup is whole from here on. Then those that are older than it says go, and what only they had.
     pub fn add(&mut self, backup: Manifest) -> Result<()> {
         self.target.put(&backup.name(), backup.render().as_bytes())?;
-        let (keep_s, taken_us) = (backup.keep_s, backup.taken_us);
         self.backups.push(backup);
+        self.expire()?;
+        self.remove_pieces(|_| true)
+    }
+
+    /// Removes the manifests that are older than the newest one says.
+    pub(super) fn expire(&mut self) -> Result<()> {
+        let Some(&Manifest { keep_s, taken_us, .. }) = self.backups.last() else { return Ok(()) };
         let first_us = taken_us.saturating_sub_unsigned(keep_s.saturating_mul(1_000_000));
-        let older = match keep_s {
-            0 => self.backups.len() - 1,
+        let behind = self.backups.partition_point(|backup| backup.taken_us <= first_us);
+        let older = match self.backups.get(behind) {
+            _ if keep_s == 0 => self.backups.len() - 1,
+            // It has taken the place of all since the one before, so it has their moments itself.
+            Some(next) if next.member.is_some() => behind,
             // The time that is kept begins with the last state before it.
-            _ => self.backups.partition_point(|backup| backup.taken_us <= first_us).saturating_sub(1),
+            _ => behind.saturating_sub(1),
         };
         for old in self.backups.drain(..older) {
             self.target.delete(&old.name())?;
         }
-        self.remove_pieces(|_| true)
+        Ok(())
     }
 
     /// Removes a file's pieces that no backup has: what was copied was not what it should be.
@@ -257,34 +307,47 @@ fn damage(target: &dyn Target, name: &str, piece: Piece, content: &[u8]) -> Opti
     (!is_whole).then(|| format!("{name} in {} is damaged", target.describe()))
 }
 
-/// A file, read from its pieces in order. `InvalidData`: one of them is damaged.
-pub struct Pieces<'a> {
+/// Pieces in their order, each with what the target gave for it; several are asked for at once.
+struct Fetch<'a> {
     target: &'a dyn Target,
     left: std::vec::IntoIter<(String, Piece)>,
-    /// Bytes to be passed over.
-    skip: u64,
+    ready: VecDeque<(String, Piece, Result<Bytes>)>,
+}
+
+impl<'a> Fetch<'a> {
+    fn new(target: &'a dyn Target, pieces: impl IntoIterator<Item = (String, Piece)>) -> Fetch<'a> {
+        Fetch { target, left: Vec::from_iter(pieces).into_iter(), ready: VecDeque::new() }
+    }
+}
+
+impl Iterator for Fetch<'_> {
+    type Item = (String, Piece, Result<Bytes>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.ready.is_empty() {
+            let target = self.target;
+            let next: Vec<_> = self.left.by_ref().take(target.parallel_requests()).collect();
+            self.ready =
+                in_parallel(target, &next, |(name, piece)| (name.clone(), *piece, target.get(name))).into();
+        }
+        self.ready.pop_front()
+    }
+}
+
+/// A file, read from its pieces in order. `InvalidData`: one of them is damaged.
+pub struct Pieces<'a> {
+    fetch: Fetch<'a>,
     content: Bytes,
 }
 
 impl Pieces<'_> {
-    /// Passes over so many bytes from the beginning; whole pieces are not even read.
-    fn skip(&mut self, bytes: u64) {
-        self.skip = bytes;
-    }
-
     fn next_piece(&mut self) -> io::Result<Option<Bytes>> {
-        for (name, piece) in self.left.by_ref() {
-            if self.skip >= piece.bytes {
-                self.skip -= piece.bytes;
-                continue;
-            }
-            let content = self.target.get(&name).map_err(|error| io::Error::other(format!("{error:#}")))?;
-            if let Some(damage) = damage(self.target, &name, piece, &content) {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
-            }
-            return Ok(Some(content.slice(std::mem::take(&mut self.skip) as usize..)));
+        let Some((name, piece, content)) = self.fetch.next() else { return Ok(None) };
+        let content = content.map_err(|error| io::Error::other(format!("{error:#}")))?;
+        match damage(self.fetch.target, &name, piece, &content) {
+            Some(damage) => Err(io::Error::new(io::ErrorKind::InvalidData, damage)),
+            None => Ok(Some(content)),
         }
-        Ok(None)
     }
 }
 
@@ -303,4 +366,4 @@ impl Read for Pieces<'_> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

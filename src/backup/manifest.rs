@@ -1,6 +1,9 @@
 //! One backup: which files it has, and the pieces they are kept in ("Backup" in docs/FORMAT.md). Pure.
 
-use super::protocol::FileState;
+use super::{
+    protocol::{FileState, Offer},
+    target::Target,
+};
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use tollgate_cluster::{log, snapshot};
@@ -20,6 +23,9 @@ pub struct Manifest {
     pub taken_us: i64,
     /// How long older backups are kept beside it, in seconds.
     pub keep_s: u64,
+    /// The member of its cluster that made it, continuously; `None`: `tollgate backup` did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<u64>,
     pub partitions: u16,
     pub cluster_start_ms: i64,
     /// The text of `identity.toml`, and of `schema.sql`.
@@ -113,17 +119,28 @@ pub fn is_file_name(name: &str) -> bool {
 
 impl Manifest {
     /// Of what a node offered. `files`: without pieces yet.
-    pub fn new(offer: &super::protocol::Offer, keep_s: u64) -> Manifest {
+    pub fn new(offer: &Offer, keep_s: u64) -> Manifest {
         Manifest {
             version: VERSION,
             taken_us: offer.taken_us,
             keep_s,
+            member: None,
             partitions: offer.partitions,
             cluster_start_ms: offer.cluster_start_ms,
             identity: offer.identity.clone(),
             schema: offer.schema.clone(),
             files: Vec::new(),
         }
+    }
+
+    /// Refuses to put a backup of another database beside this one.
+    pub(super) fn ensure_same_data(&self, offer: &Offer, target: &dyn Target) -> Result<()> {
+        ensure!(
+            (self.partitions, self.cluster_start_ms) == (offer.partitions, offer.cluster_start_ms),
+            "{} has backups of another node's data: name another directory or prefix",
+            target.describe()
+        );
+        Ok(())
     }
 
     /// Names are in the order of the backups.
@@ -182,6 +199,7 @@ pub(super) mod tests {
             version: VERSION,
             taken_us,
             keep_s: 0,
+            member: None,
             partitions: 4,
             cluster_start_ms: 5,
             identity: "version = 1\n".to_string(),

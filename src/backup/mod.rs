@@ -7,18 +7,21 @@
 //!
 //! In reading order:
 //! - [`protocol`]: what the command and its node say to each other; [`source`]: the node's side;
-//! - [`target`]: where backups are kept; [`manifest`]: one backup, as a list of files; [`archive`]: all of
-//!   them; [`save`]: a new one;
+//! - [`target`]: where backups are kept, a directory or, by `s3`, a bucket; [`manifest`]: one backup, as a
+//!   list of files; [`archive`]: all of them;
+//! - [`save`]: a new one, by the command; [`continuous`]: one every few seconds, by the node itself;
 //! - [`timeline`]: which moments a log can go back to; [`restore`]: a data directory from a backup;
 //!   [`opened`]: that directory as recovery sees it.
 //!
 //! It never knows: the terminal, what is in a row.
 
 pub mod archive;
+pub mod continuous;
 pub mod manifest;
 pub mod opened;
 pub mod protocol;
 pub mod restore;
+mod s3;
 pub mod save;
 pub(crate) mod source;
 pub mod target;

@@ -18,6 +18,13 @@ pub struct FileState {
     pub mark: u32,
 }
 
+impl FileState {
+    /// Of the log; all others are snapshots.
+    pub fn is_segment(&self) -> bool {
+        tollgate_cluster::log::segment_of_file(&self.name).is_some()
+    }
+}
+
 /// What a backup has already.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

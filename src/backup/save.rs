@@ -19,7 +19,7 @@ use tollgate_cluster::{log::CopiedLog, snapshot};
 
 /// A piece is at most so long: small enough to be lost when a connection ends, and for the node
 /// not to think that nobody listens while one is written.
-const PIECE_BYTES: u64 = 16 << 20;
+pub(super) const PIECE_BYTES: u64 = 8 << 20;
 /// With more files than any node has.
 const OFFER_BYTES_MAX: usize = 64 << 20;
 /// So many fit in a request's body; what else there is, is copied again.
@@ -50,6 +50,12 @@ pub fn run(
 ) -> Result<Saved> {
     let mut archive = Archive::open(target)?;
     archive.ensure_sound()?;
+    // Each would remove the pieces that the other is about to list.
+    ensure!(
+        archive.backups().last().is_none_or(|newest| newest.member.is_none()),
+        "{} has the continuous backup of a node's [backup]: name another directory or prefix",
+        target.describe()
+    );
     let held = archive.held(progress)?;
     let files = held.files.iter().rev().take(REQUEST_FILES_MAX).map(StoredFile::state).collect();
     let mut answer = ask(&Request { files })?;
@@ -115,15 +121,7 @@ fn check(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target) -> Resul
             "the node offers {file:?} from {from}, which makes no sense"
         );
     }
-    let same = |newest: &Manifest| {
-        (newest.partitions, newest.cluster_start_ms) == (offer.partitions, offer.cluster_start_ms)
-    };
-    ensure!(
-        newest.is_none_or(same),
-        "{} has backups of another node's data: name another directory",
-        target.describe()
-    );
-    Ok(())
+    newest.map_or(Ok(()), |newest| newest.ensure_same_data(offer, target))
 }
 
 /// Copying, file after file.

@@ -101,6 +101,12 @@ impl Source {
         bail!("snapshots follow each other too quickly for a backup: raise snapshot.log_bytes")
     }
 
+    /// The offered file of that name.
+    pub(super) fn file(&self, name: &str) -> Option<&dyn DiskFile> {
+        let place = self.offer.files.iter().position(|offered| offered.file.name == name)?;
+        Some(&*self.files[place])
+    }
+
     /// Sends all of it, at most so many bytes a second (0: no limit). `send` waits until there is room;
     /// false: nobody listens any more.
     pub(crate) fn send(self, bytes_per_second: u64, send: &mut dyn FnMut(Vec<u8>) -> bool) {
@@ -108,7 +114,7 @@ impl Source {
         if !send(protocol::frame(&offer)) {
             return;
         }
-        let mut pace = Pace { bytes_per_second, started: clock::now(), spent: 0 };
+        let mut pace = Pace::new(bytes_per_second);
         for (file, offered) in self.files.iter().zip(&self.offer.files) {
             let mut from = offered.from;
             while from < offered.file.bytes {
@@ -177,14 +183,19 @@ fn offer(name: String, file: &Arc<dyn DiskFile>, bytes: u64, held: &Held<'_>) ->
 }
 
 /// Spreads reading over time, so that the log's syncs stay quick.
-struct Pace {
+pub(super) struct Pace {
     bytes_per_second: u64,
     started: Instant,
     spent: u64,
 }
 
 impl Pace {
-    fn spend(&mut self, bytes: u64) {
+    /// 0: no limit.
+    pub(super) fn new(bytes_per_second: u64) -> Pace {
+        Pace { bytes_per_second, started: clock::now(), spent: 0 }
+    }
+
+    pub(super) fn spend(&mut self, bytes: u64) {
         self.spent += bytes;
         if self.bytes_per_second == 0 {
             return;

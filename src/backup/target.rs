@@ -1,6 +1,8 @@
 //! Where backups are kept: named files that are written once, whole or not at all. A directory is one such
-//! place; an object store is made for it.
+//! place, a bucket of an object store the other.
 
+use super::s3::Bucket;
+use crate::config::{BackupPlace, S3Config};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use std::{
@@ -12,7 +14,7 @@ use std::{
 use tollgate_cluster::disk::{DirectoryLock, RealDisk};
 
 /// A place for backups. Names are `folder/file`, in ASCII; a file is at most some megabytes.
-pub trait Target {
+pub trait Target: Sync {
     /// Writes a file. When this returns it is there, whole, and survives a power cut; it was not there
     /// before, or was damaged, or had the same content.
     fn put(&self, name: &str, content: &[u8]) -> Result<()>;
@@ -20,10 +22,47 @@ pub trait Target {
     fn get(&self, name: &str) -> Result<Bytes>;
     /// Names and lengths of a folder's files, in order; none if there is no such folder.
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
-    /// Removes a file.
+    /// Removes a file, if it is there.
     fn delete(&self, name: &str) -> Result<()>;
     /// For people.
     fn describe(&self) -> String;
+    /// How many files are best read or written at once.
+    fn parallel_requests(&self) -> usize {
+        1
+    }
+}
+
+/// Opens a place to restore from.
+pub fn to_read(place: &BackupPlace, s3: &S3Config) -> Result<Box<dyn Target>> {
+    match place {
+        BackupPlace::Directory(path) => Ok(Box::new(Directory::to_read(path)?)),
+        BackupPlace::Bucket { name, prefix } => Ok(Box::new(Bucket::new(name, prefix, s3)?)),
+    }
+}
+
+/// Opens a place to write backups to.
+pub fn to_write(place: &BackupPlace, s3: &S3Config) -> Result<Box<dyn Target>> {
+    match place {
+        BackupPlace::Directory(path) => Ok(Box::new(Directory::to_write(path)?)),
+        BackupPlace::Bucket { .. } => to_read(place, s3),
+    }
+}
+
+/// Makes a request for each item, as many at once as the target likes; the outcomes are in their order.
+pub(super) fn in_parallel<I: Sync, O: Send>(
+    target: &dyn Target,
+    items: &[I],
+    request: impl Fn(&I) -> O + Sync,
+) -> Vec<O> {
+    let (mut outcomes, request) = (Vec::with_capacity(items.len()), &request);
+    for chunk in items.chunks(target.parallel_requests()) {
+        std::thread::scope(|scope| {
+            let others: Vec<_> = chunk[1..].iter().map(|item| scope.spawn(move || request(item))).collect();
+            outcomes.push(request(&chunk[0]));
+            outcomes.extend(others.into_iter().map(|other| other.join().expect("a request does not panic")));
+        });
+    }
+    outcomes
 }
 
 /// Folders of a place for backups.
@@ -68,7 +107,7 @@ impl Directory {
         let lock = match RealDisk::lock(path) {
             Ok(lock) => lock,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                bail!("another `tollgate backup` writes to {shown}: wait for it")
+                bail!("another `tollgate backup`, or a node, writes to {shown}: wait for it")
             }
             Err(error) => return Err(error).with_context(|| format!("{shown} could not be locked")),
         };
@@ -149,8 +188,12 @@ impl Target for Directory {
             let mut found = Vec::new();
             for entry in fs::read_dir(&path)? {
                 let entry = entry?;
-                if let Ok(name) = entry.file_name().into_string() {
-                    found.push((format!("{folder}/{name}"), entry.metadata()?.len()));
+                let Ok(name) = entry.file_name().into_string() else { continue };
+                match entry.metadata() {
+                    Ok(metadata) => found.push((format!("{folder}/{name}"), metadata.len())),
+                    // A node that backs up continuously has just removed it.
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(error) => return Err(error),
                 }
             }
             found.sort_unstable();
@@ -161,7 +204,10 @@ impl Target for Directory {
 
     fn delete(&self, name: &str) -> Result<()> {
         let path = self.path.join(name);
-        fs::remove_file(&path).with_context(|| format!("{} could not be removed", path.display()))
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("{} could not be removed", path.display())),
+        }
     }
 
     fn describe(&self) -> String {

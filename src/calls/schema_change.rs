@@ -74,6 +74,9 @@ pub(crate) enum SchemaRefusal {
     /// What is to be changed is not there.
     #[error("{0}")]
     Unknown(String),
+    /// Whoever asks may not make that change.
+    #[error("{0}")]
+    Forbidden(String),
     #[error("the ruleset of {pack} is {now}, not {expected}: look at what has changed first")]
     RulesetChanged { pack: String, now: String, expected: String },
     #[error(transparent)]

@@ -1,27 +1,28 @@
-//! `tollgate backup`: a running node's state, copied to a directory.
+//! `tollgate backup`: a running node's state, copied to a directory or an object store.
 
 use super::{
     moment,
-    options::{self, Http},
+    options::Http,
     output::{bytes_text, print_line},
 };
 use crate::{
-    backup::{Moment, Progress, save, target::Directory},
+    backup::{Moment, Progress, save, target},
+    config::{BackupPlace, S3Config},
     os::clock,
     tools::client::http,
 };
 use anyhow::Result;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use std::{path::PathBuf, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
-/// Copy the state of a running node, consistent over all partitions, to a directory; only what is new is
-/// copied again
+/// Copy the state of a running node, consistent over all partitions, to a directory or an object store; only
+/// what is new is copied again
 #[derive(Args)]
+#[command(after_help = NOTES)]
 pub(super) struct Backup {
-    /// A directory for backups alone; made if it is missing
-    #[arg(value_parser = options::path())]
-    dir: PathBuf,
+    #[command(flatten)]
+    place: Place,
     /// How long older backups stay, as 12h or 7d, so that `restore --until` can go back to any moment since;
     /// without it, as long as the last one said, or not at all
     #[arg(long, value_name = "TIME", value_parser = moment::duration)]
@@ -33,10 +34,38 @@ pub(super) struct Backup {
     http: Http,
 }
 
+pub(super) const NOTES: &str = "\
+For s3:// the credentials are those of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or of AWS_PROFILE in
+AWS_SHARED_CREDENTIALS_FILE or ~/.aws/credentials. A node backs up continuously by [backup] in its configuration.";
+
+/// Where backups are kept.
+#[derive(Args)]
+pub(super) struct Place {
+    /// A directory for backups alone, or s3://BUCKET/PREFIX
+    #[arg(required_unless_present = "to")]
+    place: Option<BackupPlace>,
+    /// The same, as an option
+    #[arg(long, visible_alias = "from", value_name = "PLACE", conflicts_with = "place")]
+    to: Option<BackupPlace>,
+    /// http(s)://HOST:PORT of an object store that is not AWS's; without it, AWS_ENDPOINT_URL
+    #[arg(long, value_name = "URL")]
+    endpoint: Option<String>,
+}
+
+impl Place {
+    pub(super) fn place(&self) -> &BackupPlace {
+        self.place.as_ref().or(self.to.as_ref()).expect("clap asks for one of them")
+    }
+
+    pub(super) fn s3(&self) -> S3Config {
+        S3Config { endpoint: self.endpoint.clone().unwrap_or_default(), ..S3Config::default() }
+    }
+}
+
 impl Backup {
     pub(super) fn run(self) -> Result<ExitCode> {
         let started = clock::now();
-        let target = Directory::to_write(&self.dir)?;
+        let target = target::to_write(self.place.place(), &self.place.s3())?;
         // What is there is read first, which may take long: a wrong address is told before.
         http::get(&self.http.http, "/api/v1/health")?;
         let path =
@@ -47,7 +76,7 @@ impl Backup {
             Ok(Box::new(answer) as Box<dyn std::io::Read>)
         };
         let keep_s = self.keep.map(|keep| keep.as_secs());
-        let saved = save::run(&target, keep_s, &mut ask, &mut Bar::default())?;
+        let saved = save::run(&*target, keep_s, &mut ask, &mut Bar::default())?;
         for damaged in &saved.damaged {
             eprintln!("warning: {damaged}");
         }

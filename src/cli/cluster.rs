@@ -2,12 +2,12 @@
 //! node over HTTP, any node, and wait until what they asked for is so.
 
 use super::{
-    options::Http,
+    options::{self, Http},
     output::{Grid, grouped, print_json, print_line, time_text},
     serve::Serve,
 };
 use crate::{
-    os::clock,
+    os::{clock, stop::Stop},
     peers::{
         joining,
         report::{ClusterReport, NodeReport, Role},
@@ -58,7 +58,15 @@ enum Action {
         http: Http,
     },
     /// Have a node hand over and send its clients away, until it is restarted
-    Drain(OneNode),
+    Drain {
+        /// The node's cluster.name; without it, the node that is asked
+        name: Option<String>,
+        #[command(flatten)]
+        http: Http,
+        /// End only so many seconds later, for a load balancer to notice
+        #[arg(long, value_name = "N", value_parser = options::seconds)]
+        wait: Option<f64>,
+    },
     /// List the last changes of leaders, with their reasons and how long each step took
     Explain(Http),
 }
@@ -99,7 +107,11 @@ impl Cluster {
                 remove(&old.http.http, &old.name)?
             }
             Action::Transfer { name, http } => transfer(&http.http, name.as_deref())?,
-            Action::Drain(node) => drain(&node.http.http, &node.name)?,
+            Action::Drain { name, http, wait } => {
+                let done = drain(&http.http, name.as_deref())?;
+                Stop::default().wait_until(clock::now() + Duration::from_secs_f64(wait.unwrap_or(0.0)));
+                done
+            }
             Action::Explain(http) => explain(&http.http)?,
         };
         print_line(done.trim_end())?;
@@ -239,9 +251,13 @@ fn transfer(node: &ServerAddress, to: Option<&str>) -> Result<String> {
     Ok(format!("{} leads", after.leader().context("there is no leader")?.view.name))
 }
 
-fn drain(node: &ServerAddress, name: &str) -> Result<String> {
+fn drain(node: &ServerAddress, name: Option<&str>) -> Result<String> {
     let report = report(node)?;
-    let leaving = member(&report, name)?;
+    let (leaving, address) = match name {
+        Some(name) => member(&report, name).and_then(|leaving| Ok((leaving, address_of(leaving)?)))?,
+        None => (&report.nodes[0], node.clone()),
+    };
+    let name = &leaving.view.name;
     let stays = |other: &&NodeReport| {
         other.view != leaving.view && other.view.is_caught_up && other.view.impediment.is_none()
     };
@@ -250,7 +266,7 @@ fn drain(node: &ServerAddress, name: &str) -> Result<String> {
         staying > report.voters() / 2,
         "the cluster would stop without {name}: see `tollgate cluster status`"
     );
-    ask(&address_of(leaving)?, "/api/v1/admin/drain", None)?;
+    ask(&address, "/api/v1/admin/drain", None)?;
     Ok(format!("{name} is drained and may be stopped"))
 }
 

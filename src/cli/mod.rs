@@ -2,6 +2,8 @@
 //!
 //! Exit codes: 0, done; 1, the operation failed; 2, the command line was wrong.
 
+mod accounts;
+mod audit;
 mod backup;
 mod call;
 mod cluster;
@@ -58,10 +60,12 @@ Examples:
   tollgate explain tx1001                       why a payment was refused
   tollgate status                               how the server is
   tollgate cluster status                       who leads, and who keeps up
+  tollgate user add ann --roles admin           the first user: every port asks for a login
   tollgate simulate riders --rate 5000          taps, five thousand a second
   tollgate backup /backups/gate                 copy the state of a running node
 
-`tollgate COMMAND --help` has more of each.";
+Where a node asks for a login, set TOLLGATE_USER and TOLLGATE_PASSWORD (or TOLLGATE_PASSWORD_FILE); where it
+speaks TLS, TOLLGATE_CA_FILE. `tollgate COMMAND --help` has more of each.";
 
 #[derive(Subcommand)]
 enum Command {
@@ -76,6 +80,9 @@ enum Command {
     Explain(explain::Explain),
     Status(status::Status),
     Cluster(cluster::Cluster),
+    User(accounts::User),
+    Role(accounts::Role),
+    Audit(audit::Audit),
     Stream(stream::Stream),
     Export(export::Export),
     Simulate(simulate::Simulate),
@@ -154,6 +161,9 @@ fn run(command: Command, registry: Registry) -> Result<ExitCode> {
         Command::Explain(explain) => explain.run(),
         Command::Status(status) => status.run(),
         Command::Cluster(cluster) => cluster.run(),
+        Command::User(user) => user.run(),
+        Command::Role(role) => role.run(),
+        Command::Audit(audit) => audit.run(),
         Command::Stream(stream) => stream.run(),
         Command::Export(export) => export.run(),
         Command::Simulate(simulate) => simulate.run(),

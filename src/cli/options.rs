@@ -58,7 +58,7 @@ pub(super) fn positive(text: &str) -> Result<f64, String> {
 }
 
 /// A time above nothing, in seconds unless it has another unit.
-fn seconds(text: &str) -> Result<f64, String> {
+pub(super) fn seconds(text: &str) -> Result<f64, String> {
     match units::seconds(text) {
         Some(number) => positive(&number.to_string()),
         None => Err("is no time such as 90, 10s or 5m".to_string()),

@@ -1,12 +1,12 @@
 //! `tollgate restore`: a data directory from a backup, or a look at the backup alone.
 
 use super::{
-    backup::Bar,
+    backup::{Bar, NOTES, Place},
     moment, options,
     output::{grouped, print_line, program},
 };
 use crate::{
-    backup::{Moment, archive::Archive, restore::Restorable, target::Directory},
+    backup::{Moment, archive::Archive, restore::Restorable, target},
     config::Config,
     os::clock,
 };
@@ -19,10 +19,10 @@ use std::{
 
 /// Make a data directory from a backup, as it was at any moment that is kept; or only check the backup
 #[derive(Args)]
+#[command(after_help = NOTES)]
 pub(super) struct Restore {
-    /// Where `tollgate backup` wrote to
-    #[arg(value_parser = options::path())]
-    dir: PathBuf,
+    #[command(flatten)]
+    place: Place,
     /// The data directory to make: a new or an empty one. Without it the backup is checked, and nothing
     /// written
     #[arg(long, value_name = "NEW", value_parser = options::path())]
@@ -37,8 +37,8 @@ impl Restore {
     pub(super) fn run(self) -> Result<ExitCode> {
         let until_us = self.until.as_deref().map(|text| moment::parse(text, clock::wall_us())).transpose();
         let until_us = until_us.map_err(|reason| anyhow::anyhow!("--until: {reason}"))?;
-        let target = Directory::to_read(&self.dir)?;
-        let archive = Archive::open(&target)?;
+        let target = target::to_read(self.place.place(), &self.place.s3())?;
+        let archive = Archive::open(&*target)?;
         let mut bar = Bar::default();
         let restorable = Restorable::verify(&archive, until_us, &mut bar)?;
         let written = self.data_dir.as_ref().map(|data_dir| {

@@ -95,8 +95,8 @@ impl Config {
         );
         ensure!(
             listen.ip().is_loopback() || !ports.iter().any(|port| port.ip().is_loopback()),
-            "cluster.listen is open to other machines, so [listen] has to be: nodes pass their clients' calls on to \
-             the leader's ports"
+            "cluster.listen is open to other machines, so [listen] has to be: clients are told the ports of all \
+             nodes"
         );
         for seed in seeds {
             let has_port = seed.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());

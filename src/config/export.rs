@@ -141,10 +141,7 @@ impl ExportConfig {
         let name = &self.name;
         let mut found: Vec<ExportedStream<'a>> = Vec::new();
         for stream in &self.streams {
-            let id = catalog.find(stream).filter(|&id| {
-                let def = catalog.table(id);
-                def.is_stream() && !def.is_internal()
-            });
+            let id = catalog.find(stream).filter(|&id| catalog.table(id).is_stream());
             let Some(id) = id else {
                 let hint = did_you_mean(stream, catalog.streams().map(|def| def.name.as_str()));
                 anyhow::bail!("export {name}: streams: there is no stream {stream}{hint}")

@@ -1,18 +1,24 @@
 //! The server's configuration: `tollgate.toml`. Unknown keys are errors, so that a misspelt limit is not
 //! ignored.
 
+mod backup;
 mod cluster;
 pub(crate) mod export;
 mod kafka;
 mod parse;
 pub(crate) mod schema_registry;
+mod security;
 mod tokens;
+mod traces;
 pub(crate) mod units;
 
+pub use backup::{BackupConfig, BackupPlace, S3Config};
 pub use cluster::{ClusterConfig, PeerTlsConfig};
-pub use kafka::{
-    ClientCertificateRule, KafkaConfig, Mechanism, Password, TlsConfig, TopicConfig, UserConfig,
+pub use kafka::{KafkaConfig, Mechanism, TopicConfig};
+pub use security::{
+    ClientCertificateRule, OidcConfig, Password, ProxyConfig, SecurityConfig, TlsConfig, UserConfig,
 };
+pub use traces::TracesConfig;
 
 use export::{self as export_config, ExportConfig};
 use schema_registry::SchemaRegistryConfig;
@@ -41,7 +47,7 @@ pub enum Durability {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Starts although more people can reach the data than it may seem.
+    /// Listens beyond this machine although it has no user, or no TLS.
     pub insecure: bool,
     #[serde(deserialize_with = "units::path")]
     pub data_dir: PathBuf,
@@ -69,6 +75,8 @@ pub struct Config {
     #[serde(deserialize_with = "units::milliseconds")]
     pub sync_interval_ms: u64,
     pub listen: Listen,
+    pub tls: TlsConfig,
+    pub security: SecurityConfig,
     pub cluster: ClusterConfig,
     pub http: HttpConfig,
     pub limits: Limits,
@@ -76,6 +84,8 @@ pub struct Config {
     pub procedures: ProceduresConfig,
     pub snapshot: SnapshotConfig,
     pub log: LogConfig,
+    pub backup: BackupConfig,
+    pub traces: TracesConfig,
     pub memory: MemoryConfig,
     pub kafka: KafkaConfig,
     pub users: Vec<UserConfig>,
@@ -209,6 +219,8 @@ impl Default for Config {
             durability: Durability::Sync,
             sync_interval_ms: 200,
             listen: Listen::default(),
+            tls: TlsConfig::default(),
+            security: SecurityConfig::default(),
             cluster: ClusterConfig::default(),
             http: HttpConfig::default(),
             limits: Limits::default(),
@@ -216,6 +228,8 @@ impl Default for Config {
             procedures: ProceduresConfig::default(),
             snapshot: SnapshotConfig::default(),
             log: LogConfig::default(),
+            backup: BackupConfig::default(),
+            traces: TracesConfig::default(),
             memory: MemoryConfig::default(),
             kafka: KafkaConfig::default(),
             users: Vec::new(),
@@ -300,8 +314,11 @@ impl Config {
             *segment_bytes >= 1 << 20,
             "log.segment_bytes must be at least \"1MiB\", not {segment_bytes}"
         );
-        kafka::check(&self.kafka, &self.users)?;
+        kafka::check(&self.kafka, self.is_encrypted())?;
+        self.check_security()?;
         self.schema_registry.check()?;
+        self.backup.check()?;
+        self.traces.check()?;
         export_config::check(&self.export)
     }
 
@@ -359,12 +376,12 @@ mod tests {
             |line: &'static str| line.strip_prefix("# ").filter(|rest| is_example(rest)).unwrap_or(line);
         let text: Vec<&str> = SAMPLE.lines().map(uncommented).collect();
         // The registry's password needs its address and a user.
-        let text = text.join("\n").replacen("url = \"\"", "url = \"http://registry:8081\"", 1);
+        let text = text.join("\n").replacen("\nurl = \"\"", "\nurl = \"http://registry:8081\"", 1);
         let text = text.replacen("user = \"\"", "user = \"gate\"", 1);
         let config = Config::parse(&text).unwrap();
         assert_eq!((config.kafka.topics.len(), config.users.len(), config.export.len()), (2, 1, 1));
         let export = &config.export[0];
         assert_eq!((export.streams.len(), export.topics.len(), export.properties.len()), (2, 1, 2));
-        assert_eq!(config.users[0].password.reveal(), "...");
+        assert_eq!(config.users[0].roles, ["admin"]);
     }
 }

@@ -93,7 +93,7 @@ mod tests {
             "[listen]\npartitions = 4",
             "line 2: unknown field `partitions`; it belongs above the first [heading]",
         );
-        check("certificate = ''", "line 1: unknown field `certificate`; it belongs below [kafka.tls]");
+        check("certificate = ''", "line 1: unknown field `certificate`; it belongs below [tls]");
         assert!(
             error("colour = 1").starts_with("line 1: unknown field `colour`, expected one of `insecure`")
         );

@@ -23,6 +23,11 @@ pub(crate) fn dead_letters_of(topic: &str) -> String {
     format!("{topic}.errors")
 }
 
+/// Whether a name is that of such a topic, or of the next kind.
+pub(crate) fn is_for_errors(topic: &str) -> bool {
+    topic.ends_with(".errors") || topic.ends_with(".export-errors")
+}
+
 /// The topic that takes the rows of a stream which no export gets rid of.
 pub(crate) fn export_errors_of(stream: &str) -> String {
     format!("{stream}.export-errors")

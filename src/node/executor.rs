@@ -17,7 +17,6 @@ use crate::{limits, os::clock};
 use crossbeam::channel::Sender;
 use parking_lot::{MutexGuard, RwLock};
 use std::{sync::Arc, time::Duration};
-use tokio::sync::oneshot;
 use tollgate_cluster::consensus::ReplicatedLog;
 use tollgate_engine::{
     call::{Batch, PartitionId, Target},
@@ -55,8 +54,8 @@ pub enum Input {
     Compare {
         partition: PartitionId,
     },
-    /// Say whether that holds, once all that came before is taken.
-    Check(fn(&Engine) -> bool, oneshot::Sender<bool>),
+    /// Let this look at the engine, once all that came before is taken.
+    Look(Box<dyn FnOnce(&Engine) + Send>),
     /// A long call is over: its partitions, with what it counted.
     Returned(Box<Engine>),
     /// Partitions of this executor's that were away for a call over all.
@@ -263,8 +262,7 @@ impl Executor {
             Input::Compare { partition } => {
                 self.engine.partition_mut(partition).expect("its owner is asked").compare();
             }
-            // Whoever asked may have given up.
-            Input::Check(holds, answer) => _ = answer.send(holds(&self.engine)),
+            Input::Look(look) => look(&self.engine),
             Input::Stop => self.stopping = true,
         }
         Ok(())

@@ -105,15 +105,22 @@ impl Executors {
         view.recv_timeout(longest).with_context(|| format!("partition {partition} did not answer in time"))
     }
 
+    /// What that finds in an executor's engine, leading or not. Calls wait meanwhile.
+    pub async fn look<T: Send + 'static>(
+        &self,
+        executor: usize,
+        find: impl FnOnce(&Engine) -> T + Send + 'static,
+    ) -> Result<T, ExecutorStopped> {
+        let (answer, found) = tokio::sync::oneshot::channel();
+        // Whoever asked may have given up.
+        self.tell(executor, Input::Look(Box::new(move |engine| drop(answer.send(find(engine))))))?;
+        found.await.map_err(|_| ExecutorStopped)
+    }
+
     /// Waits until that has held of each engine.
     pub async fn wait_for(&self, holds: fn(&Engine) -> bool) -> Result<(), ExecutorStopped> {
         for executor in 0..self.count() {
-            loop {
-                let (answer, has_held) = tokio::sync::oneshot::channel();
-                self.tell(executor, Input::Check(holds, answer))?;
-                if has_held.await.map_err(|_| ExecutorStopped)? {
-                    break;
-                }
+            while !self.look(executor, holds).await? {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }

@@ -39,6 +39,12 @@ pub fn entropy() -> u64 {
     hasher.finish()
 }
 
+/// Bytes that nobody can guess, from the system's generator.
+pub(crate) fn secret() -> [u8; 32] {
+    let random = ring::rand::generate(&ring::rand::SystemRandom::new());
+    random.expect("the system has random bytes").expose()
+}
+
 /// How long the calling thread has had a processor.
 #[allow(unsafe_code, reason = "the standard library has no call for it")]
 pub(crate) fn thread_time() -> Duration {

@@ -2,23 +2,27 @@
 //! leadership is handed over, and what operators are shown.
 
 use super::{
-    link::{Greeting, Introduction, Purpose},
-    profile::{Endpoint, Profile},
+    link::{Connector, Greeting, Introduction, Purpose},
+    profile::Profile,
+    relay::{self, Arrival, Service},
     report::{ClusterReport, NodeReport},
     roster::Roster,
 };
 use crate::{
+    config::Config,
     limits,
     node::{
         executors::Executors,
         replication::{Leadership, Replication},
     },
     os::clock,
+    ports::client::Voucher,
+    tls::Stream,
 };
 use anyhow::Result;
 use parking_lot::Mutex;
 use std::{
-    path::Path,
+    io,
     sync::{
         OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -26,7 +30,6 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{
-    net::TcpStream,
     sync::{RwLock, RwLockReadGuard, watch},
     time::{sleep, timeout, timeout_at},
 };
@@ -42,6 +45,7 @@ const TICK: Duration = Duration::from_millis(TICK_MS);
 pub struct Cluster {
     pub(super) replication: Replication,
     executors: Executors,
+    pub(super) connector: Connector,
     pub(crate) own: Profile,
     /// Known once the cluster is founded.
     pub(super) id: OnceLock<u64>,
@@ -82,15 +86,27 @@ impl Cluster {
         mut own: Profile,
         id: Option<u64>,
         start_ms: i64,
-        data_dir: &Path,
+        config: &Config,
         replication: Replication,
         executors: Executors,
     ) -> Result<Cluster> {
-        let mut roster = Roster::read(data_dir)?;
+        let mut roster = Roster::read(&config.data_dir)?;
+        let connector = Connector::new(&config.cluster.tls)?;
         roster.enter(&mut own);
         let (id, roster) = (id.map(OnceLock::from).unwrap_or_default(), Mutex::new(roster));
         let (admission, is_drained, is_stopping) = Default::default();
-        Ok(Cluster { replication, executors, own, id, start_ms, roster, admission, is_drained, is_stopping })
+        Ok(Cluster {
+            replication,
+            executors,
+            connector,
+            own,
+            id,
+            start_ms,
+            roster,
+            admission,
+            is_drained,
+            is_stopping,
+        })
     }
 
     pub(super) fn greeting(&self, purpose: Purpose) -> Greeting {
@@ -127,20 +143,22 @@ impl Cluster {
         }
     }
 
-    /// Connects to a port of the leader, for a call that has waited since then. `None`: ask for the route
+    /// Connects to the leader, for a call that has waited since then. `None`: ask for the route
     /// again, for that leader may just have died.
     pub(crate) async fn connect(
         &self,
         leader: u64,
-        port: fn(&Profile) -> &Endpoint,
+        service: Service,
+        voucher: Option<Voucher>,
         since: Instant,
-    ) -> Result<Option<TcpStream>, NoRoute> {
-        let address = self.roster.lock().get(leader).map(|profile| port(profile).to_string());
-        let address = address.ok_or(NoRoute::NoLeader)?;
+    ) -> Result<Option<Stream>, NoRoute> {
+        let profile = self.roster.lock().get(leader).cloned();
+        let (profile, &cluster) = profile.zip(self.id.get()).ok_or(NoRoute::NoLeader)?;
+        let address = &profile.peers;
         let deadline = since + LEADER_WAIT_MAX;
         let connect = async {
-            let stream = timeout_at(deadline.into(), TcpStream::connect(&address)).await??;
-            stream.set_nodelay(true).map(|()| stream)
+            timeout_at(deadline.into(), relay::open(&self.connector, cluster, &profile, service, voucher))
+                .await?
         };
         let outcome = tokio::select! {
             outcome = connect => outcome,
@@ -159,6 +177,16 @@ impl Cluster {
                 Ok(None)
             }
         }
+    }
+
+    /// The other end of [`Cluster::connect`].
+    pub(crate) async fn accept(&self, arrival: Arrival) -> io::Result<(Stream, Service, Voucher)> {
+        relay::accept(&self.connector, self.id.get().copied(), arrival).await
+    }
+
+    /// Reads the files of `[cluster.tls]` if they have changed.
+    pub(crate) fn renew_certificates(&self) {
+        self.connector.renew();
     }
 
     /// Waits a moment before a leader that took no connection is tried again.

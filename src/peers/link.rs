@@ -5,7 +5,7 @@ use super::profile::Profile;
 use crate::{
     config::PeerTlsConfig,
     limits,
-    tls::{self, ClientCertificates},
+    tls::{self, ClientCertificates, Renewable, Stream},
 };
 use anyhow::{Context, Result};
 use bytes::{Buf, Bytes, BytesMut};
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use socket2::{SockRef, TcpKeepalive};
 use std::{io, time::Duration};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     time::timeout,
 };
@@ -24,7 +24,7 @@ use tollgate_engine::call::PartitionId;
 /// Of greetings and frames.
 const PROTOCOL: u32 = 1;
 /// Connecting and greeting take no longer.
-const GREETING_MAX: Duration = Duration::from_secs(2);
+pub(super) const GREETING_MAX: Duration = Duration::from_secs(2);
 /// The system gives up a connection whose other end takes nothing for so long. It would else wait longer and
 /// longer between its attempts, and a cable that is back would not be noticed.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
@@ -68,39 +68,54 @@ impl Greeting {
 }
 
 /// Makes links, in both directions.
-pub(super) struct Connector(Option<(TlsAcceptor, TlsConnector)>);
+pub(super) struct Connector(Option<Renewable<(TlsAcceptor, TlsConnector)>>);
 
 impl Connector {
     pub(super) fn new(config: &PeerTlsConfig) -> Result<Connector> {
-        let PeerTlsConfig { certificate, key, ca } = config;
-        let read = || -> Result<_> {
+        let PeerTlsConfig { certificate, key, ca } = config.clone();
+        let files = vec![certificate.clone(), key.clone(), ca.clone()];
+        let load = move || {
             let server =
-                tls::server_config(certificate, key, ClientCertificates::Required { authorities: ca })?;
-            Ok((server.into(), tls::mutual_client_config(ca, certificate, key)?.into()))
+                tls::server_config(&certificate, &key, ClientCertificates::Required { authorities: &ca })?;
+            Ok((server.into(), tls::mutual_client_config(&ca, &certificate, &key)?.into()))
         };
-        config.is_on().then(read).transpose().map(Connector).context("[cluster.tls]")
+        config
+            .is_on()
+            .then(|| Renewable::new(files, load))
+            .transpose()
+            .map(Connector)
+            .context("[cluster.tls]")
+    }
+
+    /// Reads the certificates again if they have changed.
+    pub(super) fn renew(&self) {
+        self.0.iter().for_each(Renewable::renew);
     }
 
     /// Connects to `host:port`, and returns the other end's greeting.
     pub(super) async fn connect(&self, address: &str, own: &Greeting) -> io::Result<(Link, Greeting)> {
         let connect = async {
-            let stream = tuned(TcpStream::connect(address).await?)?;
-            let Some((_, tls)) = &self.0 else { return Link::greet(Box::new(stream), own).await };
-            let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-            let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
-            Link::greet(Box::new(tls.connect(name, stream).await?), own).await
+            let socket = tuned(TcpStream::connect(address).await?)?;
+            self.as_client(socket, address).await?.greet(own).await
         };
         timeout(GREETING_MAX, connect).await?
     }
 
-    pub(super) async fn accept(&self, stream: TcpStream, own: &Greeting) -> io::Result<(Link, Greeting)> {
-        let accept = async {
-            match (&self.0, tuned(stream)?) {
-                (Some((tls, _)), stream) => Link::greet(Box::new(tls.accept(stream).await?), own).await,
-                (None, stream) => Link::greet(Box::new(stream), own).await,
-            }
-        };
-        timeout(GREETING_MAX, accept).await?
+    pub(super) async fn accept(&self, socket: TcpStream, own: &Greeting) -> io::Result<(Link, Greeting)> {
+        timeout(GREETING_MAX, async { self.as_server(tuned(socket)?).await?.greet(own).await }).await?
+    }
+
+    /// Shakes hands with the node at `host:port`, to which the socket leads.
+    pub(super) async fn as_client(&self, socket: TcpStream, address: &str) -> io::Result<Link> {
+        let Some(tls) = &self.0 else { return Ok(Link::new(Stream::Plain(socket))) };
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
+        Ok(Link::new(Stream::tls(tls.get().1.connect(name, socket).await?)))
+    }
+
+    pub(super) async fn as_server(&self, socket: TcpStream) -> io::Result<Link> {
+        let Some(tls) = &self.0 else { return Ok(Link::new(Stream::Plain(socket))) };
+        Ok(Link::new(Stream::tls(tls.get().0.accept(socket).await?)))
     }
 }
 
@@ -113,11 +128,8 @@ fn tuned(stream: TcpStream) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
-
-pub(super) struct Link {
-    stream: Box<dyn Stream>,
+pub(crate) struct Link {
+    stream: Stream,
     buffer: BytesMut,
 }
 
@@ -135,11 +147,19 @@ pub(super) fn invalid(reason: impl ToString) -> io::Error {
 }
 
 impl Link {
-    async fn greet(stream: Box<dyn Stream>, own: &Greeting) -> io::Result<(Link, Greeting)> {
-        let mut link = Link { stream, buffer: BytesMut::new() };
-        link.send_json(own).await?;
-        match link.receive_json::<Greeting>().await? {
-            other @ Greeting { protocol: PROTOCOL, .. } => Ok((link, other)),
+    pub(crate) fn new(stream: Stream) -> Link {
+        Link { stream, buffer: BytesMut::new() }
+    }
+
+    /// For another protocol, which the other end must not have begun to speak.
+    pub(super) fn into_stream(self) -> io::Result<Stream> {
+        self.buffer.is_empty().then_some(self.stream).ok_or_else(|| invalid("it did not wait for an answer"))
+    }
+
+    async fn greet(mut self, own: &Greeting) -> io::Result<(Link, Greeting)> {
+        self.send_json(own).await?;
+        match self.receive_json::<Greeting>().await? {
+            other @ Greeting { protocol: PROTOCOL, .. } => Ok((self, other)),
             other => Err(invalid(format!("it speaks protocol {}, this node {PROTOCOL}", other.protocol))),
         }
     }
@@ -150,13 +170,13 @@ impl Link {
         self.stream.flush().await
     }
 
-    pub(super) async fn send_json(&mut self, value: &impl Serialize) -> io::Result<()> {
+    pub(crate) async fn send_json(&mut self, value: &impl Serialize) -> io::Result<()> {
         let (json, mut message) = (serde_json::to_vec(value)?, Vec::new());
         put_message(&mut message, |out| out.extend(json));
         self.send(&message).await
     }
 
-    pub(super) async fn receive_json<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+    pub(crate) async fn receive_json<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         serde_json::from_slice(&self.receive(limits::PEER_GREETING_BYTES_MAX).await?).map_err(invalid)
     }
 

@@ -16,6 +16,9 @@ pub(crate) struct Profile {
     /// When its process began, in milliseconds since 1970.
     #[serde(default)]
     pub(crate) started_ms: i64,
+    /// It takes the clients of other nodes at its peers' port.
+    #[serde(default)]
+    pub(crate) takes_relays: bool,
     pub(crate) peers: Endpoint,
     pub(crate) volt: Endpoint,
     pub(crate) http: Endpoint,
@@ -61,6 +64,7 @@ impl Profile {
             name: config.cluster.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_string(),
             started_ms: clock::wall_us() / 1000,
+            takes_relays: true,
             peers: at(peers),
             volt: at(ports.volt),
             http: at(ports.http),
@@ -87,7 +91,7 @@ impl DataSettings {
     pub(crate) fn new(config: &Config, registry: &Registry) -> DataSettings {
         let exports =
             config.export.iter().map(|e| (&e.name, &e.streams, e.mode, e.format, &e.topic_prefix, &e.topics));
-        let users: Vec<_> = config.users.iter().map(|user| &user.name).collect();
+        let users: Vec<_> = config.users.iter().map(|user| (&user.name, &user.roles)).collect();
         let token_key = config.token_key().ok().flatten().map(|key| key.fingerprint());
         let parts = [
             ("partitions", config.partitions.to_string()),
@@ -99,6 +103,7 @@ impl DataSettings {
             ("[[export]]", format!("{:?}", exports.collect::<Vec<_>>())),
             ("[[kafka.topics]]", format!("{:?}", config.kafka.topics)),
             ("[[users]]", format!("{users:?} {:?}", config.kafka.sasl)),
+            ("security.groups", format!("{:?}", config.security.groups)),
         ];
         let checksums = parts.map(|(name, text)| (name.to_string(), crc32c::crc32c(text.as_bytes())));
         DataSettings { retention: config.retention(), checksums: checksums.into() }

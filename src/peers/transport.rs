@@ -5,7 +5,8 @@
 
 use super::{
     cluster::Cluster,
-    link::{self, Connector, Greeting, Link, Purpose},
+    link::{self, Greeting, Link, Purpose},
+    relay::{self, Arrival},
     roster::Roster,
     transfer::Transfers,
 };
@@ -34,7 +35,7 @@ use std::{
 };
 use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
-    sync::{Semaphore, mpsc, oneshot},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
     time::{MissedTickBehavior, interval, sleep},
 };
 use tollgate_cluster::consensus::{Consensus, Frame, SnapshotOffer, TICK_MS};
@@ -53,6 +54,8 @@ pub(crate) struct TransportParts {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) socket: TcpSocket,
     pub(crate) tasks: mpsc::UnboundedReceiver<TransportTask>,
+    /// To the net thread. Each has a place at the peers' port, so they are bounded.
+    pub(crate) relays: mpsc::UnboundedSender<Arrival>,
     pub(crate) snapshots: SnapshotDirectory,
     pub(crate) snapshot_requests: Sender<snapshot_thread::Request>,
     /// What expiry goes by; it follows the profiles.
@@ -68,7 +71,7 @@ pub(crate) struct PeersThread {
 struct Transport {
     config: Arc<Config>,
     cluster: Arc<Cluster>,
-    connector: Connector,
+    relays: mpsc::UnboundedSender<Arrival>,
     transfers: Transfers,
     retention: Arc<RwLock<Retention>>,
     /// By member: the urgent connection, then that for entries.
@@ -77,13 +80,21 @@ struct Transport {
 
 impl PeersThread {
     pub(crate) fn start(parts: TransportParts) -> Result<PeersThread> {
-        let TransportParts { config, cluster, socket, tasks, snapshots, snapshot_requests, retention } =
-            parts;
+        let TransportParts {
+            config,
+            cluster,
+            socket,
+            tasks,
+            relays,
+            snapshots,
+            snapshot_requests,
+            retention,
+        } = parts;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let listener = runtime.block_on(async { socket.listen(listeners::BACKLOG) });
         let listener = listener.with_context(|| listeners::taken(config.cluster.listen, "cluster.listen"))?;
         let transport = Arc::new(Transport {
-            connector: Connector::new(&config.cluster.tls)?,
+            relays,
             transfers: Transfers {
                 snapshots,
                 snapshot_requests,
@@ -175,7 +186,8 @@ impl Transport {
     async fn dial(self: &Arc<Self>, member: u64, purpose: Purpose) -> io::Result<Link> {
         let address = self.cluster.roster.lock().get(member).map(|profile| profile.peers.to_string());
         let address = address.ok_or(ErrorKind::NotFound)?;
-        let (link, greeting) = self.connector.connect(&address, &self.cluster.greeting(purpose)).await?;
+        let (link, greeting) =
+            self.cluster.connector.connect(&address, &self.cluster.greeting(purpose)).await?;
         if self.recognise(greeting) != Some(member) {
             return Err(io::Error::new(ErrorKind::ConnectionRefused, "another data directory answers there"));
         }
@@ -219,17 +231,19 @@ impl Transport {
             };
             let transport = self.clone();
             tokio::spawn(async move {
-                let ended = transport.serve(stream).await;
+                let ended = transport.serve(stream, place).await;
                 tracing::debug!(%from, ?ended, "a connection of a node ended");
-                drop(place);
             });
         }
     }
 
     /// Nothing but the greeting is read of whoever is no node of this cluster.
-    async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<()> {
+    async fn serve(self: Arc<Self>, stream: TcpStream, place: OwnedSemaphorePermit) -> Result<()> {
+        if relay::is_relay(&stream).await? {
+            return Ok(self.relays.send((stream.into_std()?, place))?);
+        }
         let (link, greeting) =
-            self.connector.accept(stream, &self.cluster.greeting(Purpose::Nothing)).await?;
+            self.cluster.connector.accept(stream, &self.cluster.greeting(Purpose::Nothing)).await?;
         match (greeting.purpose, self.recognise(greeting)) {
             (Purpose::Frames, Some(member)) => self.receive_frames(member, link).await,
             (Purpose::Snapshot(partition), Some(_)) => self.transfers.send(partition, link).await,
@@ -292,7 +306,7 @@ impl Transport {
     async fn greet_each_seed(self: &Arc<Self>) {
         let mut warning = None;
         for seed in &self.config.cluster.seeds {
-            let answer = self.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
+            let answer = self.cluster.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
             let Ok((_, greeting)) = answer else { continue };
             if greeting.sender.as_ref().is_some_and(|seed| Some(&seed.cluster) != self.cluster.id.get()) {
                 warning = Some(format!(

@@ -1,8 +1,10 @@
-//! Who comes in: [`listeners`] are the sockets, [`port`] accepts connections, [`places`] decides who stays
-//! when there are too many, [`reach`] says who can come at all, [`notices`] keeps the log short about them.
+//! Who comes in: [`listeners`] are the sockets, [`port`] accepts connections, each as a [`client`];
+//! [`places`] decides who stays when there are too many, [`reach`] says who can come at all, [`notices`]
+//! keeps the log short about them.
 //!
 //! It never knows: a protocol.
 
+pub(crate) mod client;
 pub(crate) mod listeners;
 pub(crate) mod notices;
 pub(crate) mod places;

@@ -6,6 +6,7 @@
 pub(crate) use super::places::Reason;
 
 use super::{
+    client::{self, Client, ServerTls, Voucher},
     notices::Notice,
     places::{Conduct, Given, Places, Rules},
 };
@@ -13,6 +14,7 @@ use crate::{
     config::Limits,
     limits,
     os::{clock, open_files},
+    tls::Stream,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -21,7 +23,7 @@ use std::{
     io,
     net::SocketAddr,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -29,7 +31,7 @@ use std::{
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
+    sync::{Semaphore, mpsc},
 };
 
 /// The node's.
@@ -37,10 +39,21 @@ pub struct Ports {
     pub volt: Arc<Port>,
     pub http: Arc<Port>,
     pub kafka: Arc<Port>,
+    pub(crate) tls: Option<Arc<ServerTls>>,
+}
+
+/// Is told the protocol and the address of a client whose TLS was refused, and why.
+pub(crate) type Witness = Arc<dyn Fn(&'static str, SocketAddr, &str) + Send + Sync>;
+
+/// What those are told who don't come in, in their protocol; nothing, where it has no words for that.
+#[derive(Clone, Default)]
+pub(crate) struct Farewells {
+    pub(crate) no_place: Bytes,
+    pub(crate) no_tls: Bytes,
 }
 
 impl Ports {
-    pub fn new(config: &Limits) -> Ports {
+    pub(crate) fn new(config: &Limits, tls: Option<Arc<ServerTls>>, witness: &Witness) -> Ports {
         let places = config.connections.min(open_files::connections_max());
         let per_address = match config.connections_per_address {
             0 => places.div_ceil(2),
@@ -54,8 +67,8 @@ impl Ports {
             silence_us: limits::CALLER_SILENCE_MS * 1000,
         };
         let of_http = Rules { looks_at_requests: true, silence_us: limits::HTTP_SILENCE_MS * 1000, ..rules };
-        let port = |protocol, rules| Arc::new(Port::new(protocol, rules));
-        Ports { volt: port("volt", rules), http: port("http", of_http), kafka: port("kafka", rules) }
+        let port = |protocol, rules| Arc::new(Port::new(protocol, rules, tls.clone(), witness.clone()));
+        Ports { volt: port("volt", rules), http: port("http", of_http), kafka: port("kafka", rules), tls }
     }
 }
 
@@ -67,6 +80,10 @@ pub struct Port {
     refused: [Refused; Reason::ALL.len()],
     /// About sockets that could not be accepted.
     trouble: Notice,
+    tls: Option<Arc<ServerTls>>,
+    witness: Witness,
+    /// Takes the connections that other nodes pass on, once the port is served.
+    relayed: OnceLock<mpsc::Sender<(Stream, Voucher)>>,
 }
 
 #[derive(Default)]
@@ -107,10 +124,19 @@ impl Reason {
 }
 
 impl Port {
-    fn new(protocol: &'static str, rules: Rules) -> Port {
+    fn new(protocol: &'static str, rules: Rules, tls: Option<Arc<ServerTls>>, witness: Witness) -> Port {
         let farewells = Arc::new(Semaphore::new(limits::FAREWELLS_MAX));
         let (places, refused) = (Mutex::new(Places::new(rules)), Default::default());
-        Port { protocol, places, farewells, refused, trouble: Notice::default() }
+        Port {
+            protocol,
+            places,
+            farewells,
+            refused,
+            trouble: Notice::default(),
+            tls,
+            witness,
+            relayed: OnceLock::new(),
+        }
     }
 
     /// How many connections there are.
@@ -128,41 +154,104 @@ impl Port {
         self.refused[reason as usize].count.load(Ordering::Relaxed)
     }
 
-    /// Accepts connections until the task is ended. `farewell`: what those are told that get no place.
-    pub async fn accept<F>(
+    /// Accepts connections, and those that other nodes pass on, until the task is ended.
+    pub(crate) async fn accept<F>(
         self: &Arc<Port>,
         listener: TcpListener,
-        farewell: Bytes,
-        serve: impl Fn(TcpStream, Place) -> F,
+        farewells: Farewells,
+        serve: impl Fn(Client) -> F + Clone + Send + 'static,
     ) where
         F: Future<Output = io::Result<()>> + Send + 'static,
     {
+        let (sender, mut relayed) = mpsc::channel(1);
+        self.relayed.set(sender).expect("a port is served once");
         loop {
-            let (stream, peer) = match listener.accept().await {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    // Out of file descriptors, most likely: it passes when connections end.
-                    if let Some(left_out) = self.trouble.due(self.now_us()) {
-                        let protocol = self.protocol;
-                        tracing::warn!(protocol, %error, left_out, "a connection could not be accepted");
+            let (socket, peer) = tokio::select! {
+                accepted = self.next_socket(&listener) => accepted,
+                Some((stream, voucher)) = relayed.recv() => {
+                    if let Some(place) = self.place_for(voucher.address) {
+                        let conduct = place.conduct.clone();
+                        let served = serve(Client { stream, place, voucher: voucher.clone(), is_relayed: true });
+                        self.spawn(voucher.address, &conduct, served);
                     }
-                    tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 }
             };
             let Some(place) = self.place_for(peer) else {
-                self.turn_away(stream, farewell.clone());
+                // A handshake for a farewell would cost what a place costs.
+                if self.tls.is_none() {
+                    self.turn_away(socket, farewells.no_place.clone());
+                }
                 continue;
             };
             let (port, conduct) = (self.clone(), place.conduct.clone());
-            let served = serve(stream, place);
-            let task = tokio::spawn(async move {
-                if let Err(error) = served.await {
-                    port.ended(peer, &error);
-                }
+            let (serve, no_tls) = (serve.clone(), farewells.no_tls.clone());
+            self.spawn(peer, &conduct, async move {
+                let stream = port.shake_hands(socket, peer, no_tls).await?;
+                let voucher = Voucher { address: peer, user: stream.peer_name().map(str::to_string) };
+                serve(Client { stream, place, voucher, is_relayed: false }).await
             });
-            let _ = conduct.task.set(task.abort_handle());
         }
+    }
+
+    /// Has a connection served that another node has passed on.
+    pub(crate) async fn take_relayed(&self, stream: Stream, voucher: Voucher) {
+        if let Some(relayed) = self.relayed.get() {
+            // A port that is no longer served hangs up.
+            let _ = relayed.send((stream, voucher)).await;
+        }
+    }
+
+    async fn next_socket(&self, listener: &TcpListener) -> (TcpStream, SocketAddr) {
+        loop {
+            let error = match listener.accept().await {
+                Ok(accepted) => return accepted,
+                Err(error) => error,
+            };
+            // Out of file descriptors, most likely: it passes when connections end.
+            if let Some(left_out) = self.trouble.due(self.now_us()) {
+                let protocol = self.protocol;
+                tracing::warn!(protocol, %error, left_out, "a connection could not be accepted");
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    fn spawn(
+        self: &Arc<Port>,
+        peer: SocketAddr,
+        conduct: &Conduct,
+        served: impl Future<Output = io::Result<()>> + Send + 'static,
+    ) {
+        let port = self.clone();
+        let task = tokio::spawn(async move {
+            if let Err(error) = served.await {
+                port.ended(peer, &error);
+            }
+        });
+        let _ = conduct.task.set(task.abort_handle());
+    }
+
+    async fn shake_hands(&self, socket: TcpStream, peer: SocketAddr, no_tls: Bytes) -> io::Result<Stream> {
+        socket.set_nodelay(true)?;
+        socket2::SockRef::from(&socket).set_keepalive(true)?;
+        let Some(tls) = &self.tls else { return Ok(Stream::Plain(socket)) };
+        let mut first = [client::HANDSHAKE];
+        client::in_time(socket.peek(&mut first)).await?;
+        let reason = if first == [client::HANDSHAKE] {
+            match tls.accept(socket).await {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
+                outcome => return outcome,
+            }
+        } else {
+            self.turn_away(socket, no_tls);
+            "the client speaks without TLS".to_string()
+        };
+        (self.witness)(self.protocol, peer, &reason);
+        Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("TLS handshake, which [tls] asks for: {reason}"),
+        ))
     }
 
     /// Whoever has to go for it is cut off.
@@ -239,7 +328,7 @@ impl Port {
 }
 
 /// A connection's, as long as it lives.
-pub struct Place {
+pub(crate) struct Place {
     port: Arc<Port>,
     id: u64,
     pub peer: SocketAddr,
@@ -249,42 +338,42 @@ pub struct Place {
 
 impl Place {
     /// There was no other: it is for an operator's request.
-    pub fn is_operators(&self) -> bool {
+    pub(crate) fn is_operators(&self) -> bool {
         self.is_operators
     }
 
-    pub fn logged_in(&self) {
+    pub(crate) fn logged_in(&self) {
         self.conduct.has_logged_in.store(true, Ordering::Relaxed);
     }
 
     /// It called, at this time of the front ends' clock.
     #[inline]
-    pub fn called_at(&self, now_us: u64) {
+    pub(crate) fn called_at(&self, now_us: u64) {
         self.conduct.called_us.store(now_us.max(1), Ordering::Relaxed);
     }
 
-    pub fn called(&self) {
+    pub(crate) fn called(&self) {
         self.called_at(self.port.now_us());
     }
 
     /// When it called last, or got its answer; 0: never.
-    pub fn called_us(&self) -> u64 {
+    pub(crate) fn called_us(&self) -> u64 {
         self.conduct.called_us.load(Ordering::Relaxed)
     }
 
     /// It does not give way until this is dropped.
-    pub fn under_way(self: &Arc<Place>) -> UnderWay {
+    pub(crate) fn under_way(self: &Arc<Place>) -> UnderWay {
         self.conduct.under_way.fetch_add(1, Ordering::Relaxed);
         self.called();
         UnderWay(self.clone())
     }
 
-    pub fn is_under_way(&self) -> bool {
+    pub(crate) fn is_under_way(&self) -> bool {
         self.conduct.under_way.load(Ordering::Relaxed) > 0
     }
 
     /// The connection is about to be ended, for this reason.
-    pub fn refuse(&self, reason: Reason, detail: &str) {
+    pub(crate) fn refuse(&self, reason: Reason, detail: &str) {
         self.port.refuse(self.peer, reason, Some(detail));
     }
 }
@@ -296,7 +385,7 @@ impl Drop for Place {
 }
 
 /// Something a connection is owed.
-pub struct UnderWay(Arc<Place>);
+pub(crate) struct UnderWay(Arc<Place>);
 
 impl Drop for UnderWay {
     fn drop(&mut self) {
@@ -311,7 +400,7 @@ mod tests {
 
     #[tokio::test]
     async fn whoever_is_turned_away_is_told_so() {
-        let ports = Ports::new(&Limits::default());
+        let ports = Ports::new(&Limits::default(), None, &(Arc::new(|_, _, _: &str| ()) as Witness));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         // As clients do, it speaks first.

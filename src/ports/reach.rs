@@ -1,84 +1,87 @@
-//! Who can reach the node: said at every start, and refused where it may not be meant. Only Kafka clients can
-//! be asked to log in so far.
+//! Who can reach the node: said at every start, and refused where strangers could read or change the data.
 
 use super::listeners::Addresses;
-use crate::config::{ClientCertificateRule, Config};
+use crate::config::Config;
 use anyhow::{Result, bail};
 use std::net::SocketAddr;
-
-/// Refuses to start a node that is more open than its configuration may make believe.
-pub(crate) fn check(config: &Config) -> Result<()> {
-    match surprise(config) {
-        Some(surprise) if !config.insecure => bail!(
-            "{surprise}. If that is what you want, set insecure = true at the top of the configuration, and let a \
-             firewall decide who comes in (docs/OPERATIONS.md: Who can reach the node)"
-        ),
-        _ => Ok(()),
-    }
-}
-
-/// Says which port is open to whom. `at`: where the node listens, whose ports the system may have chosen.
-pub(crate) fn declare(config: &Config, at: &Addresses) {
-    match surprise(config) {
-        Some(_) => tracing::warn!("insecure = true: {}", open_ports(config, at)),
-        None => tracing::info!("{}", open_ports(config, at)),
-    }
-    let cluster = &config.cluster;
-    if cluster.is_on() && !is_of_this_machine(cluster.listen) && !cluster.tls.is_on() {
-        tracing::warn!(
-            "whoever reaches {} can join the cluster and gets all data: set [cluster.tls]",
-            cluster.listen
-        );
-    }
-}
 
 fn is_of_this_machine(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
 }
 
-/// What the configuration may hide from whoever wrote it, and how to do without.
-fn surprise(config: &Config) -> Option<String> {
+/// The ports of clients that other machines can reach, as the configuration has them.
+fn exposed_ports(config: &Config) -> Vec<String> {
     let listen = &config.listen;
     let ports = [("volt", listen.volt), ("http", listen.http), ("kafka", listen.kafka)];
-    let beyond = ports.iter().filter(|(_, address)| !is_of_this_machine(*address));
-    let beyond: Vec<String> = beyond.map(|(key, address)| format!("listen.{key} = \"{address}\"")).collect();
-    if !beyond.is_empty() {
-        return Some(format!(
-            "{}: other machines can reach this node, and whoever comes in by a port without a login can read and \
-             change all data; VoltDB clients and HTTP have none yet. Listen on 127.0.0.1 to keep others out",
-            beyond.join(", ")
-        ));
-    }
-    let also = if config.kafka.sasl.is_empty() { ", and as kafka.sasl is empty, not even there" } else { "" };
-    (!config.users.is_empty()).then(|| {
-        format!(
-            "[[users]] log in over the Kafka port only{also}: every program on this machine can read and change all \
-             data over the ports for VoltDB clients and HTTP, without a password. Remove [[users]] if they are not \
-             for Kafka clients"
-        )
-    })
+    let exposed = ports.iter().filter(|(_, address)| !is_of_this_machine(*address));
+    exposed.map(|(key, address)| format!("listen.{key} = \"{address}\"")).collect()
 }
 
-/// Each port, and who comes in there.
-fn open_ports(config: &Config, at: &Addresses) -> String {
-    let who = |address| match is_of_this_machine(address) {
-        true => "every program on this machine",
-        false => "everyone who reaches it",
-    };
-    let kafka = &config.kafka;
-    let has_certificates = kafka.tls.client_certificates == ClientCertificateRule::Required;
-    let kafka_clients = match (kafka.sasl.is_empty(), has_certificates) {
-        (true, false) => "without a login",
-        (true, true) => "with a certificate",
-        (false, false) => "with a login",
-        (false, true) => "with a certificate and a login",
-    };
-    let ports = [
-        ("VoltDB clients", at.volt, "without a login"),
-        ("HTTP", at.http, "without a login"),
-        ("Kafka clients", at.kafka, kafka_clients),
+/// Whether a node that has no user may let everybody do everything.
+pub(crate) fn may_be_open(config: &Config) -> bool {
+    config.insecure || exposed_ports(config).is_empty()
+}
+
+/// What a node lacks that other machines can reach. `has_users`: in its configuration or in its data.
+fn gaps(config: &Config, has_users: bool) -> Vec<&'static str> {
+    let (cluster, is_exposed) = (&config.cluster, !exposed_ports(config).is_empty());
+    let gaps = [
+        (
+            is_exposed && !has_users,
+            "it has no user, so everybody could read and change all data: add [[users]] with name = \"admin\", a \
+             password_file and roles = [\"admin\"]",
+        ),
+        (
+            is_exposed && !config.is_encrypted(),
+            "passwords and data would cross the network as they are: set certificate and key in [tls], or \
+             security.behind_tls_proxy = true if something else encrypts",
+        ),
+        (
+            cluster.is_on() && !is_of_this_machine(cluster.listen) && !cluster.tls.is_on(),
+            "whoever reaches cluster.listen could join the cluster and get all data: set [cluster.tls]",
+        ),
     ];
-    let ports = ports.map(|(clients, at, login)| format!("{clients} at {at}: {}, {login}", who(at)));
+    gaps.into_iter().filter_map(|(is_gap, text)| is_gap.then_some(text)).collect()
+}
+
+/// Refuses to start a node that is open to strangers, unless that is wanted.
+pub(crate) fn check(config: &Config, has_users: bool) -> Result<()> {
+    let gaps = gaps(config, has_users);
+    if gaps.is_empty() || config.insecure {
+        return Ok(());
+    }
+    bail!(
+        "other machines can reach this node ({}), and\n  - {}\nOr listen on 127.0.0.1; or, where a firewall decides \
+         who comes in, set insecure = true at the top of the configuration (docs/SECURITY.md)",
+        exposed_ports(config).join(", "),
+        gaps.join(";\n  - ")
+    )
+}
+
+/// Says which port is open to whom. `at`: where the node listens, whose ports the system may have chosen.
+pub(crate) fn declare(config: &Config, at: &Addresses, has_users: bool) {
+    tracing::info!("{}", open_ports(config, at, has_users));
+    for gap in gaps(config, has_users) {
+        tracing::warn!("insecure = true, and {gap} (docs/SECURITY.md)");
+    }
+    let cluster = &config.cluster;
+    if has_users && cluster.is_on() && !cluster.tls.is_on() {
+        tracing::warn!(
+            "whoever reaches {} can speak for any user, without a login: set [cluster.tls]",
+            cluster.listen
+        );
+    }
+}
+
+fn open_ports(config: &Config, at: &Addresses, has_users: bool) -> String {
+    let login = if has_users { "with a login" } else { "without a login" };
+    let tls = if config.tls.is_on() { ", over TLS" } else { "" };
+    let ports = [("VoltDB clients", at.volt), ("HTTP", at.http), ("Kafka clients", at.kafka)];
+    let ports = ports.map(|(clients, at)| {
+        let who =
+            if is_of_this_machine(at) { "every program on this machine" } else { "everyone who reaches it" };
+        format!("{clients} at {at}: {who}, {login}{tls}")
+    });
     format!("who can come in: {}", ports.join("; "))
 }
 
@@ -90,36 +93,43 @@ mod tests {
         Config::parse(text).expect("a valid configuration")
     }
 
-    const USER: &str = "[[users]]\nname = 'ann'\npassword = 'x'\n";
+    const TLS: &str = "[tls]\ncertificate = 'c'\nkey = 'k'\n";
+    const EXPOSED: &str = "[listen]\nhttp = '0.0.0.0:8080'\n";
 
     #[test]
-    fn what_may_not_be_meant_needs_a_word() {
-        check(&Config::default()).unwrap();
-        for (text, part) in [
-            ("[listen]\nhttp = '0.0.0.0:8080'", "listen.http = \"0.0.0.0:8080\""),
-            ("[listen]\nkafka = '[::]:9092'", "listen.kafka"),
-            ("[listen]\nvolt = '10.0.0.1:21212'", "Listen on 127.0.0.1"),
-            (USER, "not even there"),
-            (&format!("{USER}[kafka]\nsasl = ['SCRAM-SHA-256']"), "over the Kafka port only:"),
+    fn a_node_that_strangers_reach_needs_a_user_and_tls() {
+        check(&Config::default(), false).unwrap();
+        check(&config(&format!("{EXPOSED}{TLS}")), true).unwrap();
+        check(&config(&format!("{EXPOSED}[security]\nbehind_tls_proxy = true")), true).unwrap();
+        for (text, has_users, part) in [
+            (EXPOSED, false, "listen.http = \"0.0.0.0:8080\""),
+            (&format!("{EXPOSED}{TLS}"), false, "add [[users]]"),
+            ("[listen]\nkafka = '[::]:9092'", true, "set certificate and key in [tls]"),
+            ("[listen]\nvolt = '10.0.0.1:21212'", true, "listen on 127.0.0.1"),
+            (
+                &format!("{EXPOSED}{TLS}[cluster]\nname = 'a'\nlisten = '10.0.0.1:1'"),
+                true,
+                "set [cluster.tls]",
+            ),
         ] {
-            let error = check(&config(text)).unwrap_err().to_string();
+            let error = check(&config(text), has_users).unwrap_err().to_string();
             assert!(error.contains(part) && error.contains("insecure = true"), "{text}\n{error}");
-            check(&config(&format!("insecure = true\n{text}"))).unwrap();
+            assert!(!may_be_open(&config(text)));
+            check(&config(&format!("insecure = true\n{text}")), has_users).unwrap();
         }
     }
 
     #[test]
     fn each_port_is_named_with_who_comes_in() {
-        let text = format!("[listen]\nvolt = '0.0.0.0:0'\n[kafka]\nsasl = ['SCRAM-SHA-256']\n{USER}");
-        let config = config(&text);
+        let config = config(&format!("[listen]\nvolt = '0.0.0.0:0'\n{TLS}"));
         let listen = &config.listen;
         // The system chose the port.
         let at = Addresses { volt: ([0, 0, 0, 0], 1).into(), http: listen.http, kafka: listen.kafka };
         assert_eq!(
-            open_ports(&config, &at),
-            "who can come in: VoltDB clients at 0.0.0.0:1: everyone who reaches it, without a login; HTTP at \
-             127.0.0.1:8080: every program on this machine, without a login; Kafka clients at 127.0.0.1:9092: every \
-             program on this machine, with a login"
+            open_ports(&config, &at, true),
+            "who can come in: VoltDB clients at 0.0.0.0:1: everyone who reaches it, with a login, over TLS; HTTP at \
+             127.0.0.1:8080: every program on this machine, with a login, over TLS; Kafka clients at 127.0.0.1:9092: \
+             every program on this machine, with a login, over TLS"
         );
     }
 }

@@ -3,10 +3,12 @@
 
 use crate::{
     calls::{own, schema_change::SchemaRefusal},
+    security::Caller,
     status::node::Shared,
 };
 use tollgate_procedures::{
     Registry,
+    rights::Permission,
     rules::{
         self, Policy,
         decisions::RulesetFind,
@@ -17,11 +19,16 @@ use tollgate_procedures::{
     },
     schema_change::SchemaChange,
 };
-use tollgate_schema::{catalog::PackDef, nearest::did_you_mean};
+use tollgate_schema::{
+    catalog::{Catalog, PackDef},
+    nearest::did_you_mean,
+};
 
 /// Who changes a pack, and on what condition.
 #[derive(Default)]
 pub(crate) struct Order {
+    /// `None`: the server itself.
+    pub(crate) caller: Option<Caller>,
     pub(crate) author: Option<String>,
     pub(crate) note: Option<String>,
     /// The ruleset that the pack must have until then.
@@ -47,6 +54,25 @@ pub(crate) fn in_force<'r>(registry: &'r Registry, name: &str) -> Result<&'r Pac
     })
 }
 
+/// A version of a pack: the one in its shadow, one that is or was in force, or one that was proposed.
+pub(crate) async fn version(
+    shared: &Shared,
+    pack: &PackDef,
+    ruleset: Ruleset,
+) -> Result<PackDef, SchemaRefusal> {
+    if let Some(found) = shadow::pack_of(pack).filter(|found| rules::ruleset(found) == ruleset) {
+        return Ok(found);
+    }
+    for keeper in [pack.name.clone(), deployments::PROPOSALS.to_string()] {
+        let kept =
+            own::call(&shared.router, Some(0), RulesetFind { pack: keeper, ruleset: ruleset.0 }).await?;
+        if let Some(found) = kept.and_then(|kept| kept.pack(&pack.name)) {
+            return Ok(found);
+        }
+    }
+    Err(SchemaRefusal::Unknown(format!("the files of ruleset {ruleset} of {} are not kept", pack.name)))
+}
+
 fn ruleset_of(registry: &Registry, pack: &str) -> String {
     in_force(registry, pack).map_or("none".to_string(), |known| rules::ruleset(known).to_string())
 }
@@ -58,6 +84,19 @@ impl Order {
             Some(expected) => Err(SchemaRefusal::RulesetChanged { pack: pack.to_string(), now, expected }),
             None => Ok(()),
         }
+    }
+
+    /// A pack's DDL could unmask any table, or give its author a topic for any procedure, so it takes what
+    /// all DDL takes.
+    fn check_schema(&self, before: &Catalog, after: &Catalog, pack: &str) -> Result<(), SchemaRefusal> {
+        let is_same = (&before.tables, &before.topics, &before.procedures)
+            == (&after.tables, &after.topics, &after.procedures);
+        let Some(caller) = self.caller.as_ref().filter(|_| !is_same) else { return Ok(()) };
+        let allowed = caller.require(
+            Permission::Admin,
+            format_args!("change tables or topics, as the schema.sql of {pack} does"),
+        );
+        allowed.map_err(|denial| SchemaRefusal::Forbidden(denial.to_string()))
     }
 
     fn line(&self, pack: &PackDef, kind: DeploymentKind) -> Deployment {
@@ -112,14 +151,16 @@ impl Order {
                 self.line(&guards::with(pack.clone(), &self.guards), DeploymentKind::Proposal),
             );
             self.check(&registry, &pack.name)?;
+            let proposal = Propose::new(proposal, &pack);
             let checked = tokio::task::spawn_blocking(move || change_by(&registry, &pack, 0).map(drop)).await;
             checked.map_err(|error| SchemaRefusal::User(error.to_string()))??;
-            own::call(&shared.router, Some(0), Propose { proposal }).await?;
+            own::call(&shared.router, Some(0), proposal).await?;
             return Ok(Receipt { ruleset, is_proposal: true, warnings: Vec::new() });
         }
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &pack.name)?;
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
+            self.check_schema(registry.catalog(), change.after(), &pack.name)?;
             let mut guards = self.guards.clone();
             for (policy, mut inherited) in
                 guards::inherited(&pack.name, registry.policies(), &change.after().policies())

@@ -7,7 +7,7 @@ use crate::{
     node::thread::guarded,
     os::clock,
     status::node::Shared,
-    wire::kafka::server::{KafkaFront, KafkaPort},
+    wire::kafka::server::KafkaPort,
 };
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
@@ -30,7 +30,6 @@ pub(super) struct LeaderDuties {
 
 /// Finds out at a follower's start what would else show only when it has to take over.
 pub(super) fn check(shared: &Shared, store: &Store) -> Result<()> {
-    KafkaFront::check_config(shared)?;
     if !has_newest_schemas(shared) || store.catalog().tables.is_empty() {
         return Ok(());
     }
@@ -88,6 +87,7 @@ impl LeaderDuties {
         }
         shared.router.registry().path_warnings().for_each(|warning| tracing::warn!("{warning}"));
         shared.schemas.forget();
+        shared.security.refresh().await;
         self.tolerate(tenure, "the Kafka port is closed while it leads", self.kafka.open().await)?;
         self.tolerate(tenure, "nothing is exported while it leads", self.start_exports()).map(drop)
     }

@@ -2,8 +2,10 @@
 //! front ends, shutdown. IO lives here and in `wire`; decisions don't.
 
 mod leader;
+mod security;
 
 use crate::{
+    backup::continuous::{BackupParts, BackupThread},
     config::{Config, Durability},
     export::ExportedStreams,
     limits,
@@ -34,9 +36,11 @@ use crate::{
         cluster::Cluster,
         comparer,
         profile::Profile,
+        relay::Arrival,
         transport::{PeersThread, TransportParts},
     },
     ports::{
+        client::ServerTls,
         listeners::{self, Addresses, Listeners},
         reach,
     },
@@ -97,11 +101,13 @@ impl Node {
         let started = clock::now();
         registry.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         config.check_cluster()?;
-        reach::check(&config)?;
         tokens::check(&registry, config.token_key()?.as_ref()).map_err(anyhow::Error::msg)?;
         open_files::allow_all(&config);
         open_files::keep_private();
         let directory = DataDirectory::open(&config)?;
+        // Data may have users, which is known only when it is read.
+        reach::check(&config, config.names_users() || !directory.is_new() || directory.member.is_some())?;
+        BackupThread::check(&config)?;
         let listeners = Listeners::bind(&config.listen, config.net_core)?;
         let addresses = listeners.addresses()?;
         let peers = config
@@ -109,14 +115,15 @@ impl Node {
             .is_on()
             .then(|| listeners::bind(config.cluster.listen, "cluster.listen"))
             .transpose()?;
-        reach::declare(&config, &addresses);
         let progress = Arc::new(RecoveryProgress::default());
-        let told = progress.clone();
-        let listeners = listeners.meanwhile(async move |http| tell_recovery(http, told).await)?;
+        let (told, tls) = (progress.clone(), ServerTls::new(&config.tls)?);
+        let listeners = listeners.meanwhile(async move |http| tell_recovery(http, tls, told).await)?;
         if !directory.is_new() {
             tracing::info!("recovering what is in {}", config.data_dir.display());
         }
         let data = recover(&config, &registry, &directory, &progress)?;
+        let (to_net, relays) = mpsc::unbounded_channel();
+        let peers = peers.map(|socket| (socket, to_net));
         let (shared, threads) = Threads::start(config, &registry, &directory, data, addresses, peers)?;
         let duties = LeaderDuties::new(shared.clone());
         let exported = Arc::new(ExportedStreams(shared.config.clone()));
@@ -144,7 +151,7 @@ impl Node {
             );
         }
         shared.executors.refresh(LEADING_MAX);
-        let net = start_net(listeners, shared.clone(), threads.helper.clone(), duties.clone())?;
+        let net = start_net(listeners, shared.clone(), threads.helper.clone(), duties.clone(), relays)?;
         let Addresses { volt: volt_address, http: http_address, kafka: kafka_address } = addresses;
         let recovery_ms = started.elapsed().as_millis() as u64;
         shared.board.recovery.lock().ms = recovery_ms;
@@ -176,6 +183,7 @@ impl Node {
     /// A node of a cluster is drained first.
     pub fn stop(self) {
         let Node { shared, threads, net, duties, .. } = self;
+        net.runtime.block_on(shared.security.stop());
         if let Some(cluster) = &shared.cluster {
             net.runtime.block_on(drain(cluster, &shared));
         }
@@ -193,6 +201,10 @@ impl Node {
             mailbox.put(Input::Stop, RunOn::Owner);
         }
         threads.executors.into_iter().for_each(|thread| join(thread, deadline));
+        threads
+            .backup
+            .into_iter()
+            .for_each(|backup| backup.stop(deadline.min(clock::now() + LAST_BACKUP_MAX)));
         threads.watchdog.stop(deadline);
         threads.peers.into_iter().for_each(|peers| peers.stop(deadline));
         shared.replication.ask_log(log_thread::Request::Stop);
@@ -203,6 +215,8 @@ impl Node {
 
 /// How long a node takes to stop, whatever runs.
 const STOPPING_MAX: Duration = Duration::from_millis(1_500);
+/// Of that, a last backup may take so much.
+const LAST_BACKUP_MAX: Duration = Duration::from_millis(800);
 /// Before that, a node of a cluster gives its clients so long to leave.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 const LAST_ANSWERS_MAX: Duration = Duration::from_millis(300);
@@ -268,20 +282,21 @@ struct Threads {
     executors: Vec<JoinHandle<()>>,
     log: JoinHandle<()>,
     snapshots: SnapshotThread,
+    backup: Option<BackupThread>,
     watchdog: WatchdogThread,
     memory: Option<MemoryThread>,
     peers: Option<PeersThread>,
 }
 
 impl Threads {
-    /// `peers`: the port for other nodes, in a cluster.
+    /// `peers`: in a cluster, the port for other nodes, and who takes the clients that they pass on.
     fn start(
         config: Config,
         registry: &Registry,
         directory: &DataDirectory,
         data: NodeData,
         addresses: Addresses,
-        peers: Option<TcpSocket>,
+        peers: Option<(TcpSocket, mpsc::UnboundedSender<Arrival>)>,
     ) -> Result<(Arc<Shared>, Threads)> {
         let NodeData { state: NodeState { partitions, snapshots: files, report }, member, consensus, writer } =
             data;
@@ -306,11 +321,11 @@ impl Threads {
         )?;
         let (config, board) = (shared.config.clone(), shared.board.clone());
         let _ = shared.addresses.set(addresses);
-        if let Some(socket) = &peers {
+        security::check(&shared, directory, partitions[0].store(), &addresses)?;
+        if let Some((socket, _)) = &peers {
             let own = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
             let id = directory.member.as_ref().map(|identity| identity.cluster);
-            let cluster =
-                Cluster::new(own, id, start_ms, &config.data_dir, replication.clone(), executors.clone())?;
+            let cluster = Cluster::new(own, id, start_ms, &config, replication.clone(), executors.clone())?;
             shared.cluster = Some(Arc::new(cluster));
             leader::check(&shared, partitions[0].store())?;
         }
@@ -318,7 +333,8 @@ impl Threads {
         let retention = Arc::new(RwLock::new(retention));
         *board.recovery.lock() =
             RecoveryFacts { ms: 0, blocks: report.blocks, snapshots_refused: report.snapshots_refused };
-        let transport = peers.zip(shared.cluster.clone()).map(|(socket, cluster)| TransportParts {
+        let transport = peers.zip(shared.cluster.clone()).map(|((socket, relays), cluster)| TransportParts {
+            relays,
             config: config.clone(),
             cluster,
             socket,
@@ -336,6 +352,7 @@ impl Threads {
             log: start_log(&shared, writer, log_requests)?,
             executors: start_executors(&shared, partitions, retention)?,
             snapshots: SnapshotThread::start(source, files, growth, (to_snapshots, snapshot_requests))?,
+            backup: start_backup(&shared)?,
             watchdog: shared.watchdog.start()?,
             memory: MemoryThread::start(
                 &config.memory,
@@ -364,6 +381,15 @@ fn start_log(
         }
         let persisted = |number| replication.change(|consensus| consensus.persisted(number));
         Ok(log_thread::run(writer, requests, persisted, board, config.sync_every())?)
+    })
+}
+
+fn start_backup(shared: &Shared) -> Result<Option<BackupThread>> {
+    BackupThread::start(BackupParts {
+        config: shared.config.clone(),
+        replication: shared.replication.clone(),
+        cluster_start_ms: shared.cluster_start_ms,
+        status: shared.backup.clone(),
     })
 }
 
@@ -437,9 +463,9 @@ fn log_config(config: &Config) -> log::LogConfig {
 }
 
 /// Has the HTTP port, and the log, say how far recovery is.
-async fn tell_recovery(http: &TcpListener, progress: Arc<RecoveryProgress>) {
+async fn tell_recovery(http: &TcpListener, tls: Option<Arc<ServerTls>>, progress: Arc<RecoveryProgress>) {
     tokio::select! {
-        () = wire::http::recovering::serve(http, progress.clone()) => {}
+        () = wire::http::recovering::serve(http, tls, progress.clone()) => {}
         () = progress.log() => {}
     }
 }
@@ -450,6 +476,7 @@ fn start_net(
     shared: Arc<Shared>,
     helper: Arc<Helper>,
     duties: Arc<LeaderDuties>,
+    relays: mpsc::UnboundedReceiver<Arrival>,
 ) -> Result<NetThread> {
     let net_core = shared.config.net_core;
     let addresses = listeners.addresses()?;
@@ -482,9 +509,13 @@ fn start_net(
             }
             let rules = tokio::spawn(crate::rules::duties::run(shared.clone()));
             let watch = tokio::spawn(watch_usage(shared.clone()));
+            let relays = tokio::spawn(security::take_relays(shared.clone(), relays));
+            tokio::spawn(security::renew_certificates(shared.clone()));
+            tokio::spawn(shared.security.clone().run(shared.cluster.clone()));
             // Ends when told to, or when the node is dropped.
             let _ = stopped.await;
             rules.abort();
+            relays.abort();
             volt.abort();
             http.abort();
             kafka.abort();

@@ -3,6 +3,7 @@
 
 use super::connections::Connections;
 use crate::{
+    backup::continuous::BackupStatus,
     calls::{latency::Latency, router::CallRouter, schema_change::SchemaChanges},
     config::Config,
     export::{SourceNode, facts::ExportFacts},
@@ -12,11 +13,18 @@ use crate::{
     },
     os::{clock, process::CpuLoad},
     peers::cluster::Cluster,
-    ports::{listeners::Addresses, port::Ports},
+    ports::{
+        client::ServerTls,
+        listeners::Addresses,
+        port::{Ports, Witness},
+    },
     schema_registry::Schemas,
+    security::{Origin, Security},
+    traces::Tracer,
 };
 use anyhow::Context;
 use crossbeam::channel::Sender;
+use parking_lot::Mutex;
 use std::{
     sync::{Arc, OnceLock},
     time::Instant,
@@ -42,6 +50,7 @@ pub struct Shared {
     pub started_ms: i64,
     /// Who has a place at each port.
     pub ports: Ports,
+    pub(crate) security: Arc<Security>,
     /// Connections of the Volt port, one by one.
     pub clients: Connections,
     pub latency: Arc<Latency>,
@@ -50,6 +59,10 @@ pub struct Shared {
     pub high_watermarks: Arc<HighWatermarks>,
     /// How far each export has come.
     pub exports: Arc<ExportFacts>,
+    /// How the continuous backup is, while this node leads.
+    pub backup: Arc<Mutex<BackupStatus>>,
+    /// `None`: no spans are made.
+    pub(crate) tracer: Option<Arc<Tracer>>,
     /// Schemas of Avro messages, kept here or by another registry.
     pub schemas: Arc<Schemas>,
     /// Looks after calls that take long.
@@ -83,8 +96,16 @@ impl Shared {
         let schemas = Arc::new(Schemas::new(&config.schema_registry, router.clone())?);
         let (config, board) = (Arc::new(config), Arc::new(StatusBoard::new(executors.count())));
         let memory = MemoryProvider { config: config.clone(), board: board.clone() };
+        let security = Security::new(config.clone(), router.clone(), executors.clone(), replication.clone());
+        let security = Arc::new(security?);
+        let recorder = security.clone();
+        let witness: Witness = Arc::new(move |protocol, peer, reason| {
+            recorder.refuse("", Origin::new(protocol, peer.ip()), &format!("TLS: {reason}"));
+        });
         Ok(Shared {
-            ports: Ports::new(&config.limits),
+            ports: Ports::new(&config.limits, ServerTls::new(&config.tls)?, &witness),
+            security,
+            tracer: Tracer::start(&config)?.map(Arc::new),
             config,
             schema_changes: Arc::new(SchemaChanges::new(
                 router.clone(),
@@ -107,6 +128,7 @@ impl Shared {
             cpu_load: CpuLoad::new(),
             high_watermarks,
             exports,
+            backup: Arc::default(),
             schemas,
             watchdog,
             short_procedures,

@@ -7,11 +7,14 @@
 
 use super::{calls::CallStatus, node::Shared, service::ServiceStatus, storage::StorageStatus};
 use crate::{
+    backup::continuous::BackupStatus,
     export::facts::PartitionExportStatus,
     node::status_board::{RecoveryFacts, SnapshotFacts},
     os::{clock, process, usage},
     peers::report::ClusterReport,
     ports::port::{Port, Reason},
+    security::SecurityStatus,
+    traces::TracesStatus,
 };
 use serde::Serialize;
 
@@ -27,10 +30,14 @@ pub struct NodeStatus {
     pub storage: StorageStatus,
     /// By export, stream and partition; only the leader exports.
     pub exports: Vec<PartitionExportStatus>,
+    /// Only of a leader that has a `[backup]`.
+    pub backup: Option<BackupStatus>,
+    pub traces: Option<TracesStatus>,
     pub log: LogStatus,
     pub snapshots: SnapshotFacts,
     pub recovery: RecoveryFacts,
     pub ports: PortsStatus,
+    pub security: SecurityStatus,
     pub process: ProcessStatus,
     pub machine: MachineStatus,
 }
@@ -86,6 +93,8 @@ pub struct ProcessStatus {
     /// Of one processor, over the last seconds.
     pub cpu_percent: u64,
     pub resident_bytes: u64,
+    /// Writes are refused above it.
+    pub memory_limit_bytes: u64,
     pub open_files: Option<u32>,
     pub open_files_max: u32,
 }
@@ -114,13 +123,24 @@ impl NodeStatus {
                 Some(_) => shared.exports.status(&shared.high_watermarks),
                 None => Vec::new(),
             },
+            backup: BackupStatus::gather(shared),
+            traces: shared.tracer.as_ref().map(|tracer| tracer.status()),
             log: LogStatus::gather(shared),
             snapshots: shared.board.snapshots.lock().clone(),
             recovery: shared.board.recovery.lock().clone(),
             ports: PortsStatus::gather(shared),
+            security: shared.security.status(),
             process: ProcessStatus::gather(shared),
             machine: MachineStatus::gather(shared),
         }
+    }
+}
+
+impl BackupStatus {
+    pub fn gather(shared: &Shared) -> Option<BackupStatus> {
+        let is_made_here =
+            shared.config.backup.to.is_some() && shared.replication.leadership().tenure.is_some();
+        is_made_here.then(|| shared.backup.lock().clone())
     }
 }
 
@@ -174,6 +194,10 @@ impl ProcessStatus {
             cpu_ms: process::cpu_ms(),
             cpu_percent: shared.cpu_load.percent(),
             resident_bytes: process::memory().resident_bytes,
+            memory_limit_bytes: usage::memory_max(
+                usage::usage(&shared.config.data_dir),
+                shared.config.limits.memory_bytes,
+            ),
             open_files: process::open_files(),
             open_files_max: process::open_files_max(),
         }

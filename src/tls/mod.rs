@@ -1,16 +1,22 @@
 //! TLS for listeners and for connections that the server makes: certificates, private key and authorities,
 //! from PEM files to what a handshake needs. Every error names the file and what is wrong in it. Never knows
-//! sockets or users.
+//! a protocol or users.
 //!
-//! `error` has what can be wrong; `pem`, how files are read.
+//! `error` has what can be wrong; `pem`, how files are read; `renewal`, how they are read again; `subject`,
+//! whose a certificate is; `stream`, a connection with or without TLS.
 
 mod error;
 mod pem;
+mod renewal;
+mod stream;
+mod subject;
 
 #[cfg(test)]
 mod tests;
 
 pub(crate) use error::{TlsError, TlsFault};
+pub(crate) use renewal::Renewable;
+pub(crate) use stream::{ReadHalf, Stream, WriteHalf};
 
 use rustls::{
     ClientConfig, ConfigBuilder, RootCertStore, ServerConfig,

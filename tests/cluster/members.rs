@@ -1,16 +1,13 @@
 //! Nodes that join, lose their disks and leave; and those that may not join.
 
-use super::{CARDS, load, sql, tap, verify, wait_for_decisions};
+use super::{load, tap, verify, wait_for_decisions};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask, report},
-    programs,
-    server::free_address,
-    wait,
+    programs, wait,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use std::{fs, path::Path};
-use tollgate_schema::value::Value;
 
 fn wait_for_words(node: &Server, words: &str) {
     wait::until(|| node.log().contains(words).then_some(())).unwrap_or_else(|| panic!("no {words:?}"));
@@ -99,41 +96,4 @@ fn only_a_node_with_a_certificate_and_the_same_settings_joins() {
     stranger.start_unwatched();
     wait_for_words(&stranger, "waiting for a cluster");
     assert!(stranger.stop().success() && !stranger.data_directory().exists());
-}
-
-/// Plain processes stand for the pods: each has an address of its own on the loopback network.
-#[test]
-fn the_stateful_set_s_commands_make_a_cluster() {
-    let manifest = include_str!("../../examples/kubernetes/tollgate.yaml");
-    let config = manifest.split_once("tollgate.toml: |\n").unwrap().1.split("---").next().unwrap();
-    let arguments = manifest.split_once("args: [").unwrap().1.split(']').next().unwrap();
-    let peers = free_address().port().to_string();
-    let prepare = |pod: usize| {
-        let mut node = Server::prepare(&Settings::default());
-        let address = format!("127.0.0.1{pod}");
-        [&mut node.volt, &mut node.http].into_iter().for_each(|port| port.set_ip(address.parse().unwrap()));
-        let local = |text: &str| {
-            let text = text.replace("$(POD_NAME)", &format!("tollgate-{pod}")).replace("/etc/tollgate/", "");
-            let text = (0..3).fold(text, |text, pod| {
-                text.replace(&format!("tollgate-{pod}.tollgate"), &format!("127.0.0.1{pod}"))
-            });
-            let ports = [("21212", node.volt), ("8080", node.http), ("9092", node.kafka)];
-            let text = ports.iter().fold(text, |text, (usual, own)| {
-                text.replace(&format!("0.0.0.0:{usual}"), &format!("{address}:{}", own.port()))
-            });
-            text.replace("0.0.0.0", &address)
-                .replace(":3021", &format!(":{peers}"))
-                .replace("/var/lib/tollgate/", "")
-        };
-        fs::write(node.data_directory().with_file_name("tollgate.toml"), local(config)).unwrap();
-        node.arguments = serde_json::from_str(&format!("[{}]", local(arguments))).unwrap();
-        node.start_unwatched();
-        node
-    };
-    let mut cluster = Cluster { nodes: (0..3).map(prepare).collect() };
-    let first = &cluster.nodes[0];
-    programs::run(first.command(&["cluster", "init"]).args(&first.arguments[1..]));
-    cluster.leader();
-    load(&cluster.nodes[2]);
-    assert_eq!(sql(&cluster.nodes[1], "SELECT COUNT(*) FROM cards"), Some(Value::BigInt(CARDS.into())));
 }

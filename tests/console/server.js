@@ -1,6 +1,6 @@
 // The console's files and made-up payments, by HTTP as docs/HTTP.md has it: for the tests, and for whoever
 // changes the console. `node tests/console/server.js 8090` serves them; a change of a file is there at the
-// next load. With the address of a running server as one more argument, that one says what was decided.
+// next load.
 
 const fs = require("node:fs");
 const http = require("node:http");
@@ -11,8 +11,10 @@ const payments = require("./payments");
 const FILES = path.join(__dirname, "../../console");
 const KINDS = { ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".svg": "image/svg+xml" };
 
+const OPEN = { user: null, roles: [], permissions: ["ADMIN"], login_required: false, single_sign_on: false };
+
 function file(name) {
-  const isPage = !path.extname(name) || name.startsWith("why/");
+  const isPage = !path.extname(name) || name.includes("/");
   const found = path.join(FILES, isPage ? "index.html" : path.basename(name));
   if (!fs.existsSync(found)) return null;
   const kind = `${KINDS[path.extname(found)]}; charset=utf-8`;
@@ -24,8 +26,12 @@ function file(name) {
 function answer(url, now) {
   const json = (value) => ({ body: JSON.stringify(value), headers: { "Content-Type": "application/json" } });
   const of = "/api/v1/decisions";
+  if (url.pathname === "/api/v1/session") return json(OPEN);
+  if (url.pathname === "/api/v1/streams") return json({ streams: [] });
+  if (url.pathname === "/api/1.0/") return json({ status: 1, results: [{ schema: [], data: [] }] });
   if (url.pathname === of) return json(payments.newest(now(), Object.fromEntries(url.searchParams)));
   if (url.pathname === `${of}/summary`) return json(payments.summary(now()));
+  if (url.pathname.startsWith(`${of}/about/`)) return json({ histories: [] });
   if (url.pathname.startsWith(`${of}/`)) {
     const found = payments.explained(decodeURIComponent(url.pathname.slice(of.length + 1)));
     return found && json(found);
@@ -34,37 +40,26 @@ function answer(url, now) {
   return url.pathname.startsWith("/console/") ? file(url.pathname.slice("/console/".length)) : null;
 }
 
-/** What a real server answers. */
-async function forwarded(url, upstream) {
-  const found = await fetch(new URL(url.pathname + url.search, upstream));
-  const headers = { "Content-Type": found.headers.get("content-type") };
-  return { status: found.status, headers, body: await found.text() };
-}
-
 /** Serves on a port of this machine, with a clock of the caller's choice. */
-function serve(port, now, upstream) {
-  const server = http.createServer(async (request, response) => {
+function serve(port, now) {
+  const server = http.createServer((request, response) => {
     const url = new URL(request.url, "http://localhost");
     const nothing = {
       status: 404,
       headers: { "Content-Type": "application/json" },
       body: JSON.stringify({ error: { code: "not_found", message: `there is nothing at ${url.pathname}` } }),
     };
-    const isForwarded = upstream && url.pathname !== "/" && !url.pathname.startsWith("/console/");
-    const found = isForwarded ? await forwarded(url, upstream) : answer(url, now);
-    const { status = 200, headers, body } = found ?? nothing;
+    const { status = 200, headers, body } = answer(url, now) ?? nothing;
     response.writeHead(status, headers).end(body);
   });
   return new Promise((resolve) => server.listen(port, "127.0.0.1", () => resolve(server)));
 }
 
-module.exports = { serve };
+module.exports = { file, serve };
 
 if (require.main === module) {
-  const [port = "8090", upstream] = process.argv.slice(2);
+  const [port = "8090"] = process.argv.slice(2);
   const started = Date.now();
   const now = () => payments.START_MS + Date.now() - started;
-  serve(Number(port), now, upstream).then((server) =>
-    console.log(`http://127.0.0.1:${server.address().port}/`),
-  );
+  serve(Number(port), now).then((server) => console.log(`http://127.0.0.1:${server.address().port}/`));
 }

@@ -62,6 +62,7 @@ tests![
     snapshot_file,
     raft_message,
     http_body,
+    oidc_token,
     csv_lines,
     tfl_lines,
     config_text,

@@ -268,12 +268,21 @@ fn kafka_batches_that_lie_to_a_plain_log() {
     });
 }
 
-const LOGINS: &str = "[[users]]\nname = \"clerk\"\npassword = \"pencil and paper\"\n\
-    [kafka]\nsasl = [\"PLAIN\"]\nplain_without_tls = true\n";
+/// Nobody is locked out here: the tests of security see to that.
+fn with_logins() -> Server {
+    let more = "[[users]]\nname = 'clerk'\npassword = 'pencil and paper'\nroles = ['admin']\n\
+        [kafka]\nsasl = ['PLAIN']\nplain_without_tls = true\n[security]\nlogin_attempts = 100000\n";
+    let credentials = tollgate::tools::client::Credentials {
+        user: "clerk".into(),
+        password: "pencil and paper".into(),
+        ..Default::default()
+    };
+    Server::with(&Settings { more, credentials, ..Settings::default() })
+}
 
 #[test]
 fn kafka_requests_before_a_login() {
-    let server = Server::with(&Settings { keys: "insecure = true", more: LOGINS, ..Settings::default() });
+    let server = with_logins();
     line::load(&server);
     line::new_card(&mut server.connect(), 1, 0);
     let frames = [
@@ -327,7 +336,7 @@ const RIGHT: &[u8] = b"\0clerk\0pencil and paper";
 
 #[test]
 fn kafka_refusals_are_told_before_the_connection_ends() {
-    let server = Server::with(&Settings { keys: "insecure = true", more: LOGINS, ..Settings::default() });
+    let server = with_logins();
     let told_at_once = wait::until(|| {
         let mut client = before_login(&server);
         let sent = wait::now();
@@ -350,7 +359,7 @@ fn kafka_refusals_are_told_before_the_connection_ends() {
 #[test]
 fn kafka_guessing_on_many_connections() {
     const GUESSES: usize = 40;
-    let server = Server::with(&Settings { keys: "insecure = true", more: LOGINS, ..Settings::default() });
+    let server = with_logins();
     // One after another, each on a connection that is there already.
     let mut clients: Vec<KafkaClient> = (0..5).map(|_| before_login(&server)).collect();
     let begun = wait::now();

@@ -1,6 +1,6 @@
 //! Three servers that are one cluster, called "0", "1" and "2".
 
-use super::{Server, Settings, http, programs, server::free_address, wait};
+use super::{Server, Settings, programs, server::free_address, wait};
 use tollgate::peers::report::{ClusterReport, Role};
 
 pub(crate) struct Cluster {
@@ -64,8 +64,10 @@ impl Cluster {
 }
 
 pub(crate) fn report(node: &Server) -> ClusterReport {
-    serde_json::from_value(http::get(node.http, "/api/v1/cluster").expect("it runs").json())
-        .expect("a report")
+    serde_json::from_value(
+        node.request(&node.credentials, "GET", "/api/v1/cluster", "").expect("it runs").json(),
+    )
+    .expect("a report")
 }
 
 /// Runs a command that asks a node over HTTP; what it printed.

@@ -9,6 +9,7 @@ use std::{
 };
 use tollgate::wire::kafka::protocol::{
     ApiKey, ErrorCode, Out, Reader, Request, Response,
+    offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     produce::{PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData},
     write_request,
 };
@@ -72,6 +73,22 @@ impl KafkaClient {
         };
         let topic = response.responses.into_iter().next().expect("an answer for the topic");
         topic.partition_responses.into_iter().next().expect("an answer for the partition")
+    }
+
+    /// Commits offsets, as someone who is no member of the group.
+    pub(crate) fn commit(&mut self, group: &str, topic: &str, offsets: &[(i32, i64)]) {
+        let partitions = offsets.iter().map(|&(partition_index, committed_offset)| {
+            OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }
+        });
+        let topics = OffsetCommitRequestTopic { name: topic.to_string(), partitions: partitions.collect() };
+        let group_id = group.to_string();
+        let request =
+            OffsetCommitRequest { group_id, topics: vec![topics], ..OffsetCommitRequest::default() };
+        let Response::OffsetCommit(done) = self.ask(5, &Request::OffsetCommit(request)) else {
+            panic!("another answer")
+        };
+        let mut errors = done.topics.iter().flat_map(|topic| &topic.partitions).map(|part| part.error);
+        assert!(errors.all(|error| error == ErrorCode::None));
     }
 
     /// Whether the server closes the connection, whatever it says before that.

@@ -2,9 +2,10 @@
 //! ([`http`]), the metro's line ([`line`]), a node in the test's process ([`node`]) or only its [`engine`],
 //! streams ([`stream`]), a Kafka broker ([`kafka_broker`]), a client of the Kafka port ([`kafka_client`]),
 //! programs in other languages ([`programs`], [`programs_kafka`]), the limit of open files ([`files`]), what
-//! the published risk service answers ([`published_assessment`]), and the one place where a test waits
-//! ([`wait`]).
+//! the published risk service answers ([`published_assessment`]), [`certificates`], and the one place where a
+//! test waits ([`wait`]). An object store and a collector of traces are [`service`]s.
 
+pub(crate) mod certificates;
 pub(crate) mod cluster;
 pub(crate) mod engine;
 pub(crate) mod files;
@@ -17,6 +18,7 @@ pub(crate) mod programs;
 pub(crate) mod programs_kafka;
 pub(crate) mod published_assessment;
 pub(crate) mod server;
+pub(crate) mod service;
 pub(crate) mod stream;
 pub(crate) mod wait;
 

@@ -11,7 +11,7 @@ use std::{
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
 
 /// Where `cargo xtask tools` puts what isn't a Debian package.
-pub(super) fn tools() -> PathBuf {
+pub(crate) fn tools() -> PathBuf {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it is in the target directory");
     target.join("test-tools")
 }
@@ -35,8 +35,8 @@ pub(crate) fn python() -> Option<Command> {
     Some(command)
 }
 
-/// The program that looks at the console in Chromium, or `None` after [`skip`].
-pub(crate) fn browser() -> Option<Command> {
+/// A script of tests/console, which looks at the console in Chromium, or `None` after [`skip`].
+pub(crate) fn browser(script: &str) -> Option<Command> {
     let directory = tools().join("console");
     if !directory.join("installed").exists() {
         skip("Chromium's driver is not installed");
@@ -44,7 +44,7 @@ pub(crate) fn browser() -> Option<Command> {
     }
     let mut command = Command::new("node");
     command.env("NODE_PATH", directory.join("node_modules"));
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/console/browser.js"));
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/console").join(script));
     Some(command)
 }
 

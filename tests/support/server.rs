@@ -1,7 +1,7 @@
 //! The built server as a process of its own, in a directory of its own, on ports of its own: started and
 //! waited for, killed, started again on the same data, stopped. What it printed is shown when a test fails.
 
-use super::{http, wait};
+use super::{http::Reply, wait};
 use std::{
     fs,
     net::{Ipv4Addr, SocketAddr, TcpListener},
@@ -10,7 +10,7 @@ use std::{
     sync::atomic::{AtomicU16, Ordering},
 };
 use tempfile::TempDir;
-use tollgate::tools::client::Connection;
+use tollgate::tools::client::{ClientError, Connection, Credentials, http};
 
 /// How a server is started.
 #[derive(Clone)]
@@ -28,13 +28,24 @@ pub(crate) struct Settings {
     pub(crate) program: PathBuf,
     /// What a shell does before it becomes the server.
     pub(crate) shell: &'static str,
+    /// With which the tests' own connections and commands come in.
+    pub(crate) credentials: Credentials,
 }
 
 impl Default for Settings {
     fn default() -> Settings {
         let program = env!("CARGO_BIN_EXE_tollgate").into();
         let packs = Vec::new();
-        Settings { partitions: 4, keys: "", more: "", made: String::new(), packs, program, shell: ":" }
+        Settings {
+            partitions: 4,
+            keys: "",
+            more: "",
+            made: String::new(),
+            packs,
+            program,
+            shell: ":",
+            credentials: Credentials::default(),
+        }
     }
 }
 
@@ -57,6 +68,7 @@ pub(crate) struct Server {
     pub(crate) http: SocketAddr,
     pub(crate) kafka: SocketAddr,
     pub(crate) partitions: u16,
+    pub(crate) credentials: Credentials,
     process: Option<Child>,
 }
 
@@ -95,7 +107,18 @@ http = \"{http}\"
         let shell = settings.shell;
         let config = directory.path().join("tollgate.toml").display().to_string();
         let arguments = vec!["serve".to_string(), "--config".to_string(), config];
-        Server { program, shell, arguments, directory, volt, http, kafka, partitions, process: None }
+        Server {
+            program,
+            shell,
+            arguments,
+            directory,
+            volt,
+            http,
+            kafka,
+            partitions,
+            credentials: settings.credentials.clone(),
+            process: None,
+        }
     }
 
     /// Writes one text for another into its configuration, for its next start.
@@ -118,7 +141,9 @@ http = \"{http}\"
             if let Some(status) = ended {
                 panic!("the server ended with {status}:\n{}", self.log());
             }
-            http::get(self.http, "/api/v1/health").ok().filter(|reply| reply.status == 200)
+            self.request(&self.credentials, "GET", "/api/v1/health", "")
+                .ok()
+                .filter(|reply| reply.status == 200)
         });
         assert!(well.is_some(), "the server did not become well:\n{}", self.log());
     }
@@ -138,7 +163,19 @@ http = \"{http}\"
 
     /// A caller that is logged in.
     pub(crate) fn connect(&self) -> Connection {
-        Connection::open(&self.volt.into()).unwrap_or_else(|e| panic!("{e}"))
+        Connection::open_as(&self.volt.into(), &self.credentials).unwrap_or_else(|e| panic!("{e}"))
+    }
+
+    /// A request by the product's own client, which speaks TLS.
+    pub(crate) fn request(
+        &self,
+        credentials: &Credentials,
+        method: &str,
+        path: &str,
+        json: &str,
+    ) -> Result<Reply, ClientError> {
+        let answer = http::request(&self.http.into(), credentials, method, path, json.as_bytes())?;
+        Ok(Reply { status: answer.status, body: String::from_utf8_lossy(&answer.body).into_owned() })
     }
 
     /// Ends the process as a power switch would, as far as a process can see.
@@ -168,6 +205,9 @@ http = \"{http}\"
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(arguments).current_dir(self.directory.path());
+        let Credentials { user, password, authorities, .. } = &self.credentials;
+        command.env("TOLLGATE_USER", user).env("TOLLGATE_PASSWORD", password);
+        command.env("TOLLGATE_CA_FILE", authorities.clone().unwrap_or_default());
         command
     }
 

@@ -56,6 +56,22 @@ fn every_invariant_names_tests_that_there_are() {
 }
 
 #[test]
+fn every_answer_to_pci_dss_names_tests_that_there_are() {
+    let sources = sources();
+    let (tests, document) =
+        (tests(&sources), sources.iter().find(|s| s.path == "docs/SECURITY.md").expect("it is there"));
+    let rows = document.text.split_once("\n## PCI DSS 4\n").expect("the section is there").1.lines();
+    let named: Vec<&str> = rows
+        .filter_map(|row| row.rsplit('|').nth(1))
+        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+        .collect();
+    let missing: Vec<String> =
+        named.iter().filter(|name| !tests.contains(*name)).map(|name| name.to_string()).collect();
+    nothing_found("what proves a requirement is a test", &missing);
+    assert!(named.len() > 20, "the tests are where this one looks");
+}
+
+#[test]
 fn invariants_that_the_code_refers_to_are_there() {
     let sources = sources();
     let document = sources.iter().find(|s| s.path == "ARCHITECTURE.md").expect("it is there");

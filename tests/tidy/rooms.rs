@@ -28,17 +28,20 @@ const CRATES: [(&str, &str, &[&str]); 8] = [
 
 /// The rooms of `src/`: each may use those before it. Front ends (`wire`) use what decides and what runs it,
 /// never the other way round.
-const ROOMS: [&str; 20] = [
+const ROOMS: [&str; 23] = [
     "limits",
     "format",
     "tls",
+    "outgoing",
     "packs",
     "config",
     "os",
     "ports",
+    "traces",
     "node",
     "peers",
     "calls",
+    "security",
     "schema_registry",
     "sql",
     "export",
@@ -126,7 +129,13 @@ fn every_crate_is_known_here_and_has_the_license_of_the_whole() {
 fn decides(source: &Source) -> bool {
     let directories =
         ["schema/src/", "procedures/src/", "cluster/src/replica/", "cluster/src/consensus/", "engine/src/"];
-    let files = ["src/export/progress.rs", "src/export/verdict.rs"];
+    let files = [
+        "src/export/progress.rs",
+        "src/export/verdict.rs",
+        "src/security/backlog.rs",
+        "src/security/token.rs",
+        "src/security/verifier.rs",
+    ];
     // Readers of streams wait for a high watermark: a lock and a list of wakers, which tokio's `Notify` is.
     // Compressors read and write memory through the traits that files have.
     let excepted = ["engine/src/high_watermarks.rs", "engine/src/records/"];

@@ -110,7 +110,7 @@ fn no_machine_is_named() {
 }
 
 /// Hosts that are named on purpose; a package registry or a mirror of one is not among them.
-const HOSTS: [&str; 11] = [
+const HOSTS: [&str; 12] = [
     "127.0.0.1",
     "localhost",
     "apache.org",
@@ -121,6 +121,7 @@ const HOSTS: [&str; 11] = [
     "docs.voltactivedata.com",
     "prometheus.io",
     "openapis.org",
+    "amazonaws.com",
     // Drawings name their kind of XML by it; nobody asks that host for anything.
     "www.w3.org",
 ];

@@ -3,10 +3,12 @@
 
 mod cargo_test;
 mod librdkafka;
+mod package;
 mod release;
 mod steps;
 mod tools;
 mod tools_kafka;
+mod tools_packages;
 
 use std::process::ExitCode;
 use steps::{Steps, Workspace};
@@ -20,7 +22,9 @@ usage: cargo xtask COMMAND
                      librdkafka's own tests against a server: those of tests/kafka/librdkafka/tests.txt, or others
   ci                 formatting, clippy without warnings, then every test
   simulate [SEEDS]   the simulator with one, three and five nodes, optimised; 10000 seeds each unless told
-  release            the fastest server, target/dist/tollgate: two builds, the second guided by a profile of the first
+  release            a release in target/dist: the server, built twice, the second time guided by a profile, and its packages
+  package [--fast] BINARY [DIRECTORY]
+                     only the packages, of a server that is built: archive, .deb, image, chart and SHA256SUMS
 ";
 
 fn main() -> ExitCode {
@@ -51,6 +55,7 @@ fn main() -> ExitCode {
             );
         }
         "release" => release::run(&mut steps),
+        "package" => package::run(&mut steps, &arguments),
         "ci" => {
             steps.cargo("formatting", &["fmt", "--all", "--check"]);
             // Libraries that the product is built with are among them.

@@ -1,8 +1,12 @@
-//! The server as it is released: built once with counters, run on its own demos, and built again by what was
-//! counted, so that the compiler lays out and inlines for the paths that calls really take.
+//! A release: the server is built once with counters, run on its own demos, and built again by what was
+//! counted, so that the compiler lays out and inlines for the paths that calls really take. Then it is
+//! packed.
 
-use crate::steps::{Steps, Workspace, cargo, succeed};
-use anyhow::{Context as _, Result, ensure};
+use crate::{
+    package::{self, Compression},
+    steps::{Steps, Workspace, cargo, printed, succeed},
+};
+use anyhow::{Context as _, Result};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -13,20 +17,21 @@ use std::{
 const TRAINING: [&str; 3] = ["--rate 100000 --seconds 15", "--seconds 3", "payments --rate 5000 --seconds 8"];
 
 pub(crate) fn run(steps: &mut Steps<'_>) {
-    steps.step("a profile-guided build", |workspace, _| {
+    steps.step("a profile-guided build, and its packages", |workspace, _| {
         let merger = profile_merger()?;
-        let directory = workspace.target.join("dist");
-        if directory.exists() {
-            fs::remove_dir_all(&directory)?;
+        let (directory, output) = (workspace.target.join("guided"), workspace.target.join("dist"));
+        for earlier in [&directory, &output].into_iter().filter(|earlier| earlier.exists()) {
+            fs::remove_dir_all(earlier)?;
         }
         let (counts, profile) = (directory.join("counts"), directory.join("tollgate.profdata"));
         let counting = build(workspace, &directory, "-Cprofile-generate", &counts)?;
         train(&counting, &directory.join("data"))?;
         succeed(Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&counts))?;
-        let server = directory.join("tollgate");
+        let server = output.join("tollgate");
+        fs::create_dir_all(&output)?;
         fs::copy(build(workspace, &directory, "-Cprofile-use", &profile)?, &server)?;
         println!("the server is {}", server.display());
-        Ok(())
+        package::build(workspace, &server, &output, Compression::Best)
     });
 }
 
@@ -64,7 +69,5 @@ fn profile_merger() -> Result<PathBuf> {
 }
 
 fn rustc_says(what: &str) -> Result<String> {
-    let output = Command::new("rustc").args(["--print", what]).output().context("cannot start rustc")?;
-    ensure!(output.status.success(), "rustc --print {what} ended with {}", output.status);
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+    printed(Command::new("rustc").args(["--print", what]))
 }

@@ -4,7 +4,7 @@
 
 use crate::{
     steps::{Steps, Workspace, succeed},
-    tools_kafka,
+    tools_kafka, tools_packages,
 };
 use anyhow::{Context as _, Result, bail};
 use std::{
@@ -37,6 +37,10 @@ const PROGRAMS: [Program; 10] = [
 /// VoltDB's Python client: the newest there is when the target directory is made.
 const PYTHON_CLIENT: &str = "voltdbclient";
 
+/// What `tests/services` is made of: an S3 server, and OTLP's definitions. moto's extra `server` would bring
+/// all of AWS, where flask is enough.
+const SERVICES: [&str; 4] = ["moto[s3]", "flask", "flask-cors", "opentelemetry-proto"];
+
 /// VoltDB's Java client: the newest on Maven Central, and one from before its rewrite for Java 17. What else
 /// they need is in tests/java/pom.xml.
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
@@ -46,6 +50,7 @@ pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
 pub(crate) fn install(steps: &mut Steps<'_>) {
     steps.step("Debian packages that the tests need", |_, _| install_programs());
     steps.step("VoltDB's Python client", |workspace, _| install_python_client(workspace));
+    steps.step("an S3 server and a collector of traces", |workspace, _| install_services(workspace));
     for version in JAVA_CLIENT_VERSIONS {
         steps.step(&format!("VoltDB's Java client {version}"), |workspace, _| {
             install_java_client(workspace, version)
@@ -56,6 +61,7 @@ pub(crate) fn install(steps: &mut Steps<'_>) {
     });
     steps.step("CEL's conformance tests", |workspace, _| install_conformance_tests(workspace));
     tools_kafka::install(steps);
+    tools_packages::install(steps);
 }
 
 /// Where the test of the rules' language looks for them.
@@ -68,33 +74,35 @@ fn install_conformance_tests(workspace: &Workspace) -> Result<()> {
     succeed(&mut node)
 }
 
-fn answers(probe: &[&str]) -> bool {
+pub(crate) fn answers(probe: &[&str]) -> bool {
     let mut command = Command::new(probe[0]);
     command.args(&probe[1..]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }
 
 fn install_programs() -> Result<()> {
-    let programs = PROGRAMS.iter().chain(&tools_kafka::PROGRAMS);
+    let programs = PROGRAMS.iter().chain(&tools_kafka::PROGRAMS).chain(&tools_packages::PROGRAMS);
     let missing: Vec<&str> = programs.filter(|p| !answers(p.probe)).map(|p| p.package).collect();
     if missing.is_empty() {
         return Ok(());
     }
     println!("    missing: {}", missing.join(", "));
+    let advice = || format!("install them with `apt-get install {}`", missing.join(" "));
+    apt_get(&["update", "--quiet"]).with_context(advice)?;
+    apt_get(&[&["install", "--yes", "--quiet", "--no-install-recommends"], missing.as_slice()].concat())
+}
+
+/// Runs `apt-get` as root.
+pub(crate) fn apt_get(arguments: &[&str]) -> Result<()> {
     let words: &[&str] = if answers(&["sh", "-c", "test $(id -u) = 0"]) {
         &["apt-get"]
     } else if answers(&["sudo", "--non-interactive", "true"]) {
         &["sudo", "--non-interactive", "apt-get"]
     } else {
-        bail!("not root: install them with `apt-get install {}`", missing.join(" "));
+        bail!("apt-get {} needs root", arguments.join(" "));
     };
-    let apt_get = |arguments: &[&str]| {
-        let mut command = Command::new(words[0]);
-        command.args(&words[1..]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive");
-        succeed(&mut command)
-    };
-    apt_get(&["update", "--quiet"])?;
-    apt_get(&[&["install", "--yes", "--quiet", "--no-install-recommends"], missing.as_slice()].concat())
+    let mut command = Command::new(words[0]);
+    succeed(command.args(&words[1..]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive"))
 }
 
 fn install_python_client(workspace: &Workspace) -> Result<()> {
@@ -112,6 +120,17 @@ fn install_python_client(workspace: &Workspace) -> Result<()> {
             PYTHON_CLIENT,
         ]);
         succeed(&mut pip)
+    })
+}
+
+fn install_services(workspace: &Workspace) -> Result<()> {
+    let directory = workspace.tools().join("services");
+    once(&directory, &SERVICES.join(" "), || {
+        succeed(Command::new("python3").args(["-m", "venv"]).arg(&directory))?;
+        let mut pip = Command::new(directory.join("bin/python"));
+        // Few of their modules are ever loaded.
+        pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
+        succeed(pip.args(SERVICES))
     })
 }
 

@@ -128,6 +128,12 @@ impl Tollgate {
         .map(drop)
     }
 
+    /// Makes its data directory anew from the newest backup at a place.
+    pub(crate) fn restore(&self, place: &str) -> anyhow::Result<()> {
+        let mut command = Command::new(&self.binary);
+        super::process::run(command.args(["restore", place, "--data-dir"]).arg(self.data_dir())).map(drop)
+    }
+
     pub(crate) fn signal(&mut self, signal: i32) {
         self.server.signal(signal);
     }

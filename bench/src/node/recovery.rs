@@ -10,10 +10,11 @@ use serde::Serialize;
 use super::history::{self, Filled, History};
 use super::http;
 use crate::clock;
-use crate::contenders::tollgate::START_LIMIT;
+use crate::contenders::tollgate::{START_LIMIT, Tollgate};
 use crate::contenders::{Contender, Options};
 use crate::load::single::Caller;
 use crate::transit::judge::Outcome;
+use crate::transit::stream::TapStream;
 
 /// How long a snapshot of everything may take.
 pub(crate) const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
@@ -56,8 +57,16 @@ fn crash_and_recover(filled: &mut Filled, taps: u64) -> anyhow::Result<f64> {
     filled.node.kill()?;
     let start_ns = clock::now_ns();
     filled.node.restart()?;
-    let mut caller = Caller::new(filled.node.connect()?, filled.node.codec())?;
-    let tap = filled.stream.next_tap();
+    answer_a_tap(&filled.node, &mut filled.stream)?;
+    let seconds = seconds_since(start_ns);
+    history::tables_with(&filled.node, taps + 1)?;
+    Ok(seconds)
+}
+
+/// Waits until a node that has just started has judged one more tap.
+pub(super) fn answer_a_tap(node: &Tollgate, stream: &mut TapStream) -> anyhow::Result<()> {
+    let mut caller = Caller::new(node.connect()?, node.codec())?;
+    let tap = stream.next_tap();
     let mut text = String::new();
     // A failed call is not recorded; until its partitions have leaders, the node refuses.
     let answered = clock::wait_until(START_LIMIT, || {
@@ -68,13 +77,11 @@ fn crash_and_recover(filled: &mut Filled, taps: u64) -> anyhow::Result<f64> {
         });
         call.is_ok() && outcome != Outcome::Failed
     });
-    let seconds = seconds_since(start_ns);
     ensure!(answered, "no tap is answered after the start: {text}");
-    history::tables_with(&filled.node, taps + 1)?;
-    Ok(seconds)
+    Ok(())
 }
 
-fn seconds_since(start_ns: u64) -> f64 {
+pub(super) fn seconds_since(start_ns: u64) -> f64 {
     (clock::now_ns() - start_ns) as f64 / 1e9
 }
 

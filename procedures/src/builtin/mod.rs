@@ -4,12 +4,15 @@
 //! - [`logs`]: topics whose records are kept as they came, in batches; [`topics`]: those topics' names;
 //! - [`producers`]: what makes the retry of an idempotent producer harmless;
 //! - [`groups`]: consumer groups and what they have read; [`exports`]: what has left for another system;
-//! - [`registry`]: schemas of message formats.
+//! - [`registry`]: schemas of message formats;
+//! - [`accounts`]: who may log in; [`audit`]: what they did.
 //!
 //! Each is declared once for both sides ([`own_call`](crate::own_call)). They run like any other procedure,
 //! so that their reply waits until what they saw or wrote is committed.
 //! Never knows: protocols.
 
+pub mod accounts;
+pub mod audit;
 pub mod exports;
 pub mod groups;
 pub mod logs;
@@ -65,6 +68,8 @@ pub fn procedures() -> Vec<Procedure> {
         groups::procedures(),
         exports::procedures(),
         registry::procedures(),
+        accounts::procedures(),
+        audit::procedures(),
     ];
     all.into_iter().flatten().collect()
 }

@@ -169,7 +169,7 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
     let refused = |name, at, reason: &str| Abort::from(ParameterError::value(name, at, reason.to_string()));
     let store = tx.store();
     let catalog = store.catalog();
-    let stream = catalog.find(&name).filter(|&id| catalog.table(id).is_stream());
+    let stream = catalog.find(&name).filter(|&id| catalog.table(id).is_clients_stream());
     let stream = stream.ok_or_else(|| refused("stream", 0, &format!("there is no stream {name}")))?;
     let offset = u64::try_from(offset).map_err(|_| refused("offset", 1, "offsets begin at 0"))?;
     let limit = usize::try_from(limit).map_err(|_| refused("limit", 2, "must not be negative"))?;
@@ -215,7 +215,7 @@ fn stream_bounds(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) 
     }
     let store: &Store = tx.store();
     results.table(&bounds_header(&[("STREAM", VARCHAR_DEFAULT)]), |table| {
-        for (def, id) in store.catalog().tables.iter().zip(0..).filter(|(def, _)| def.is_stream()) {
+        for (def, id) in store.catalog().tables.iter().zip(0..).filter(|(def, _)| def.is_clients_stream()) {
             let (first, next) = store.stream_bounds(id);
             table.row(|row| {
                 row.put_str(&def.name);

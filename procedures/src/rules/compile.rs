@@ -238,6 +238,7 @@ impl PolicyCompiler<'_> {
             alerts: self.alerts(&event),
             alerts_if_late: self.alerts_if_late(&event),
             reviews_a_day: self.definition.review.as_ref().map(|review| review.a_day),
+            review_within_us: self.review_within_us(),
             entities,
             event: event.table,
             lists: self.lists(),

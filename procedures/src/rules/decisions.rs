@@ -15,6 +15,7 @@ use bytes::Bytes;
 use std::ops::Bound;
 use tollgate_schema::{
     catalog::{Organisation, TableKind},
+    row::RowRef,
     store::key,
     typed::Access,
     types::Type,
@@ -144,11 +145,13 @@ fn events(tx: &mut Tx<'_>, call: EventsLatest) -> Result<Vec<KeptRow>, Abort> {
         return Ok(Vec::new());
     }
     let rows = store.history_bytes(table, &call.key).up_to(call.until_us).take(limit);
-    let kept = rows.map(|row| KeptRow {
-        fixed: Bytes::copy_from_slice(row.fixed),
-        tail: Bytes::copy_from_slice(row.tail),
-    });
-    Ok(kept.collect())
+    Ok(rows.map(KeptRow::from).collect())
+}
+
+impl From<RowRef<'_>> for KeptRow {
+    fn from(row: RowRef<'_>) -> KeptRow {
+        KeptRow { fixed: Bytes::copy_from_slice(row.fixed), tail: Bytes::copy_from_slice(row.tail) }
+    }
 }
 
 impl Policy {

@@ -166,6 +166,8 @@ pub(super) struct LedgerDefinition {
 pub(super) struct ReviewDefinition {
     /// How many reviews there are people for.
     pub(super) a_day: u32,
+    /// How long after its decision a review is due.
+    pub(super) within: Option<Spanned<String>>,
 }
 
 /// A trained model: docs/MODELS.md.

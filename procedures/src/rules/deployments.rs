@@ -2,6 +2,7 @@
 //! Rollbacks and the second pair of eyes go by it.
 
 use super::{
+    TEST_SUFFIX,
     answer::iso,
     decisions::KeptRuleset,
     guards::{self, ByRule, Guard},
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateDeployments, TollgateDeploymentsRef},
+    builtin::tables::{Tables, TollgateDeployments, TollgateDeploymentsRef, TollgateRulesets},
     own_call::{message, own_call},
     procedure::Procedure,
     transaction::Tx,
@@ -22,6 +23,10 @@ use tollgate_schema::{catalog::PackDef, ddl, store::Store, typed::Access};
 
 /// How far back an answer goes.
 const HISTORY_MAX: usize = 500;
+
+/// The name under which the files of proposals are kept, for the second person to read. It is no pack's, so
+/// no rollback finds them.
+pub const PROPOSALS: &str = "@proposals";
 
 message! {
     enum DeploymentKind {
@@ -71,6 +76,16 @@ own_call! {
     /// Writes a line that changes no rules; in partition 0.
     Propose("@Propose") -> () {
         proposal: Deployment,
+        /// The pack that is proposed.
+        ddl: String,
+    }
+}
+
+impl Propose {
+    pub fn new(proposal: Deployment, pack: &PackDef) -> Propose {
+        let mut pack = pack.clone();
+        pack.files.retain(|(name, _)| !name.ends_with(TEST_SUFFIX));
+        Propose { proposal, ddl: ddl::pack_text(&pack) }
     }
 }
 
@@ -149,11 +164,13 @@ impl KeptRuleset {
 }
 
 pub(super) fn procedures() -> [Procedure; 2] {
-    let propose = |tx: &mut Tx<'_>, Propose { proposal }| {
-        let now_us = tx.now_us();
-        record(tx.store_mut(), &proposal, now_us)
-    };
     [Procedure::own(read).read_only(), Procedure::own(propose)]
+}
+
+fn propose(tx: &mut Tx<'_>, call: Propose) -> Result<(), Abort> {
+    let (at, ruleset) = (tx.now_us(), call.proposal.ruleset);
+    tx.tollgate_rulesets().upsert(TollgateRulesets { pack: PROPOSALS, ruleset, at, ddl: &call.ddl })?;
+    record(tx.store_mut(), &call.proposal, at)
 }
 
 fn lines<'t>(tx: &'t Tx<'_>, pack: &str) -> Vec<TollgateDeploymentsRef<'t>> {

@@ -7,6 +7,7 @@ use super::{
     compile,
     decisions::{KeptRow, KeptRuleset},
     hex,
+    histories::{EntityHistory, PastEvent},
     language::{Observations, Part, Truth},
     policy::{Case, Fill, NO_SCORE, Policy, Rule, Told},
     stored::{Circumstances, DecisionId, StoredDecision},
@@ -14,7 +15,13 @@ use super::{
 use crate::transaction::Outcome;
 use serde_json::{Map, Value as Json, json, value::RawValue};
 use std::sync::Arc;
-use tollgate_schema::{catalog::Catalog, ddl, record::decode_row, row::RowRef, value::Value};
+use tollgate_schema::{
+    catalog::{Catalog, TableDef},
+    ddl,
+    record::decode_row,
+    row::RowRef,
+    value::{Value, timestamp},
+};
 
 /// The policy that decided, from the rules that were kept. An error: why it can't be had.
 pub fn policy_of(kept: &KeptRuleset, decision: &StoredDecision<'_>) -> Result<Policy, String> {
@@ -43,7 +50,7 @@ pub fn summary(
     let event = policy.and_then(|policy| policy.event.id).map(|id| json_of(&values[id]));
     let summary = json!({
         "id": hex(id),
-        "event": event.map(text_of),
+        "event": event.filter(|event| !event.is_null()).map(text_of),
         "policy": decision.policy,
         "pack": decision.pack,
         "about": about.unwrap_or_default(),
@@ -163,11 +170,7 @@ fn sentence(decision: &StoredDecision<'_>) -> String {
 /// An event's own row, as the history of whom it is about shows it. `None`: it is no row of that table.
 pub fn event(policy: &Policy, catalog: &Catalog, row: &KeptRow) -> Option<Json> {
     let table = catalog.table(catalog.find(&policy.event.table_name)?);
-    let row = RowRef { fixed: &row.fixed, tail: &row.tail };
-    if row.fixed.len() != table.layout.fixed_width {
-        return None;
-    }
-    let values = decode_row(table, row);
+    let values = values_of(table, row)?;
     let of = |wanted: Fill| {
         let column = policy.event.fills.iter().position(|fill| *fill == wanted)?;
         Some(values[column].clone()).filter(|value| *value != Value::Null)
@@ -178,17 +181,98 @@ pub fn event(policy: &Policy, catalog: &Catalog, row: &KeptRow) -> Option<Json> 
         .id
         .and_then(|id| of(Fill::Value(id)))
         .map(|id| hex(&policy.decision_id(&id.to_string())));
-    let named = table.visible().iter().zip(&values);
-    let named: Map<String, Json> =
-        named.map(|(column, value)| (column.name.to_ascii_lowercase(), json_of(value))).collect();
     Some(json!({
         "at": of(Fill::Value(policy.event.time)).map_or(Json::Null, |at| json_of(&at)),
         "id": id.map_or_else(|| told(Told::Id), Json::from),
         "action": told(Told::Action),
         "score": told(Told::Score),
         "level": told(Told::Level),
-        "values": named,
+        "values": named(table, &values),
     }))
+}
+
+/// `None`: the table was changed since the row was read.
+fn values_of(table: &TableDef, row: &KeptRow) -> Option<Vec<Value>> {
+    let fits = row.fixed.len() == table.layout.fixed_width;
+    fits.then(|| decode_row(table, RowRef { fixed: &row.fixed, tail: &row.tail }))
+}
+
+fn named(table: &TableDef, values: &[Value]) -> Map<String, Json> {
+    let columns = table.visible().iter().zip(values);
+    columns.map(|(column, value)| (column.name.to_ascii_lowercase(), json_of(value))).collect()
+}
+
+/// An entity as one policy knows it.
+pub fn history(policy: &Policy, catalog: &Catalog, entity: usize, history: &EntityHistory) -> Json {
+    let path = &policy.entities[entity];
+    let row = path.row.zip(history.row.as_ref()).and_then(|(table, row)| {
+        let table = catalog.table(table);
+        Some(named(table, &values_of(table, row)?))
+    });
+    let balances = history.balances.iter().map(|balance| (balance.ledger.clone(), balance.points.into()));
+    json!({
+        "kind": path.name,
+        "pack": policy.pack,
+        "policy": policy.name,
+        "description": history.description,
+        "row": row,
+        "ledgers": balances.collect::<Map<_, _>>(),
+        "events": history.events.iter().filter_map(|event| past_event(policy, catalog, event)).collect::<Json>(),
+        "before": history.rest_us.map(exact_time),
+    })
+}
+
+/// To the microsecond, for the next page goes on from it.
+fn exact_time(at_us: i64) -> String {
+    format!("{}Z", timestamp::Display(at_us).to_string().replacen(' ', "T", 1))
+}
+
+/// The same as [`event`], with what was decided.
+pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Option<Json> {
+    let mut shown = event(policy, catalog, &past.row)?;
+    if let Some(record) = &past.record {
+        (shown["id"], shown["what"], shown["values"]) =
+            (json!(past.id), json!(record.what), record.values.clone());
+    }
+    if let Some(StoredDecision { judgement, .. }) = decision_of(past) {
+        (shown["action"], shown["outcome"]) =
+            (json!(judgement.action), json!(outcome_word(judgement.outcome)));
+        (shown["score"], shown["level"]) = (json!(judgement.score), json!(judgement.level));
+        (shown["reasons"], shown["rules"]) = (json!(judgement.reasons), json!(judgement.rules));
+    }
+    Some(shown)
+}
+
+fn decision_of(past: &PastEvent) -> Option<StoredDecision<'_>> {
+    StoredDecision::read(past.decision.as_ref()?).ok()
+}
+
+/// The [`summary`] of an event that a compiled procedure has decided.
+pub fn recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Map<String, Json>> {
+    let mut shown = summary(&DecisionId::default(), &decision_of(past)?, Some(policy));
+    shown.insert("id".to_string(), json!(past.id));
+    shown.insert("what".to_string(), json!(past.record.as_ref()?.what));
+    Some(shown)
+}
+
+/// All that is known of why a compiled procedure decided so.
+pub fn explain_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Map<String, Json>> {
+    let (decision, record) = (decision_of(past)?, past.record.as_ref()?);
+    let mut explained = match record.refusal {
+        None => explain(&DecisionId::default(), &decision, policy),
+        Some(_) => Map::from_iter([("sentence".to_string(), sentence(&decision).into())]),
+    };
+    let rules = explained.remove("rules").unwrap_or(json!([]));
+    explained.extend(recorded(policy, past)?);
+    let more = [
+        ("rules", rules),
+        ("values", record.values.clone()),
+        ("passed", json!(record.passed)),
+        ("judged_again", json!(record.refusal.is_none())),
+        ("judged_otherwise", json!(past.is_judged_otherwise)),
+    ];
+    explained.extend(more.map(|(name, value)| (name.to_string(), value)));
+    Some(explained)
 }
 
 /// What a decision means, whatever its action is called.

@@ -3,7 +3,7 @@
 use std::{fmt, ops::Range};
 
 /// Something about a pack, and where it stands.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Finding {
     /// The file's name in the pack.
     pub file: String,

@@ -167,6 +167,24 @@ pub(super) fn set_state(
 }
 
 impl Ledger {
+    /// What its pack declares of it.
+    pub(super) fn describe(&self, pack: &str) -> Json {
+        let kind = match self.kind {
+            LedgerKind::Penalty => "penalty",
+            LedgerKind::Reward => "reward",
+            LedgerKind::Tag => "tag",
+        };
+        json!({
+            "pack": pack,
+            "ledger": self.name,
+            "kind": kind,
+            "of": self.entity,
+            "lasts_s": self.lasts_us / 1_000_000,
+            "decays": self.decays,
+            "most": self.most,
+        })
+    }
+
     pub(super) fn balance(&self, store: &Store, holder: &str, now_us: i64) -> i64 {
         let mut entries = entries(store, self.table, &self.full_name, holder, now_us);
         match self.kind {

@@ -33,7 +33,7 @@ pub const ENTRIES_MAX: usize = 10_000;
 const PREFIX_CHARACTERS_MAX: usize = 64;
 
 /// Which values an entry stands for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Matching {
     #[default]

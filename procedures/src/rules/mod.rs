@@ -11,8 +11,8 @@
 //!   decision;
 //! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
 //!   comes of it; [`formats`] does both for the messages of banks, and [`tokens`] hides their numbers;
-//! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, and [`lists`] has the
-//!   lists that rules ask;
+//! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, [`histories`] reads
+//!   the events of one entity, and [`lists`] has the lists that rules ask;
 //! - [`consequences`] is what rules write: lists, rows, and [`ledgers`] of penalties, rewards and tags;
 //!   [`suppression`] lets one customer through; [`own_tables`] is how all of them reach their rows;
 //! - behind a decision come [`timers`], [`late`] events, [`labels`] and [`reviews`]; [`schedules`] run by
@@ -43,6 +43,7 @@ mod facts;
 mod finding;
 pub mod formats;
 pub mod guards;
+pub mod histories;
 pub mod input;
 pub mod labels;
 pub mod language;
@@ -50,6 +51,7 @@ mod late;
 pub mod ledgers;
 pub mod links;
 pub mod lists;
+pub mod masking;
 pub mod message;
 mod models;
 mod own_tables;

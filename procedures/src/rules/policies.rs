@@ -11,7 +11,8 @@ use crate::{
     procedure::Procedure,
     transaction::MultiTx,
 };
-use std::sync::Arc;
+use serde_json::{Value as Json, json};
+use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::nearest::did_you_mean;
 
 /// Cheap to clone.
@@ -76,6 +77,31 @@ impl Policies {
             };
             policy.lists.iter().any(|known| known.name == list && is_token(&known.of))
         })
+    }
+
+    /// The review queues, ledgers and lists that there are, for people who work with them and may not read
+    /// the rules.
+    pub fn casework(&self) -> Json {
+        let queues: Vec<Json> = self.iter().filter_map(|policy| policy.describe_queue()).collect();
+        // Several policies of a pack may use one ledger.
+        let mut declared: BTreeMap<&str, Json> = BTreeMap::new();
+        let mut asked: Vec<Json> = Vec::new();
+        for policy in self.iter() {
+            for ledger in policy.entities.iter().flat_map(|entity| &entity.ledgers) {
+                declared.insert(&ledger.full_name, ledger.describe(&policy.pack));
+            }
+            asked.extend(policy.lists.iter().map(|list| {
+                json!({
+                    "list": list.name,
+                    "of": list.of,
+                    "match": list.matching,
+                    "pack": policy.pack,
+                    "policy": policy.name,
+                })
+            }));
+        }
+        let declared: Vec<Json> = declared.into_values().collect();
+        json!({ "queues": queues, "ledgers": declared, "lists": asked })
     }
 
     pub(crate) fn procedures(&self) -> Vec<Procedure> {

@@ -88,6 +88,8 @@ pub struct Policy {
     pub(super) alerts_if_late: bool,
     /// How many reviews there are people for. `None`: it has no review queue.
     pub(super) reviews_a_day: Option<u32>,
+    /// How long after its decision a review is due.
+    pub(super) review_within_us: i64,
 }
 
 /// The table whose rows are the events.
@@ -310,14 +312,20 @@ pub(super) struct Level {
 }
 
 /// First parts of the paths at which the server itself answers: a policy there would never be asked.
-const SERVER_PATHS: [&str; 21] = [
+const SERVER_PATHS: &[&str] = &[
+    "/api/v1/session",
+    "/api/v1/users",
+    "/api/v1/roles",
+    "/api/v1/audit",
     "/api/v1/procedures",
     "/api/v1/streams",
     "/api/v1/decisions",
     "/api/v1/packs",
     "/api/v1/lists",
+    "/api/v1/casework",
     "/api/v1/exports",
     "/api/v1/health",
+    "/api/v1/status",
     "/api/v1/cluster",
     "/api/v1/admin",
     "/api/v1/tokens",

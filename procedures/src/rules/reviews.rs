@@ -66,6 +66,19 @@ impl Policy {
         self.reviews_a_day.is_some() && outcome == Outcome::Review
     }
 
+    /// What a reviewer has to know of its queue. `None`: it has none.
+    pub(super) fn describe_queue(&self) -> Option<Json> {
+        let a_day = self.reviews_a_day?;
+        Some(json!({
+            "pack": self.pack,
+            "policy": self.name,
+            "a_day": a_day,
+            "within_s": self.review_within_us / 1_000_000,
+            "money": self.event.money.map(|money| self.event.names[money].as_str()),
+            "fraud": self.event.fraud,
+        }))
+    }
+
     pub(super) fn queue_review(
         &self,
         tx: &mut Tx<'_>,
@@ -143,9 +156,15 @@ impl<'a, 's> Queue<'a, 's> {
             let tx = self.partitions.at(*partition);
             let (read, decision) = (tx.read(), self.policy.own_tables.decision(tx.store(), id)?);
             let row = read.tollgate_reviews().get(id).expect("it was just found");
+            let event = &self.policy.event;
+            let money = decision.as_ref().zip(event.money);
+            let money =
+                money.map(|(decision, money)| explanation::json_of(&decision.event_for(event)[money]));
             shown.push(json!({
                 "id": hex(id),
                 "at": iso(row.at()),
+                "due": iso(row.at() + self.policy.review_within_us),
+                "money": money,
                 "state": STATES.get(row.state() as usize),
                 "reviewer": row.reviewer(),
                 "verdict": row.verdict(),

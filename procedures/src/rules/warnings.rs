@@ -7,6 +7,7 @@ use super::{
     definition::PolicyDefinition,
     finding::{Finding, Findings},
     language::{Gap, Regions, span_text},
+    masking,
     policy::Policy,
 };
 use std::sync::Arc;
@@ -32,6 +33,12 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
                 Findings::new(file, text, &mut found).warning(at, message);
             };
             about_rules(policy, |rule, message| warn(places[rule], message));
+            for column in masking::unmasked_copies(policy, catalog) {
+                let message = format!(
+                    "a reason shows a personal column, and {column} keeps it unmasked: declare that PERSONAL, too"
+                );
+                warn((file, text, name.span().start), message);
+            }
             about_windows(catalog, policy, |expression, message| {
                 warn((file, text, text.find(expression).unwrap_or(name.span().start)), message);
             });

@@ -2,11 +2,13 @@
 //!
 //! - [`validate_entry`]: where a tap is judged, by the rules of the pack `transit`;
 //! - [`process_exit`]: an exit, and the trip it ends;
-//! - [`recharge_card`]: money in.
+//! - [`recharge_card`]: money in;
+//! - [`tap_reader`]: what a recorded tap means to people.
 
 mod process_exit;
 mod recharge_card;
 mod tap;
+mod tap_reader;
 mod validate_entry;
 
 use crate::{Registry, packs, procedure::Procedure};
@@ -40,7 +42,8 @@ pub fn procedures() -> Vec<Procedure> {
         Procedure::single("ValidateEntry", TAP, validate_entry::validate_entry)
             .bounded()
             .touching(["cards", "card_events"])
-            .foreseeing(validate_entry::prefetch_hint),
+            .foreseeing(validate_entry::prefetch_hint)
+            .read_by(&tap_reader::TapReader),
         Procedure::single("ProcessExit", TAP, process_exit::process_exit).bounded().touching(["card_events"]),
         Procedure::single("RechargeCard", ["card_id", "amount", "station_id"], recharge_card::recharge_card)
             .bounded()

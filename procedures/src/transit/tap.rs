@@ -86,6 +86,13 @@ impl Answer {
     }
 }
 
+/// Cents as answers have them.
+pub(super) fn money(cents: i32) -> String {
+    let mut message = Message::default();
+    message.push_money(cents);
+    message.as_str().to_string()
+}
+
 /// A short text on the stack.
 #[derive(Default)]
 struct Message(ArrayString<64>);

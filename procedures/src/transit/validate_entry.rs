@@ -17,7 +17,17 @@ use tollgate_schema::{
     value::Value,
 };
 
-const PAY_PER_RIDE: i8 = 0;
+pub(super) const PAY_PER_RIDE: i8 = 0;
+
+/// What a card has to pass before the rules are asked. The row of a rejected tap has the number of the one
+/// that it failed.
+#[derive(Clone, Copy)]
+pub(super) enum Check {
+    Known = 1,
+    Enabled = 2,
+    Balance = 3,
+    Validity = 4,
+}
 
 struct Entry {
     card_id: i32,
@@ -48,22 +58,22 @@ pub(super) fn validate_entry(
     let tap = Entry { card_id, at_us: tap::event_time_us(date_time_ms)?, at_ms: date_time_ms, station_id };
 
     let Some(row) = tx.cards().find(card_id) else {
-        return reject(tx, &tap, Answer::CardInvalid);
+        return reject(tx, &tap, Check::Known, Answer::CardInvalid);
     };
     let read = tx.read();
     let card = read.cards().peek(row);
     let (card_type, balance, expires_us) = (card.card_type(), card.balance(), card.expires());
     let rides = card.accepted_entries();
     if card.enabled() == 0 {
-        return reject(tx, &tap, Answer::CardDisabled);
+        return reject(tx, &tap, Check::Enabled, Answer::CardDisabled);
     }
     if card_type == PAY_PER_RIDE {
         if balance < fare {
             alert_insufficient_balance(tx, &tap, row)?;
-            return reject(tx, &tap, Answer::InsufficientBalance(balance));
+            return reject(tx, &tap, Check::Balance, Answer::InsufficientBalance(balance));
         }
     } else if expires_us.is_none_or(|expires_us| expires_us <= tap.at_us) {
-        return reject(tx, &tap, Answer::CardExpired);
+        return reject(tx, &tap, Check::Validity, Answer::CardExpired);
     }
     if let Some(rule) = fraud(tx, &tap, amount) {
         return report_fraud(tx, &tap, rule, amount);
@@ -121,7 +131,7 @@ pub(super) fn prefetch_hint(store: &Store, tables: &[TableId], parameters: &[u8]
     tables.card_export_stats().prefetch(card_id, tables.stations().at(station).name())
 }
 
-/// `ride`: the number of an accepted entry, else 0.
+/// `ride`: the number of an accepted entry, or of the [`Check`] that a rejected one failed; else 0.
 fn record(tx: &mut Tx<'_>, tap: &Entry, amount: i32, accept: i8, ride: i32) -> Result<(), Abort> {
     Ok(tx.card_events().insert(CardEvents {
         card_id: tap.card_id,
@@ -134,8 +144,8 @@ fn record(tx: &mut Tx<'_>, tap: &Entry, amount: i32, accept: i8, ride: i32) -> R
     })?)
 }
 
-fn reject(tx: &mut Tx<'_>, tap: &Entry, answer: Answer) -> Result<Answer, Abort> {
-    record(tx, tap, 0, REJECTED, 0)?;
+fn reject(tx: &mut Tx<'_>, tap: &Entry, failed: Check, answer: Answer) -> Result<Answer, Abort> {
+    record(tx, tap, 0, REJECTED, failed as i32)?;
     tx.decided(Outcome::Reject);
     Ok(answer)
 }

@@ -134,6 +134,9 @@ fn write_columns(out: &mut String, columns: &[ColumnDef]) -> fmt::Result {
         if !column.nullable {
             out.write_str(" NOT NULL")?;
         }
+        if column.personal {
+            out.write_str(" PERSONAL")?;
+        }
         if column.hidden {
             out.write_str(" HIDDEN")?;
         }

@@ -39,6 +39,8 @@ pub(super) struct Column {
     pub(super) default: Option<Default>,
     /// `HIDDEN`: ours, not VoltDB's.
     pub(super) hidden: bool,
+    /// `PERSONAL`: ours, too.
+    pub(super) personal: bool,
     /// `ADDED n`: ours too. 0: it came with its table.
     pub(super) added: u16,
 }
@@ -298,6 +300,10 @@ pub(super) enum TableChange {
     SetDefault {
         column: Name,
         default: Option<Default>,
+    },
+    SetPersonal {
+        column: Name,
+        personal: bool,
     },
     SetNullable {
         column: Name,

@@ -13,7 +13,7 @@ use super::{
 use parking_lot::Mutex;
 
 #[derive(Default)]
-struct Memory(Mutex<BTreeMap<String, Bytes>>);
+pub(crate) struct Memory(Mutex<BTreeMap<String, Bytes>>);
 
 impl Target for Memory {
     fn put(&self, name: &str, content: &[u8]) -> Result<()> {

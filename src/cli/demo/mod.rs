@@ -27,7 +27,7 @@ use crate::{
     server::Node,
     tools::simulate::{
         cards::CARDS,
-        drive::{self, Drive, Rate},
+        drive::{self, Drive, Rate, riders::COPIED_CARD},
     },
 };
 use anyhow::{Context, Result};
@@ -162,6 +162,12 @@ impl Demo {
         created?;
         let kafka = node.kafka_address.to_string();
         let reader = TopicReader::start(&kafka, "FRAUD", "tollgate-demo", |_| ())?;
+        let mut console = format!("the console is at http://{}/", node.http_address);
+        if self.cards >= COPIED_CARD {
+            drive::riders::copied_card(&drive, &view.tallies().rides)?;
+            console += &format!(": ask it why card {COPIED_CARD} was refused");
+        }
+        eprintln!("{console}");
         let simulators = Simulators::start(&drive, &kafka, self.rate, self.cards, view.tallies())?;
         let mut next = began;
         loop {

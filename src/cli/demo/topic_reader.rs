@@ -1,5 +1,6 @@
 //! A consumer group that reads a topic over the Kafka port while a demo runs. Never knows: the tables.
 
+use crate::tools::client::Credentials;
 use crate::{
     os::{clock, stop::Stop},
     tools::simulate::drive::kafka,
@@ -7,7 +8,7 @@ use crate::{
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use rdkafka::{
-    ClientConfig, ClientContext, Message as _, Offset,
+    ClientContext, Message as _, Offset,
     config::{FromClientConfigAndContext, RDKafkaLogLevel},
     consumer::{BaseConsumer, CommitMode, Consumer as _, ConsumerContext},
     error::KafkaError,
@@ -61,8 +62,8 @@ impl TopicReader {
         each: impl Fn(&[u8]) + Send + 'static,
     ) -> Result<TopicReader> {
         let failed = || format!("{topic} cannot be read");
-        let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", kafka).set("client.id", "tollgate-demo").set("group.id", group);
+        let mut config = Credentials::of_environment()?.kafka(kafka);
+        config.set("client.id", "tollgate-demo").set("group.id", group);
         // The group's positions are kept: another run goes on behind them.
         config.set("auto.offset.reset", "earliest").set("session.timeout.ms", "10000");
         config.set("enable.auto.commit", "true").set("auto.commit.interval.ms", "1000");

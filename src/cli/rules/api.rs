@@ -1,4 +1,4 @@
-//! How the commands about rules ask a server, and what all of them take.
+//! How the commands about rules and users ask a server, and what all of them take.
 
 use crate::{
     cli::{
@@ -29,7 +29,7 @@ pub(in crate::cli) struct Api {
 /// Who does something, and why.
 #[derive(Args)]
 pub(super) struct Signature {
-    /// Your name, for the record [default: $USER]
+    /// Your name, for the record of a node without users [default: $USER]
     #[arg(long)]
     author: Option<String>,
     /// Why, for the record
@@ -79,14 +79,15 @@ pub(in crate::cli) fn path(parts: &[&str]) -> String {
 
 impl Api {
     pub(in crate::cli) fn get(&self, path: &str) -> Result<Json> {
-        unless_refused(
-            serde_json::from_slice(&http::get(&self.http.http, path)?.body)
-                .context("the answer is no JSON")?,
-        )
+        json_of(&http::get(&self.http.http, path)?)
+    }
+
+    pub(in crate::cli) fn delete(&self, path: &str) -> Result<Json> {
+        json_of(&http::delete(&self.http.http, path)?)
     }
 
     /// Shows the progress that the server tells before its answer.
-    pub(super) fn post(&self, path: &str, body: &Json) -> Result<Json> {
+    pub(in crate::cli) fn post(&self, path: &str, body: &Json) -> Result<Json> {
         let bar = progress_bar();
         for line in BufReader::new(http::post(&self.http.http, path, &serde_json::to_vec(body)?)?).lines() {
             let Ok(line) = serde_json::from_str::<Json>(&line?) else { continue };
@@ -110,9 +111,13 @@ impl Api {
 }
 
 /// It is shown on a terminal only, and goes when it is dropped.
-pub(super) fn progress_bar() -> ProgressBar {
+pub(in crate::cli) fn progress_bar() -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:40} {percent:>3} %  {msg}");
     ProgressBar::no_length().with_style(style.expect("the template is a constant that indicatif takes"))
+}
+
+fn json_of(answer: &http::HttpAnswer) -> Result<Json> {
+    unless_refused(serde_json::from_slice(&answer.body).context("the answer is no JSON")?)
 }
 
 fn unless_refused(answer: Json) -> Result<Json> {
@@ -123,7 +128,7 @@ fn unless_refused(answer: Json) -> Result<Json> {
 }
 
 /// A part of an answer for a terminal.
-pub(super) fn cell(json: &Json) -> String {
+pub(in crate::cli) fn cell(json: &Json) -> String {
     match json {
         Json::String(text) => shown(text).into_owned(),
         Json::Array(all) => all.iter().map(cell).collect::<Vec<_>>().join(", "),
@@ -132,13 +137,13 @@ pub(super) fn cell(json: &Json) -> String {
     }
 }
 
-pub(super) fn items(json: &Json) -> &[Json] {
+pub(in crate::cli) fn items(json: &Json) -> &[Json] {
     json.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Objects as rows. `columns`: members, or paths to them with `/`; `>` before one aligns it to the right.
 /// Columns in which nothing stands are left out.
-pub(super) fn table(rows: &[Json], columns: &[&str]) -> String {
+pub(in crate::cli) fn table(rows: &[Json], columns: &[&str]) -> String {
     let value = |row: &Json, column: &str| {
         cell(column.trim_start_matches('>').split('/').fold(row, |json, member| &json[member]))
     };

@@ -1,12 +1,13 @@
 //! One call at a time.
 
 use super::{
-    Answer, ClientError, ServerAddress,
+    Answer, ClientError, Credentials, ServerAddress,
+    channel::Channel,
     error::Malformed,
     socket::{self, FrameBuffer},
 };
 use crate::wire::volt::invocation::{HANDLE_PUSH_PROCEDURES, HANDLE_PUSH_TOPOLOGY, Invocation};
-use std::{io::Write, net::TcpStream};
+use std::io::Write;
 use tollgate_schema::{
     codec::{ParamWriter, frame::FRAME_BYTES_MAX, response::Response},
     value::Value,
@@ -14,7 +15,7 @@ use tollgate_schema::{
 
 /// A connection that is logged in.
 pub struct Connection {
-    stream: TcpStream,
+    stream: Channel,
     server: ServerAddress,
     frames: FrameBuffer,
     request: Vec<u8>,
@@ -23,9 +24,13 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects and logs in. The port is 21212 unless the address has one.
+    /// Connects and logs in as the environment says. The port is 21212 unless the address has one.
     pub fn open(server: &ServerAddress) -> Result<Connection, ClientError> {
-        let (stream, server) = socket::log_in(server)?;
+        Connection::open_as(server, &Credentials::of_environment()?)
+    }
+
+    pub fn open_as(server: &ServerAddress, credentials: &Credentials) -> Result<Connection, ClientError> {
+        let (stream, server) = socket::log_in(server, credentials)?;
         let frames = FrameBuffer::new(FRAME_BYTES_MAX);
         Ok(Connection { stream, server, frames, request: Vec::new(), parameters: Vec::new(), next_handle: 1 })
     }

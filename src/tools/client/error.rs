@@ -16,7 +16,13 @@ pub enum ClientError {
     UnknownHost { server: ServerAddress, error: io::Error },
     #[error("{server} could not be reached: {error}")]
     Unreachable { server: ServerAddress, error: io::Error },
-    #[error("{server} refused the login: {failure}")]
+    #[error("{0}")]
+    Credentials(String),
+    #[error(
+        "TLS with {server} failed: {error}; it needs [tls], and a certificate for that name that an authority of TOLLGATE_CA_FILE has signed, not the authority's own (docs/SECURITY.md)"
+    )]
+    Tls { server: ServerAddress, error: io::Error },
+    #[error("{server} refused the login: {failure}{}", advice(*.failure))]
     Login { server: ServerAddress, failure: LoginFailure },
     #[error("{server} does not speak {protocol} ({reason}); is it the right port?")]
     NotAServer { server: ServerAddress, protocol: &'static str, reason: String },
@@ -28,6 +34,16 @@ pub enum ClientError {
     Malformed { server: ServerAddress, reason: Malformed },
     #[error("the call of {procedure} is {bytes} bytes long, and a call has at most 50 MiB")]
     TooLong { procedure: String, bytes: usize },
+}
+
+fn advice(failure: LoginFailure) -> &'static str {
+    match failure {
+        LoginFailure::Authentication => {
+            "; set TOLLGATE_USER and TOLLGATE_PASSWORD. Too many wrong passwords lock a user out for a while"
+        }
+        LoginFailure::TlsRequired => "; name the authority of its certificate in TOLLGATE_CA_FILE",
+        _ => "",
+    }
 }
 
 /// What about a server's bytes cannot be read.

@@ -2,7 +2,7 @@
 //! Enough for our own server.
 
 use super::{
-    ClientError, ServerAddress,
+    ClientError, Credentials, ServerAddress,
     address::HTTP_PORT,
     socket::{self, Port},
 };
@@ -38,20 +38,58 @@ pub enum HttpError {
 
 /// Asks for a path, which begins with `/`. The port is 8080 unless the address has one.
 pub fn get(server: &ServerAddress, path: &str) -> Result<HttpAnswer, ClientError> {
+    request(server, &Credentials::of_environment()?, "GET", path, b"")
+        .and_then(|answer| admitted(server, answer))
+}
+
+pub fn delete(server: &ServerAddress, path: &str) -> Result<HttpAnswer, ClientError> {
+    request(server, &Credentials::of_environment()?, "DELETE", path, b"{}")
+        .and_then(|answer| admitted(server, answer))
+}
+
+/// Whatever a tool has asked for, it can do nothing with an answer that keeps it out.
+fn admitted(server: &ServerAddress, answer: HttpAnswer) -> Result<HttpAnswer, ClientError> {
+    let body = (answer.status >= 400).then(|| serde_json::from_slice::<serde_json::Value>(&answer.body).ok());
+    let error = &body.flatten().unwrap_or_default()["error"];
+    match error["message"].as_str() {
+        Some(reason) if matches!(answer.status, 401 | 403 | 429) || error["code"] == "tls_required" => {
+            Err(ClientError::Refused {
+                server: server.with_default_port(HTTP_PORT),
+                reason: reason.to_string(),
+            })
+        }
+        _ => Ok(answer),
+    }
+}
+
+/// One request with a body of JSON, or none, and its answer, whatever its status.
+pub fn request(
+    server: &ServerAddress,
+    credentials: &Credentials,
+    method: &str,
+    path: &str,
+    json: &[u8],
+) -> Result<HttpAnswer, ClientError> {
     assert!(path.starts_with('/') && !path.contains(['\r', '\n', ' ']), "a path, escaped: {path:?}");
-    let mut stream = socket::connect(server, Port::Http)?;
+    let mut stream = socket::connect(server, Port::Http, credentials, READ_MAX)?;
     let server = server.with_default_port(HTTP_PORT);
     let lost = |error| ClientError::Lost { server: server.clone(), error };
-    stream.set_read_timeout(Some(READ_MAX)).map_err(lost)?;
-    let request = format!(
-        "GET {path} HTTP/1.1\r\nHost: {server}\r\nAccept: application/json\r\nConnection: close\r\n\r\n"
-    );
-    stream.write_all(request.as_bytes()).map_err(lost)?;
+    let head =
+        format!("{method} {path} HTTP/1.1\r\nConnection: close\r\n{}", headers(&server, credentials, json));
+    stream.write_all(&[head.as_bytes(), json].concat()).map_err(lost)?;
     let mut bytes = Vec::new();
     stream.take(RESPONSE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(lost)?;
     let answer =
         if bytes.len() as u64 > RESPONSE_BYTES_MAX { Err(HttpError::TooLong) } else { parse(&bytes) };
     answer.map_err(|error| ClientError::NotAServer { server, protocol: "HTTP", reason: error.to_string() })
+}
+
+/// What follows a request's first line, with the empty line at its end.
+pub(super) fn headers(server: &ServerAddress, credentials: &Credentials, json: &[u8]) -> String {
+    let (authorization, length) = (credentials.authorization(), json.len());
+    format!(
+        "Host: {server}\r\n{authorization}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n"
+    )
 }
 
 /// A server's answer has no longer head, and a refusal no longer body.
@@ -60,15 +98,12 @@ pub(super) const HEAD_BYTES_MAX: u64 = 64 << 10;
 /// Sends JSON to a path and returns the body of the answer as it comes. The reader ends where the connection
 /// does, so what is in the body has to say whether that was its end.
 pub fn post(server: &ServerAddress, path: &str, json: &[u8]) -> Result<impl Read + use<>, ClientError> {
-    let mut stream = socket::connect(server, Port::Http)?;
+    let credentials = Credentials::of_environment()?;
+    let mut stream = socket::connect(server, Port::Http, &credentials, READ_MAX)?;
     let server = server.with_default_port(HTTP_PORT);
     let lost = |error| ClientError::Lost { server: server.clone(), error };
-    stream.set_read_timeout(Some(READ_MAX)).map_err(lost)?;
     // In version 1.0 a body is never in chunks.
-    let head = format!(
-        "POST {path} HTTP/1.0\r\nHost: {server}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
-        json.len()
-    );
+    let head = format!("POST {path} HTTP/1.0\r\n{}", headers(&server, &credentials, json));
     stream.write_all(&[head.as_bytes(), json].concat()).map_err(lost)?;
     let mut answer = BufReader::new(stream);
     let mut head = Vec::new();

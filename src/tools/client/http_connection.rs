@@ -1,14 +1,14 @@
 //! Requests over HTTP one after another, on a connection that stays open.
 
 use super::{
-    ClientError, ServerAddress,
+    ClientError, Credentials, ServerAddress,
     address::HTTP_PORT,
+    channel::Channel,
     http::{self, HEAD_BYTES_MAX, HttpAnswer, HttpError, RESPONSE_BYTES_MAX},
     socket::{self, Port},
 };
 use std::{
     io::{self, Read, Write},
-    net::TcpStream,
     time::Duration,
 };
 
@@ -19,7 +19,8 @@ const READ_BYTES: usize = 4096;
 
 /// A connection to a server's HTTP port.
 pub struct HttpConnection {
-    stream: TcpStream,
+    stream: Channel,
+    credentials: Credentials,
     server: ServerAddress,
     request: Vec<u8>,
     received: Vec<u8>,
@@ -28,22 +29,18 @@ pub struct HttpConnection {
 impl HttpConnection {
     /// The port is 8080 unless the address has one.
     pub fn open(server: &ServerAddress) -> Result<HttpConnection, ClientError> {
-        let stream = socket::connect(server, Port::Http)?;
+        let credentials = Credentials::of_environment()?;
+        let stream = socket::connect(server, Port::Http, &credentials, READ_MAX)?;
         let server = server.with_default_port(HTTP_PORT);
-        let prepared = stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(READ_MAX)));
-        prepared.map_err(|error| ClientError::Lost { server: server.clone(), error })?;
-        Ok(HttpConnection { stream, server, request: Vec::new(), received: Vec::new() })
+        Ok(HttpConnection { stream, credentials, server, request: Vec::new(), received: Vec::new() })
     }
 
     /// Sends JSON to a path and waits for the answer, whatever its status. After an error the connection is
     /// of no more use.
     pub fn post(&mut self, path: &str, json: &[u8]) -> Result<HttpAnswer, ClientError> {
         self.request.clear();
-        let head = format!(
-            "POST {path} HTTP/1.1\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
-            self.server,
-            json.len()
-        );
+        let head =
+            format!("POST {path} HTTP/1.1\r\n{}", http::headers(&self.server, &self.credentials, json));
         self.request.extend_from_slice(head.as_bytes());
         self.request.extend_from_slice(json);
         let answer = self.stream.write_all(&self.request).and_then(|()| self.answer());
@@ -96,6 +93,7 @@ impl HttpConnection {
 mod tests {
     use super::*;
     use crate::tools::client::testing;
+    use std::net::TcpStream;
 
     #[test]
     fn one_connection_takes_one_request_after_another() {

@@ -3,6 +3,7 @@
 //!
 //! In reading order:
 //! - [`address`]: where a server is; [`error`]: what can go wrong, in words that say what to do.
+//! - `credentials`: who a tool is; `channel`: its connection, with TLS or without.
 //! - [`connection`]: one call at a time; [`answer`]: what a call brought back.
 //! - [`pipeline`]: many calls under way on one connection; [`slots`]: which call a reply belongs to.
 //! - [`pacer`]: when calls are due at a rate; [`latency`]: how long they took.
@@ -11,7 +12,9 @@
 
 pub mod address;
 pub mod answer;
+mod channel;
 pub mod connection;
+mod credentials;
 pub mod declared;
 pub mod error;
 pub mod http;
@@ -27,5 +30,6 @@ pub(crate) mod testing;
 pub use address::ServerAddress;
 pub use answer::{Answer, ResultTable};
 pub use connection::Connection;
+pub use credentials::Credentials;
 pub use error::ClientError;
 pub use pipeline::{Pipeline, Reply};

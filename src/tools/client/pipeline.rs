@@ -3,7 +3,8 @@
 //! then the caller waits.
 
 use super::{
-    ClientError, ServerAddress,
+    ClientError, Credentials, ServerAddress,
+    channel::Channel,
     connection::write_call,
     error::Malformed,
     slots::Slots,
@@ -16,7 +17,7 @@ use crate::{
 use parking_lot::{Condvar, Mutex};
 use std::{
     io::{self, Write},
-    net::{Shutdown, TcpStream},
+    net::Shutdown,
     sync::Arc,
     thread::JoinHandle,
     time::{Duration, Instant},
@@ -61,7 +62,7 @@ struct Shared<T> {
 /// A connection with many calls under way, each with a note of the caller's. Dropping it without
 /// [`Pipeline::finish`] closes the connection at once.
 pub struct Pipeline<T> {
-    stream: TcpStream,
+    stream: Channel,
     server: ServerAddress,
     shared: Arc<Shared<T>>,
     reader: Option<JoinHandle<()>>,
@@ -77,11 +78,11 @@ impl<T: Send + 'static> Pipeline<T> {
         window: u32,
         on_reply: impl FnMut(T, Reply<'_>) + Send + 'static,
     ) -> Result<Pipeline<T>, ClientError> {
-        let (stream, server) = socket::log_in(server)?;
+        let (reading, server) = socket::log_in(server, &Credentials::of_environment()?)?;
         let lost = |error| ClientError::Lost { server: server.clone(), error };
         let state = Mutex::new(State { calls: Slots::new(window), ended: None, lost_calls: false });
         let shared = Arc::new(Shared { state, room: Condvar::new() });
-        let reading = stream.try_clone().map_err(lost)?;
+        let stream = reading.writer().map_err(lost)?;
         let thread = std::thread::Builder::new().name("replies".to_string());
         let for_reader = shared.clone();
         let reader = thread.spawn(move || read_replies(reading, &for_reader, on_reply)).map_err(lost)?;
@@ -144,7 +145,7 @@ impl<T: Send + 'static> Pipeline<T> {
         self.out.clear();
         sent.map_err(|error| {
             // Ends the reader too: it tells every call under way that it is lost.
-            let _ = self.stream.shutdown(Shutdown::Both);
+            let _ = self.stream.socket().shutdown(Shutdown::Both);
             ClientError::Lost { server: self.server.clone(), error }
         })
     }
@@ -187,7 +188,7 @@ impl<T: Send + 'static> Pipeline<T> {
 impl<T> Pipeline<T> {
     fn close(&mut self) {
         // The peer may have closed it already.
-        let _ = self.stream.shutdown(Shutdown::Both);
+        let _ = self.stream.socket().shutdown(Shutdown::Both);
         if let Some(reader) = self.reader.take()
             && let Err(panic) = reader.join()
         {
@@ -204,7 +205,7 @@ impl<T> Drop for Pipeline<T> {
     }
 }
 
-fn read_replies<T>(mut stream: TcpStream, shared: &Shared<T>, mut on_reply: impl FnMut(T, Reply<'_>)) {
+fn read_replies<T>(mut stream: Channel, shared: &Shared<T>, mut on_reply: impl FnMut(T, Reply<'_>)) {
     let mut frames = FrameBuffer::new(FRAME_BYTES_MAX);
     let ended = loop {
         let mut received = None;

@@ -1,8 +1,9 @@
 //! Connecting and logging in; reading frames from a blocking socket.
 
 use super::{
-    ClientError, ServerAddress,
+    ClientError, Credentials, ServerAddress,
     address::{HTTP_PORT, VOLT_PORT},
+    channel::Channel,
     error::Malformed,
 };
 use crate::wire::volt::login::{LoginReply, LoginRequest};
@@ -44,8 +45,22 @@ impl Port {
     }
 }
 
+/// A connection whose reads wait no longer than `read_max`, with TLS if the credentials say so.
+pub(super) fn connect(
+    server: &ServerAddress,
+    port: Port,
+    credentials: &Credentials,
+    read_max: Duration,
+) -> Result<Channel, ClientError> {
+    let (tls, socket) = (credentials.tls()?, dial(server, port)?);
+    let server = server.with_default_port(port.default_number());
+    let tuned = socket.set_nodelay(true).and_then(|()| socket.set_read_timeout(Some(read_max)));
+    tuned.map_err(|error| ClientError::Lost { server: server.clone(), error })?;
+    Channel::new(socket, tls, server.host()).map_err(|error| ClientError::Tls { server, error })
+}
+
 /// A connection over TCP to the first address of the host that answers.
-pub(super) fn connect(server: &ServerAddress, port: Port) -> Result<TcpStream, ClientError> {
+fn dial(server: &ServerAddress, port: Port) -> Result<TcpStream, ClientError> {
     let default_port = port.default_number();
     let addresses = (server.host(), server.port_or(default_port))
         .to_socket_addrs()
@@ -65,10 +80,13 @@ pub(super) fn connect(server: &ServerAddress, port: Port) -> Result<TcpStream, C
 }
 
 /// A connection to the Volt port, logged in.
-pub(super) fn log_in(server: &ServerAddress) -> Result<(TcpStream, ServerAddress), ClientError> {
-    let mut stream = connect(server, Port::Volt)?;
+pub(super) fn log_in(
+    server: &ServerAddress,
+    credentials: &Credentials,
+) -> Result<(Channel, ServerAddress), ClientError> {
+    let mut stream = connect(server, Port::Volt, credentials, LOGIN_MAX)?;
     let server = server.with_default_port(VOLT_PORT);
-    match exchange_login(&mut stream, &server) {
+    match exchange_login(&mut stream, &server, credentials) {
         Ok(()) => Ok((stream, server)),
         Err(LoginError::Io(error)) if is_timeout(&error) => {
             Err(not_a_server(&server, "no answer to the login".to_string()))
@@ -93,11 +111,13 @@ impl From<io::Error> for LoginError {
     }
 }
 
-fn exchange_login(stream: &mut TcpStream, server: &ServerAddress) -> Result<(), LoginError> {
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(LOGIN_MAX))?;
+fn exchange_login(
+    stream: &mut Channel,
+    server: &ServerAddress,
+    credentials: &Credentials,
+) -> Result<(), LoginError> {
     let mut request = Vec::new();
-    LoginRequest::write(&mut request, "", "");
+    LoginRequest::write(&mut request, &credentials.user, &credentials.password);
     stream.write_all(&request)?;
     let mut frames = FrameBuffer::new(LOGIN_REPLY_BYTES_MAX);
     let not_a_server = |reason: String| LoginError::Client(not_a_server(server, reason));
@@ -107,7 +127,7 @@ fn exchange_login(stream: &mut TcpStream, server: &ServerAddress) -> Result<(), 
     };
     LoginReply::read(body)
         .map_err(|failure| LoginError::Client(ClientError::Login { server: server.clone(), failure }))?;
-    stream.set_read_timeout(None)?;
+    stream.socket().set_read_timeout(None)?;
     Ok(())
 }
 

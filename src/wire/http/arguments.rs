@@ -1,6 +1,7 @@
 //! What people say in requests about rules: JSON bodies, and the names, times and lengths of time in them.
 
 use super::{body, call::to_json, error::ApiError, procedures::json_response};
+use crate::security::Caller;
 use axum::{
     extract::{FromRequest, FromRequestParts, Query, Request},
     http::{StatusCode, request::Parts},
@@ -26,6 +27,23 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for JsonBody<T> {
     }
 }
 
+/// A body with a password in it. The parser's own words would repeat a value.
+pub(super) struct SecretBody<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequest<S> for SecretBody<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<SecretBody<T>, ApiError> {
+        let read = JsonBody::from_request(request, state).await;
+        read.map(|JsonBody(read)| SecretBody(read)).map_err(|mut error| {
+            if let Some((member, _)) = error.message.split_once("invalid type:") {
+                error.message = format!("{member}it is of another type; texts stand in quotes");
+            }
+            error
+        })
+    }
+}
+
 /// What stands behind the `?`.
 pub(super) struct Options<T>(pub(super) T);
 
@@ -43,7 +61,7 @@ pub(super) fn ok(answer: &serde_json::Value) -> Result<Response, ApiError> {
     json_response(StatusCode::OK, to_json(answer)?)
 }
 
-/// Who does something, by his own word.
+/// Who does something, by his own word. Only a node without users takes it.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
 pub(super) struct Person(pub(super) String);
@@ -58,6 +76,11 @@ impl TryFrom<String> for Person {
             .then(|| Person(name.to_string()))
             .ok_or("a name has from 1 to 128 bytes")
     }
+}
+
+/// The user who has logged in, or else whom the request names.
+pub(super) fn author_of(caller: &Caller, claim: Option<Person>) -> Option<String> {
+    caller.author(claim.map(|person| person.0))
 }
 
 /// `7d`, in microseconds.

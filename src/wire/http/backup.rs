@@ -1,16 +1,18 @@
 //! `POST /api/v1/admin/backup`: sends the node's files, all of one consistent state, to `tollgate backup`.
+//! `GET` says how the continuous backup is.
 //!
 //! The files are read on a thread of their own. It waits when this one is busy or the peer is slow: a few
 //! parts of a file are all that is in memory.
 
 use super::{admin::OneAtATime, body, error::ApiError};
 use crate::{
-    backup::{protocol::Request, source::Source},
+    backup::{continuous::BackupStatus, protocol::Request, source::Source},
     limits,
     os::threads::lower_priority,
     status::node::Shared,
 };
 use axum::{
+    Json,
     body::{Body, HttpBody},
     extract::State,
     http::header,
@@ -26,6 +28,12 @@ use std::{
 };
 use tokio::sync::mpsc;
 use tollgate_cluster::disk::RealDisk;
+
+/// `status` is null on a node that does not lead, or has no place configured.
+pub(super) async fn show(State((shared, _)): State<(Arc<Shared>, OneAtATime)>) -> Json<serde_json::Value> {
+    let to = shared.config.backup.to.as_ref().map(ToString::to_string);
+    Json(serde_json::json!({ "to": to, "status": BackupStatus::gather(&shared) }))
+}
 
 pub(super) async fn send(
     State((shared, one)): State<(Arc<Shared>, OneAtATime)>,

@@ -1,13 +1,13 @@
 //! What people do about one customer or one event: ledgers and appeals, suppressions, labels, reviews, links.
 
 use super::{
-    arguments::{JsonBody, Length, Moment, Options, Person, ok},
+    arguments::{JsonBody, Length, Moment, Options, Person, author_of, ok},
     error::ApiError,
 };
-use crate::{calls::own, status::node::Shared};
+use crate::{calls::own, security::Caller, status::node::Shared};
 use axum::{
     Router,
-    extract::{Path, State},
+    extract::{Extension, Path, State},
     response::Response,
     routing::{get, post},
 };
@@ -16,11 +16,13 @@ use serde_json::{Value as Json, json};
 use std::{num::NonZeroU32, sync::Arc};
 use tollgate_procedures::{
     own_call::OwnCall,
+    rights::Permission,
     rules::{
         PolicyName,
         labels::{EventLabel, Label},
         ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
         links::LinksFind,
+        masking,
         reviews::{ReviewState, ReviewWork, ReviewsList},
         suppression::Suppress,
     },
@@ -30,10 +32,12 @@ use tollgate_procedures::{
 const LABELS_AT_ONCE: usize = 200;
 
 type Node = State<Arc<Shared>>;
+type Sender = Extension<Caller>;
 
 pub(super) fn routes() -> Router<Arc<Shared>> {
-    let ruling = |state| post(move |node, holding, body| dispute(node, holding, body, state));
+    let ruling = |state| post(move |node, caller, holding, body| dispute(node, caller, holding, body, state));
     Router::new()
+        .route("/api/v1/casework", get(overview))
         .route("/api/v1/packs/{pack}/ledgers/{ledger}", get(appeals))
         .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}", get(statement))
         .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/give", post(give))
@@ -46,11 +50,41 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
         .route("/api/v1/packs/{pack}/policies/{policy}/links", get(links))
 }
 
+async fn overview(State(shared): Node) -> Result<Response, ApiError> {
+    let casework = shared.router.registry().policies().casework();
+    ok(&casework)
+}
+
 async fn answer(State(shared): Node, call: impl OwnCall<Answer = Json>) -> Result<Response, ApiError> {
     ok(&own::call(&shared.router, None, call).await?)
 }
 
-async fn appeals(node: Node, Path((pack, ledger)): Path<(String, String)>) -> Result<Response, ApiError> {
+async fn answer_about_reviews(
+    State(shared): Node,
+    caller: &Caller,
+    call: impl OwnCall<Answer = Json>,
+) -> Result<Response, ApiError> {
+    let reviews = own::call(&shared.router, None, call).await?;
+    ok(&caller.view_of(&shared.router.registry(), reviews, "reviews"))
+}
+
+/// An answer that is a list of keys is of no use with stars in their place.
+fn check_keys(shared: &Shared, caller: &Caller, pack: &str) -> Result<(), ApiError> {
+    let registry = shared.router.registry();
+    let mut policies = registry.policies().iter().filter(|policy| policy.pack.eq_ignore_ascii_case(pack));
+    if policies.any(|policy| masking::has_personal_keys(policy, registry.catalog())) {
+        caller.require(Permission::Personal, format_args!("list the keys of {pack}, which are personal"))?;
+        caller.note_personal_read(format_args!("keys of {pack}"));
+    }
+    Ok(())
+}
+
+async fn appeals(
+    node: Node,
+    Extension(caller): Sender,
+    Path((pack, ledger)): Path<(String, String)>,
+) -> Result<Response, ApiError> {
+    check_keys(&node, &caller, &pack)?;
     answer(node, LedgerAppeals { pack, ledger }).await
 }
 
@@ -69,11 +103,12 @@ struct Entry {
 
 async fn give(
     node: Node,
+    Extension(caller): Sender,
     Path(holding): Path<Holding>,
     JsonBody(entry): JsonBody<Entry>,
 ) -> Result<Response, ApiError> {
     let (points, lasts_us) = (entry.points.map_or(1, u32::from), entry.lasts.map(|lasts| lasts.0));
-    let (reason, author) = (entry.reason, entry.author.map(|author| author.0));
+    let (reason, author) = (entry.reason, author_of(&caller, entry.author));
     answer(node, LedgerGive { holding, points, lasts_us, reason, author }).await
 }
 
@@ -87,12 +122,13 @@ struct Dispute {
 
 async fn dispute(
     node: Node,
+    Extension(caller): Sender,
     Path(holding): Path<Holding>,
     JsonBody(dispute): JsonBody<Dispute>,
     state: EntryState,
 ) -> Result<Response, ApiError> {
     let Dispute { entry, reason, author } = dispute;
-    answer(node, LedgerDispute { holding, entry, state, reason, author: author.map(|author| author.0) }).await
+    answer(node, LedgerDispute { holding, entry, state, reason, author: author_of(&caller, author) }).await
 }
 
 #[derive(Deserialize)]
@@ -108,13 +144,14 @@ struct Suppression {
 
 async fn suppress(
     node: Node,
+    Extension(caller): Sender,
     Path(policy): Path<PolicyName>,
     JsonBody(wanted): JsonBody<Suppression>,
 ) -> Result<Response, ApiError> {
     let Suppression { holder, mut rules, lasts: Length(lasts_us), reason, author } = wanted;
     rules.sort_unstable();
     rules.dedup();
-    answer(node, Suppress { policy, holder, rules, lasts_us, reason, author: author.map(|author| author.0) })
+    answer(node, Suppress { policy, holder, rules, lasts_us, reason, author: author_of(&caller, author) })
         .await
 }
 
@@ -151,11 +188,12 @@ struct Page {
 
 async fn reviews(
     node: Node,
+    Extension(caller): Sender,
     Path(policy): Path<PolicyName>,
     Options(page): Options<Page>,
 ) -> Result<Response, ApiError> {
     let (state, after_us) = (page.state.unwrap_or(ReviewState::Open), page.after.map_or(0, |after| after.0));
-    answer(node, ReviewsList { policy, state, after_us }).await
+    answer_about_reviews(node, &caller, ReviewsList { policy, state, after_us }).await
 }
 
 #[derive(Deserialize)]
@@ -163,18 +201,21 @@ async fn reviews(
 struct Review {
     id: Option<String>,
     state: ReviewState,
-    reviewer: Person,
+    reviewer: Option<Person>,
     verdict: Option<String>,
     note: Option<String>,
 }
 
 async fn review(
     node: Node,
+    Extension(caller): Sender,
     Path(policy): Path<PolicyName>,
     JsonBody(review): JsonBody<Review>,
 ) -> Result<Response, ApiError> {
-    let Review { id, state, reviewer: Person(reviewer), verdict, note } = review;
-    answer(node, ReviewWork { policy, id, state, reviewer, verdict, note }).await
+    let Review { id, state, reviewer, verdict, note } = review;
+    let reviewer = author_of(&caller, reviewer)
+        .ok_or_else(|| ApiError::malformed("the body: missing field `reviewer`"))?;
+    answer_about_reviews(node, &caller, ReviewWork { policy, id, state, reviewer, verdict, note }).await
 }
 
 #[derive(Deserialize)]
@@ -188,9 +229,11 @@ struct Links {
 
 async fn links(
     node: Node,
+    Extension(caller): Sender,
     Path(policy): Path<PolicyName>,
     Options(wanted): Options<Links>,
 ) -> Result<Response, ApiError> {
+    check_keys(&node, &caller, &policy.pack)?;
     let Links { entity, key, via, depth } = wanted;
     answer(node, LinksFind { policy, entity, key, via, depth: depth.unwrap_or(2) }).await
 }

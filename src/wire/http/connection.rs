@@ -5,11 +5,15 @@ use super::{
     error::ApiError,
     handlers::Handlers,
     pages::{self, Pages},
-    relay::Relay,
+    relay::{self, Relay},
 };
 use crate::{
     limits,
-    ports::port::{Place, Port, Reason, UnderWay},
+    ports::{
+        client::{Client, Voucher},
+        port::{Farewells, Place, Port, Reason, UnderWay},
+    },
+    tls::Stream,
 };
 use axum::{
     body::Body,
@@ -29,7 +33,7 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     time::{Instant, Sleep},
 };
 
@@ -42,11 +46,11 @@ pub(super) struct Service {
 }
 
 impl Service {
-    async fn answer(&self, request: Request) -> Response {
+    async fn answer(&self, request: Request, voucher: &Voucher) -> Response {
         let next = |request| async {
             match &self.relay {
-                Some(relay) => Box::pin(relay.route(request, &self.handlers)).await.into_response(),
-                None => self.handlers.answer(request).await,
+                Some(relay) => Box::pin(relay.route(request, voucher, &self.handlers)).await.into_response(),
+                None => self.handlers.answer(request, voucher).await,
             }
         };
         pages::guard(&self.pages, request, next).await
@@ -55,16 +59,23 @@ impl Service {
 
 /// Accepts connections until the task is ended.
 pub(super) async fn accept(listener: TcpListener, service: Arc<Service>, port: Arc<Port>) {
-    port.accept(listener, farewell(), |stream, place| connection(stream, place, service.clone())).await;
+    let farewells = Farewells {
+        no_place: farewell("503 Service Unavailable\r\nRetry-After: 1", "busy", FULL),
+        no_tls: farewell(
+            "400 Bad Request",
+            "tls_required",
+            "this port speaks TLS only: ask by https, and give the tollgate command TOLLGATE_CA_FILE",
+        ),
+    };
+    port.accept(listener, farewells, move |client| connection(client, service.clone())).await;
 }
 
 const FULL: &str = "every connection that this node takes is in use; try again, or raise limits.connections";
 
-/// What one connection too many is told.
-fn farewell() -> Bytes {
-    let body = serde_json::json!({ "error": { "code": "busy", "message": FULL } }).to_string();
-    let head = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nRetry-After: 1\r\n\
-                Connection: close";
+/// What a connection is told that is not served. `status`: with headers behind it, if any.
+fn farewell(status: &str, code: &str, message: &str) -> Bytes {
+    let body = serde_json::json!({ "error": { "code": code, "message": message } }).to_string();
+    let head = format!("HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close");
     format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into()
 }
 
@@ -74,17 +85,18 @@ fn is_for_operators(path: &str) -> bool {
         || path.starts_with("/api/v1/admin/")
 }
 
-async fn connection(stream: TcpStream, place: Place, service: Arc<Service>) -> io::Result<()> {
-    stream.set_nodelay(true)?;
+async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
+    let Client { stream, place, voucher, is_relayed } = client;
     let place = Arc::new(place);
     let guarded = Guarded::new(stream, place.clone());
-    let service = &*service;
+    let (service, voucher) = (&*service, &voucher);
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let (under_way, is_operators) = (place.under_way(), place.is_operators());
         let is_answered = !is_operators || is_for_operators(request.uri().path());
         async move {
+            let relayed = is_relayed.then(|| relay::voucher_of(request.headers())).flatten();
             let mut answer = match is_answered {
-                true => service.answer(request.map(Body::new)).await,
+                true => service.answer(request.map(Body::new), relayed.as_ref().unwrap_or(voucher)).await,
                 false => ApiError::unavailable("busy", FULL).into_response(),
             };
             if is_operators {
@@ -110,7 +122,7 @@ async fn connection(stream: TcpStream, place: Place, service: Arc<Service>) -> i
 /// A socket whose peer must send a request's head without delay, and take something of what is written from
 /// time to time.
 struct Guarded {
-    stream: TcpStream,
+    stream: Stream,
     place: Arc<Place>,
     /// Until when the head that is being read has to be there.
     head_end: Option<Pin<Box<Sleep>>>,
@@ -127,7 +139,7 @@ fn sleep_ms(ms: u64) -> Pin<Box<Sleep>> {
 }
 
 impl Guarded {
-    fn new(stream: TcpStream, place: Arc<Place>) -> Guarded {
+    fn new(stream: Stream, place: Arc<Place>) -> Guarded {
         Guarded { stream, place, head_end: None, has_begun: false, after_us: 0, stalled: None }
     }
 
@@ -194,7 +206,9 @@ impl AsyncWrite for Guarded {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        // Only TLS holds bytes back. Without it a flush always succeeds, and says nothing of the peer.
+        let outcome = Pin::new(&mut self.stream).poll_flush(cx);
+        if matches!(self.stream, Stream::Plain(_)) { outcome } else { self.watch(cx, outcome) }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

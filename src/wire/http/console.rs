@@ -21,7 +21,10 @@ const HOME: &str = "/console/";
 const PAGE: &str = "index.html";
 
 /// Addresses of pages begin with one of these; another one is a mistake, and is told so.
-const PAGES: [&str; 3] = ["", "find", "why"];
+const PAGES: &[&str] = &[
+    "", "about", "account", "admin", "cluster", "find", "lists", "login", "review", "rules", "sql", "start",
+    "streams", "why",
+];
 
 /// What a page may do: run and load what this port serves, and nothing else. No other page may frame it.
 const POLICY: &str = include_str!("../../../console/content-security-policy").trim_ascii();
@@ -34,9 +37,14 @@ macro_rules! files {
 
 /// Names and texts, in the order of their names.
 const FILES: &[(&str, &str)] = files![
-    "chart.js" "decision_list.js" "dom.js" "feed.js" "find.js" "format.js" "history.js" "http.js" "icon.svg"
-    "index.html" "links.js" "live.js" "main.js" "outcomes.js" "parts.js" "readings.js" "rule_hits.js" "style.css"
-    "time_line.js" "why.js" "windows.js"
+    "about.js" "account.js" "admin.js" "admin_audit.js" "casework.js" "chart.js" "cluster.js"
+    "decision_list.js" "dom.js" "feed.js" "find.js" "format.js" "history.js" "http.js" "icon.svg" "index.html"
+    "ledgers.js" "links.js" "lists.js" "live.js" "login.js" "main.js" "node.css" "outcomes.js" "pages.js"
+    "parts.js" "permissions.js" "readings.js" "review.js" "review_case.js" "review_results.js"
+    "review_verdict.js" "rule_hits.js" "rules.css" "rules.js" "rules_change.js" "rules_draft.js"
+    "rules_editor.js" "rules_figures.js" "rules_history.js" "rules_pack.js" "rules_trial.js" "session.js"
+    "sql.js" "sql_calls.js" "start.js" "start_programs.js" "start_trials.js" "streams.js" "style.css"
+    "time_line.js" "troubles.js" "upload.js" "why.js" "windows.js" "work_dialog.js" "work_page.js"
 ];
 
 /// The texts of all files as browsers prefer them: a third as long.
@@ -121,18 +129,28 @@ mod tests {
     const BYTES_MAX: usize = 50_000;
 
     #[test]
-    fn every_file_of_the_console_is_served_and_loaded_at_once() {
+    fn every_file_of_the_console_is_served() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
         let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name());
         let mut found: Vec<String> = entries.map(|name| name.into_string().unwrap()).collect();
         found.retain(|name| name != "content-security-policy");
         found.sort();
         assert_eq!(found, FILES.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+    }
+
+    /// What the first page imports and the document does not name would cost one more round trip.
+    #[test]
+    fn the_first_load_is_small_and_asked_for_at_once() {
         let page = FILES.iter().find(|(name, _)| *name == PAGE).unwrap().1;
-        for (name, _) in FILES.iter().filter(|(name, _)| *name != PAGE) {
-            assert!(page.contains(&format!("\"/console/{name}\"")), "{PAGE} names {name}");
+        let is_first = |name: &str| name == PAGE || page.contains(&format!("\"/console/{name}\""));
+        let first = || FILES.iter().zip(COMPRESSED.iter()).filter(|((name, _), _)| is_first(name));
+        for ((name, text), _) in first() {
+            for imported in text.split("from \"./").skip(1).filter_map(|rest| rest.split('"').next()) {
+                assert!(is_first(imported), "{name} imports {imported}, which {PAGE} does not name");
+            }
         }
-        assert!(COMPRESSED.iter().map(Bytes::len).sum::<usize>() < BYTES_MAX);
+        assert!(is_first("live.js") && !is_first("why.js"));
+        assert!(first().map(|(_, bytes)| bytes.len()).sum::<usize>() < BYTES_MAX);
     }
 
     #[test]

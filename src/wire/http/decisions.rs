@@ -4,19 +4,25 @@
 use super::{
     arguments::{Options, ok},
     error::ApiError,
+    histories,
 };
 use crate::{
     calls::own::{self, Calls},
     os::clock,
+    security::Caller,
     status::node::Shared,
 };
 use axum::{
-    extract::{Path, State},
+    extract::{Extension, Path, State},
     response::Response,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+use tollgate_engine::counters::Counters;
 use tollgate_procedures::{
     Registry,
     rules::{
@@ -25,6 +31,7 @@ use tollgate_procedures::{
         decision_id,
         decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, KeptDecision, RulesetFind},
         explanation::{self, outcome_word},
+        histories::action_of,
         parse_id,
         stored::{DecisionId, StoredDecision},
     },
@@ -56,12 +63,18 @@ const EVENTS_MAX: i64 = 50;
 /// The newest decisions that are wanted, the newest first.
 pub(super) async fn list(
     State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
     Options(wanted): Options<Wanted>,
 ) -> Result<Response, ApiError> {
-    wanted.check()?;
+    let mut outcomes = outcomes_of(wanted.outcome.as_deref())?;
     let limit = wanted.limit.unwrap_or(LIMIT).clamp(1, DECISIONS_MAX);
     let (registry, now_us) = (shared.router.registry(), clock::wall_us());
     let (mut found, mut newest_us, mut looked_at) = (Vec::new(), wanted.after.unwrap_or(0), 0);
+    // These are read first, so that their times never move the cursor past a decision that is kept.
+    outcomes.retain(|outcome| wanted.action.as_ref().is_none_or(|action| action == action_of(*outcome)));
+    let mut recorded =
+        histories::newest(&shared, wanted.about.as_deref(), newest_us, limit, &outcomes).await?;
+    recorded.retain(|(_, summary)| wanted.passes(summary));
     let mut before_us = i64::MAX;
     while found.len() < limit && looked_at < LOOKED_AT_MAX {
         let (page, next_us) = page_before(&shared, before_us, limit.max(LIMIT)).await?;
@@ -75,7 +88,7 @@ pub(super) async fn list(
             }
             let summary = explanation::summary(&id, &decision, policy.as_ref());
             if wanted.passes(&summary) && found.len() < limit {
-                found.push(Json::Object(summary));
+                found.push((decision.decided_us, summary));
             }
         }
         match next_us {
@@ -83,23 +96,34 @@ pub(super) async fn list(
             _ => break,
         }
     }
-    let answer = json!({ "as_of": iso(now_us), "cursor": newest_us.to_string(), "decisions": found });
-    ok(&answer)
+    found.extend(recorded);
+    found.sort_by_key(|(at_us, _)| std::cmp::Reverse(*at_us));
+    let newest_us = found.first().map_or(newest_us, |(at_us, _)| newest_us.max(*at_us));
+    let found: Vec<_> = found.into_iter().take(limit).map(|(_, summary)| summary).collect();
+    let mut found = caller.view_of(&registry, found.into(), "the newest decisions");
+    // What he asks for has to match what he sees, or he could try every key.
+    if let Json::Array(all) = &mut found {
+        all.retain(|summary| summary.as_object().is_some_and(|summary| wanted.passes(summary)));
+    }
+    ok(&json!({ "as_of": iso(now_us), "cursor": newest_us.to_string(), "decisions": found }))
+}
+
+/// The outcomes that a request names, with commas between them; all if it names none.
+pub(super) fn outcomes_of(words: Option<&str>) -> Result<Vec<Outcome>, ApiError> {
+    let Some(words) = words else { return Ok(Outcome::ALL.to_vec()) };
+    let known = || Outcome::ALL.into_iter().skip(1);
+    let outcome = |word: &str| {
+        known().find(|outcome| outcome_word(*outcome) == word).ok_or_else(|| {
+            let known = known().map(outcome_word).collect::<Vec<_>>().join(", ");
+            ApiError::malformed(format!(
+                "outcome: {word:?} is none; there are {known}, with commas between several"
+            ))
+        })
+    };
+    words.split(',').map(outcome).collect()
 }
 
 impl Wanted {
-    fn check(&self) -> Result<(), ApiError> {
-        let known: Vec<&str> = Outcome::ALL.into_iter().skip(1).map(outcome_word).collect();
-        let mut asked = self.outcome.iter().flat_map(|outcomes| outcomes.split(','));
-        match asked.find(|outcome| !known.contains(outcome)) {
-            Some(unknown) => Err(ApiError::malformed(format!(
-                "outcome: {unknown:?} is none; there are {}, with commas between several",
-                known.join(", ")
-            ))),
-            None => Ok(()),
-        }
-    }
-
     fn passes(&self, summary: &Map<String, Json>) -> bool {
         let is = |member: &str, wanted: &Option<String>| {
             wanted.as_ref().is_none_or(|wanted| summary[member].as_str() == Some(wanted))
@@ -163,8 +187,16 @@ fn policy_of(registry: &Registry, decision: &StoredDecision<'_>) -> Option<Arc<P
 /// Why a decision was made. `id`: the decision's, or the event's own.
 pub(super) async fn explain(
     State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Result<Response, ApiError> {
+    if let Some(explained) = histories::explain(&shared, &id).await? {
+        return ok(&caller.view_of(
+            &shared.router.registry(),
+            explained.into(),
+            format_args!("decision {id:.100}"),
+        ));
+    }
     let registry = shared.router.registry();
     let (id, decision) = find(&shared, &registry, &id).await?;
     let policy = match policy_of(&registry, &decision).filter(|policy| policy.ruleset == decision.ruleset) {
@@ -178,7 +210,8 @@ pub(super) async fn explain(
         let events = rows.iter().filter_map(|row| explanation::event(&policy, registry.catalog(), row));
         explained.insert("history".to_string(), events.collect::<Vec<_>>().into());
     }
-    ok(&explained.into())
+    let source = format!("decision {}", explained["id"].as_str().unwrap_or_default());
+    ok(&caller.view_of(&registry, explained.into(), source))
 }
 
 /// Looks in all partitions: an id does not say where its event belongs.
@@ -232,29 +265,13 @@ async fn former_policy(shared: &Shared, decision: &StoredDecision<'static>) -> R
 pub(super) async fn summary(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {
     let registry = shared.router.registry();
     let policies = registry.named().filter_map(|registered| registered.procedure.policy.as_ref());
-    let mut total = 0;
+    let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
     let shown = policies.map(|policy| {
         let counters = &policy.counters;
-        let decisions = counters.decisions.load(Ordering::Relaxed);
-        total += decisions;
-        let outcomes = Outcome::ALL.into_iter().skip(1).map(|outcome| {
-            let count = counters.outcomes[outcome as usize].load(Ordering::Relaxed);
-            (outcome_word(outcome).to_string(), Json::from(count))
-        });
-        let rules = policy.rules.iter().zip(&counters.hits);
-        let rules = rules
-            .map(|(rule, hits)| json!({ "name": rule.name, "hits_total": hits.load(Ordering::Relaxed) }));
-        json!({
-            "policy": policy.name,
-            "pack": policy.pack,
-            "procedure": policy.procedure,
-            "ruleset": policy.ruleset.to_string(),
-            "decisions_total": decisions,
-            "outcomes": outcomes.collect::<Map<_, _>>(),
-            "rules": rules.collect::<Vec<_>>(),
-        })
+        totals(policy, counters.outcomes.each_ref().map(load), counters.hits.iter().map(load))
     });
-    let policies: Vec<Json> = shown.collect();
+    let policies: Vec<Json> = shown.chain(totals_of_compiled(&shared, &registry)).collect();
+    let total: u64 = policies.iter().filter_map(|policy| policy["decisions_total"].as_u64()).sum();
     let latency = shared.latency.last_interval(clock::wall_us() / 1000).histogram;
     let ms = |quantile| latency.value_at_quantile(quantile) as f64 / 1000.0;
     let answer = json!({
@@ -264,4 +281,37 @@ pub(super) async fn summary(State(shared): State<Arc<Shared>>) -> Result<Respons
         "policies": policies,
     });
     ok(&answer)
+}
+
+fn totals(policy: &Policy, outcomes: [u64; Outcome::ALL.len()], hits: impl Iterator<Item = u64>) -> Json {
+    let named = Outcome::ALL.into_iter().zip(outcomes).skip(1);
+    let named = named.map(|(outcome, count)| (outcome_word(outcome).to_string(), Json::from(count)));
+    let rules = policy.rules.iter().zip(hits);
+    let entities = policy.entities.iter();
+    let entities = entities.map(|entity| (entity.name.clone(), json!(policy.event.names[entity.value])));
+    json!({
+        "policy": policy.name,
+        "pack": policy.pack,
+        "procedure": policy.procedure,
+        "compiled": policy.is_asked,
+        "entities": entities.collect::<Map<_, _>>(),
+        "ruleset": policy.ruleset.to_string(),
+        "decisions_total": outcomes.iter().sum::<u64>(),
+        "outcomes": named.collect::<Map<_, _>>(),
+        "rules": rules.map(|(rule, hits)| json!({ "name": rule.name, "hits_total": hits })).collect::<Json>(),
+    })
+}
+
+/// Executors count for compiled procedures, since the start. One that has decided nothing is left out: every
+/// node has the metro's, whatever it is used for.
+fn totals_of_compiled(shared: &Shared, registry: &Registry) -> Vec<Json> {
+    let mut counters = Counters::default();
+    shared.board.counters().iter().for_each(|of_executor| counters.add(of_executor));
+    let shown = registry.procedures().iter().zip(&counters.procedures).filter_map(|(registered, counted)| {
+        let (policy, mut outcomes) = (registered.asked.as_ref()?, counted.outcomes);
+        outcomes[Outcome::None as usize] = 0;
+        let hits = counted.rules.as_deref().copied().unwrap_or_default();
+        outcomes.iter().any(|count| *count > 0).then(|| totals(policy, outcomes, hits.into_iter()))
+    });
+    shown.collect()
 }

@@ -1,6 +1,9 @@
 //! What goes wrong, in the form every error has over HTTP: `{"error":{"code","message","parameter"}}`.
 
-use crate::calls::{CallError, router::Refusal};
+use crate::{
+    calls::{CallError, router::Refusal},
+    security::{ChangeError, Denial, LoginRefusal, accounts::AccountsRefusal},
+};
 use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
@@ -11,7 +14,7 @@ use tollgate_procedures::parameter::ParameterError;
 use tollgate_schema::codec::{response::Response as VoltResponse, status::Status};
 
 /// When a caller may try again, in seconds: long enough for a queue to drain or a leader to be there.
-const RETRY_AFTER_S: u32 = 1;
+const RETRY_AFTER_S: u64 = 1;
 
 /// A refusal or a failure. `code` is for programs, `message` for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,12 +24,13 @@ pub(super) struct ApiError {
     pub(super) message: String,
     /// The parameter, field or header that is wrong.
     pub(super) parameter: Option<String>,
-    pub(super) retry: bool,
+    /// It passes by itself, and the caller may try again after so many seconds.
+    pub(super) retry_after_s: Option<u64>,
 }
 
 impl ApiError {
     pub(super) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> ApiError {
-        ApiError { status, code, message: message.into(), parameter: None, retry: false }
+        ApiError { status, code, message: message.into(), parameter: None, retry_after_s: None }
     }
 
     pub(super) fn malformed(message: impl Into<String>) -> ApiError {
@@ -45,7 +49,10 @@ impl ApiError {
 
     /// Passes by itself: the caller is told to try again.
     pub(super) fn unavailable(code: &'static str, message: impl Into<String>) -> ApiError {
-        ApiError { retry: true, ..ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code, message) }
+        ApiError {
+            retry_after_s: Some(RETRY_AFTER_S),
+            ..ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code, message)
+        }
     }
 
     pub(super) fn internal(message: impl Into<String>) -> ApiError {
@@ -80,6 +87,45 @@ impl From<Failure> for ApiError {
             }
         };
         ApiError { parameter, ..ApiError::new(status, code, text) }
+    }
+}
+
+impl From<Denial> for ApiError {
+    fn from(denial: Denial) -> ApiError {
+        ApiError::new(StatusCode::FORBIDDEN, "forbidden", denial.to_string())
+    }
+}
+
+impl From<LoginRefusal> for ApiError {
+    fn from(refusal: LoginRefusal) -> ApiError {
+        let text = refusal.to_string();
+        match refusal {
+            LoginRefusal::Credentials => ApiError::new(StatusCode::UNAUTHORIZED, "login_refused", text),
+            LoginRefusal::Other(_) => ApiError::new(StatusCode::UNAUTHORIZED, "login_required", text),
+            LoginRefusal::LockedOut(left) => ApiError {
+                retry_after_s: Some(left.as_secs() + 1),
+                ..ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too_many_attempts", text)
+            },
+        }
+    }
+}
+
+impl From<AccountsRefusal> for ApiError {
+    fn from(refusal: AccountsRefusal) -> ApiError {
+        match refusal {
+            AccountsRefusal::Invalid(field, reason) => ApiError::parameter(field, reason),
+            AccountsRefusal::Unknown(text) => ApiError::not_found(text),
+            AccountsRefusal::Conflict(text) => ApiError::new(StatusCode::CONFLICT, "refused", text),
+        }
+    }
+}
+
+impl From<ChangeError> for ApiError {
+    fn from(error: ChangeError) -> ApiError {
+        match error {
+            ChangeError::Refused(refusal) => refusal.into(),
+            ChangeError::Call(error) => error.into(),
+        }
     }
 }
 
@@ -145,8 +191,8 @@ impl IntoResponse for ApiError {
         let details =
             Details { code: self.code, message: &self.message, parameter: self.parameter.as_deref() };
         let mut response = (self.status, axum::Json(Body { error: details })).into_response();
-        if self.retry {
-            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(RETRY_AFTER_S));
+        if let Some(seconds) = self.retry_after_s {
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
         response
     }

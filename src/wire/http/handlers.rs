@@ -1,16 +1,23 @@
-//! Who answers a request at this node: a policy, or else the route of the server's own.
+//! Who answers a request at this node, if its sender may ask: a policy, or else the route of the server's
+//! own.
 
-use super::policies;
-use crate::status::node::Shared;
+use super::{
+    access::{self, Need},
+    error::ApiError,
+    policies, schemas, spans,
+};
+use crate::{ports::client::Voucher, security::Caller, status::node::Shared};
 use axum::{
     Router,
     extract::Request,
+    http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use std::sync::Arc;
 use tollgate_procedures::rules::policy::is_server_path;
+use tollgate_schema::mask;
 
 pub(super) struct Handlers {
     shared: Arc<Shared>,
@@ -23,10 +30,68 @@ impl Handlers {
     }
 
     /// The paths of policies come and go with deployments, so they are none of the routes.
-    pub(super) async fn answer(&self, request: Request) -> Response {
-        match is_server_path(request.uri().path()) {
-            true => self.routes.call(request).await.into_response(),
-            false => Box::pin(policies::decide(&self.shared, request)).await.into_response(),
+    pub(super) async fn answer(&self, request: Request, voucher: &Voucher) -> Response {
+        let (challenge, is_registry) =
+            (access::challenge(request.headers()), schemas::is_at(request.uri().path()));
+        let tracer = self.shared.tracer.as_deref();
+        let span = tracer.and_then(|tracer| spans::begin(&self.shared, tracer, &request));
+        let answer = match is_server_path(request.uri().path()) {
+            true => Box::pin(self.route(request, voucher)).await,
+            false => Box::pin(self.decide(request, voucher)).await,
+        };
+        let mut response =
+            answer.unwrap_or_else(
+                |error| if is_registry { schemas::refusal(&error) } else { error.into_response() },
+            );
+        // Strangers do not choose what is traced.
+        if let Some((tracer, span)) =
+            tracer.zip(span).filter(|_| response.status() != StatusCode::UNAUTHORIZED)
+        {
+            spans::end(tracer, span, response.status());
         }
+        if let Some(challenge) = challenge.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+        }
+        response
+    }
+
+    async fn caller(&self, need: Need, headers: &HeaderMap, voucher: &Voucher) -> Result<Caller, ApiError> {
+        let (security, origin) = (&self.shared.security, access::origin(&self.shared, headers, voucher));
+        if need == Need::Nothing || security.is_open() {
+            return Ok(security.anonymous(origin));
+        }
+        match Box::pin(access::identify(&self.shared, headers, voucher)).await {
+            Ok(Some(caller)) => Ok(caller),
+            // A cookie that has ended must not keep its browser from the login.
+            Ok(None) | Err(_) if need == Need::Nobody && !headers.contains_key(header::AUTHORIZATION) => {
+                Ok(security.anonymous(origin))
+            }
+            Ok(None) => Err(access::login_required(security, origin)),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn decide(&self, request: Request, voucher: &Voucher) -> Result<Response, ApiError> {
+        let caller = self.caller(Need::Login, request.headers(), voucher).await?;
+        policies::decide(&self.shared, &caller, request).await
+    }
+
+    async fn route(&self, mut request: Request, voucher: &Voucher) -> Result<Response, ApiError> {
+        let need = access::need(request.method(), request.uri().path());
+        let caller = self.caller(need, request.headers(), voucher).await?;
+        let method = request.method();
+        // A holder or a key in it may be the number of a card.
+        let path =
+            request.uri().path().split('/').take(10).map(mask::unless_card).collect::<Vec<_>>().join("/");
+        if let Need::Read(permission) | Need::Change(permission) = need {
+            caller.require(permission, format_args!("{method} {path}"))?;
+        }
+        let record = matches!(need, Need::Change(_)).then(|| caller.begin_change(format!("{method} {path}")));
+        request.extensions_mut().insert(caller.clone());
+        let response = self.routes.call(request).await.into_response();
+        if let Some(record) = record {
+            record.finish(response.status().is_success()).await;
+        }
+        Ok(response)
     }
 }

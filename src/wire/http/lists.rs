@@ -4,9 +4,9 @@ use super::{
     arguments::{JsonBody, Options, ok},
     error::ApiError,
 };
-use crate::{calls::own, status::node::Shared};
+use crate::{calls::own, security::Caller, status::node::Shared};
 use axum::{
-    extract::{Path, State},
+    extract::{Extension, Path, State},
     response::Response,
 };
 use serde::Deserialize;
@@ -78,6 +78,7 @@ struct Put {
 pub(super) async fn change(
     State(shared): State<Arc<Shared>>,
     Path(list): Path<String>,
+    Extension(caller): Extension<Caller>,
     JsonBody(Change { put, remove }): JsonBody<Change>,
 ) -> Result<Response, ApiError> {
     if put.len() + remove.len() > ENTRIES_MAX {
@@ -102,7 +103,7 @@ pub(super) async fn change(
             entry: stored(&put.entry).map_err(|reason| ApiError::parameter("entry", reason))?,
             until_us: until_us.transpose()?,
             reason: put.reason,
-            author: put.author,
+            author: caller.author(put.author),
             at_us: 0,
         })
     };

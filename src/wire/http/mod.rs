@@ -1,17 +1,20 @@
 //! The HTTP port: JSON calls, VoltDB's JSON interface, streams, health, metrics. What it speaks is in
 //! docs/HTTP.md.
 //!
-//! In reading order: [`handlers`], who answers; [`procedures`], a call, from [`parameters`] through [`call`]
+//! In reading order: [`handlers`], who answers; [`access`], who may ask, with [`session`] and [`accounts`];
+//! [`procedures`], a call, from [`parameters`] through [`call`]
 //! to [`results`]; [`volt_json`], VoltDB's own form of the same; [`streams`]; [`policies`], the paths that
-//! policies have, [`decisions`], what they decided, [`packs`], their rules, with [`lists`], [`jobs`] and
-//! [`casework`], which share [`arguments`]; [`health`], [`metrics`], [`exports`], [`recovering`], [`admin`],
-//! [`cluster`] and [`backup`] for operators; [`relay`], requests that go on to the leader; [`schemas`], the
-//! schema registry; [`openapi`], all of it described; [`console`], pages for people; [`error`], every
-//! refusal; [`pages`], which web pages may ask for any of it; [`body`] and [`connection`], what a peer may
-//! cost.
+//! policies have, [`decisions`], what they decided, [`histories`], about whom, [`packs`], their rules, with
+//! [`lists`], [`jobs`] and [`casework`], which share [`arguments`]; [`health`], [`status`], [`metrics`],
+//! [`exports`], [`recovering`], [`admin`], [`cluster`] and [`backup`] for operators; [`relay`], requests that
+//! go on to the leader; [`schemas`], the schema registry; [`openapi`], all of it described; [`console`],
+//! pages for people; [`error`], every refusal; [`pages`], which web pages may ask for any of it; [`body`] and
+//! [`connection`], what a peer may cost; [`spans`], which requests are traced.
 //!
 //! Runs on: net threads. It never knows: rows, the log.
 
+mod access;
+mod accounts;
 mod admin;
 mod arguments;
 mod backup;
@@ -27,6 +30,7 @@ mod error;
 mod exports;
 mod handlers;
 mod health;
+mod histories;
 mod jobs;
 mod lists;
 mod metrics;
@@ -40,6 +44,9 @@ pub(crate) mod recovering;
 mod relay;
 mod results;
 mod schemas;
+mod session;
+mod spans;
+mod status;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -86,12 +93,16 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Ro
         .route("/api/v1/decisions", get(decisions::list))
         .route("/api/v1/decisions/summary", get(decisions::summary))
         .route("/api/v1/decisions/{id}", get(decisions::explain))
+        .route("/api/v1/decisions/about/{key}", get(histories::show))
         .route("/api/v1/lists", get(lists::names))
         .route("/api/v1/lists/{name}", get(lists::entries).post(lists::change))
         .route("/api/v1/exports", get(exports::show))
         .route("/api/v1/tokens", post(tokens::make))
         .route("/api/v1/health", get(health::show))
+        .route("/api/v1/status", get(status::show))
         .route("/openapi.json", get(document))
+        .merge(session::routes())
+        .merge(accounts::routes())
         .merge(packs::routes())
         .merge(casework::routes())
         .merge(cluster::routes())
@@ -109,7 +120,7 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Ro
     let facts = (shared.clone(), kafka);
     let metrics = Router::new().route("/metrics", get(metrics::show)).with_state(facts);
     let backup = Router::new()
-        .route("/api/v1/admin/backup", post(backup::send))
+        .route("/api/v1/admin/backup", get(backup::show).post(backup::send))
         .with_state((shared.clone(), admin::OneAtATime::default()));
     let all = calls.merge(volt_json).merge(admin).merge(backup).merge(metrics).merge(jobs::routes(shared));
     all.method_not_allowed_fallback(wrong_method)

@@ -7,15 +7,18 @@ use tollgate_procedures::{Kind, Procedure, Registry, parameter::Parameter};
 use tollgate_schema::types::Type;
 
 /// The fixed endpoints: method, path, what for.
-pub(super) const ENDPOINTS: [(&str, &str, &str); 45] = [
+pub(super) const ENDPOINTS: &[(&str, &str, &str)] = &[
     ("post", "/api/v1/procedures/{name}", "Call a procedure"),
     ("get", "/api/v1/streams", "The streams, with their offsets"),
     ("get", "/api/v1/streams/{name}", "Committed rows of a stream"),
     ("get", "/api/v1/decisions", "The newest decisions of policies"),
     ("get", "/api/v1/decisions/summary", "What policies decided in all"),
     ("get", "/api/v1/decisions/{id}", "Why a decision was made"),
+    ("get", "/api/v1/decisions/about/{key}", "The events of one card, account or device"),
     ("get", "/api/v1/packs", "The packs of rules that are in force"),
     ("post", "/api/v1/packs/{pack}", "Put a pack in force, or its new rules"),
+    ("get", "/api/v1/packs/{pack}/rulesets/{ruleset}", "The files of one version"),
+    ("post", "/api/v1/packs/{pack}/check", "What is wrong with other files, and where"),
     ("post", "/api/v1/packs/{pack}/diff", "What other files say otherwise"),
     ("post", "/api/v1/packs/{pack}/backtest", "What other rules would have decided"),
     ("post", "/api/v1/packs/{pack}/shadow", "Let other rules judge beside those in force"),
@@ -35,18 +38,33 @@ pub(super) const ENDPOINTS: [(&str, &str, &str); 45] = [
     ("post", "/api/v1/packs/{pack}/policies/{policy}/reviews", "Claim, release or close a review"),
     ("get", "/api/v1/packs/{pack}/policies/{policy}/links", "Who shares what with whom"),
     ("post", "/api/v1/packs/{pack}/policies/{policy}/run", "Run a scheduled policy now"),
+    ("get", "/api/v1/casework", "The review queues, ledgers and lists that packs declare"),
     ("get", "/api/v1/lists", "The lists that rules ask"),
     ("get", "/api/v1/lists/{name}", "The entries of a list"),
     ("post", "/api/v1/lists/{name}", "Put entries on a list, or take them off"),
     ("get", "/api/v1/exports", "How far each export has come"),
     ("post", "/api/v1/tokens", "The tokens of card numbers and phones"),
     ("get", "/api/v1/health", "Whether this node can do its work"),
+    ("get", "/api/v1/status", "All that this node knows of itself"),
     ("get", "/api/v1/cluster", "The nodes of the cluster, as this one sees them"),
     ("post", "/api/v1/cluster/transfer", "Have another node lead"),
     ("post", "/api/v1/cluster/remove", "Take a node out of the cluster"),
     ("post", "/api/v1/admin/drain", "Have this node hand over and send its clients away"),
     ("post", "/api/v1/admin/snapshot", "Take a snapshot now"),
+    ("get", "/api/v1/admin/backup", "How the continuous backup is"),
     ("post", "/api/v1/admin/backup", "The files of a backup, for `tollgate backup`"),
+    ("get", "/api/v1/session", "Who asks, and what he may do"),
+    ("post", "/api/v1/session", "Log a browser in"),
+    ("delete", "/api/v1/session", "Log a browser out"),
+    ("post", "/api/v1/session/password", "Change one's own password"),
+    ("get", "/api/v1/session/oidc", "Begin single sign-on"),
+    ("get", "/api/v1/users", "The users"),
+    ("post", "/api/v1/users/{name}", "Make or change a user"),
+    ("delete", "/api/v1/users/{name}", "Remove a user"),
+    ("get", "/api/v1/roles", "The roles, and the permissions that there are"),
+    ("post", "/api/v1/roles/{name}", "Make a role, or replace its grants"),
+    ("delete", "/api/v1/roles/{name}", "Remove a role"),
+    ("get", "/api/v1/audit", "Rows of the audit trail"),
     ("get", "/metrics", "Metrics for Prometheus"),
     ("get", "/openapi.json", "This interface as an OpenAPI document"),
     ("get", "/api/1.0/", "VoltDB's JSON interface, tables as arrays"),
@@ -65,7 +83,7 @@ pub(super) fn document(registry: &Registry) -> Result<Vec<u8>, ApiError> {
             paths.insert(path, json!({ "post": call(procedure) }));
         }
     }
-    for (method, path, summary) in ENDPOINTS {
+    for &(method, path, summary) in ENDPOINTS {
         if !path.contains("procedures") {
             paths.entry(path).or_insert(json!({}))[method] = fixed(path, summary);
         }
@@ -199,6 +217,11 @@ fn fixed(path: &str, summary: &str) -> Json {
             query("offset", false, integer()),
             query("limit", false, json!({ "type": "integer", "minimum": 1 })),
         ],
+        "/api/v1/decisions/about/{key}" => ["kind", "policy", "outcome", "before"]
+            .map(|name| query(name, false, json!({ "type": "string" })))
+            .into_iter()
+            .chain([query("limit", false, json!({ "type": "integer", "minimum": 1 }))])
+            .collect(),
         "/api/1.0/" | "/api/2.0/" => vec![
             query("Procedure", true, json!({ "type": "string" })),
             query("Parameters", false, json!({ "type": "string", "description": "a JSON array" })),

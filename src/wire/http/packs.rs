@@ -1,8 +1,8 @@
-//! `/api/v1/packs`: the packs of rules, to be read, compared, put in the shadow, deployed and rolled back.
-//! With `If-Match` a pack changes only if its ruleset is still the one that is named there.
+//! `/api/v1/packs`: the packs of rules, to be read, checked, compared, put in the shadow, deployed and rolled
+//! back. With `If-Match` a pack changes only if its ruleset is still the one that is named there.
 
 use super::{
-    arguments::{JsonBody, Length, Person, ok},
+    arguments::{JsonBody, Length, Person, author_of, ok},
     call::to_json,
     error::ApiError,
     procedures::json_response,
@@ -10,12 +10,13 @@ use super::{
 use crate::{
     calls::{own, schema_change::SchemaRefusal},
     os::clock,
-    rules::deployment::{Order, Receipt, in_force},
+    rules::deployment::{Order, Receipt, in_force, version},
+    security::Caller,
     status::node::Shared,
 };
 use axum::{
     Router,
-    extract::{Path, State},
+    extract::{Extension, Path, State},
     http::{HeaderMap, StatusCode, header},
     response::Response,
     routing::{get, post},
@@ -45,6 +46,8 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
     Router::new()
         .route("/api/v1/packs", get(list))
         .route("/api/v1/packs/{pack}", post(deploy))
+        .route("/api/v1/packs/{pack}/rulesets/{ruleset}", get(files_of))
+        .route("/api/v1/packs/{pack}/check", post(check))
         .route("/api/v1/packs/{pack}/diff", post(diff))
         .route("/api/v1/packs/{pack}/shadow", post(shadow))
         .route("/api/v1/packs/{pack}/rollback", post(roll_back))
@@ -81,7 +84,23 @@ async fn list(State(shared): Node) -> Result<Response, ApiError> {
             "files": files.cloned().collect::<Files>(),
         })
     });
-    ok(&json!({ "packs": packs.collect::<Json>() }))
+    ok(&json!({ "packs": packs.collect::<Json>(), "four_eyes": shared.config.four_eyes }))
+}
+
+fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
+    let number =
+        u64::from_str_radix(text, 16).ok().map(u64::cast_signed).filter(|number| *number != i64::MIN);
+    let reason = || format!("'{text}' is no ruleset: 16 hexadecimal digits");
+    number.map(Ruleset).ok_or_else(|| ApiError::parameter(parameter, reason()))
+}
+
+async fn files_of(
+    State(shared): Node,
+    Path((name, ruleset)): Path<(String, String)>,
+) -> Result<Response, ApiError> {
+    let (pack, ruleset) = (known(&shared, &name)?, parse_ruleset("ruleset", &ruleset)?);
+    let files: Files = version(&shared, &pack, ruleset).await?.files.into_iter().collect();
+    ok(&json!({ "pack": pack.name, "ruleset": ruleset.to_string(), "files": files }))
 }
 
 fn guards_of(pack: &PackDef) -> Json {
@@ -99,10 +118,16 @@ fn guards_of(pack: &PackDef) -> Json {
     guards::of(pack).into_iter().flat_map(of_policy).collect()
 }
 
-fn order(headers: &HeaderMap, author: Option<Person>, note: Option<String>) -> Order {
+fn order(caller: &Caller, headers: &HeaderMap, author: Option<Person>, note: Option<String>) -> Order {
     let only_over = headers.get(header::IF_MATCH).map(|expected| expected.to_str().unwrap_or_default());
     let only_over = only_over.map(|expected| expected.trim_matches('"').to_string());
-    Order { author: author.map(|author| author.0), note, only_over, ..Order::default() }
+    Order {
+        caller: Some(caller.clone()),
+        author: author_of(caller, author),
+        note,
+        only_over,
+        ..Order::default()
+    }
 }
 
 fn answer(
@@ -144,6 +169,7 @@ struct Guards {
 async fn deploy(
     State(shared): Node,
     Path(name): Path<String>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     JsonBody(wanted): JsonBody<Deployment>,
 ) -> Result<Response, ApiError> {
@@ -156,7 +182,8 @@ async fn deploy(
     }
     let before = known(&shared, &name).ok();
     let name = before.as_ref().map_or(name, |pack| pack.name.clone());
-    let mut order = Order { reinstates: wanted.reinstate, ..order(&headers, wanted.author, wanted.note) };
+    let mut order =
+        Order { reinstates: wanted.reinstate, ..order(&caller, &headers, wanted.author, wanted.note) };
     if let Some(Guards { lasts, rules }) = wanted.guard {
         let guard = |(rule, per_million)| {
             (rule, Guard { per_million, until_us: clock::wall_us() + lasts.0, is_demoted: false })
@@ -179,6 +206,31 @@ struct Candidate {
     note: Option<String>,
 }
 
+/// Compiles files as a deployment would, and changes nothing. Errors in them are a good answer.
+async fn check(
+    State(shared): Node,
+    Path(name): Path<String>,
+    JsonBody(wanted): JsonBody<Candidate>,
+) -> Result<Response, ApiError> {
+    let (registry, pack) = (shared.router.registry(), candidate(known(&shared, &name)?.name, wanted.files)?);
+    let checked = tokio::task::spawn_blocking(move || {
+        let mut costs: Vec<Json> = Vec::new();
+        let findings = match rules::check(&registry, &pack) {
+            Ok((after, warnings)) => {
+                for policy in after.policies().of_pack(&pack.name) {
+                    for cost in policy.costs() {
+                        costs.push(json!({ "policy": policy.name, "rules": cost.rules, "reads": cost.text }));
+                    }
+                }
+                warnings
+            }
+            Err(findings) => findings,
+        };
+        json!({ "ruleset": rules::ruleset(&pack).to_string(), "findings": findings, "costs": costs })
+    });
+    ok(&checked.await.map_err(|error| ApiError::internal(error.to_string()))?)
+}
+
 async fn diff(
     State(shared): Node,
     Path(name): Path<String>,
@@ -192,11 +244,12 @@ async fn diff(
 async fn shadow(
     State(shared): Node,
     Path(name): Path<String>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     JsonBody(wanted): JsonBody<Candidate>,
 ) -> Result<Response, ApiError> {
     let (name, is_end) = (known(&shared, &name)?.name, wanted.files.is_empty());
-    let receipt = order(&headers, wanted.author, wanted.note)
+    let receipt = order(&caller, &headers, wanted.author, wanted.note)
         .shadow(&shared, candidate(name.clone(), wanted.files)?)
         .await?;
     ok(
@@ -215,19 +268,15 @@ struct Rollback {
 async fn roll_back(
     State(shared): Node,
     Path(name): Path<String>,
+    Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     JsonBody(wanted): JsonBody<Rollback>,
 ) -> Result<Response, ApiError> {
     let before = known(&shared, &name)?;
-    let to = wanted.to.map(|to| {
-        let number =
-            u64::from_str_radix(&to, 16).ok().map(u64::cast_signed).filter(|number| *number != i64::MIN);
-        number
-            .map(Ruleset)
-            .ok_or_else(|| ApiError::parameter("to", format!("'{to}' is no ruleset: 16 hexadecimal digits")))
-    });
-    let receipt =
-        order(&headers, wanted.author, wanted.note).roll_back(&shared, &before.name, to.transpose()?).await?;
+    let to = wanted.to.map(|to| parse_ruleset("to", &to));
+    let receipt = order(&caller, &headers, wanted.author, wanted.note)
+        .roll_back(&shared, &before.name, to.transpose()?)
+        .await?;
     answer(&shared, &before.name, Some(&before), &receipt)
 }
 
@@ -244,6 +293,7 @@ impl From<SchemaRefusal> for ApiError {
         let text = refusal.to_string();
         match refusal {
             SchemaRefusal::Call(error) => error.into(),
+            SchemaRefusal::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, "forbidden", text),
             SchemaRefusal::Unknown(_) => ApiError::not_found(text),
             SchemaRefusal::RulesetChanged { .. } => {
                 ApiError::new(StatusCode::PRECONDITION_FAILED, "ruleset_changed", text)

@@ -50,7 +50,7 @@ pub(super) async fn guard<F: Future<Output = Response>>(
     };
     let headers = response.headers_mut();
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    headers.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("SAMEORIGIN"));
+    headers.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
     headers.insert(&CORP, HeaderValue::from_static(if is_shared { "cross-origin" } else { "same-origin" }));
     response
 }

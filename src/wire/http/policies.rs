@@ -11,6 +11,7 @@ use super::{
 use crate::{
     calls::{router::Refusal, single::OneCall},
     os::clock,
+    security::Caller,
     status::node::Shared,
 };
 use axum::{
@@ -35,7 +36,11 @@ use tollgate_schema::value::Value;
 /// The reason in an answer that could not wait for the rules.
 pub(super) const PAST_DEADLINE: &str = "Not judged within the deadline";
 
-pub(super) async fn decide(shared: &Arc<Shared>, request: Request) -> Result<Response, ApiError> {
+pub(super) async fn decide(
+    shared: &Arc<Shared>,
+    caller: &Caller,
+    request: Request,
+) -> Result<Response, ApiError> {
     let began = clock::now();
     let (Parts { method, uri, headers, .. }, body) = request.into_parts();
     let (mut procedure, mut policy) = policy_at(shared, &uri)?;
@@ -47,6 +52,7 @@ pub(super) async fn decide(shared: &Arc<Shared>, request: Request) -> Result<Res
     let identity = identity(&headers)?;
     let deadline = deadline(&headers, began)?;
     loop {
+        caller.check_call(&shared.router.registry(), procedure)?;
         if policy.http.as_ref().is_some_and(|door| !matches!(door.format, Format::Json)) {
             let answer = Box::pin(bank_messages::decide(shared, &uri, (procedure, &policy), &body, deadline));
             return answer.await.map_err(|error| as_member(&policy, error));
@@ -70,7 +76,7 @@ pub(super) async fn decide(shared: &Arc<Shared>, request: Request) -> Result<Res
     }
 }
 
-fn policy_at(shared: &Shared, uri: &Uri) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
+pub(super) fn policy_at(shared: &Shared, uri: &Uri) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
     let registry = shared.router.registry();
     let Some(procedure) = registry.find_path(uri.path()) else {
         return Err(nothing_at(uri));

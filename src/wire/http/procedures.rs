@@ -7,10 +7,10 @@ use super::{
     parameters::Given,
     results::Success,
 };
-use crate::{calls::single::OneCall, limits, status::node::Shared};
+use crate::{calls::single::OneCall, limits, security::Caller, status::node::Shared};
 use axum::{
     body::Body,
-    extract::{Path, Query, State},
+    extract::{Extension, Path, Query, State},
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -29,6 +29,7 @@ pub(super) struct Destination {
 
 pub(super) async fn call(
     State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     destination: Result<Query<Destination>, axum::extract::rejection::QueryRejection>,
     headers: HeaderMap,
@@ -36,6 +37,7 @@ pub(super) async fn call(
 ) -> Result<Response, ApiError> {
     let Query(destination) = destination.map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
     let procedure = shared.router.admit(&name)?;
+    caller.check_call(&shared.router.registry(), procedure)?;
     let identity = identity(&headers)?;
     let body = body::read(body).await?;
     let mut parameters = Vec::with_capacity(body.len() + 16);

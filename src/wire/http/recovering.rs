@@ -2,7 +2,7 @@
 //! is told to wait. It never knows: how a node recovers.
 
 use super::{error::ApiError, health};
-use crate::{limits, node::recovery_progress::RecoveryProgress};
+use crate::{limits, node::recovery_progress::RecoveryProgress, ports::client::ServerTls, tls::Stream};
 use axum::{Router, routing::get};
 use hyper::server::conn::http1;
 use hyper_util::{
@@ -13,7 +13,11 @@ use std::{sync::Arc, time::Duration};
 use tokio::{net::TcpListener, task::JoinSet};
 
 /// Serves until it is dropped, and closes its connections then.
-pub(crate) async fn serve(listener: &TcpListener, progress: Arc<RecoveryProgress>) {
+pub(crate) async fn serve(
+    listener: &TcpListener,
+    tls: Option<Arc<ServerTls>>,
+    progress: Arc<RecoveryProgress>,
+) {
     let wait =
         || async { ApiError::unavailable("recovering", "the node recovers its data; please try again") };
     let router = Router::new().route("/api/v1/health", get(health::show_recovering)).fallback(wait);
@@ -26,14 +30,21 @@ pub(crate) async fn serve(listener: &TcpListener, progress: Arc<RecoveryProgress
         };
         match accepted {
             Ok((stream, _)) if connections.len() < limits::RECOVERING_CONNECTIONS_MAX => {
-                let served = http1::Builder::new()
-                    .keep_alive(false)
-                    .half_close(true)
-                    .timer(TokioTimer::new())
-                    .header_read_timeout(Duration::from_millis(limits::HTTP_BODY_MAX_MS))
-                    .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
-                    .serve_connection(TokioIo::new(stream), service.clone());
-                connections.spawn(served);
+                let (tls, service) = (tls.clone(), service.clone());
+                connections.spawn(async move {
+                    let stream = match tls {
+                        Some(tls) => tls.accept(stream).await.ok()?,
+                        None => Stream::Plain(stream),
+                    };
+                    let served = http1::Builder::new()
+                        .keep_alive(false)
+                        .half_close(true)
+                        .timer(TokioTimer::new())
+                        .header_read_timeout(Duration::from_millis(limits::HTTP_BODY_MAX_MS))
+                        .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
+                        .serve_connection(TokioIo::new(stream), service);
+                    served.await.ok()
+                });
             }
             Ok(_) => {}
             // Out of file descriptors, most likely: it passes when connections end.
@@ -67,7 +78,7 @@ mod tests {
         };
         let asked = async { (ask("/api/v1/health").await, ask("/metrics").await) };
         let (health, other) = tokio::select! {
-            () = serve(&listener, progress) => unreachable!("it serves until it is dropped"),
+            () = serve(&listener, None, progress) => unreachable!("it serves until it is dropped"),
             answers = asked => answers,
         };
         assert!(health.starts_with("HTTP/1.1 503"), "{health}");

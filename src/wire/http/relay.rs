@@ -1,4 +1,4 @@
-//! Requests that came to a node which does not lead: they are passed on to the leader's port. When the leader
+//! Requests that came to a node which does not lead: they are passed on to the leader. When the leader
 //! is lost before it answers, a read or a call with an idempotency key goes to its successor, which gives the
 //! one answer; any other is told that its outcome is unknown.
 
@@ -6,14 +6,19 @@ use super::{body, error::ApiError, handlers::Handlers};
 use crate::{
     calls::router::Refusal,
     os::clock,
-    peers::cluster::{Cluster, LEADER_LOST, NoRoute, Route},
+    peers::{
+        cluster::{Cluster, LEADER_LOST, NoRoute, Route},
+        relay::Service,
+    },
+    ports::client::Voucher,
 };
 use axum::{
     body::Body,
     extract::Request,
-    http::{HeaderValue, Method, StatusCode, Version, header, request::Parts},
+    http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header, request::Parts},
     response::Response,
 };
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -31,6 +36,9 @@ const IDLE_CONNECTIONS_MAX: usize = 256;
 /// A request that may be repeated is, while it is younger than this.
 const REPEAT_MAX: Duration = Duration::from_secs(3);
 
+/// Says whose request it is. It is looked at only on connections that another node has opened.
+const VOUCHER: &str = "tollgate-voucher";
+
 /// The connections to the leader.
 pub(super) struct Relay {
     cluster: Arc<Cluster>,
@@ -40,10 +48,12 @@ pub(super) struct Relay {
 }
 
 /// Whether a node answers that path itself although another one leads.
-fn is_about_this_node(path: &str) -> bool {
-    matches!(path, "/" | "/metrics" | "/api/v1/health" | "/api/v1/cluster" | "/console")
+fn is_about_this_node(request: &Request) -> bool {
+    let path = request.uri().path();
+    matches!(path, "/" | "/metrics" | "/api/v1/health" | "/api/v1/status" | "/api/v1/cluster" | "/console")
         || path.starts_with("/api/v1/admin/")
         || path.starts_with("/console/")
+        || path == "/api/v1/session" && request.method() == Method::GET
 }
 
 /// Whether doing it twice is the same as doing it once. Only procedures and policies know idempotency keys.
@@ -62,13 +72,14 @@ impl Relay {
     pub(super) async fn route(
         self: &Arc<Self>,
         request: Request,
+        voucher: &Voucher,
         here: &Handlers,
     ) -> Result<Response, ApiError> {
-        if is_about_this_node(request.uri().path()) {
-            return Ok(here.answer(request).await);
+        if is_about_this_node(&request) {
+            return Ok(here.answer(request, voucher).await);
         }
         let (parts, body) = request.into_parts();
-        let mut response = self.answer(&parts, body::read(body).await?.into(), here).await?;
+        let mut response = self.answer(&parts, body::read(body).await?.into(), voucher, here).await?;
         if self.cluster.is_drained() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
@@ -79,6 +90,7 @@ impl Relay {
         self: &Arc<Self>,
         parts: &Parts,
         body: Bytes,
+        voucher: &Voucher,
         here: &Handlers,
     ) -> Result<Response, ApiError> {
         let unknown = || ApiError::from(Failure::new(FailureKind::OutcomeUnknown, LEADER_LOST));
@@ -86,7 +98,7 @@ impl Relay {
         let mut may_be_done = false;
         loop {
             let request = Request::from_parts(parts.clone(), Body::from(body.clone()));
-            match self.attempt(request, here, since).await {
+            match self.attempt(request, voucher, here, since).await {
                 // "Not applied" would be true of this attempt only.
                 Ok(Some(response)) if may_be_done && response.status() == StatusCode::SERVICE_UNAVAILABLE => {
                     return Err(unknown());
@@ -108,6 +120,7 @@ impl Relay {
     async fn attempt(
         self: &Arc<Self>,
         mut request: Request,
+        voucher: &Voucher,
         here: &Handlers,
         since: Instant,
     ) -> Result<Option<Response>, NoRoute> {
@@ -120,11 +133,11 @@ impl Relay {
                         .iter()
                         .any(|long| request.uri().path().starts_with(long));
                     let _admission = (!is_long).then_some(admission);
-                    return Ok(Some(here.answer(request).await));
+                    return Ok(Some(here.answer(request, voucher).await));
                 }
             };
             let Some(mut sender) = self.connection_to(leader, since).await? else { continue };
-            prepare(&mut request);
+            prepare(&mut request, voucher);
             match sender.try_send_request(request).await.map_err(|mut error| error.take_message()) {
                 Ok(mut response) => {
                     response.headers_mut().remove(header::CONNECTION);
@@ -146,7 +159,7 @@ impl Relay {
         {
             return Ok(Some(sender));
         }
-        let Some(stream) = self.cluster.connect(leader, |profile| &profile.http, since).await? else {
+        let Some(stream) = self.cluster.connect(leader, Service::Http, None, since).await? else {
             return Ok(None);
         };
         let Ok((sender, connection)) = http1::handshake(TokioIo::new(stream)).await else { return Ok(None) };
@@ -170,7 +183,7 @@ impl Relay {
 
 /// Takes away what was about the client's connection. This node has judged whose page asks; to the leader
 /// it is a program.
-fn prepare(request: &mut Request) {
+fn prepare(request: &mut Request, voucher: &Voucher) {
     *request.version_mut() = Version::HTTP_11;
     let headers = request.headers_mut();
     for name in
@@ -179,4 +192,11 @@ fn prepare(request: &mut Request) {
         headers.remove(name);
     }
     headers.insert(header::HOST, HeaderValue::from_static("localhost"));
+    let voucher = STANDARD.encode(serde_json::json!(voucher).to_string());
+    headers.insert(VOUCHER, HeaderValue::try_from(voucher).expect("base64 fits a header"));
+}
+
+/// What the node says of the client whose request it has passed on.
+pub(super) fn voucher_of(headers: &HeaderMap) -> Option<Voucher> {
+    serde_json::from_slice(&STANDARD.decode(headers.get(VOUCHER)?).ok()?).ok()
 }

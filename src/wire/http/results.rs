@@ -5,10 +5,12 @@ use serde::{
     Serialize, Serializer,
     ser::{Error, SerializeMap, SerializeSeq},
 };
+use tollgate_procedures::rules::explanation::json_of;
 use tollgate_schema::codec::{
     CodecError, RawParam, RowReader, TableReader, code,
     response::{APP_STATUS_NOT_SET, Response, Tables},
 };
+use tollgate_schema::mask::Mask;
 
 /// `{"status":"ok","results":[…]}` of a call that succeeded.
 pub(super) struct Success<'a>(pub(super) &'a Response<'a>);
@@ -93,7 +95,11 @@ impl Serialize for RowObjects<'_> {
         let names: Vec<&str> = self.0.columns().map(|(name, _)| name).collect();
         let mut list = serializer.serialize_seq(None)?;
         for row in self.0.rows() {
-            list.serialize_element(&Named { names: &names, cells: row.map_err(S::Error::custom)? })?;
+            list.serialize_element(&Named {
+                names: &names,
+                cells: row.map_err(S::Error::custom)?,
+                mask: None,
+            })?;
         }
         list.end()
     }
@@ -103,13 +109,19 @@ impl Serialize for RowObjects<'_> {
 pub(super) struct Named<'a> {
     pub(super) names: &'a [&'a str],
     pub(super) cells: RowReader<'a>,
+    /// Of the table whose columns they are.
+    pub(super) mask: Option<&'a Mask>,
 }
 
 impl Serialize for Named<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.names.len()))?;
         for (name, cell) in self.names.iter().zip(self.cells) {
-            map.serialize_entry(name, &Cell::of::<S>(cell)?)?;
+            let cell = Cell::of::<S>(cell)?;
+            match self.mask.and_then(|mask| mask.named(name, &cell.0.to_value()?)) {
+                Some(substitute) => map.serialize_entry(name, &json_of(&substitute))?,
+                None => map.serialize_entry(name, &cell)?,
+            }
         }
         map.end()
     }

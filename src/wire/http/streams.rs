@@ -7,9 +7,9 @@ use super::{
     procedures::json_response,
     results::Named,
 };
-use crate::{calls::single::OneCall, status::node::Shared};
+use crate::{calls::single::OneCall, security::Caller, status::node::Shared};
 use axum::{
-    extract::{Path, Query, State, rejection::QueryRejection},
+    extract::{Extension, Path, Query, State, rejection::QueryRejection},
     http::StatusCode,
     response::Response,
 };
@@ -19,9 +19,11 @@ use serde::{
 };
 use std::sync::Arc;
 use tollgate_procedures::builtin::streams::{STREAM_READ_ROWS_MAX, StreamBounds, StreamPage, StreamRead};
+use tollgate_procedures::rights::Permission;
 use tollgate_schema::{
     catalog::{TableDef, TableKind},
     codec::{CodecError, RawParam, RowReader, TableReader},
+    mask::Mask,
     nearest::did_you_mean,
 };
 
@@ -38,16 +40,21 @@ pub(super) struct From {
 /// `GET /api/v1/streams/{name}`.
 pub(super) async fn read(
     State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     from: Result<Query<From>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let registry = shared.router.registry();
     let catalog = registry.catalog();
-    let stream = catalog.find(&name).map(|id| catalog.table(id)).filter(|def| def.is_stream());
-    let stream = stream.ok_or_else(|| {
+    if !caller.rights().may_read(catalog, &name) {
+        return Err(caller.deny_reading(&name).into());
+    }
+    let id = catalog.find(&name).filter(|&id| catalog.table(id).is_clients_stream());
+    let id = id.ok_or_else(|| {
         let hint = did_you_mean(&name, catalog.streams().map(|def| def.name.as_str()));
         ApiError::not_found(format!("there is no stream {name}{hint}"))
     })?;
+    let stream = catalog.table(id);
     let Query(from) = from.map_err(query_error)?;
     let partitions = shared.config.partitions;
     let partition = match from.partition {
@@ -68,7 +75,10 @@ pub(super) async fn read(
     let call = StreamRead { stream: &stream.name, offset, limit: limit as i32 };
     let reply = call_builtin(&shared, StreamRead::NAME, partition, call.parameters()).await?;
     let name = stream.name.clone();
-    let json = reply.written(move |reply| page(&name, partition, offset, reply)).await?;
+    // The rows are of the catalogue of now, in which more may be personal.
+    let registry = shared.router.registry();
+    let mask = caller.mask(registry.catalog(), id);
+    let json = reply.written(move |reply| page(&name, partition, offset, reply, mask.as_ref())).await?;
     json_response(StatusCode::OK, json)
 }
 
@@ -106,7 +116,13 @@ struct Page<'a> {
     rows: Rows<'a>,
 }
 
-fn page(stream: &str, partition: u16, offset: i64, reply: &Reply) -> Result<Vec<u8>, ApiError> {
+fn page(
+    stream: &str,
+    partition: u16,
+    offset: i64,
+    reply: &Reply,
+    mask: Option<&Mask>,
+) -> Result<Vec<u8>, ApiError> {
     let response = reply.success()?;
     let StreamPage { first_offset, next_offset: end_offset, rows } =
         StreamPage::read(response.tables).map_err(malformed)?;
@@ -114,7 +130,7 @@ fn page(stream: &str, partition: u16, offset: i64, reply: &Reply) -> Result<Vec<
     let last = last.and_then(|mut row| row.next()?.ok()?.as_integer());
     // Beyond the end there is nothing yet; the caller stays where it is.
     let next_offset = last.map_or(offset.max(first_offset), |last| last + 1);
-    let page = Page { stream, partition, first_offset, next_offset, end_offset, rows: Rows(rows) };
+    let page = Page { stream, partition, first_offset, next_offset, end_offset, rows: Rows(rows, mask) };
     to_json(&page)
 }
 
@@ -123,7 +139,7 @@ fn malformed(error: CodecError) -> ApiError {
 }
 
 /// `[{"offset","timestamp_us","values":{…}}]`.
-struct Rows<'a>(TableReader<'a>);
+struct Rows<'a>(TableReader<'a>, Option<&'a Mask>);
 
 impl Serialize for Rows<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -141,7 +157,11 @@ impl Serialize for Rows<'_> {
             let (Some(offset), Some(timestamp_us)) = (offset, timestamp_us) else {
                 return Err(S::Error::custom("a row begins with its offset and its time"));
             };
-            list.serialize_element(&Row { offset, timestamp_us, values: Named { names: &names, cells } })?;
+            list.serialize_element(&Row {
+                offset,
+                timestamp_us,
+                values: Named { names: &names, cells, mask: self.1 },
+            })?;
         }
         list.end()
     }
@@ -187,10 +207,15 @@ struct Bounds {
 }
 
 /// `GET /api/v1/streams`.
-pub(super) async fn list(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {
+pub(super) async fn list(
+    State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Response, ApiError> {
     let registry = shared.router.registry();
     let catalog = registry.catalog();
-    let mut streams: Vec<Listed<'_>> = catalog.streams().map(listed).collect();
+    let rights = caller.rights();
+    let is_shown = |def: &&TableDef| rights.has(Permission::Monitor) || rights.may_read(catalog, &def.name);
+    let mut streams: Vec<Listed<'_>> = catalog.streams().filter(is_shown).map(listed).collect();
     for partition in 0..shared.config.partitions {
         let reply = call_builtin(&shared, StreamBounds::NAME, partition, StreamBounds::parameters()).await?;
         for bounds in StreamBounds::read(reply.success()?.tables).map_err(malformed)? {

@@ -3,7 +3,7 @@
 //! reads: any web page can have a browser send one.
 
 use super::{
-    body,
+    access, body,
     call::{self, Reply, to_json},
     error::ApiError,
     parameters::Given,
@@ -12,15 +12,16 @@ use super::{
 };
 use crate::{
     calls::{CallError, single::OneCall},
+    security::{Caller, verifier::PasswordHash},
     wire::volt::{
         invocation::Invocation,
-        server::{Front, answer_alone, changes_nothing, write_failure},
+        server::{Front, admit, answer_alone, changes_nothing, write_failure},
         system::SystemError,
     },
 };
 use axum::{
     body::Body,
-    extract::{RawQuery, State},
+    extract::{Extension, RawQuery, State},
     http::{HeaderValue, StatusCode, header},
     response::Response,
     routing::{MethodRouter, get},
@@ -45,8 +46,8 @@ pub(super) enum Form {
 
 pub(super) fn routes(form: Form) -> MethodRouter<Arc<Front>> {
     let answer = |may_write| {
-        move |State(front): State<Arc<Front>>, RawQuery(query): RawQuery, body: Body| async move {
-            answer(&front, form, may_write, query.as_deref().unwrap_or(""), body).await
+        move |State(front): State<Arc<Front>>, Extension(caller), RawQuery(query): RawQuery, body: Body| async move {
+            answer(&front, caller, form, may_write, query.as_deref().unwrap_or(""), body).await
         }
     };
     get(answer(false)).post(answer(true))
@@ -57,33 +58,40 @@ pub(super) fn is_at(path: &str) -> bool {
     matches!(path, "/api/1.0/" | "/api/2.0/")
 }
 
-/// The fields that are looked at. User and password are not checked while security is off; a priority and a
-/// time limit are for procedures that run long, which none here does.
+/// The fields that are looked at. A priority and a time limit are for procedures that run long, which none
+/// here does.
 #[derive(Default)]
 struct Fields {
     procedure: String,
     parameters: String,
     callback: Option<String>,
+    user: Option<String>,
+    password: Option<PasswordHash>,
 }
 
 async fn answer(
     front: &Arc<Front>,
+    caller: Caller,
     form: Form,
     may_write: bool,
     query: &str,
     body: Body,
 ) -> Result<Response, ApiError> {
     let body = body::read(body).await?;
-    let fields = fields(query.as_bytes(), &body).and_then(|fields| check(front, may_write, fields));
-    let fields = match fields {
-        Ok(fields) => fields,
+    let admitted = async {
+        let fields = fields(query.as_bytes(), &body)?;
+        let caller = log_in(front, caller, &fields).await.map_err(|error| (error.status, error.message))?;
+        Ok((caller, check(front, may_write, fields)?))
+    };
+    let (caller, fields) = match admitted.await {
+        Ok(admitted) => admitted,
         Err((status, text)) => {
             let failure = VoltResponse::failure(0, Status::UnexpectedFailure, &text);
             return respond(status, None, json(form, &failure)?);
         }
     };
     let callback = fields.callback.as_deref();
-    match run(front, &fields).await {
+    match run(front, &caller, &fields).await {
         Ok(reply) => {
             let json = reply.written(move |reply| json(form, &reply.response()?)).await?;
             respond(StatusCode::OK, callback, json)
@@ -95,6 +103,16 @@ async fn answer(
             };
             respond(http, callback, json(form, &VoltResponse::failure(0, status, &text))?)
         }
+    }
+}
+
+/// The user whom the fields name, or else the request's own.
+async fn log_in(front: &Front, caller: Caller, fields: &Fields) -> Result<Caller, ApiError> {
+    let security = &front.shared.security;
+    match fields.user.as_deref().zip(fields.password).filter(|_| !security.is_open()) {
+        Some((user, password)) => access::log_in(security, user, password, caller.origin).await,
+        None if caller.is_admitted() => Ok(caller),
+        None => Err(access::login_required(security, caller.origin)),
     }
 }
 
@@ -123,10 +141,14 @@ fn only_reads(front: &Front, fields: &Fields) -> bool {
     values.map_or(true, |values| changes_nothing(&fields.procedure, values.first()))
 }
 
-async fn run(front: &Arc<Front>, fields: &Fields) -> Result<Reply, SystemError> {
+async fn run(front: &Arc<Front>, caller: &Caller, fields: &Fields) -> Result<Reply, SystemError> {
     let (shared, router) = (&front.shared, &front.shared.router);
     let refused = |error: ApiError| SystemError {
-        status: if error.retry { Status::ServerUnavailable } else { Status::GracefulFailure },
+        status: if error.retry_after_s.is_some() {
+            Status::ServerUnavailable
+        } else {
+            Status::GracefulFailure
+        },
         text: match &error.parameter {
             Some(name) => format!("parameter {name}: {}", error.message),
             None => error.message,
@@ -134,12 +156,12 @@ async fn run(front: &Arc<Front>, fields: &Fields) -> Result<Reply, SystemError> 
     };
     let is_system = fields.procedure.starts_with('@') && router.registry().find(&fields.procedure).is_none();
     if is_system {
-        return system(front, fields).await.map_err(refused);
+        return system(front, caller, fields).await.map_err(refused);
     }
-    let procedure = router.admit(&fields.procedure).map_err(|refusal| SystemError::from(&refusal))?;
+    let (procedure, declared) = admit(router, caller, &fields.procedure)?;
     let mut parameters = Vec::new();
     Given::of_json(&fields.parameters)
-        .and_then(|given| given.write(&router.registry().get(procedure).procedure, &mut parameters))
+        .and_then(|given| given.write(&declared, &mut parameters))
         .map_err(refused)?;
     let call = OneCall { procedure, parameters, destination: None, identity: None };
     match call::run(shared, call).await {
@@ -155,7 +177,7 @@ async fn run(front: &Arc<Front>, fields: &Fields) -> Result<Reply, SystemError> 
 }
 
 /// A system procedure, whose parameters are of whatever types they come in.
-async fn system(front: &Arc<Front>, fields: &Fields) -> Result<Reply, ApiError> {
+async fn system(front: &Arc<Front>, caller: &Caller, fields: &Fields) -> Result<Reply, ApiError> {
     let mut frame = Vec::new();
     let values = Given::of_json(&fields.parameters)?.untyped()?;
     Invocation::new(&fields.procedure, 0, &[]).write_with(&mut frame, |parameters| {
@@ -166,7 +188,7 @@ async fn system(front: &Arc<Front>, fields: &Fields) -> Result<Reply, ApiError> 
     let local = front.shared.addresses.get().expect("the ports are bound").http;
     // The answer takes the call's body, without the length in front.
     let body = Bytes::from(frame).slice(4..);
-    Ok(Reply::of_frame(answer_alone(front, local, body).await))
+    Ok(Reply::of_frame(answer_alone(front, caller, local, body).await))
 }
 
 /// Reads the fields; an error comes with its status over HTTP.
@@ -181,9 +203,11 @@ fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
                 fields.callback = Some(value.into_owned()).filter(|name| !name.is_empty());
             }
             "jsonp" => return bad("Invalid jsonp callback function name"),
+            "User" => fields.user = Some(value.into_owned()),
+            "Password" => fields.password = Some(PasswordHash::of(&value)),
             "Hashedpassword" => {
-                let is_hash = matches!(value.len(), 40 | 64) && value.bytes().all(|b| b.is_ascii_hexdigit());
-                if !is_hash {
+                fields.password = hashed_password(&value);
+                if fields.password.is_none() {
                     let text = "Hashedpassword must be 40 or 64 hexadecimal digits";
                     return Err((StatusCode::UNAUTHORIZED, text.to_string()));
                 }
@@ -205,6 +229,15 @@ fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
         fields.parameters = "[]".to_string();
     }
     Ok(fields)
+}
+
+fn hashed_password(digits: &str) -> Option<PasswordHash> {
+    let byte = |pair: &[u8]| {
+        let [high, low] = [*pair.first()?, *pair.get(1)?].map(|digit| char::from(digit).to_digit(16));
+        Some((high? << 4 | low?) as u8)
+    };
+    let bytes: Vec<u8> = digits.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
+    bytes[..].try_into().map(PasswordHash::Sha1).or(bytes[..].try_into().map(PasswordHash::Sha256)).ok()
 }
 
 fn json(form: Form, response: &VoltResponse<'_>) -> Result<Vec<u8>, ApiError> {

@@ -1,5 +1,6 @@
 //! The first exchange on a connection: who calls, and which node answers.
 
+use crate::security::verifier::PasswordHash;
 use sha2::{Digest as _, Sha256};
 use tollgate_schema::codec::{Cursor, frame, value};
 
@@ -8,19 +9,12 @@ const SERVICE_DATABASE: &str = "database";
 /// What the Java client asks for when it means to speak Kerberos.
 const SERVICE_KERBEROS: &str = "kerberos";
 
-/// The hash of a password, over its UTF-8. Always sent, of the empty password if there is none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PasswordHash<'a> {
-    /// The only one that older clients and the Node client send.
-    Sha1(&'a [u8; 20]),
-    Sha256(&'a [u8; 32]),
-}
-
 /// The first frame of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoginRequest<'a> {
     pub user: &'a str,
-    pub password: PasswordHash<'a>,
+    /// Always sent, of the empty password if there is none.
+    pub password: PasswordHash,
 }
 
 /// Why a login is refused: the code of the reply, after which the server closes the connection.
@@ -175,7 +169,7 @@ mod tests {
     fn published_requests() {
         let body = hex(&format!("01 01 00000008 6461746162617365 00000000 {NO_PASSWORD}"));
         let hash: [u8; 32] = hex(NO_PASSWORD).try_into().unwrap();
-        let expected = LoginRequest { user: "", password: PasswordHash::Sha256(&hash) };
+        let expected = LoginRequest { user: "", password: PasswordHash::Sha256(hash) };
         assert_eq!(LoginRequest::read(&body), Ok(expected));
 
         let of_java_13 = hex(&format!("02 01 00000008 6461746162617365 00000000 {NO_PASSWORD}"));
@@ -183,7 +177,7 @@ mod tests {
 
         let body = hex(&format!("00 00000008 6461746162617365 00000003 626f62 {SECRET_SHA1}"));
         let hash: [u8; 20] = hex(SECRET_SHA1).try_into().unwrap();
-        let expected = LoginRequest { user: "bob", password: PasswordHash::Sha1(&hash) };
+        let expected = LoginRequest { user: "bob", password: PasswordHash::Sha1(hash) };
         assert_eq!(LoginRequest::read(&body), Ok(expected));
     }
 

@@ -8,7 +8,7 @@ use tollgate::{
     wire::kafka::{
         groups::{Config, Effect, Groups, Identity, JoinGroup, SyncGroup},
         protocol::{Out, Request, read_any, read_head},
-        sasl::{Exchange, Mechanism, NONCE_BYTES, Step, Users},
+        sasl::{Exchange, Mechanism, NONCE_BYTES, Step, testing::OneUser},
     },
 };
 use tollgate_engine::records::{BatchWriter, Batches, Compression, NewRecord, RecordsError};
@@ -221,13 +221,8 @@ const SCRAM_FINAL_512: &[u8] = b"c=biws,r=clientBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcH
     p=YoETPtPLOt5+pKnpEN8JOHnc7KdWYsEylA2iVIS6X1Hj5NdqDLMuC0N6m8IjtrWtum5z1jtkpsQxXJusHD5Urw==";
 
 fn sasl(input: &[u8]) -> String {
-    static USERS: OnceLock<Users> = OnceLock::new();
-    let users = USERS.get_or_init(|| {
-        let mut users = Users::new(b"secret of the node", []).expect("nobody is fine");
-        let added = users.add_with_salt("user", "pencil", b"salt of the fuzzer", 4096);
-        added.expect("a user that may be");
-        users
-    });
+    static USERS: OnceLock<OneUser> = OnceLock::new();
+    let users = USERS.get_or_init(|| OneUser::new("user", "pencil", b"salt of the fuzzer"));
     let Some((mechanism, mut rest)) = input.split_first() else { return "nothing".to_string() };
     let mechanism = Mechanism::ALL[usize::from(*mechanism) % Mechanism::ALL.len()];
     let mut exchange = Exchange::new(mechanism, [7; NONCE_BYTES]);

@@ -8,6 +8,7 @@ mod kafka_seeds;
 mod messages;
 mod rules;
 mod sealed;
+mod sign_on;
 mod store;
 mod text;
 mod volt;
@@ -35,7 +36,7 @@ impl Decoder {
 /// What a target says when there is nothing wrong.
 pub const ACCEPTED: &str = "accepted";
 
-pub const DECODERS: [Decoder; 34] = [
+pub const DECODERS: [Decoder; 35] = [
     volt::FRAMES,
     volt::LOGIN,
     volt::CALL,
@@ -62,6 +63,7 @@ pub const DECODERS: [Decoder; 34] = [
     cluster::SNAPSHOT_FILE,
     cluster::RAFT_MESSAGE,
     text::HTTP_BODY,
+    sign_on::OIDC_TOKEN,
     text::CSV,
     text::TFL,
     text::CONFIG,
@@ -77,7 +79,7 @@ pub const DECODERS: [Decoder; 34] = [
 /// # Panics
 /// If there is none.
 pub fn find(name: &str) -> &'static Decoder {
-    static DECODERS: [Decoder; 34] = self::DECODERS;
+    static DECODERS: [Decoder; 35] = self::DECODERS;
     DECODERS.iter().find(|decoder| decoder.name == name).expect("a decoder of that name")
 }
 

@@ -228,7 +228,7 @@ impl PolicyCompiler<'_> {
         let PublishDefinition { stream, columns } = definition?;
         let catalog = self.surroundings.catalog;
         let (name, at) = (stream.get_ref(), stream.span().start);
-        let Some(id) = catalog.find(name).filter(|id| catalog.table(*id).is_stream()) else {
+        let Some(id) = catalog.find(name).filter(|id| catalog.table(*id).is_clients_stream()) else {
             let hint = did_you_mean(name, catalog.streams().map(|stream| stream.name.as_str()));
             self.findings.error(at, format!("there is no stream {name}{hint}"));
             return None;

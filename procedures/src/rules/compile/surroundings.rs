@@ -151,7 +151,7 @@ impl<'a> PolicyCompiler<'a> {
     /// A table with one row for each entity.
     fn row_table(&self, name: &str, column: &str) -> Result<TableId, String> {
         let catalog = self.surroundings.catalog;
-        let Some(id) = catalog.find(name) else {
+        let Some(id) = catalog.find(name).filter(|&id| !catalog.table(id).is_internal()) else {
             let names = catalog.tables.iter().filter(|table| !table.is_internal());
             return Err(format!(
                 "there is no table {name}{}",

@@ -173,6 +173,15 @@ impl<'a> PolicyCompiler<'a> {
         Some(Schedule { every_us, offset_us, zone })
     }
 
+    /// A review is due in a day unless the policy says otherwise.
+    pub(super) fn review_within_us(&mut self) -> i64 {
+        let policy = self.definition;
+        let Some(within) = policy.review.as_ref().and_then(|review| review.within.as_ref()) else {
+            return MICROS_PER_DAY;
+        };
+        self.read(within, "length of time such as 4h", |text| length_us(text).ok()).unwrap_or(MICROS_PER_DAY)
+    }
+
     fn read<T>(&mut self, text: &Spanned<String>, what: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
         let value = read(text.get_ref());
         if value.is_none() {

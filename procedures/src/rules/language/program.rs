@@ -120,6 +120,11 @@ impl Program {
         Program { code, texts, expressions, plan, index, precondition }
     }
 
+    /// What its texts for people have in braces, as it is written: the expressions whose values they show.
+    pub fn placeholders(&self) -> impl Iterator<Item = &str> {
+        self.texts.iter().filter_map(|text| text.get(text.find('{')?..text.rfind('}')?))
+    }
+
     /// False if no condition can hold for an event at that time, which is much cheaper to find out than to
     /// observe and judge it. True promises nothing.
     #[inline]

@@ -91,10 +91,15 @@ fn apply(
         }
         TableChange::AlterColumn(column) => {
             let before = column_of(create, table, &column.name)?;
-            *before = Column { hidden: before.hidden, added: before.added, ..column.clone() };
+            // Whoever widens a column does not mean to unmask it.
+            let personal = before.personal || column.personal;
+            *before = Column { personal, hidden: before.hidden, added: before.added, ..column.clone() };
         }
         TableChange::SetDefault { column, default } => {
             column_of(create, table, column)?.default = default.clone();
+        }
+        TableChange::SetPersonal { column, personal } => {
+            column_of(create, table, column)?.personal = *personal;
         }
         TableChange::SetNullable { column, nullable } => {
             column_of(create, table, column)?.nullable = *nullable;

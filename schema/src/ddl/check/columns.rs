@@ -87,6 +87,7 @@ fn checked_column(column: &Column) -> Result<ColumnDef, DdlError> {
         default,
         default_now,
         hidden: column.hidden,
+        personal: column.personal,
         added: column.added,
     })
 }

@@ -31,6 +31,9 @@ impl Builder {
     pub(in super::super) fn view(&self, create: &CreateView) -> Result<TableDef, DdlError> {
         let source_id = self.find(&create.source, "table or stream")?;
         let source = self.catalog.table(source_id);
+        if source.is_internal() {
+            return Err(DdlError::at(create.source.at, "the server's own tables have no views"));
+        }
         if source.is_view() {
             return Err(DdlError::at(create.source.at, "a view over a view is not supported"));
         }
@@ -256,6 +259,7 @@ impl<'a> Scope<'a> {
                 default: Value::Null,
                 default_now: false,
                 hidden: false,
+                personal: false,
                 added: 0,
             });
         }

@@ -73,9 +73,12 @@ fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
         let default = if tokens.accept_word("NULL") { None } else { Some(columns::default(tokens)?) };
         return Ok(TableChange::SetDefault { column, default });
     }
-    let nullable = !tokens.accept_word("NOT");
+    let is_meant = !tokens.accept_word("NOT");
+    if tokens.accept_word("PERSONAL") {
+        return Ok(TableChange::SetPersonal { column, personal: is_meant });
+    }
     tokens.expect_word("NULL")?;
-    Ok(TableChange::SetNullable { column, nullable })
+    Ok(TableChange::SetNullable { column, nullable: is_meant })
 }
 
 fn ttl(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {

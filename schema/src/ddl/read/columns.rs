@@ -20,7 +20,8 @@ const VARCHAR_CHARACTERS_MAX: u32 = VALUE_BYTES_MAX / 4;
 pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Column, DdlError> {
     let name = tokens.name("a column's name")?;
     let column_type = column_type(tokens)?;
-    let mut column = Column { name, column_type, nullable: true, default: None, hidden: false, added: 0 };
+    let mut column =
+        Column { name, column_type, nullable: true, default: None, hidden: false, personal: false, added: 0 };
     loop {
         let at = tokens.at();
         if tokens.accept_word("NOT") {
@@ -32,6 +33,8 @@ pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Col
             column.default = Some(default(tokens)?);
         } else if tokens.accept_word("HIDDEN") {
             column.hidden = true;
+        } else if tokens.accept_word("PERSONAL") {
+            column.personal = true;
         } else if tokens.accept_word("ADDED") {
             column.added = u16::try_from(tokens.number("a number")?).unwrap_or(u16::MAX);
         } else if let Some(kind) = key_kind(tokens)? {

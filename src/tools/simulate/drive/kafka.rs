@@ -2,6 +2,7 @@
 //! idempotent producer. Never knows: what the server does with a record, only whether it was taken.
 
 use super::{Drive, LAST_REPLIES_MAX, Stopwatch, cards::RechargesDue, trains::Timetable};
+use crate::tools::client::Credentials;
 use crate::{
     os::clock,
     tools::{
@@ -13,7 +14,7 @@ use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rdkafka::{
-    ClientConfig, ClientContext,
+    ClientContext,
     config::{FromClientConfigAndContext, RDKafkaLogLevel},
     error::KafkaError,
     message::DeliveryResult,
@@ -70,8 +71,8 @@ struct Sender {
 
 impl Sender {
     fn open(kafka: &str, window: u32, topic: &'static str, tally: &Arc<Mutex<CallTally>>) -> Result<Sender> {
-        let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", kafka).set("client.id", "tollgate-simulator");
+        let mut config = Credentials::of_environment()?.kafka(kafka);
+        config.set("client.id", "tollgate-simulator");
         config.set("acks", "all").set("enable.idempotence", "true").set("linger.ms", "5");
         config.set("message.timeout.ms", DELIVERY_MAX_MS);
         config.set("queue.buffering.max.messages", window.to_string());

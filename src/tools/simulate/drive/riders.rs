@@ -26,6 +26,7 @@ pub(crate) struct RideTallies {
 enum Ride {
     Entry(Tap),
     Exit,
+    Recharge,
 }
 
 /// Calls made between two looks at the riders who leave, when the rate has no limit.
@@ -69,6 +70,29 @@ pub(crate) fn riders(drive: &Drive, rate: Rate, mut riders: Riders, tallies: &Ri
     pipeline.finish(LAST_REPLIES_MAX)
 }
 
+/// The card that somebody has copied, so that there is a refusal to ask about from the first second on.
+pub(crate) const COPIED_CARD: i32 = 4242;
+
+/// Minutes ago, and stations: the copies have entered at five, so the sixth entry is fraud.
+const COPIED_ENTRIES: [(i64, i32); 6] = [(51, 1), (42, 2), (31, 3), (18, 5), (4, 6), (0, 4)];
+
+/// Has [`COPIED_CARD`] enter all over the line within the last hour.
+pub(crate) fn copied_card(drive: &Drive, tallies: &RideTallies) -> Driven {
+    let mut pipeline = Pipeline::open(&drive.server, 1, count(tallies.clone(), Arc::default()))?;
+    pipeline.call("RechargeCard", Ride::Recharge, clock::now(), |params| {
+        params.put_i32(COPIED_CARD).put_i32(2_000).put_i32(1);
+    })?;
+    let now_ms = clock::wall_us() / 1000;
+    for (minutes, station_id) in COPIED_ENTRIES {
+        let entry = Ride::Entry(Tap { card_id: COPIED_CARD, station_id: station_id as i16 });
+        pipeline.call("ValidateEntry", entry, clock::now(), |params| {
+            params.put_i32(COPIED_CARD).put_i64(now_ms - minutes * 60_000).put_i32(station_id);
+            params.put_i8(1).put_i32(0);
+        })?;
+    }
+    pipeline.finish(LAST_REPLIES_MAX)
+}
+
 /// Riders who were let in are noticed after this long at the latest.
 const LOOK_EVERY_US: u64 = 10_000;
 
@@ -88,5 +112,6 @@ fn count(tallies: RideTallies, entered: Arc<Mutex<Vec<Tap>>>) -> impl FnMut(Ride
         Ride::Exit => {
             tallies.exits.lock().add(&reply);
         }
+        Ride::Recharge => {}
     }
 }

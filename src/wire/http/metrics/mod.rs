@@ -6,6 +6,7 @@ mod kafka;
 pub(super) mod tests;
 
 use crate::{
+    backup::continuous::BackupStatus,
     export::facts::{ExportState, PartitionExportStatus},
     node::status_board::PartitionRole,
     peers::report::ClusterReport,
@@ -46,15 +47,36 @@ fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
     kafka::write(&mut out, lags);
     log(&mut out, &status.log);
     snapshots(&mut out, status);
+    status.backup.iter().for_each(|status| backup(&mut out, status));
+    if let Some(traces) = status.traces {
+        let mut spans =
+            out.counter("tollgate_spans_total", "Spans that the collector took, or that were dropped.");
+        spans.sample(&[("outcome", "sent")], traces.sent);
+        spans.sample(&[("outcome", "dropped")], traces.dropped);
+    }
     limits(&mut out, &status.ports);
+    security(&mut out, &status.security);
     out.gauge("tollgate_writes_refused", "1 while writes are refused to save memory or disk.")
         .value(u8::from(status.service.writes_refused.is_some()));
+    out.gauge("tollgate_memory_limit_bytes", "Memory of the process above which writes are refused.")
+        .value(status.process.memory_limit_bytes);
     out.gauge("tollgate_disk_free_bytes", "Free space in the file system of the data directory.")
         .value(status.machine.disk_free_bytes);
     process(&mut out, &status.process);
     let mut build = out.gauge("tollgate_build_info", "The version that runs.");
     build.sample(&[("version", status.version)], 1);
     out.into_text()
+}
+
+fn security(out: &mut Exposition, status: &crate::security::SecurityStatus) {
+    out.gauge("tollgate_login_required", "0 while the node has no user, and everybody may do everything.")
+        .value(u8::from(status.login_required));
+    out.counter("tollgate_logins_refused_total", "Logins that were refused, and requests without one.")
+        .value(status.logins_refused);
+    out.counter("tollgate_denials_total", "Requests that no grant of their users allows.")
+        .value(status.denials);
+    out.gauge("tollgate_audit_events_waiting", "Events that are no rows of the audit trail yet.")
+        .value(status.audit_events_waiting);
 }
 
 fn calls(out: &mut Exposition, status: &CallStatus) {
@@ -132,6 +154,7 @@ fn cluster(out: &mut Exposition, report: &ClusterReport) {
     out.gauge("tollgate_cluster_term", "Raft's term; it grows with each election.").value(report.term);
     out.gauge("tollgate_cluster_has_leader", "1 if this node knows a leader.")
         .value(u8::from(report.leader().is_some()));
+    out.gauge("tollgate_cluster_voters", "Members that have a vote.").value(report.voters());
     out.gauge("tollgate_cluster_caught_up_voters", "Voters that are alive and keep up.")
         .value(report.caught_up());
     out.gauge("tollgate_cluster_compared_index", "Log index at which a majority last had this node's rows.")
@@ -230,6 +253,19 @@ fn snapshots(out: &mut Exposition, status: &NodeStatus) {
         "Snapshots that were damaged and passed over at the start.",
     )
     .value(recovery.snapshots_refused);
+}
+
+fn backup(out: &mut Exposition, backup: &BackupStatus) {
+    out.gauge(
+        "tollgate_backup_last_success_timestamp_seconds",
+        "All that was answered by then is in the backup; 0: this node has made none since it leads.",
+    )
+    .value(backup.last_success_us as f64 / 1e6);
+    out.gauge("tollgate_backup_failing", "1 while backups cannot be made, or old ones not removed.")
+        .value(u8::from(backup.error.is_some() || backup.pruning_error.is_some()));
+    out.counter("tollgate_backup_failures_total", "Attempts at a backup that failed.").value(backup.failures);
+    out.counter("tollgate_backup_written_bytes_total", "Bytes of the log and of snapshots that were copied.")
+        .value(backup.written_bytes);
 }
 
 fn limits(out: &mut Exposition, ports: &PortsStatus) {

@@ -1,5 +1,5 @@
-//! What can be wrong with a client's message, or with the users of a configuration. No text here holds a
-//! password, a proof or a key; names are shown escaped, so that they cannot forge lines of a log.
+//! What can be wrong with a client's message. No text here holds a password,
+//! a proof or a key; names are shown escaped, so that they cannot forge lines of a log.
 
 use thiserror::Error;
 
@@ -60,27 +60,4 @@ impl SaslError {
             _ => "invalid-encoding",
         }
     }
-}
-
-/// What is wrong with the users of a configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum UsersError {
-    #[error("name: empty")]
-    EmptyName,
-    #[error("name: {length} bytes, at most {bytes_max} are possible")]
-    LongName { length: usize, bytes_max: usize },
-    #[error("name: user {name:?} has a NUL in it")]
-    NulInName { name: String },
-    #[error("name: user {name:?} is there twice")]
-    TwiceNamed { name: String },
-    #[error("password: that of user {name:?} is empty")]
-    EmptyPassword { name: String },
-    #[error("password: that of user {name:?} has {length} bytes, at most {bytes_max} are possible")]
-    LongPassword { name: String, length: usize, bytes_max: usize },
-    #[error("password: that of user {name:?} has a NUL in it")]
-    NulInPassword { name: String },
-    #[error("iterations: user {name:?} has none")]
-    NoIterations { name: String },
-    #[error("salt: that of user {name:?} is empty")]
-    EmptySalt { name: String },
 }

@@ -1,12 +1,22 @@
 //! One client's way to its user: which message comes when, for each mechanism. Whatever goes wrong ends it.
 //! Never knows how often a client may try.
 
-use super::{MESSAGE_BYTES_MAX, Mechanism, error::SaslError, keys::Hash, plain, scram, users::Users};
+use super::{MESSAGE_BYTES_MAX, Mechanism, error::SaslError, plain, scram};
+use crate::security::verifier::{Hash, ScramKeys};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::fmt;
 
 /// Random bytes that an exchange needs.
 pub const NONCE_BYTES: usize = 24;
+
+/// Who there is, and who comes in.
+pub trait Users {
+    /// A name that nobody has gets keys, too, which no password has.
+    fn scram_keys(&self, hash: Hash, name: &str) -> ScramKeys;
+    fn admits_password(&self, name: &str, password: &str) -> bool;
+    /// Is asked about a wrong proof, too, so that it can be counted.
+    fn admits_proof(&self, name: &str, is_right: bool) -> bool;
+}
 
 /// What a message led to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +67,7 @@ impl Exchange {
     }
 
     /// Takes the client's next message.
-    pub fn step(&mut self, users: &Users, client_bytes: &[u8]) -> Step {
+    pub fn step(&mut self, users: &impl Users, client_bytes: &[u8]) -> Step {
         // An exchange that fails here is over: no message can be tried twice.
         let state = std::mem::replace(&mut self.state, State::Over);
         match self.advance(state, users, client_bytes) {
@@ -72,7 +82,7 @@ impl Exchange {
         }
     }
 
-    fn advance(&mut self, state: State, users: &Users, client_bytes: &[u8]) -> Result<Step, SaslError> {
+    fn advance(&mut self, state: State, users: &impl Users, client_bytes: &[u8]) -> Result<Step, SaslError> {
         if client_bytes.len() > MESSAGE_BYTES_MAX {
             return Err(SaslError::TooLong { length: client_bytes.len(), bytes_max: MESSAGE_BYTES_MAX });
         }
@@ -80,7 +90,7 @@ impl Exchange {
         let server_nonce = match state {
             State::Start { server_nonce } => server_nonce,
             State::Challenged(challenged) => {
-                let (user, bytes) = scram::check(*challenged, text)?;
+                let (user, bytes) = scram::check(users, *challenged, text)?;
                 return Ok(Step::Done { user, bytes });
             }
             State::Over => return Err(SaslError::Over),

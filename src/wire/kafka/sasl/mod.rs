@@ -3,30 +3,26 @@
 //! told from a wrong password. Never knows sockets, Kafka's frames, clocks, where randomness comes from.
 //!
 //! In reading order: `exchange`, one client's way to its user; `plain` and `scram`, the mechanisms;
-//! `message`, how SCRAM's messages are read; `users`, what is kept of passwords; `keys`, the cryptography;
-//! `error`, what can be wrong.
+//! `message`, how SCRAM's messages are read; `error`, what can be wrong.
 //!
 //! Passwords and names are taken as their UTF-8 bytes, without SASLprep: so do Kafka's clients.
 
 mod error;
 mod exchange;
-mod keys;
 mod message;
 mod plain;
 mod scram;
-mod users;
+#[doc(hidden)]
+pub mod testing;
 
 #[cfg(test)]
 mod tests;
 
 pub use crate::config::Mechanism;
-pub use error::{SaslError, UsersError};
-pub use exchange::{Exchange, NONCE_BYTES, Step};
-pub use users::Users;
+pub use error::SaslError;
+pub use exchange::{Exchange, NONCE_BYTES, Step, Users};
 
 /// A message of a client is at most so long.
 pub const MESSAGE_BYTES_MAX: usize = 4096;
 /// A user's name is at most so long.
 pub const NAME_BYTES_MAX: usize = 256;
-/// A password is at most so long.
-pub const PASSWORD_BYTES_MAX: usize = 1024;

@@ -1,10 +1,11 @@
 //! PLAIN (RFC 4616): one message with the password in it. Never knows whether the connection is encrypted;
 //! its caller must.
 
-use super::{NAME_BYTES_MAX, PASSWORD_BYTES_MAX, error::SaslError, users::Users};
+use super::{NAME_BYTES_MAX, Users, error::SaslError};
+use crate::limits::PASSWORD_BYTES_MAX;
 
 /// The user, if the message has its password.
-pub(super) fn authenticate(users: &Users, text: &str) -> Result<String, SaslError> {
+pub(super) fn authenticate(users: &impl Users, text: &str) -> Result<String, SaslError> {
     let mut fields = text.split('\0');
     let authzid = fields.next().unwrap_or_default();
     let user = bounded(fields.next(), "authcid", NAME_BYTES_MAX)?;
@@ -16,7 +17,7 @@ pub(super) fn authenticate(users: &Users, text: &str) -> Result<String, SaslErro
     if !authzid.is_empty() && authzid != user {
         return Err(SaslError::OtherIdentity { user: user.to_owned() });
     }
-    if bool::from(users.has_password(user, password)) {
+    if users.admits_password(user, password) {
         Ok(user.to_owned())
     } else {
         Err(SaslError::Credentials { user: user.to_owned() })

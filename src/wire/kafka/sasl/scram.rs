@@ -1,20 +1,15 @@
 //! SCRAM's two answers (RFC 5802, section 5): the challenge to a client's first message, and the check of its
 //! proof. Never knows which messages came before; `exchange` does.
 
-use super::{
-    error::SaslError,
-    keys::Hash,
-    message,
-    users::{Credentials, Users},
-};
+use super::{Users, error::SaslError, message};
+use crate::security::verifier::{Hash, ScramKeys};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use subtle::Choice;
 
 /// What is kept of a client between its two messages.
 pub(super) struct Challenged {
     hash: Hash,
     user: String,
-    credentials: Credentials,
+    keys: ScramKeys,
     gs2_header: Vec<u8>,
     /// The client's and the server's.
     nonce: String,
@@ -25,27 +20,30 @@ pub(super) struct Challenged {
 
 /// The challenge for the client, and what checks its answer.
 pub(super) fn challenge(
-    users: &Users,
+    users: &impl Users,
     hash: Hash,
     server_nonce: &str,
     text: &str,
 ) -> Result<(Challenged, Vec<u8>), SaslError> {
     let first = message::client_first(text)?;
-    let credentials = users.credentials(hash, &first.user);
+    let keys = users.scram_keys(hash, &first.user);
     let nonce = format!("{}{server_nonce}", first.nonce);
-    let salt = STANDARD.encode(&credentials.salt);
-    let answer = format!("r={nonce},s={salt},i={}", credentials.iterations);
+    let salt = STANDARD.encode(&keys.salt);
+    let answer = format!("r={nonce},s={salt},i={}", keys.iterations);
     let said = format!("{},{answer},", first.bare);
     let gs2_header = first.gs2_header.as_bytes().to_vec();
     let client_nonce_bytes = first.nonce.len();
-    let challenged =
-        Challenged { hash, user: first.user, credentials, gs2_header, nonce, client_nonce_bytes, said };
+    let challenged = Challenged { hash, user: first.user, keys, gs2_header, nonce, client_nonce_bytes, said };
     Ok((challenged, answer.into_bytes()))
 }
 
 /// The user and the server's own proof, if the client has the password.
-pub(super) fn check(challenged: Challenged, text: &str) -> Result<(String, Vec<u8>), SaslError> {
-    let Challenged { hash, user, credentials, gs2_header, nonce, client_nonce_bytes, mut said } = challenged;
+pub(super) fn check(
+    users: &impl Users,
+    challenged: Challenged,
+    text: &str,
+) -> Result<(String, Vec<u8>), SaslError> {
+    let Challenged { hash, user, keys, gs2_header, nonce, client_nonce_bytes, mut said } = challenged;
     let last = message::client_final(text)?;
     if last.channel_binding != gs2_header {
         return Err(SaslError::ChannelBindingChanged);
@@ -60,10 +58,9 @@ pub(super) fn check(challenged: Challenged, text: &str) -> Result<(String, Vec<u
         return Err(SaslError::ProofLength { length: last.proof.len(), needed: hash.bytes() });
     }
     said.push_str(last.without_proof);
-    let proven: Choice = hash.proves(&credentials.keys.stored_key, said.as_bytes(), &last.proof);
-    if !bool::from(proven & credentials.known) {
+    if !users.admits_proof(&user, keys.proves(hash, said.as_bytes(), &last.proof)) {
         return Err(SaslError::Credentials { user });
     }
-    let signature = hash.hmac(&credentials.keys.server_key, &[said.as_bytes()]);
+    let signature = hash.hmac(&keys.server_key, &[said.as_bytes()]);
     Ok((user, format!("v={}", STANDARD.encode(signature)).into_bytes()))
 }

@@ -1,11 +1,11 @@
 //! Logins, honest ones and others.
 
-use super::keys::Hash;
-use super::*;
+use super::{testing::OneUser, *};
+use crate::security::verifier::Hash;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-const SECRET: &[u8] = b"a node's secret of many bytes";
+const SALT: &[u8] = b"of sixteen bytes";
 const SCRAM: [Mechanism; 2] = [Mechanism::ScramSha256, Mechanism::ScramSha512];
 
 fn hash_of(mechanism: Mechanism) -> Hash {
@@ -73,10 +73,7 @@ impl Client {
 /// RFC 7677, section 3.
 #[test]
 fn the_example_of_the_rfc() {
-    let mut users = Users::new(SECRET, []).unwrap();
-    users
-        .add_with_salt("user", "pencil", &STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap(), 4096)
-        .unwrap();
+    let users = OneUser::new("user", "pencil", &STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap());
     let mut exchange = Exchange::with_nonce_text(Mechanism::ScramSha256, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
     let nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
     let challenge = continued(exchange.step(&users, b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO"));
@@ -97,7 +94,7 @@ fn random_users_get_in_by_their_own_password_only() {
             (0..length).map(|_| letters[random.random_range(0..letters.len())]).collect()
         };
         let (user, password, other) = (text(), text(), text() + "x");
-        let users = Users::new(SECRET, [(user.as_str(), password.as_str())]).unwrap();
+        let users = OneUser::new(&user, &password, SALT);
         for mechanism in SCRAM {
             for header in ["n,,", "y,,"] {
                 let client = Client::new(mechanism, header, &user, &password);
@@ -138,32 +135,9 @@ fn random_users_get_in_by_their_own_password_only() {
     }
 }
 
-/// Salts stay from start to start, also those of nobody; secrets, hashes and names all change them.
-#[test]
-fn salts_are_stable() {
-    let challenge = |secret: &[u8], mechanism, user: &str| {
-        let users = Users::new(secret, [("ann", "pencil")]).unwrap();
-        let first = format!("n,,n={user},r=x");
-        continued(Exchange::new(mechanism, [1; NONCE_BYTES]).step(&users, first.as_bytes()))
-    };
-    let [short, long] = SCRAM;
-    let mut seen = std::collections::BTreeSet::new();
-    for (secret, mechanism, user) in [
-        (SECRET, short, "ann"),
-        (SECRET, short, "bob"),
-        (SECRET, long, "ann"),
-        (b"x", short, "ann"),
-        (b"x", short, "bob"),
-    ] {
-        let first = challenge(secret, mechanism, user);
-        assert_eq!(first, challenge(secret, mechanism, user));
-        assert!(seen.insert(first));
-    }
-}
-
 #[test]
 fn truncated_and_changed_messages_do_not_authenticate() {
-    let users = Users::new(SECRET, [("ann", "pencil")]).unwrap();
+    let users = OneUser::new("ann", "pencil", SALT);
     let mut random = SmallRng::seed_from_u64(3);
     for mechanism in SCRAM {
         let client = Client::new(mechanism, "n,,", "ann", "pencil");
@@ -203,7 +177,7 @@ fn truncated_and_changed_messages_do_not_authenticate() {
 
 #[test]
 fn old_librdkafkas_double_their_nonce() {
-    let users = Users::new(SECRET, [("ann", "pencil")]).unwrap();
+    let users = OneUser::new("ann", "pencil", SALT);
     for mechanism in [Mechanism::ScramSha256, Mechanism::ScramSha512] {
         let client = Client::new(mechanism, "n,,", "ann", "pencil");
         let finish = |change: fn(&str) -> String| {
@@ -232,7 +206,7 @@ fn old_librdkafkas_double_their_nonce() {
 
 #[test]
 fn every_refusal_names_its_field() {
-    let users = Users::new(SECRET, [("ann", "pencil")]).unwrap();
+    let users = OneUser::new("ann", "pencil", SALT);
     let long = "x".repeat(MESSAGE_BYTES_MAX);
     for (message, text) in [
         ("", "gs2-header: missing"),
@@ -268,19 +242,8 @@ fn every_refusal_names_its_field() {
 }
 
 #[test]
-fn impossible_users_are_refused() {
-    let error = |name: &str, password: &str| Users::new(SECRET, [(name, password)]).unwrap_err().to_string();
-    assert_eq!(error("", "x"), "name: empty");
-    assert!(error("a\0", "x").contains("NUL"));
-    assert!(error("a", "").contains("empty"));
-    assert!(error("a", &"x".repeat(PASSWORD_BYTES_MAX + 1)).contains("1025 bytes"));
-    assert!(Users::new(SECRET, [("a", "x"), ("a", "y")]).unwrap_err().to_string().contains("twice"));
-    assert!(!format!("{:?}", Users::new(SECRET, [("a", "pencil")]).unwrap()).contains("pencil"));
-}
-
-#[test]
 fn truncated_and_changed_plain_messages_do_not_authenticate() {
-    let users = Users::new(SECRET, [("ann", "pencil")]).unwrap();
+    let users = OneUser::new("ann", "pencil", SALT);
     let mut random = SmallRng::seed_from_u64(4);
     let whole = b"ann\0ann\0pencil";
     let step = |bytes: &[u8]| Exchange::new(Mechanism::Plain, [0; NONCE_BYTES]).step(&users, bytes);

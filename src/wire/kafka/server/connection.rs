@@ -12,14 +12,13 @@ use super::{
 use crate::{
     limits,
     os::clock,
-    ports::port::Place,
+    ports::client::Client,
     wire::kafka::protocol::{Out, read_head},
 };
 use bytes::{Buf, Bytes, BytesMut};
 use std::{
     future::Future,
     io,
-    net::SocketAddr,
     pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
@@ -47,26 +46,20 @@ pub(super) enum Due {
 type PendingResponse = (Due, Reservation);
 
 /// Serves a connection until it ends.
-pub(super) async fn run<R, W>(
-    read: R,
-    write: W,
-    (local, place): (SocketAddr, Place),
-    front: Arc<KafkaFront>,
-) -> io::Result<()>
-where
-    R: AsyncRead + Unpin,
-    W: AsyncWrite + Unpin + Send + 'static,
-{
+pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()> {
+    let Client { stream, place, voucher, .. } = client;
+    let local = stream.socket().local_addr()?;
+    let (read, write) = stream.into_split();
     let own = front.shared.cluster.as_ref().map(|cluster| &cluster.own.kafka_advertised);
     let address = match own.map(|own| (&*own.host, own.port)).or(front.shared.config.kafka.advertised_parts())
     {
         Some((host, port)) => Address { host: host.to_string(), port },
         None => Address { host: local.ip().to_string(), port: local.port() },
     };
-    let login = Login::new(&front);
+    let (login, caller) = Login::new(&front.shared.security, &voucher);
     // It is taken until the last response is sent.
     let place = Arc::new(place);
-    let session = Session { front, address, place: place.clone(), login };
+    let session = Session { front, address, place: place.clone(), login, caller };
     let (due, outgoing) = channel(limits::KAFKA_REQUESTS_MAX);
     // The writer ends with this task, however that ends.
     let mut writer = tokio::task::JoinSet::new();
@@ -186,7 +179,7 @@ fn other_protocol(buffer: &[u8]) -> &'static str {
     const TLS: &[u8] = &[0x16, 3];
     let begins_with = |word: &[u8]| buffer.starts_with(word);
     if begins_with(TLS) {
-        return ": the client begins with TLS, which this port has only with [kafka.tls]";
+        return ": the client begins with TLS, which this port has only with [tls]";
     }
     let is_http = [&b"GET "[..], b"POST", b"HEAD", b"PUT ", b"OPTI"].into_iter().any(begins_with);
     if is_http { ": the client speaks HTTP, which is at [listen] http" } else { "" }

@@ -1,7 +1,7 @@
 //! From a request to what it does.
 
 use super::{
-    admin, configs,
+    access, admin, configs,
     connection::Due,
     fetch,
     front::KafkaFront,
@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     ports::port::Place,
+    security::Caller,
     wire::kafka::protocol::{
         ApiKey, ErrorCode, Out, Reader, Request, RequestHead, Response,
         api_versions::ApiVersionsResponse,
@@ -30,13 +31,17 @@ pub(super) struct Session {
     pub(super) address: Address,
     pub(super) place: Arc<Place>,
     pub(super) login: Login,
+    pub(super) caller: Caller,
 }
 
 /// Begins a request: what must keep the order of requests is done now, the rest when its response is due. An
 /// error ends the connection.
 pub(super) async fn begin(session: &mut Session, head: RequestHead, mut body: Reader) -> io::Result<Due> {
     let broken = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
-    if !session.login.allows(head.api) {
+    session.caller.refresh();
+    if !session.login.allows(head.api) || !session.caller.is_admitted() && !Login::precedes(head.api) {
+        let (caller, security) = (&session.caller, &session.front.shared.security);
+        security.refuse(caller.name().unwrap_or_default(), caller.origin, "a request without a login");
         return Err(broken(format!("{} before the login", head.api.name())));
     }
     if head.api == ApiKey::Produce && !head.api.served().contains(head.version) {
@@ -56,7 +61,7 @@ pub(super) async fn begin(session: &mut Session, head: RequestHead, mut body: Re
             if is_refused { Due::Last(response) } else { Due::Now(response) }
         }
         Request::Produce(request) => {
-            let produced = produce::start(&session.front, request).await;
+            let produced = produce::start(&session.front, &session.caller, request).await;
             Due::Later(Box::pin(async move {
                 match produced.response().await {
                     Some(response) => written_or_none(&head, response.into()),
@@ -66,9 +71,18 @@ pub(super) async fn begin(session: &mut Session, head: RequestHead, mut body: Re
         }
         request => {
             let (front, address) = (session.front.clone(), session.address.clone());
-            let client_host = session.place.peer.ip().to_string();
+            let caller = session.caller.clone();
             Due::Later(Box::pin(async move {
-                let response = answer(&front, &address, client_host, &head, request).await;
+                let response = match access::check(&front, &caller, &request) {
+                    Err(refusal) => refusal.response(request, head.version),
+                    Ok(None) => answer(&front, &address, &caller, &head, request).await,
+                    Ok(Some(subject)) => {
+                        let record = caller.begin_change(subject);
+                        let response = answer(&front, &address, &caller, &head, request).await;
+                        record.finish(access::has_changed(&response)).await;
+                        response
+                    }
+                };
                 written_or_none(&head, response)
             }))
         }
@@ -93,24 +107,24 @@ fn written_or_none(head: &RequestHead, response: Response) -> Out {
 async fn answer(
     front: &Arc<KafkaFront>,
     address: &Address,
-    client_host: String,
+    caller: &Caller,
     head: &RequestHead,
     request: Request,
 ) -> Response {
     let version = head.version;
     match request {
         Request::ApiVersions(_) => ApiVersionsResponse::new(ErrorCode::None).into(),
-        Request::Metadata(request) => metadata::answer(front, request, version, address).await.into(),
+        Request::Metadata(request) => metadata::answer(front, caller, request, version, address).await.into(),
         Request::DescribeCluster(request) => metadata::describe_cluster(front, &request, address).into(),
         Request::FindCoordinator(request) => {
             metadata::find_coordinator(front, request, version, address).into()
         }
-        Request::Fetch(request) => fetch::answer(front, request, version).await.into(),
+        Request::Fetch(request) => fetch::answer(front, caller, request, version).await.into(),
         Request::ListOffsets(request) => offsets::list(front, request).await.into(),
         Request::OffsetForLeaderEpoch(request) => offsets::leader_epochs(front, request).await.into(),
         Request::InitProducerId(request) => init_producer_id(front, request).await.into(),
         Request::JoinGroup(request) => {
-            let client = (head.client_id.as_deref().unwrap_or_default(), client_host);
+            let client = (head.client_id.as_deref().unwrap_or_default(), caller.origin.address.to_string());
             groups::join(front, request, version, client).await.into()
         }
         Request::SyncGroup(request) => groups::sync(front, request).await.into(),
@@ -135,7 +149,10 @@ async fn answer(
         Request::DescribeLogDirs(request) => configs::log_dirs(front, request).await.into(),
         Request::DescribeAcls(_) => DescribeAclsResponse {
             error: ErrorCode::SecurityDisabled,
-            error_message: Some("there are no access control lists".to_string()),
+            error_message: Some(
+                "there are no access control lists: roles say who may do what (`tollgate role list`)"
+                    .to_string(),
+            ),
             ..DescribeAclsResponse::default()
         }
         .into(),

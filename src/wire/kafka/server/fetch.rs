@@ -2,6 +2,7 @@
 //! for more, as long as the client says.
 
 use super::{
+    access,
     batch_cache::Piece,
     front::{KafkaFront, LEADER_EPOCH},
     schemas,
@@ -17,6 +18,7 @@ use crate::{
     limits,
     node::mailbox::RunOn,
     os::clock,
+    security::Caller,
     wire::kafka::protocol::{
         ErrorCode, Pieces,
         fetch::{FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData},
@@ -27,7 +29,7 @@ use std::{future::Future, pin::Pin, sync::Arc, task::Poll, time::Duration};
 use tokio::sync::futures::Notified;
 use tollgate_engine::records::{BatchWriter, Compression, place};
 use tollgate_procedures::builtin::logs::{KeptBatch, LogBounds, LogPage};
-use tollgate_schema::store::StreamSlice;
+use tollgate_schema::{mask::Mask, store::StreamSlice};
 
 /// Bytes of one partition in an answer.
 const PART_BYTES_MAX: usize = 1 << 20;
@@ -46,12 +48,20 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// One partition that is asked for, and what is known of the answer.
 struct Wanted {
     topic: Option<Arc<Topic>>,
+    /// For a reader who may not see the stream's personal columns. His batches are his own: others get none
+    /// of them, and he none of theirs.
+    mask: Option<Arc<Mask>>,
     request: FetchPartition,
     answer: Option<PartitionData>,
 }
 
 /// Answers a request. `wants_ids`: topics are asked for by id.
-pub(super) async fn answer(front: &Arc<KafkaFront>, request: FetchRequest, version: i16) -> FetchResponse {
+pub(super) async fn answer(
+    front: &Arc<KafkaFront>,
+    caller: &Caller,
+    request: FetchRequest,
+    version: i16,
+) -> FetchResponse {
     let wants_ids = version >= 13;
     let parts: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     if parts > PARTS_MAX {
@@ -60,7 +70,7 @@ pub(super) async fn answer(front: &Arc<KafkaFront>, request: FetchRequest, versi
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     let deadline = clock::now() + wait;
     loop {
-        let mut wanted = look_up(front, &request, wants_ids);
+        let mut wanted = look_up(front, caller, &request, wants_ids);
         let topics: Vec<Arc<Topic>> = distinct(&wanted);
         // Told of whatever comes after this: what came before is read now.
         let mut growing: Vec<_> = topics.iter().map(|topic| Box::pin(grown(topic))).collect();
@@ -93,13 +103,16 @@ fn grown(topic: &Topic) -> Notified<'_> {
     }
 }
 
-fn look_up(front: &KafkaFront, request: &FetchRequest, wants_ids: bool) -> Vec<Wanted> {
+fn look_up(front: &KafkaFront, caller: &Caller, request: &FetchRequest, wants_ids: bool) -> Vec<Wanted> {
     let mut wanted = Vec::new();
     for asked in &request.topics {
         let topic =
             if wants_ids { front.topics.with_id(&asked.topic_id) } else { front.topics.named(&asked.topic) };
+        let access = topic.as_ref().map(|topic| access::mask(front, caller, topic)).transpose();
+        let (is_refused, mask) = (access.is_err(), access.ok().flatten().flatten().map(Arc::new));
         for part in &asked.partitions {
             let error = match &topic {
+                _ if is_refused => Some(ErrorCode::TopicAuthorizationFailed),
                 None if wants_ids => Some(ErrorCode::UnknownTopicId),
                 None => Some(ErrorCode::UnknownTopicOrPartition),
                 Some(topic) if !topic.has(part.partition) => Some(ErrorCode::UnknownTopicOrPartition),
@@ -107,7 +120,7 @@ fn look_up(front: &KafkaFront, request: &FetchRequest, wants_ids: bool) -> Vec<W
                 Some(_) => None,
             };
             let answer = error.map(|error| failed(part.partition, error));
-            wanted.push(Wanted { topic: topic.clone(), request: part.clone(), answer });
+            wanted.push(Wanted { topic: topic.clone(), mask: mask.clone(), request: part.clone(), answer });
         }
     }
     wanted
@@ -208,7 +221,8 @@ async fn start(
                 one.answer = Some(failed(part, ErrorCode::NotLeaderOrFollower));
                 return None;
             }
-            let pieces = encoded(front, &topic, part, offset, room);
+            let pieces =
+                if one.mask.is_some() { Vec::new() } else { encoded(front, &topic, part, offset, room) };
             if !pieces.is_empty() {
                 let answer = there(part, front.end(&topic, part), pieces);
                 budget.bytes = budget.bytes.saturating_sub(bytes_of(&answer));
@@ -251,7 +265,7 @@ async fn finish(
             Reading::Rows(pending) => match pending.slice().await {
                 Ok(slice) => {
                     let Content::Stream(stream) = &topic.content else { unreachable!("its rows are read") };
-                    Ok(rows(front, topic, stream, &one.request, &slice, &mut budget.to_encode).await)
+                    Ok(rows(front, topic, stream, one, &slice, &mut budget.to_encode).await)
                 }
                 Err(refusal) => Err(CallError::from(refusal)),
             },
@@ -338,7 +352,7 @@ async fn rows(
     front: &KafkaFront,
     topic: &Topic,
     stream: &StreamTopic,
-    request: &FetchPartition,
+    Wanted { request, mask, .. }: &Wanted,
     slice: &StreamSlice,
     to_encode: &mut usize,
 ) -> PartitionData {
@@ -355,6 +369,8 @@ async fn rows(
         && let Some((offset, time_us, row)) = rows.next()
     {
         assert_eq!(offset as i64, base_offset + i64::from(writer.count()), "rows follow each other");
+        let masked = mask.as_ref().map(|mask| mask.row(row));
+        let row = masked.as_ref().map_or(row, |masked| masked.as_ref());
         key.clear();
         let has_key = encoder.key(row, &mut key);
         let timestamp_ms = time_us.div_euclid(1000);
@@ -372,7 +388,9 @@ async fn rows(
             let mut batch = full.finish(Compression::None, None).expect("nothing is compressed");
             place(&mut batch, base_offset, LEADER_EPOCH);
             let piece = Piece { next_offset, batch: batch.into() };
-            front.encoded.put((topic.number(), request.partition), base_offset, piece.clone());
+            if mask.is_none() {
+                front.encoded.put((topic.number(), request.partition), base_offset, piece.clone());
+            }
             base_offset = next_offset;
             pieces.push(piece.batch);
             if turns(*to_encode) > turns_before {

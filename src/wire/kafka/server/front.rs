@@ -11,14 +11,10 @@ use super::{
 };
 use crate::{
     calls::{CallError, own, schema_change::SchemaUser},
-    config::{ClientCertificateRule, TlsConfig},
     status::node::Shared,
-    tls::{self, ClientCertificates},
-    wire::kafka::sasl::Users,
 };
 use anyhow::Context;
 use parking_lot::Mutex;
-use rustls::ServerConfig;
 use std::{
     ops::Range,
     sync::{Arc, Weak},
@@ -35,10 +31,8 @@ pub(crate) struct KafkaFront {
     pub(super) topics: Topics,
     pub(super) groups: Coordinator,
     pub(super) encoded: Encoded,
-    pub(super) users: Users,
     pub(super) refusals: Refusals,
     pub(super) room: SharedBudget,
-    pub(super) tls: Option<Arc<ServerConfig>>,
     /// Producer ids that were taken and not given out.
     producer_ids: Mutex<Range<i64>>,
     /// One topic is made or changed at a time.
@@ -48,38 +42,12 @@ pub(crate) struct KafkaFront {
     pub(super) removals: Removals,
 }
 
-fn users(shared: &Shared) -> anyhow::Result<Users> {
-    let pairs = shared.config.users.iter().map(|user| (user.name.as_str(), user.password.reveal()));
-    // Salts need only differ between clusters.
-    let secret = shared.cluster_start_ms.to_be_bytes();
-    Users::new(&secret, pairs).context("[[users]]")
-}
-
-fn tls_of(config: &TlsConfig) -> anyhow::Result<Option<Arc<ServerConfig>>> {
-    if !config.is_on() {
-        return Ok(None);
-    }
-    let authorities = config.client_ca.as_path();
-    let clients = match config.client_certificates {
-        ClientCertificateRule::None => ClientCertificates::None,
-        ClientCertificateRule::Optional => ClientCertificates::Optional { authorities },
-        ClientCertificateRule::Required => ClientCertificates::Required { authorities },
-    };
-    Ok(Some(tls::server_config(&config.certificate, &config.key, clients).context("[kafka.tls]")?))
-}
-
 /// Of every leader: a committed record is never cut off again, so no client needs to tell leaders apart.
 pub(super) const LEADER_EPOCH: i32 = 0;
 /// Producer ids taken at a time.
 const PRODUCER_IDS_AT_ONCE: i64 = 1000;
 
 impl KafkaFront {
-    /// Whether users and certificates can be read.
-    pub(crate) fn check_config(shared: &Shared) -> anyhow::Result<()> {
-        users(shared)?;
-        tls_of(&shared.config.kafka.tls).map(drop)
-    }
-
     /// Kafka's number of this node.
     pub(super) fn node_id(&self) -> i32 {
         self.shared.replication.member() as i32
@@ -96,17 +64,13 @@ impl KafkaFront {
             exported.filter_map(|name| catalog.find(name)).map(|id| catalog.table(id).name.as_str());
         topics.add_export_errors(exported, shared.config.partitions);
         let groups = Coordinator::new(&shared.config.kafka);
-        let users = users(&shared)?;
-        let tls = tls_of(&shared.config.kafka.tls)?;
         let front = KafkaFront {
             shared,
             topics,
             groups,
             encoded: Encoded::default(),
-            users,
             refusals: Refusals::default(),
             room: SharedBudget::default(),
-            tls,
             producer_ids: Mutex::new(0..0),
             changing: tokio::sync::Mutex::default(),
             topics_stay: tokio::sync::RwLock::default(),

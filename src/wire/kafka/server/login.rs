@@ -1,11 +1,15 @@
-//! Who may send requests: clients log in first, if the configuration says so. A client that did not may ask
-//! for versions, choose a mechanism and log in, nothing else.
+//! Who sends requests: clients log in first, unless the node is open or their certificate names a user. A
+//! client that did not may ask for versions, choose a mechanism and log in, nothing else.
 
-use super::{connection::Due, dispatch::Session, front::KafkaFront};
+use super::{connection::Due, dispatch::Session};
 use crate::{
     limits,
     os::clock,
-    ports::port::Reason,
+    ports::{client::Voucher, port::Reason},
+    security::{
+        Caller, LoginRefusal, Origin, Proof, Security,
+        verifier::{Hash, PasswordHash, ScramKeys},
+    },
     wire::kafka::{
         protocol::{
             ApiKey, ErrorCode, Out,
@@ -13,13 +17,15 @@ use crate::{
             sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse},
             sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse},
         },
-        sasl::{Exchange, Mechanism, NONCE_BYTES, Step},
+        sasl::{Exchange, Mechanism, SaslError, Step, Users},
     },
 };
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::{
+    cell::Cell,
     net::IpAddr,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -28,7 +34,7 @@ const FRAME_BYTES_MAX: usize = 64 << 10;
 
 /// Guessing takes time: so long after a refusal its connection stays, and no other login from its address is
 /// looked at.
-pub(super) const REFUSED_FOR: Duration = Duration::from_millis(200);
+pub(super) const REFUSED_FOR: Duration = Duration::from_millis(limits::LOGIN_REFUSAL_MS);
 
 /// Addresses whose logins were refused a moment ago. There are no more of them than connections.
 #[derive(Default)]
@@ -54,6 +60,8 @@ impl Refusals {
 pub(super) enum Login {
     /// Whoever comes may send requests.
     Done,
+    /// The same, by a certificate; the client may still log in as another user.
+    Certified,
     /// A mechanism is to be chosen.
     Wanted,
     /// `raw`: tokens come without Kafka's headers, after the oldest handshake.
@@ -61,12 +69,19 @@ pub(super) enum Login {
 }
 
 impl Login {
-    pub(super) fn new(front: &KafkaFront) -> Login {
-        if front.shared.config.kafka.sasl.is_empty() { Login::Done } else { Login::Wanted }
+    pub(super) fn new(security: &Arc<Security>, voucher: &Voucher) -> (Login, Caller) {
+        let origin = Origin::new("kafka", voucher.address.ip());
+        let user = voucher.user.as_ref().filter(|name| security.accounts().users.contains_key(*name));
+        match user.and_then(|name| security.log_in_vouched(name, origin).ok()) {
+            Some(caller) => (Login::Certified, caller),
+            None => {
+                (if security.is_open() { Login::Done } else { Login::Wanted }, security.anonymous(origin))
+            }
+        }
     }
 
     pub(super) fn is_done(&self) -> bool {
-        matches!(self, Login::Done)
+        matches!(self, Login::Done | Login::Certified)
     }
 
     pub(super) fn takes_raw_tokens(&self) -> bool {
@@ -84,12 +99,34 @@ impl Login {
     }
 }
 
-fn nonce() -> [u8; NONCE_BYTES] {
-    let mut nonce = [0; NONCE_BYTES];
-    for chunk in nonce.chunks_mut(8) {
-        chunk.copy_from_slice(&clock::entropy().to_be_bytes()[..chunk.len()]);
+/// The node's users as one step of an exchange asks them, and what they said.
+struct Check<'a> {
+    security: &'a Arc<Security>,
+    origin: Origin,
+    outcome: Cell<Option<Result<Caller, LoginRefusal>>>,
+}
+
+impl Check<'_> {
+    fn admits(&self, name: &str, proof: Proof) -> bool {
+        let outcome = self.security.log_in(name, proof, self.origin);
+        let is_admitted = outcome.is_ok();
+        self.outcome.set(Some(outcome));
+        is_admitted
     }
-    nonce
+}
+
+impl Users for Check<'_> {
+    fn scram_keys(&self, hash: Hash, name: &str) -> ScramKeys {
+        self.security.scram_keys(hash, name)
+    }
+
+    fn admits_password(&self, name: &str, password: &str) -> bool {
+        self.admits(name, Proof::Password(PasswordHash::of(password)))
+    }
+
+    fn admits_proof(&self, name: &str, is_right: bool) -> bool {
+        self.admits(name, Proof::Scram { is_right })
+    }
 }
 
 impl Session {
@@ -102,14 +139,19 @@ impl Session {
         request: &SaslHandshakeRequest,
         version: i16,
     ) -> SaslHandshakeResponse {
-        let offered = &self.front.shared.config.kafka.sasl;
+        let shared = &self.front.shared;
+        let mut offered = shared.config.kafka.mechanisms(shared.config.is_encrypted());
+        offered.retain(|_| !shared.security.is_open());
         let mechanisms = offered.iter().map(|mechanism| mechanism.name().to_string()).collect();
         let chosen = Mechanism::of_name(&request.mechanism).filter(|chosen| offered.contains(chosen));
         let error = match chosen {
             None => ErrorCode::UnsupportedSaslMechanism,
-            Some(_) if self.login.is_done() => ErrorCode::IllegalSaslState,
+            Some(_) if matches!(self.login, Login::Done) => ErrorCode::IllegalSaslState,
             Some(mechanism) => {
-                let exchange = Box::new(Exchange::new(mechanism, nonce()));
+                let exchange = Box::new(Exchange::new(
+                    mechanism,
+                    *clock::secret().first_chunk().expect("a nonce is shorter"),
+                ));
                 self.login = Login::Under { exchange, raw: version == 0 };
                 ErrorCode::None
             }
@@ -134,23 +176,36 @@ impl Session {
                 ..SaslAuthenticateResponse::default()
             };
         };
-        let step = exchange.step(&self.front.users, &request.auth_bytes.0);
+        let (security, origin) = (&self.front.shared.security, self.caller.origin);
+        let check = Check { security, origin, outcome: Cell::new(None) };
+        let (step, outcome) = (exchange.step(&check, &request.auth_bytes.0), check.outcome.take());
         match step {
             Step::Continue(bytes) => {
                 SaslAuthenticateResponse { auth_bytes: bytes.into(), ..Default::default() }
             }
-            Step::Done { user, bytes } => {
-                tracing::debug!(user, client = %self.place.peer, "logged in");
+            Step::Done { bytes, .. } => {
+                self.caller =
+                    outcome.and_then(Result::ok).expect("an exchange is done when its user is admitted");
                 self.login = Login::Done;
                 self.place.logged_in();
                 SaslAuthenticateResponse { auth_bytes: bytes.into(), ..Default::default() }
             }
             Step::Refused { reason, bytes } => {
                 self.front.refusals.note(self.place.peer.ip(), clock::now());
-                self.place.refuse(Reason::Login, &reason.to_string());
+                let refusal = outcome.and_then(Result::err).unwrap_or_else(|| {
+                    security.refuse("", origin, "a malformed or replayed message of SASL");
+                    LoginRefusal::Credentials
+                });
+                // The reason may have a name in it, and a name that nobody has is often a password.
+                let detail = if matches!(reason, SaslError::Credentials { .. }) {
+                    refusal.to_string()
+                } else {
+                    reason.to_string()
+                };
+                self.place.refuse(Reason::Login, &detail);
                 SaslAuthenticateResponse {
                     error: ErrorCode::SaslAuthenticationFailed,
-                    error_message: Some("Authentication failed: user or password is wrong".to_string()),
+                    error_message: Some(format!("Authentication failed: {refusal}")),
                     auth_bytes: bytes.into(),
                     ..SaslAuthenticateResponse::default()
                 }

@@ -2,10 +2,11 @@
 //! and the other nodes are named so that clients find its successor.
 
 use super::{
-    admin,
+    access, admin,
     front::{KafkaFront, LEADER_EPOCH},
     topics::Topic,
 };
+use crate::security::Caller;
 use crate::wire::kafka::protocol::{
     ErrorCode,
     describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
@@ -33,6 +34,7 @@ pub(super) const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8;
 
 pub(super) async fn answer(
     front: &Arc<KafkaFront>,
+    caller: &Caller,
     request: MetadataRequest,
     version: i16,
     address: &Address,
@@ -46,11 +48,22 @@ pub(super) async fn answer(
     let nodes: Vec<i32> = brokers.iter().map(|broker| broker.node_id).collect();
     let mut topics = Vec::new();
     if asks_all {
-        topics.extend(front.topics.all().iter().map(|topic| describe(topic, &nodes, with_operations)));
+        let mut all = front.topics.all();
+        all.retain(|topic| access::may_see(front, caller, &topic.name));
+        topics.extend(all.iter().map(|topic| describe(topic, &nodes, with_operations)));
     }
     for asked in request.topics.into_iter().flatten() {
         topics.push(match &asked.name {
-            Some(name) => match front.topic_or_make(name, request.allow_auto_topic_creation).await {
+            Some(name) if access::check_seen(front, caller, name).is_err() => {
+                unknown(asked.name.clone(), asked.topic_id, ErrorCode::TopicAuthorizationFailed)
+            }
+            Some(name) => match front
+                .topic_or_make(
+                    name,
+                    request.allow_auto_topic_creation && access::may_write(front, caller, name),
+                )
+                .await
+            {
                 Some(topic) => describe(&topic, &nodes, with_operations),
                 None => unknown(
                     asked.name.clone(),
@@ -61,7 +74,11 @@ pub(super) async fn answer(
                     },
                 ),
             },
-            None => match front.topics.with_id(&asked.topic_id) {
+            None => match front
+                .topics
+                .with_id(&asked.topic_id)
+                .filter(|topic| access::may_see(front, caller, &topic.name))
+            {
                 Some(topic) => describe(&topic, &nodes, with_operations),
                 None => unknown(None, asked.topic_id, ErrorCode::UnknownTopicId),
             },

@@ -1,16 +1,16 @@
-//! Connections of Kafka clients: accept, TLS if it is wanted, then one task that reads requests and one that
-//! writes responses in the same order.
+//! Connections of Kafka clients: one task reads requests, and one writes responses in the same order.
 //!
-//! - `connection`, `dispatch`: from bytes to what a request does; `login`: who may send one;
-//!   `memory_budget`: how many of them there are at a time;
+//! - `connection`, `dispatch`: from bytes to what a request does; `login`: who sends one;
+//!   `access`: whether he may; `memory_budget`: how many of them there are at a time;
 //! - `produce`, `inbound`: records in; `fetch`, `batch_cache`, `offsets`: records out; `schemas`: of those in
-//!   Avro;
+//!   Avro; `spans`: traces of those that become calls;
 //! - `groups`, `offset_commits`, `consumer_lag`, `group_retention`: consumer groups; `metadata`, `admin`,
 //!   `removal`, `configs`: topics; `retention`, `compaction`: how long their records stay;
 //! - `front`, `topics`, `settings`: what connections share.
 //!
 //! Runs on: net threads. It never knows: rows' layouts, the log.
 
+mod access;
 mod admin;
 mod batch_cache;
 mod compaction;
@@ -33,18 +33,19 @@ mod removal;
 mod retention;
 mod schemas;
 mod settings;
+mod spans;
 mod topics;
 
 pub(crate) use front::KafkaFront;
 
-use crate::{limits, os::clock, peers::cluster::Route, ports::port::Place, status::node::Shared};
-use bytes::Bytes;
-use std::{io, sync::Arc, time::Duration};
-use tokio::{
-    net::{TcpListener, TcpStream},
-    sync::watch,
+use crate::{
+    os::clock,
+    peers::{cluster::Route, relay::Service},
+    ports::{client::Client, port::Farewells},
+    status::node::Shared,
 };
-use tokio_rustls::TlsAcceptor;
+use std::{io, sync::Arc};
+use tokio::{net::TcpListener, sync::watch};
 
 /// The port. The leader is the broker of every topic and the coordinator of every group; other nodes pass
 /// their connections on to it, byte for byte. A connection ends when the leader changes, which has its client
@@ -100,60 +101,27 @@ impl KafkaPort {
     /// Accepts connections until the task is ended.
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
         // Kafka's protocol has no words for whoever asked nothing: hanging up has its clients try again.
-        self.shared
-            .ports
-            .kafka
-            .accept(listener, Bytes::new(), |stream, place| self.clone().route(stream, place))
-            .await;
+        let port = self.shared.ports.kafka.clone();
+        port.accept(listener, Farewells::default(), move |client| self.clone().route(client)).await;
     }
 
-    async fn route(self: Arc<Self>, mut stream: TcpStream, place: Place) -> io::Result<()> {
-        stream.set_nodelay(true)?;
-        socket2::SockRef::from(&stream).set_keepalive(true)?;
+    async fn route(self: Arc<Self>, mut client: Client) -> io::Result<()> {
         let since = clock::now();
         while let Some(cluster) = &self.shared.cluster
             && let Route::Leader(leader) = cluster.route().await.map_err(io::Error::other)?
         {
-            let upstream = cluster.connect(leader, |profile| &profile.kafka, since).await;
+            let upstream = cluster.connect(leader, Service::Kafka, Some(client.voucher.clone()), since).await;
             let Some(mut upstream) = upstream.map_err(io::Error::other)? else { continue };
             return tokio::select! {
-                copied = tokio::io::copy_bidirectional(&mut stream, &mut upstream) => copied.map(drop),
+                copied = tokio::io::copy_bidirectional(&mut client.stream, &mut upstream) => copied.map(drop),
                 () = cluster.replaced(leader) => Ok(()),
             };
         }
-        self.while_open(|front| connection(stream, place, front)).await.unwrap_or(Ok(()))
-    }
-}
-
-async fn connection(stream: TcpStream, place: Place, front: Arc<KafkaFront>) -> io::Result<()> {
-    let local = stream.local_addr()?;
-    match front.tls.clone() {
-        None => {
-            let (read, write) = stream.into_split();
-            connection::run(read, write, (local, place), front).await
-        }
-        Some(tls) => {
-            let handshake = TlsAcceptor::from(tls).accept(stream);
-            let longest = Duration::from_millis(limits::LOGIN_MAX_MS);
-            let stream = tokio::time::timeout(longest, handshake).await;
-            let stream = stream.unwrap_or_else(|_| Err(late("the TLS handshake")));
-            let (read, write) = tokio::io::split(stream.map_err(no_handshake)?);
-            connection::run(read, write, (local, place), front).await
-        }
+        self.while_open(|front| connection::run(client, front)).await.unwrap_or(Ok(()))
     }
 }
 
 /// Why a connection ends whose peer did not send something in time.
 fn late(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("{what} did not come in time"))
-}
-
-/// What came was no handshake, or the peer does not like the certificate.
-fn no_handshake(error: io::Error) -> io::Error {
-    match error.kind() {
-        io::ErrorKind::InvalidData => {
-            io::Error::new(error.kind(), format!("TLS handshake, which [kafka.tls] asks for: {error}"))
-        }
-        _ => error,
-    }
 }

@@ -2,10 +2,12 @@
 //! request is handed over together; the reply comes when all of it is committed.
 
 use super::{
+    access,
     front::KafkaFront,
     inbound::{self, Added, Inbound},
     schemas,
     settings::BATCH_BYTES_MAX,
+    spans::Spans,
     topics::{Content, Topic},
 };
 use crate::{
@@ -17,6 +19,7 @@ use crate::{
     limits,
     node::mailbox::RunOn,
     os::clock,
+    security::Caller,
     wire::kafka::protocol::{
         ErrorCode,
         produce::{
@@ -47,6 +50,7 @@ pub(super) struct Produced {
 pub(super) struct Part {
     index: i32,
     outcome: Outcome,
+    spans: Spans,
 }
 
 enum Outcome {
@@ -105,26 +109,29 @@ impl From<Refusal> for Refused {
 }
 
 /// Reads the records and hands them over. Waits for room only.
-pub(super) async fn start(front: &Arc<KafkaFront>, request: ProduceRequest) -> Produced {
+pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: ProduceRequest) -> Produced {
     let mut calls = Calls::new(&front.shared.router);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for data in request.topic_data {
-        let topic = front.topic_or_make(&data.name, true).await;
+        let access = access::check_write(front, caller, &data.name);
+        let topic = front.topic_or_make(&data.name, access.is_ok()).await;
         let mut parts = Vec::with_capacity(data.partition_data.len());
         for part in data.partition_data {
-            let index = part.index;
-            let outcome = if !ACKS.contains(&request.acks) {
+            let (index, mut spans) = (part.index, Spans::default());
+            let outcome = if let Err(denial) = &access {
+                Err(Refused::new(ErrorCode::TopicAuthorizationFailed, denial.to_string()))
+            } else if !ACKS.contains(&request.acks) {
                 Err(Refused::new(ErrorCode::InvalidRequiredAcks, "acks is 0, 1 or -1"))
             } else if request.transactional_id.is_some() {
                 Err(Refused::new(ErrorCode::InvalidTxnState, "there are no transactions of clients"))
             } else {
                 match &topic {
-                    Some(topic) => take(front, &mut calls, topic, part).await,
+                    Some(topic) => take(front, &mut calls, topic, part, &mut spans).await,
                     None => Err(Refused::new(ErrorCode::UnknownTopicOrPartition, "there is no such topic")),
                 }
             };
             let outcome = outcome.unwrap_or_else(Outcome::Refused);
-            parts.push(Part { index, outcome });
+            parts.push(Part { index, outcome, spans });
         }
         topics.push((data.name, parts));
     }
@@ -137,6 +144,7 @@ async fn take(
     calls: &mut Calls<'_>,
     topic: &Arc<Topic>,
     data: PartitionProduceData,
+    spans: &mut Spans,
 ) -> Result<Outcome, Refused> {
     if !topic.has(data.index) {
         return Err(Refused::new(ErrorCode::UnknownTopicOrPartition, "the topic has no such partition"));
@@ -160,6 +168,7 @@ async fn take(
             (vec![call], 0)
         }
         Content::Procedure(procedure) => {
+            *spans = Spans::begin(front, &topic.name, procedure, &batch);
             let inbound =
                 Inbound { front, topic, procedure, part: data.index, batch: &batch, has_asked: false };
             carry_out(inbound, calls).await?
@@ -263,7 +272,14 @@ fn throttle_time_ms(waited: Duration) -> i32 {
 }
 
 impl Part {
-    fn response(self, answers: &mut Result<Answers, Refusal>) -> PartitionProduceResponse {
+    fn response(mut self, answers: &mut Result<Answers, Refusal>) -> PartitionProduceResponse {
+        let spans = std::mem::take(&mut self.spans);
+        let response = self.verdict(answers);
+        spans.end(response.error);
+        response
+    }
+
+    fn verdict(self, answers: &mut Result<Answers, Refusal>) -> PartitionProduceResponse {
         match self.outcome {
             Outcome::Refused(refused) => refusal(self.index, refused),
             Outcome::Waits { calls, offset_from, append_time_ms } => {

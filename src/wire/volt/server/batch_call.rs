@@ -12,13 +12,14 @@
 
 use super::{
     call_sink::CallSink,
-    failure,
+    dispatch, failure,
     parameters::{self, Adapted},
 };
 use crate::{
     limits,
     node::mailbox::RunOn,
     os::clock,
+    security::Caller,
     wire::volt::{invocation::Invocation, system::SystemError},
 };
 use bytes::Bytes;
@@ -41,7 +42,7 @@ use tollgate_schema::{
 
 /// Makes the calls of a batch call; the answer goes to the connection when the last of them is answered.
 /// `body`: the frame's, read before.
-pub(super) async fn make(sink: &Arc<CallSink>, body: &[u8], received_us: u64) {
+pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], received_us: u64) {
     let Ok(call) = Invocation::read(body) else { return };
     let refuse = |error: SystemError| {
         let mut frame = Vec::new();
@@ -49,9 +50,9 @@ pub(super) async fn make(sink: &Arc<CallSink>, body: &[u8], received_us: u64) {
         sink.connection.send(frame, &[Arrival::one(received_us)]);
     };
     let router = &sink.shared.router;
-    let id = match router.admit(call.name) {
-        Ok(id) => id,
-        Err(refusal) => return refuse((&refusal).into()),
+    let id = match dispatch::admit(router, caller, call.name) {
+        Ok((id, _)) => id,
+        Err(error) => return refuse(error),
     };
     let rows = match parameter_sets(call.params) {
         Ok(rows) => rows,

@@ -9,8 +9,9 @@ use super::{
     writer::ConnectionSink,
 };
 use crate::{
-    calls::router::Refusal,
+    calls::router::{CallRouter, Refusal},
     node::mailbox::RunOn,
+    security::Caller,
     status::{connections::ConnectionFacts, node::Shared},
     wire::volt::{invocation::Invocation, system::SystemError},
 };
@@ -30,6 +31,7 @@ pub(super) struct Dispatcher {
     /// Where replies of procedures go.
     call_sink: Arc<CallSink>,
     system: SystemCalls,
+    caller: Caller,
     /// Calls of the read at hand, by executor.
     by_executor: Vec<Vec<Call>>,
 }
@@ -43,13 +45,14 @@ impl Dispatcher {
         front: Arc<Front>,
         sink: Arc<ConnectionSink>,
         facts: Arc<ConnectionFacts>,
+        caller: Caller,
     ) -> Dispatcher {
         let shared = front.shared.clone();
         let call_sink =
             Arc::new(CallSink { shared: shared.clone(), connection: sink.clone(), facts: facts.clone() });
         let system = SystemCalls::new(front, sink.clone(), facts);
         let by_executor = (0..shared.router.executors()).map(|_| Vec::new()).collect();
-        Dispatcher { shared, sink, call_sink, system, by_executor }
+        Dispatcher { shared, sink, call_sink, system, caller, by_executor }
     }
 
     /// Takes whole frames, one after another; `by`: who is to run them. An error ends the connection: nobody
@@ -60,6 +63,7 @@ impl Dispatcher {
         by: RunOn,
         received_us: u64,
     ) -> io::Result<()> {
+        self.caller.refresh();
         let mut sorted = Sorted::default();
         let mut last = None;
         let mut rest = &bytes[..];
@@ -109,11 +113,11 @@ impl Dispatcher {
         }
         for call in sorted.batches {
             let body = &bytes[call.start as usize..call.end as usize];
-            batch_call::make(&self.call_sink, body, received_us).await;
+            batch_call::make(&self.call_sink, &self.caller, body, received_us).await;
         }
         for call in sorted.system {
             let frame = bytes.slice(call.start as usize..call.end as usize);
-            self.system.answer(frame, received_us);
+            self.system.answer(&self.caller, frame, received_us);
         }
         Ok(())
     }
@@ -133,9 +137,9 @@ impl Dispatcher {
         let router = &self.shared.router;
         let (_, id, procedure) = match last {
             Some(last) if last.0 == call.name && !router.is_refusing() => last,
-            _ => match router.admit(call.name) {
-                Ok(id) => last.insert((call.name, id, router.registry().get(id).procedure.clone())),
-                Err(refusal) => return sorted.refuse(call.handle, &refusal),
+            _ => match admit(router, &self.caller, call.name) {
+                Ok((id, procedure)) => last.insert((call.name, id, procedure)),
+                Err(error) => return sorted.fail(call.handle, &error),
             },
         };
         let id = *id;
@@ -186,6 +190,18 @@ impl Dispatcher {
             self.sink.answer(sorted.failures, sorted.failed);
         }
     }
+}
+
+/// The procedure of that name, if it may run now and the caller may call it.
+pub(crate) fn admit(
+    router: &CallRouter,
+    caller: &Caller,
+    name: &str,
+) -> Result<(ProcedureId, Arc<Procedure>), SystemError> {
+    let id = router.admit(name).map_err(|refusal| SystemError::from(&refusal))?;
+    let registry = router.registry();
+    caller.check_call(&registry, id)?;
+    Ok((id, registry.get(id).procedure.clone()))
 }
 
 /// What one read brought besides calls for executors.

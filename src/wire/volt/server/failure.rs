@@ -2,6 +2,7 @@
 
 use crate::{
     calls::{CallError, router::Refusal},
+    security::Denial,
     wire::volt::system::SystemError,
 };
 use tollgate_engine::failure::{FailedCall, Failure, FailureKind};
@@ -46,6 +47,13 @@ impl From<&Refusal> for SystemError {
             }
         };
         SystemError { status, text: refusal.to_string() }
+    }
+}
+
+impl From<Denial> for SystemError {
+    /// VoltDB refuses a user with this status, too.
+    fn from(denial: Denial) -> SystemError {
+        SystemError { status: Status::UnexpectedFailure, text: denial.to_string() }
     }
 }
 

@@ -12,6 +12,7 @@ mod relay;
 mod system;
 mod writer;
 
+pub(crate) use dispatch::admit;
 pub(crate) use failure::write as write_failure;
 pub(crate) use system::Front;
 pub(crate) use system::{answer_alone, changes_nothing};
@@ -19,8 +20,13 @@ pub(crate) use system::{answer_alone, changes_nothing};
 use crate::{
     limits,
     peers::cluster::Cluster,
-    ports::port::{Place, Reason},
+    ports::{
+        client::{Client, Voucher},
+        port::{Farewells, Reason},
+    },
+    security::{Caller, LoginRefusal, Origin, Proof, Security},
     status::{connections::ConnectionFacts, node::Shared},
+    tls::Stream,
     wire::volt::{
         invocation::HANDLE_STOP_NOTICE,
         login::{LoginFailure, LoginReply, LoginRequest},
@@ -30,7 +36,7 @@ use bytes::BytesMut;
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
 };
 use tollgate_schema::codec::{
     frame::{self, Frame},
@@ -43,10 +49,14 @@ const LOGIN_BYTES_MAX: usize = 4096;
 
 /// Accepts connections until the task is ended.
 pub(crate) async fn serve(listener: TcpListener, front: Arc<Front>) {
-    let mut farewell = Vec::new();
-    LoginFailure::TooManyConnections.write(&mut farewell);
+    let [no_place, no_tls] = [LoginFailure::TooManyConnections, LoginFailure::TlsRequired].map(|failure| {
+        let mut farewell = Vec::new();
+        failure.write(&mut farewell);
+        farewell.into()
+    });
     let port = front.shared.ports.volt.clone();
-    port.accept(listener, farewell.into(), |stream, place| connection(stream, place, front.clone())).await;
+    port.accept(listener, Farewells { no_place, no_tls }, move |client| connection(client, front.clone()))
+        .await;
 }
 
 /// Lists a connection as long as it lives.
@@ -74,20 +84,17 @@ impl Drop for Finishing {
     }
 }
 
-async fn connection(mut stream: TcpStream, place: Place, front: Arc<Front>) -> io::Result<()> {
+async fn connection(client: Client, front: Arc<Front>) -> io::Result<()> {
+    let Client { mut stream, place, voucher, is_relayed } = client;
     let shared = front.shared.clone();
-    let facts = shared.clients.accepted(place.peer, stream.local_addr()?);
-    stream.set_nodelay(true)?;
-    socket2::SockRef::from(&stream).set_keepalive(true)?;
+    let facts = shared.clients.accepted(place.peer, stream.socket().local_addr()?);
     let mut buffer = BytesMut::new();
     let login_max = Duration::from_millis(limits::LOGIN_MAX_MS);
-    let login = tokio::time::timeout(login_max, read_login(&mut stream, &mut buffer)).await;
-    let outcome = match login {
-        Err(_) => Err(LoginFailure::TimedOut),
-        Ok(login) => login?,
-    };
+    let admit = |login: LoginRequest<'_>| log_in(&shared.security, login, &voucher, is_relayed);
+    let login = tokio::time::timeout(login_max, read_login(&mut stream, &mut buffer, admit)).await;
+    let outcome = login.unwrap_or(Ok(Err(LoginFailure::TimedOut)))?;
     let mut reply = Vec::new();
-    match outcome {
+    match &outcome {
         Ok(_) => LoginReply {
             host_id: shared.host_id,
             connection_id: facts.id,
@@ -99,14 +106,16 @@ async fn connection(mut stream: TcpStream, place: Place, front: Arc<Front>) -> i
         Err(failure) => failure.write(&mut reply),
     }
     if let Err(failure) = outcome {
+        if failure == LoginFailure::Authentication {
+            LoginRefusal::delay().await;
+        }
         let reason = if failure == LoginFailure::TimedOut { Reason::Late } else { Reason::Login };
         place.refuse(reason, &failure.to_string());
     }
     // One write: some clients read this reply with a single read.
     stream.write_all(&reply).await?;
-    if outcome.is_err() {
-        return stream.shutdown().await;
-    }
+    let Ok((version, caller)) = outcome else { return stream.shutdown().await };
+    stream.flush().await?;
     place.logged_in();
     let (read_half, write_half) = stream.into_split();
     let _listed = Listed::new(&shared, &facts);
@@ -114,10 +123,10 @@ async fn connection(mut stream: TcpStream, place: Place, front: Arc<Front>) -> i
     let mut writer = tokio::spawn(writer::write_replies(write_half, outgoing, sink.clone()));
     let finishing = Finishing(sink.clone());
     let mut notice = tokio::task::JoinSet::new();
-    if let Some(cluster) = shared.cluster.clone().filter(|_| outcome.is_ok_and(knows_stop_notice)) {
+    if let Some(cluster) = shared.cluster.clone().filter(|_| knows_stop_notice(version)) {
         notice.spawn(send_stop_notice(cluster, sink.clone()));
     }
-    let outcome = reader::read_calls(read_half, buffer, sink, &front, facts, &place).await;
+    let outcome = reader::read_calls(read_half, buffer, sink, &front, facts, &place, caller).await;
     drop(finishing);
     // Replies that are on their way still go out to a peer that closed only its sending half.
     let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
@@ -140,13 +149,37 @@ async fn send_stop_notice(cluster: Arc<Cluster>, sink: Arc<ConnectionSink>) {
     sink.answer(notice, 0);
 }
 
-/// Reads the login frame and returns its version; the user and password are not checked while security is
-/// off.
-async fn read_login(stream: &mut TcpStream, buffer: &mut BytesMut) -> io::Result<Result<u8, LoginFailure>> {
+/// Who has connected. An open node looks at no password, and a client with a certificate needs no name.
+fn log_in(
+    security: &Arc<Security>,
+    login: LoginRequest<'_>,
+    voucher: &Voucher,
+    is_relayed: bool,
+) -> Option<Caller> {
+    let origin = Origin::new("volt", voucher.address.ip());
+    let vouched = |name: &str| security.log_in_vouched(name, origin).ok();
+    match &voucher.user {
+        _ if security.is_open() => Some(security.anonymous(origin)),
+        // Its client has had its answer; if he may not come in by now, each call tells him.
+        user if is_relayed => {
+            Some(user.as_deref().and_then(vouched).unwrap_or_else(|| security.anonymous(origin)))
+        }
+        Some(name) if login.user.is_empty() => vouched(name),
+        _ => security.log_in(login.user, Proof::Password(login.password), origin).ok(),
+    }
+}
+
+/// Reads the login frame, and returns its version and whom `admit` takes it for.
+async fn read_login(
+    stream: &mut Stream,
+    buffer: &mut BytesMut,
+    admit: impl FnOnce(LoginRequest<'_>) -> Option<Caller>,
+) -> io::Result<Result<(u8, Caller), LoginFailure>> {
     loop {
         match frame::split(buffer) {
             Ok(Frame::Whole { body, .. }) => {
-                let login = LoginRequest::read(body).map(|_| body[0]);
+                let login = LoginRequest::read(body)
+                    .and_then(|login| Ok((body[0], admit(login).ok_or(LoginFailure::Authentication)?)));
                 let taken = 4 + body.len();
                 let _ = buffer.split_to(taken);
                 return Ok(login);

@@ -2,14 +2,20 @@
 
 use super::{dispatch::Dispatcher, relay::Relay, system::Front, writer::ConnectionSink};
 use crate::{
-    limits, node::mailbox::RunOn, os::clock, ports::port::Place, status::connections::ConnectionFacts,
+    limits,
+    node::mailbox::RunOn,
+    os::clock,
+    ports::{client::Voucher, port::Place},
+    security::Caller,
+    status::connections::ConnectionFacts,
+    tls::ReadHalf,
 };
 use bytes::BytesMut;
 use std::{
     io,
     sync::{Arc, atomic::Ordering},
 };
-use tokio::{io::AsyncReadExt, net::tcp::OwnedReadHalf};
+use tokio::io::AsyncReadExt;
 use tollgate_schema::codec::frame;
 
 /// A frame that is not whole yet gets this much room at a time: its length alone is no reason to allocate.
@@ -18,22 +24,24 @@ const GROWTH_BYTES_MAX: usize = 1 << 20;
 /// Reads calls until the peer stops sending; then waits for the replies that are on their way. `begun`: what
 /// came with the login.
 pub(super) async fn read_calls(
-    mut socket: OwnedReadHalf,
-    begun: BytesMut,
+    mut socket: ReadHalf,
+    mut begun: BytesMut,
     sink: Arc<ConnectionSink>,
     front: &Arc<Front>,
     facts: Arc<ConnectionFacts>,
     place: &Place,
+    caller: Caller,
 ) -> io::Result<()> {
-    if begun.is_empty() {
-        // Whoever never calls takes no large buffer.
-        socket.readable().await?;
+    // Whoever never calls takes no large buffer.
+    if begun.is_empty() && socket.read_buf(&mut begun).await? == 0 {
+        return Ok(());
     }
     let mut buffer = BytesMut::with_capacity(limits::READ_BYTES);
     buffer.extend_from_slice(&begun);
     drop(begun);
-    let mut dispatcher = Dispatcher::new(front.clone(), sink.clone(), facts.clone());
-    let mut relay = front.shared.cluster.clone().map(|cluster| Relay::new(cluster, sink.clone()));
+    let voucher = Voucher { address: place.peer, user: caller.name().map(str::to_string) };
+    let mut dispatcher = Dispatcher::new(front.clone(), sink.clone(), facts.clone(), caller);
+    let mut relay = front.shared.cluster.clone().map(|cluster| Relay::new(cluster, sink.clone(), voucher));
     let mut by = RunOn::NetThread;
     let mut full_reads = 0;
     loop {

@@ -1,4 +1,4 @@
-//! Calls that came to a node which does not lead: they are passed on to the leader's port as they are, over
+//! Calls that came to a node which does not lead: they are passed on to the leader as they are, over
 //! one connection for each client. None is ever sent twice. If the leader is lost, the calls that it had are
 //! answered with RESPONSE_UNKNOWN; those that come later wait for its successor.
 
@@ -7,7 +7,12 @@ use crate::{
     limits,
     node::mailbox::RunOn,
     os::clock,
-    peers::cluster::{Cluster, LEADER_LOST, NoRoute, Route},
+    peers::{
+        cluster::{Cluster, LEADER_LOST, NoRoute, Route},
+        relay::Service,
+    },
+    ports::client::Voucher,
+    tls::{Stream, WriteHalf},
     wire::volt::{
         invocation::Invocation,
         login::{LoginReply, LoginRequest},
@@ -20,7 +25,6 @@ use rustc_hash::FxHashMap;
 use std::{io, sync::Arc};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpStream, tcp::OwnedWriteHalf},
     sync::mpsc,
 };
 use tollgate_schema::codec::{
@@ -32,6 +36,7 @@ use tollgate_schema::codec::{
 pub(super) struct Relay {
     cluster: Arc<Cluster>,
     sink: Arc<ConnectionSink>,
+    voucher: Voucher,
     /// The member that calls went to last, and the way to the task that sends them.
     upstream: Option<(u64, mpsc::Sender<CallFrames>)>,
 }
@@ -44,8 +49,8 @@ struct CallFrames {
 }
 
 impl Relay {
-    pub(super) fn new(cluster: Arc<Cluster>, sink: Arc<ConnectionSink>) -> Relay {
-        Relay { cluster, sink, upstream: None }
+    pub(super) fn new(cluster: Arc<Cluster>, sink: Arc<ConnectionSink>, voucher: Voucher) -> Relay {
+        Relay { cluster, sink, voucher, upstream: None }
     }
 
     /// Takes whole frames, as [`Dispatcher::dispatch`] does.
@@ -89,7 +94,9 @@ impl Relay {
         {
             return Ok(queue.clone().reserve_owned().await.ok());
         }
-        let Some(mut stream) = self.cluster.connect(leader, |profile| &profile.volt, since).await? else {
+        let Some(mut stream) =
+            self.cluster.connect(leader, Service::Volt, Some(self.voucher.clone()), since).await?
+        else {
             return Ok(None);
         };
         let is_in = tokio::select! {
@@ -131,10 +138,11 @@ fn fail(sink: &ConnectionSink, handles: Vec<i64>, status: Status, text: &str) {
     sink.answer(frames, handles.len() as u32);
 }
 
-async fn log_in(stream: &mut TcpStream) -> io::Result<()> {
+async fn log_in(stream: &mut Stream) -> io::Result<()> {
     let mut login = Vec::new();
     LoginRequest::write(&mut login, "", "");
     stream.write_all(&login).await?;
+    stream.flush().await?;
     let mut reply = vec![0; (stream.read_u32().await? as usize).min(super::LOGIN_BYTES_MAX)];
     stream.read_exact(&mut reply).await?;
     LoginReply::read(&reply).map(drop).map_err(io::Error::other)
@@ -151,7 +159,7 @@ struct Upstream {
 
 impl Upstream {
     /// Ends when every call that was queued has an answer.
-    async fn run(self, stream: TcpStream, mut queue: mpsc::Receiver<CallFrames>) {
+    async fn run(self, stream: Stream, mut queue: mpsc::Receiver<CallFrames>) {
         let (read, write) = stream.into_split();
         tokio::select! {
             _ = self.pass_replies(read) => {}
@@ -174,7 +182,7 @@ impl Upstream {
     /// Ends only by an error: when no more calls come, the leader answers the rest and hangs up.
     async fn pass_calls(
         &self,
-        mut socket: OwnedWriteHalf,
+        mut socket: WriteHalf,
         queue: &mut mpsc::Receiver<CallFrames>,
     ) -> io::Result<()> {
         loop {
@@ -188,6 +196,7 @@ impl Upstream {
             let Some(CallFrames { frames, handles }) = calls else { break };
             handles.into_iter().for_each(|handle| *self.waiting.lock().entry(handle).or_default() += 1);
             socket.write_all(&frames).await?;
+            socket.flush().await?;
         }
         socket.shutdown().await?;
         std::future::pending().await

@@ -4,6 +4,7 @@ use crate::{
     limits,
     os::clock,
     status::{connections::ConnectionFacts, node::Shared},
+    tls::WriteHalf,
 };
 use crossbeam::queue::ArrayQueue;
 use std::{
@@ -16,7 +17,6 @@ use std::{
 };
 use tokio::{
     io::AsyncWriteExt,
-    net::tcp::OwnedWriteHalf,
     sync::{
         Notify,
         mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
@@ -153,7 +153,7 @@ const WRITE_BYTES: usize = 256 << 10;
 
 /// Writes replies until the connection ends.
 pub(super) async fn write_replies(
-    mut socket: OwnedWriteHalf,
+    mut socket: WriteHalf,
     mut outgoing: UnboundedReceiver<Outgoing>,
     sink: Arc<ConnectionSink>,
 ) {
@@ -185,21 +185,14 @@ pub(super) async fn write_replies(
 }
 
 /// Gives up on a peer that takes no byte for too long.
-async fn write_all(socket: &mut OwnedWriteHalf, mut bytes: &[u8]) -> io::Result<()> {
+async fn write_all(socket: &mut WriteHalf, mut bytes: &[u8]) -> io::Result<()> {
+    // Most writes go through at once, and then no timer is set.
     let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
     while !bytes.is_empty() {
-        // Most writes go through at once: no timer for those.
-        let taken = match socket.try_write(bytes) {
-            Ok(taken) => taken,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                match tokio::time::timeout(stall_max, socket.write(bytes)).await {
-                    Ok(taken) => taken?,
-                    Err(_) => return Err(io::ErrorKind::TimedOut.into()),
-                }
-            }
-            Err(error) => return Err(error),
-        };
-        bytes = &bytes[taken..];
+        match tokio::time::timeout(stall_max, socket.write(bytes)).await?? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            taken => bytes = &bytes[taken..],
+        }
     }
-    Ok(())
+    tokio::time::timeout(stall_max, socket.flush()).await?
 }

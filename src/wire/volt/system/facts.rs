@@ -13,6 +13,8 @@ pub struct ClusterFacts {
     pub coordinator: i32,
     /// Copies of each partition beyond the first.
     pub k_factor: u16,
+    /// Clients have to log in.
+    pub is_secured: bool,
     pub nodes: Vec<NodeFacts>,
     /// By partition number.
     pub partitions: Vec<PartitionFacts>,

@@ -120,7 +120,7 @@ fn deployment(cluster: &ClusterFacts) -> Vec<(&'static str, String)> {
         ("voltdbroot", data_dir),
         ("httpenabled", this.is_some_and(|n| n.http_port != 0).to_string()),
         ("jsonenabled", this.is_some_and(|n| n.http_port != 0).to_string()),
-        ("securityenabled", "false".to_owned()),
+        ("securityenabled", cluster.is_secured.to_string()),
         ("snapshotenabled", "true".to_owned()),
         ("commandlogenabled", "true".to_owned()),
     ]

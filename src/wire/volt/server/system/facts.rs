@@ -26,6 +26,7 @@ pub(super) fn topology(front: &Front) -> ClusterFacts {
         PartitionFacts { leader: host, replicas: nodes.iter().map(|node| node.host_id).collect() };
     ClusterFacts {
         cluster_id: 0,
+        is_secured: !shared.security.is_open(),
         start_ms: shared.cluster_start_ms,
         coordinator: host,
         k_factor: nodes.len().saturating_sub(1) as u16,

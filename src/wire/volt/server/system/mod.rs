@@ -22,6 +22,7 @@ use super::{failure, writer::ConnectionSink};
 use crate::{
     calls::router::NAME_CHARS_SHOWN,
     os::clock,
+    security::{Caller, Denial},
     sql,
     status::connections::ConnectionFacts,
     wire::volt::{
@@ -37,6 +38,7 @@ use bytes::Bytes;
 use std::{net::SocketAddr, sync::Arc};
 use subscribers::Subscriber;
 use tollgate_engine::call::Arrival;
+use tollgate_procedures::rights::Permission;
 use tollgate_schema::{
     codec::{response, status::Status},
     nearest::did_you_mean,
@@ -45,12 +47,12 @@ use tollgate_schema::{
 
 /// The system procedures as one connection calls them.
 pub(super) struct SystemCalls {
-    caller: Caller,
+    scope: Scope,
     sink: Arc<ConnectionSink>,
 }
 
-/// Who calls.
-struct Caller {
+/// Where a call comes from.
+struct Scope {
     front: Arc<Front>,
     /// The address it connected to.
     local: SocketAddr,
@@ -60,12 +62,17 @@ struct Caller {
 
 /// Answers one call of a caller without a connection of this port: with a response frame. `frame`: a frame's
 /// body that was read as an invocation before.
-pub(crate) async fn answer_alone(front: &Arc<Front>, local: SocketAddr, frame: Bytes) -> Vec<u8> {
+pub(crate) async fn answer_alone(
+    front: &Arc<Front>,
+    caller: &Caller,
+    local: SocketAddr,
+    frame: Bytes,
+) -> Vec<u8> {
     let Ok(call) = Invocation::read(&frame) else { return Vec::new() };
-    let caller = Caller { front: front.clone(), local, subscriber: None };
-    let outcome = match caller.begin(&call) {
+    let scope = Scope { front: front.clone(), local, subscriber: None };
+    let outcome = match scope.begin(caller, &call) {
         Answer::Now(outcome) => outcome,
-        Answer::Later(slow) => slow.run(front, local, &frame).await,
+        Answer::Later(slow) => slow.run(front, caller, local, &frame).await,
     };
     written(call.handle, outcome)
 }
@@ -112,19 +119,20 @@ impl SystemCalls {
         client: Arc<ConnectionFacts>,
     ) -> SystemCalls {
         let subscriber = Some(front.subscribers.add(sink.clone()));
-        SystemCalls { caller: Caller { front, local: client.local, subscriber }, sink }
+        SystemCalls { scope: Scope { front, local: client.local, subscriber }, sink }
     }
 
     /// Answers one call, perhaps later. `frame`: a frame's body that was read as an invocation before.
-    pub(super) fn answer(&self, frame: Bytes, received_us: u64) {
+    pub(super) fn answer(&self, caller: &Caller, frame: Bytes, received_us: u64) {
         let Ok(call) = Invocation::read(&frame) else { return };
         let handle = call.handle;
-        match self.caller.begin(&call) {
+        match self.scope.begin(caller, &call) {
             Answer::Now(outcome) => self.sink.send(written(handle, outcome), &[Arrival::one(received_us)]),
             Answer::Later(slow) => {
-                let (front, local, sink) = (self.caller.front.clone(), self.caller.local, self.sink.clone());
+                let (front, local, sink) = (self.scope.front.clone(), self.scope.local, self.sink.clone());
+                let caller = caller.clone();
                 tokio::spawn(async move {
-                    let outcome = slow.run(&front, local, &frame).await;
+                    let outcome = slow.run(&front, &caller, local, &frame).await;
                     sink.send(written(handle, outcome), &[Arrival::one(received_us)]);
                 });
             }
@@ -132,12 +140,15 @@ impl SystemCalls {
     }
 }
 
-impl Caller {
-    fn begin(&self, call: &Invocation<'_>) -> Answer {
+impl Scope {
+    fn begin(&self, caller: &Caller, call: &Invocation<'_>) -> Answer {
         let name = NAMES.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(call.name));
         let Some((name, procedure)) = name else {
             return Answer::Now(Err(unknown(call.name)));
         };
+        if let Err(denial) = procedure.check(caller, name, call.params) {
+            return Answer::Now(Err(denial.into()));
+        }
         let outcome = match procedure {
             Known::Ping => Ok(ResultTables::new()),
             Known::Subscribe => subscribe::answer(call.params).inspect(|_| self.told(Subscriber::subscribe)),
@@ -205,6 +216,7 @@ impl Slow {
     async fn run(
         self,
         front: &Arc<Front>,
+        caller: &Caller,
         local: SocketAddr,
         frame: &Bytes,
     ) -> Result<ResultTables, SystemError> {
@@ -222,11 +234,19 @@ impl Slow {
             }
             Slow::AdHoc => {
                 let call = Invocation::read(frame).expect("it was read before");
-                ad_hoc::answer(front, call.params, call.query_timeout_ms).await
+                ad_hoc::answer(front, caller, call.params, call.query_timeout_ms).await
             }
-            Slow::ConfirmPause(pause) => operations::confirm_pause(&front.shared, pause).await,
+            Slow::ConfirmPause(pause) => {
+                let record = caller.begin_change(if pause { "@Pause" } else { "@Resume" }.to_string());
+                record.around(operations::confirm_pause(&front.shared, pause)).await
+            }
             Slow::Quiesce => operations::quiesce(front).await,
-            Slow::SnapshotSave => operations::snapshot_save(front).await,
+            Slow::SnapshotSave => {
+                caller
+                    .begin_change("@SnapshotSave".to_string())
+                    .around(operations::snapshot_save(front))
+                    .await
+            }
         }
     }
 }
@@ -244,6 +264,31 @@ enum Known {
     Slow(fn() -> Slow),
     /// VoltDB has it; why it is not here.
     Refused(&'static str),
+}
+
+impl Known {
+    /// What clients ask by themselves, to find nodes and procedures, needs no permission.
+    fn check(self, caller: &Caller, name: &str, params: &[u8]) -> Result<(), Denial> {
+        let permission = match self {
+            Known::Statistics => match statistics::Request::read(params).map(|request| request.selector) {
+                Ok(Selector::Topo | Selector::PartitionCount) => None,
+                _ => Some(Permission::Monitor),
+            },
+            Known::Slow(slow) if matches!(slow(), Slow::AdHoc) => Some(Permission::SqlRead),
+            Known::Slow(_) | Known::Pause(_) => Some(Permission::Operate),
+            Known::Ping
+            | Known::Subscribe
+            | Known::SystemInformation
+            | Known::SystemCatalog
+            | Known::GetPartitionKeys
+            | Known::Refused(_) => None,
+        };
+        match permission {
+            Some(permission) => caller.require(permission, format_args!("call {name}")),
+            None if caller.is_admitted() => Ok(()),
+            None => Err(caller.deny(format_args!("call {name}"), "a login")),
+        }
+    }
 }
 
 const COMPILED_IN: &str =

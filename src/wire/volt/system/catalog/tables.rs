@@ -204,6 +204,7 @@ mod tests {
             default,
             default_now: false,
             hidden: false,
+            personal: false,
             added: 0,
         }
     }

@@ -16,11 +16,12 @@ use crate::{
     calls::schema_change::SchemaRefusal,
     limits,
     os::clock,
+    security::{Caller, Denial},
     sql::{self, Plan, SelectPlan, SqlError, WritePlan},
     wire::volt::system::{ResultTables, SystemError},
 };
 use std::{sync::Arc, time::Duration};
-use tollgate_procedures::{parameter::is_null, schema_change::SchemaChangeError};
+use tollgate_procedures::{parameter::is_null, rights::Permission, schema_change::SchemaChangeError};
 use tollgate_schema::{
     catalog::Catalog,
     codec::{ParamReader, frame::FRAME_BYTES_MAX, status::Status},
@@ -50,6 +51,7 @@ impl Group {
 /// `params`: the call's parameter set; `timeout_ms`: how long reading may take, if the caller says so.
 pub(super) async fn answer(
     front: &Arc<Front>,
+    caller: &Caller,
     params: &[u8],
     timeout_ms: Option<i32>,
 ) -> Result<ResultTables, SystemError> {
@@ -65,16 +67,22 @@ pub(super) async fn answer(
         let most = limits::QUERY_STATEMENTS_MAX;
         return Err(SystemError::graceful(format!("@AdHoc: {} statements, {most} are allowed", plans.len())));
     }
+    plans.iter().try_for_each(|plan| check(caller, &catalog, plan))?;
     let mut answered = ResultTables::new();
     let (mut done, mut has_written) = (0, false);
     for group in groups(plans) {
         let (statements, writes) = (group.statements(), !matches!(group, Group::Read(_)));
         let outcome = match group {
-            Group::Read(plans) => read::run(front, plans, catalog.clone(), longest(timeout_ms)).await,
+            Group::Read(plans) => read::run(front, caller, plans, catalog.clone(), longest(timeout_ms)).await,
             Group::Write(plans) => {
-                write::run(front, plans, (catalog.clone(), now_us), longest(timeout_ms)).await
+                let record = record_of(caller, &catalog, &plans);
+                let written = write::run(front, plans, (catalog.clone(), now_us), longest(timeout_ms));
+                match record {
+                    Some(subject) => caller.begin_change(subject).around(written).await,
+                    None => written.await,
+                }
             }
-            Group::Ddl(text) => change_schema(front, &text).await,
+            Group::Ddl(text) => caller.begin_change(text.clone()).around(change_schema(front, &text)).await,
         };
         // Clients send a call again that was "not applied", and a part of this one is.
         let outcome = outcome.map_err(|error| match error.status {
@@ -90,6 +98,46 @@ pub(super) async fn answer(
         done += statements;
     }
     Ok(answered)
+}
+
+/// No statement of a text is done unless the caller may do all of them.
+fn check(caller: &Caller, catalog: &Catalog, plan: &Plan) -> Result<(), Denial> {
+    match plan {
+        Plan::Select(plan) if caller.rights().is_kept_from(catalog, plan.table()) => {
+            Err(caller.deny_reading(&catalog.table(plan.table()).name))
+        }
+        Plan::Select(_) => Ok(()),
+        Plan::Ddl(_) => caller.require(Permission::Admin, "change the schema"),
+        Plan::Write(plan) => {
+            caller.require(Permission::Sql, "change rows by SQL")?;
+            match plan {
+                // A condition would tell a personal value, and SET would copy it to where it is not masked.
+                WritePlan::Change(plan) if catalog.table(plan.table()).has_personal() => {
+                    let table = &catalog.table(plan.table()).name;
+                    caller.require(
+                        Permission::Personal,
+                        format_args!("UPDATE or DELETE in {table}, which has personal columns"),
+                    )
+                }
+                _ => Ok(()),
+            }
+        }
+    }
+}
+
+/// What the audit trail says of a transaction that updates or deletes: not its text, which may have personal
+/// values. Programs insert all day, so that is only counted.
+fn record_of(caller: &Caller, catalog: &Catalog, plans: &[WritePlan]) -> Option<String> {
+    let mut changed = std::collections::BTreeSet::new();
+    for plan in plans {
+        match plan {
+            WritePlan::Insert(plan) => {
+                caller.note_change(format_args!("INSERT in {}", catalog.table(plan.table).name))
+            }
+            WritePlan::Change(plan) => drop(changed.insert(catalog.table(plan.table()).name.as_str())),
+        }
+    }
+    (!changed.is_empty()).then(|| format!("UPDATE or DELETE in {}", Vec::from_iter(changed).join(", ")))
 }
 
 /// What a response has besides its tables.

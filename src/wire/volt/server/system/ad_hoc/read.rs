@@ -4,6 +4,7 @@
 use super::{super::front::Front, SCHEMA_CHANGED, deadline::Deadline, is_same, refused};
 use crate::{
     limits,
+    security::Caller,
     sql::{Progress, QueryResult, Row, SelectPlan, SqlError, StoredRow, ViewMerge},
     wire::volt::system::{ResultTables, SystemError},
 };
@@ -12,7 +13,9 @@ use tollgate_engine::{call::PartitionId, partition::FrozenAt};
 use tollgate_schema::{
     catalog::{Catalog, TableKind},
     codec::status::Status,
+    mask::Mask,
     ring::Ring,
+    value::Value,
 };
 
 /// Which partitions have the rows that a query can see.
@@ -25,12 +28,14 @@ enum Reach {
 /// Answers each query with a table; all see one moment.
 pub(super) async fn run(
     front: &Arc<Front>,
+    caller: &Caller,
     plans: Vec<SelectPlan>,
     catalog: Arc<Catalog>,
     longest: Duration,
 ) -> Result<ResultTables, SystemError> {
     let shared = front.shared.clone();
     let deadline = Deadline::after(longest);
+    let masks: Vec<_> = plans.iter().map(|plan| caller.mask(&catalog, plan.table())).collect();
     let work = move || {
         let ring = shared.router.ring();
         let reaches: Vec<_> = plans.iter().map(|plan| reach(plan, &catalog, ring)).collect();
@@ -50,10 +55,10 @@ pub(super) async fn run(
             return Err(refused(&error(SCHEMA_CHANGED.to_string())));
         }
         let mut answer = ResultTables::new();
-        for (plan, reach) in plans.iter().zip(reaches) {
+        for ((plan, reach), mask) in plans.iter().zip(reaches).zip(&masks) {
             let views =
                 frozen.iter().filter(|view| reach == Reach::All || reach == Reach::One(view.partition));
-            let result = execute(plan, views, deadline).map_err(|error| refused(&error))?;
+            let result = execute(plan, mask.as_ref(), views, deadline).map_err(|error| refused(&error))?;
             answer = answer.with_values(&result.columns, &result.rows);
         }
         Ok(answer)
@@ -83,12 +88,27 @@ fn error(message: String) -> SqlError {
     SqlError { position: None, message }
 }
 
+/// A row as somebody sees it who may not see its personal columns. Conditions, groups and orders see no more
+/// than he does, so they tell him nothing.
+struct MaskedRow<'a>(&'a dyn Row, &'a Mask);
+
+impl Row for MaskedRow<'_> {
+    fn column(&self, column: usize) -> Value {
+        self.1.value(column, self.0.column(column))
+    }
+}
+
 fn execute<'v>(
     plan: &SelectPlan,
+    mask: Option<&Mask>,
     views: impl Iterator<Item = &'v FrozenAt>,
     deadline: Deadline,
 ) -> Result<QueryResult, SqlError> {
     let mut execution = plan.execute();
+    let mut feed = |row: &dyn Row| match mask {
+        Some(mask) => execution.feed(&MaskedRow(row, mask)),
+        None => execution.feed(row),
+    };
     let mut merged = None;
     let mut rows = 0u32;
     'views: for view in views {
@@ -103,13 +123,13 @@ fn execute<'v>(
             let row = StoredRow { table, row: row.row() };
             match &mut merged {
                 Some(Some(merge)) => merge.add(&row)?,
-                _ if execution.feed(&row)? == Progress::Enough => break 'views,
+                _ if feed(&row)? == Progress::Enough => break 'views,
                 _ => {}
             }
         }
     }
     for row in merged.flatten().into_iter().flat_map(ViewMerge::into_rows) {
-        if execution.feed(&row as &dyn Row)? == Progress::Enough {
+        if feed(&row)? == Progress::Enough {
             break;
         }
     }

@@ -1,97 +1,26 @@
-// The console in a real Chromium, as a person uses it, with the keyboard alone where there is a task to do.
-//
-//   node browser.js PICTURES [BASE ID]
-//
-// PICTURES is a directory for screenshots. Without BASE the pages are those of server.js, and all is checked;
-// with it those of a real server, and ID is a payment that it refused. UPDATE_EXPECT=1 writes the expected
-// trees anew.
+// The live page and that of one decision, with the made-up payments of server.js: their times and numbers
+// are known, so whole pages can be compared. support.js says how to run it.
 "use strict";
 
 const assert = require("node:assert/strict");
-const fs = require("node:fs");
-const path = require("node:path");
-const axe = require("axe-core");
-const { chromium } = require("playwright-core");
 const payments = require("./payments");
 const { serve } = require("./server");
+const support = require("./support");
 
-const [pictures, givenBase, givenId] = process.argv.slice(2);
-const ID = givenId ?? "tx1007";
+const { BUSY, answering, checkAccessibility, checkLooks, checkTree, heading, heading2, picture } = support;
+const ID = "tx1007";
 const BYTES_MAX = 100_000;
 const HEAP_BYTES_MAX = 50 << 20;
 const HOUR_S = 3600;
 const HOUR_ANSWERS = 300;
 
-/** The machine may have much else to do. */
-const PATIENCE_MS = 180_000;
-
-/** Chromium asks its maker for this and that unless it is told not to. */
-const QUIET = [
-  "--disable-quic",
-  "--disable-background-networking",
-  "--disable-component-update",
-  "--disable-sync",
-];
-const VIEW = { viewport: { width: 1280, height: 860 }, timezoneId: "Europe/Berlin", locale: "en-GB" };
-
 /** What the made-up server takes for the present. */
 let now = payments.START_MS + 1000;
-let base, browser;
+let server;
 
-/** A new window, and with it a page that fails the test if anything is written to its console. */
-async function open(address, options = {}) {
-  const context = await browser.newContext({ ...VIEW, ...options });
-  context.setDefaultTimeout(PATIENCE_MS);
-  const page = await context.newPage();
-  const complaints = [];
-  page.on("pageerror", (error) => complaints.push(error.stack));
-  page.on("console", (message) => complaints.push(message.text()));
-  page.on(
-    "request",
-    (request) => request.url().startsWith(base) || complaints.push(`asked for ${request.url()}`),
-  );
-  await page.addInitScript(axe.source);
-  if (!givenBase) await page.clock.setFixedTime(now);
-  // The clock brings timers of its own, so what changes timers comes after it.
-  await options.prepare?.(page);
-  await page.goto(base + address);
-  const close = async (expected = []) => {
-    const unexpected = complaints.filter((text) => !expected.some((known) => text.includes(known)));
-    assert.deepEqual(unexpected, [], address);
-    await context.close();
-  };
-  return { page, close };
-}
+const open = (address, options) => support.open(server.base + address, { now, ...options });
 
-const heading = (page, name) => page.getByRole("heading", { level: 1, name }).waitFor();
-const heading2 = (page, name) => page.getByRole("heading", { level: 2, name }).waitFor();
-
-async function checkAccessibility(page) {
-  const { violations } = await page.evaluate(() => globalThis.axe.run());
-  const found = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join("\n    ")}`);
-  assert.deepEqual(found, [], page.url());
-}
-
-async function picture(page, name, fullPage = false) {
-  if (pictures) await page.screenshot({ path: path.join(pictures, `${name}.png`), fullPage });
-}
-
-/** Compares what assistive technology is told of a page with a file beside this one. */
-async function checkTree(page, name) {
-  const file = path.join(__dirname, `${name}.tree`);
-  const tree = `${await page.locator("main").ariaSnapshot()}\n`;
-  if (process.env.UPDATE_EXPECT) fs.writeFileSync(file, tree);
-  assert.equal(tree, fs.readFileSync(file, "utf8"), `${name}.tree`);
-}
-
-/** Answers of the server as a state of it would give them, whatever server it is. */
-const answering = (pattern, answer) => ({ prepare: (page) => page.route(pattern, answer) });
 const DECISIONS = /\/api\/v1\/decisions/;
-const BUSY = {
-  status: 503,
-  headers: { "Retry-After": "3" },
-  json: { error: { code: "busy", message: "too many calls wait" } },
-};
 
 const tasks = {
   async "the first load is small"() {
@@ -168,24 +97,11 @@ const tasks = {
   },
 
   async "pages are finished in light and dark, wide and narrow"() {
-    for (const colorScheme of ["light", "dark"]) {
-      for (const [name, address] of [
-        ["live", "/console/"],
-        ["why", `/console/why/${ID}`],
-      ]) {
-        const { page, close } = await open(address, { colorScheme });
-        await page.getByRole("table").first().waitFor();
-        await checkAccessibility(page);
-        await picture(page, `${name}-${colorScheme}`, true);
-        await page.setViewportSize({ width: 390, height: 800 });
-        assert.equal(
-          await page.evaluate(() => document.documentElement.scrollWidth),
-          390,
-          `${name} fits a phone`,
-        );
-        await picture(page, `${name}-${colorScheme}-phone`);
-        await close();
-      }
+    for (const [name, address] of Object.entries({ live: "/console/", why: `/console/why/${ID}` })) {
+      const { page, close } = await open(address);
+      await page.getByRole("table").first().waitFor();
+      await checkLooks(page, name);
+      await close();
     }
   },
 };
@@ -245,10 +161,10 @@ const states = {
       policies: [],
     };
     const { page, close } = await open(
-      "/console/",
+      "/console/?show=all",
       answering(DECISIONS, (route) => route.fulfill({ json: nothing })),
     );
-    await heading(page, "No policy is deployed yet, so nothing is decided.");
+    await heading(page, "Nobody has asked for a decision since this node started.");
     await checkAccessibility(page);
     await picture(page, "live-empty");
     await close();
@@ -257,12 +173,10 @@ const states = {
   async "what is not there is said, with where to look"() {
     const { page, close } = await open("/console/why/tx0");
     await heading(page, "No decision is known by tx0.");
-    await page.goto(`${base}/console/find?for=nobody`);
+    await page.goto(`${server.base}/console/find?for=nobody`);
     await heading(page, "Nothing is known by nobody.");
-    await page.goto(`${base}/console/find?for=emulator`);
+    await page.goto(`${server.base}/console/find?for=emulator`);
     await page.waitForURL(/show=all&rule=emulator/);
-    await page.goto(`${base}/console/find?for=bob`);
-    await page.waitForURL(/show=all&about=bob/);
     await close(["404"]);
   },
 
@@ -350,31 +264,8 @@ const states = {
   },
 };
 
-function chromiumPath() {
-  const places = process.env.PATH.split(path.delimiter).map((directory) => path.join(directory, "chromium"));
-  return places.find((place) => fs.existsSync(place));
-}
-
-async function main() {
-  if (pictures) fs.mkdirSync(pictures, { recursive: true });
-  const server = givenBase ? null : await serve(0, () => now);
-  base = givenBase ?? `http://127.0.0.1:${server.address().port}`;
-  browser = await chromium.launch({ executablePath: chromiumPath(), args: QUIET });
-  const failures = [];
-  const all = Object.entries(givenBase ? tasks : { ...tasks, ...states });
-  for (const [name, check] of all.filter(([name]) => name.includes(process.env.ONLY ?? ""))) {
-    try {
-      await check();
-      console.log(`ok: ${name}`);
-    } catch (error) {
-      failures.push(name);
-      console.log(`FAILED: ${name}\n${error.stack}`);
-    }
-  }
-  await browser.close();
-  server?.close();
-  console.log(failures.length > 0 ? `${failures.length} failed` : "done");
-  process.exitCode = failures.length > 0 ? 1 : 0;
-}
-
-main();
+support.run({ ...tasks, ...states }, async () => {
+  server = await serve(0, () => now);
+  server.base = `http://127.0.0.1:${server.address().port}`;
+  support.atEnd(() => server.close());
+});

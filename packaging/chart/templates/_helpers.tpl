@@ -1,0 +1,75 @@
+{{/* The name of the StatefulSet and of the clients' Service; short enough for what is put behind it. */}}
+{{- define "tollgate.name" -}}
+{{- ternary .Release.Name (print .Release.Name "-tollgate") (contains "tollgate" .Release.Name) | trunc 50 | trimSuffix "-" -}}
+{{- end -}}
+
+{{/* A pod's full name is its own, a dot, and this. */}}
+{{- define "tollgate.podDomain" -}}
+{{ include "tollgate.name" . }}-pods.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* The names by which clients ask the Service, as a JSON array. */}}
+{{- define "tollgate.serviceNames" -}}
+{{- $name := include "tollgate.name" . -}}
+{{- $qualified := print $name "." .Release.Namespace -}}
+{{- concat (list $name $qualified (print $qualified ".svc") (print $qualified ".svc." .Values.clusterDomain)) .Values.service.names | toJson -}}
+{{- end -}}
+
+{{- define "tollgate.usersSecret" -}}
+{{ .Values.users.secretName | default (print (include "tollgate.name" .) "-users") }}
+{{- end -}}
+
+{{- define "tollgate.tlsSecret" -}}
+{{ .Values.tls.secretName | default (print (include "tollgate.name" .) "-tls") }}
+{{- end -}}
+
+{{- define "tollgate.peersSecret" -}}
+{{ .Values.tls.peersSecretName | default (print (include "tollgate.name" .) "-peers-tls") }}
+{{- end -}}
+
+{{- define "tollgate.selector" -}}
+app.kubernetes.io/name: tollgate
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "tollgate.labels" -}}
+{{ include "tollgate.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
+{{/* tollgate.toml. It has dotted keys and no headers, so that extraConfig can add to any table. */}}
+{{- define "tollgate.config" -}}
+{{- $hosts := list -}}
+{{- $seeds := list -}}
+{{- range until (int .Values.replicas) -}}
+{{- $host := printf "%s-%d.%s" (include "tollgate.name" $) . (include "tollgate.podDomain" $) -}}
+{{- $hosts = append $hosts $host -}}
+{{- $seeds = append $seeds (print $host ":3021") -}}
+{{- end -}}
+data_dir = "/var/lib/tollgate/data"
+partitions = {{ int .Values.partitions }}
+limits.memory_bytes = "{{ div (mul .Values.memoryMiB 4) 5 }}MiB"
+listen.volt = "0.0.0.0:21212"
+listen.http = "0.0.0.0:8080"
+listen.kafka = "0.0.0.0:9092"
+listen.names = {{ concat (include "tollgate.serviceNames" . | fromJsonArray) $hosts | toJson }}
+cluster.listen = "0.0.0.0:3021"
+cluster.seeds = {{ toJson $seeds }}
+{{- if .Values.insecure }}
+insecure = true
+{{- else }}
+cluster.tls.certificate = "/etc/tollgate/peers/tls.crt"
+cluster.tls.key = "/etc/tollgate/peers/tls.key"
+cluster.tls.ca = "/etc/tollgate/peers/ca.crt"
+tls.certificate = "/etc/tollgate/tls/tls.crt"
+tls.key = "/etc/tollgate/tls/tls.key"
+users = [
+  { name = "admin", password_file = "/etc/tollgate/users/admin-password", roles = ["admin"] },
+  { name = "monitor", password_file = "/etc/tollgate/users/monitor-password", roles = ["monitor"] },
+]
+{{- end }}
+{{- with .Values.extraConfig }}
+{{ . }}
+{{- end }}
+{{- end -}}

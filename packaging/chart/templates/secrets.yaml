@@ -1,0 +1,44 @@
+{{- /* What a Secret has once, it keeps: pods of two revisions have to believe each other during an upgrade. */}}
+{{- if not .Values.insecure }}
+{{- if not .Values.users.secretName }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "tollgate.usersSecret" . }}
+  labels: {{- include "tollgate.labels" . | nindent 4 }}
+{{- with (lookup "v1" "Secret" .Release.Namespace (include "tollgate.usersSecret" .)).data }}
+data: {{- toYaml . | nindent 2 }}
+{{- else }}
+data:
+  admin-password: {{ randAlphaNum 32 | b64enc | quote }}
+  monitor-name: {{ b64enc "monitor" | quote }}
+  monitor-password: {{ randAlphaNum 32 | b64enc | quote }}
+{{- end }}
+{{- end }}
+
+{{- $secrets := list }}
+{{- if not .Values.tls.secretName }}{{ $secrets = append $secrets (include "tollgate.tlsSecret" .) }}{{ end }}
+{{- if not .Values.tls.peersSecretName }}{{ $secrets = append $secrets (include "tollgate.peersSecret" .) }}{{ end }}
+{{- /* The command line in a pod, and whoever forwards a port, ask for the loopback address. */}}
+{{- $names := concat (include "tollgate.serviceNames" . | fromJsonArray) (list (print "*." (include "tollgate.podDomain" .)) "localhost") }}
+{{- range $secret := $secrets }}
+---
+apiVersion: v1
+kind: Secret
+type: kubernetes.io/tls
+metadata:
+  name: {{ $secret }}
+  labels: {{- include "tollgate.labels" $ | nindent 4 }}
+{{- with (lookup "v1" "Secret" $.Release.Namespace $secret).data }}
+data: {{- toYaml . | nindent 2 }}
+{{- else }}
+{{- /* Each has an authority of its own, whose key is thrown away. */}}
+{{- $authority := genCA (print $secret " authority" | trunc 64) 3650 }}
+{{- $certificate := genSignedCert (include "tollgate.name" $) (list "127.0.0.1") $names 3650 $authority }}
+data:
+  tls.crt: {{ b64enc $certificate.Cert }}
+  tls.key: {{ b64enc $certificate.Key }}
+  ca.crt: {{ b64enc $authority.Cert }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,29 @@
+# Gives the pods their names before they are ready: they need each other to become so.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "tollgate.name" . }}-pods
+  labels: {{- include "tollgate.labels" . | nindent 4 }}
+    app.kubernetes.io/component: pods
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "tollgate.selector" . | nindent 4 }}
+  ports:
+    - { name: peers, port: 3021, targetPort: peers }
+    - { name: http, port: 8080, targetPort: http }
+---
+# Leads clients to pods that are ready. Any node answers any client.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "tollgate.name" . }}
+  labels: {{- include "tollgate.labels" . | nindent 4 }}
+  annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
+spec:
+  type: {{ .Values.service.type }}
+  selector: {{- include "tollgate.selector" . | nindent 4 }}
+  ports:
+    - { name: volt, port: 21212, targetPort: volt }
+    - { name: http, port: 8080, targetPort: http }
+    - { name: kafka, port: 9092, targetPort: kafka }

@@ -1,0 +1,123 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "tollgate.name" . }}
+  labels: {{- include "tollgate.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ include "tollgate.name" . }}-pods
+  replicas: {{ .Values.replicas }}
+  # No pod is ready without a majority, so they start together. An update still takes one at a time.
+  podManagementPolicy: Parallel
+  updateStrategy: { type: RollingUpdate }
+  # The clients' Service has the last pod back before the next one leaves it.
+  minReadySeconds: 5
+  selector:
+    matchLabels: {{- include "tollgate.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "tollgate.labels" . | nindent 8 }}
+      annotations:
+        # A node reads its configuration when it starts, so a change has to replace the pods.
+        checksum/config: {{ include "tollgate.config" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      automountServiceAccountToken: false
+      # They would be variables that begin with TOLLGATE_, like the command line's own.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ add .Values.drainSeconds 30 }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      {{- if .Values.oneNodePerMachine }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "tollgate.selector" . | nindent 18 }}
+      {{- end }}
+      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
+      {{- if $value }}
+      {{ $key }}: {{ toJson $value }}
+      {{- end }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets: {{ toJson . }}
+      {{- end }}
+      containers:
+        - name: tollgate
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [tollgate]
+          args:
+            - serve
+            - --config=/etc/tollgate/config/tollgate.toml
+            - --name=$(POD_NAME)
+            - --host=$(POD_NAME).{{ include "tollgate.podDomain" . }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            {{- if not .Values.insecure }}
+            # For preStop, and for `kubectl exec`.
+            - { name: TOLLGATE_USER, value: admin }
+            - { name: TOLLGATE_PASSWORD_FILE, value: /etc/tollgate/users/admin-password }
+            - { name: TOLLGATE_CA_FILE, value: /etc/tollgate/tls/ca.crt }
+            {{- end }}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          ports:
+            - { name: volt, containerPort: 21212 }
+            - { name: http, containerPort: 8080 }
+            - { name: kafka, containerPort: 9092 }
+            - { name: peers, containerPort: 3021 }
+          # Ready is a node that votes and keeps up. There is no liveness probe: a node that waits for a
+          # majority, or reads a long log, is not helped by a restart.
+          readinessProbe:
+            httpGet: { path: /api/v1/health, port: http, scheme: {{ ternary "HTTP" "HTTPS" .Values.insecure }} }
+            periodSeconds: 1
+            timeoutSeconds: 2
+            failureThreshold: 3
+          {{- if gt (int .Values.replicas) 1 }}
+          lifecycle:
+            preStop:
+              exec:
+                command: [tollgate, cluster, drain, "--http=127.0.0.1:8080", "--wait={{ .Values.drainSeconds }}s"]
+          {{- end }}
+          resources:
+            requests: { cpu: {{ quote .Values.cpu }}, memory: {{ int .Values.memoryMiB }}Mi }
+            limits: { memory: {{ int .Values.memoryMiB }}Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/tollgate }
+            - { name: config, mountPath: /etc/tollgate/config, readOnly: true }
+            {{- if not .Values.insecure }}
+            - { name: users, mountPath: /etc/tollgate/users, readOnly: true }
+            - { name: tls, mountPath: /etc/tollgate/tls, readOnly: true }
+            - { name: peers, mountPath: /etc/tollgate/peers, readOnly: true }
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      volumes:
+        - { name: config, configMap: { name: {{ include "tollgate.name" . }} } }
+        {{- if not .Values.insecure }}
+        - { name: users, secret: { secretName: {{ include "tollgate.usersSecret" . }}, defaultMode: 0440 } }
+        - { name: tls, secret: { secretName: {{ include "tollgate.tlsSecret" . }}, defaultMode: 0440 } }
+        - { name: peers, secret: { secretName: {{ include "tollgate.peersSecret" . }}, defaultMode: 0440 } }
+        {{- end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ .Values.storage.size }} }

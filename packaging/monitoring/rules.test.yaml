@@ -1,0 +1,177 @@
+# For `promtool test rules`. Each node is well for ten minutes, then it is not.
+rule_files: [rules.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'up{job="tollgate",instance="n1"}'
+        values: 1x9 0x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateNodeDown",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'up{job="tollgate",instance="n1"}'
+        values: 1x9 0x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateAllNodesDown",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_cluster_has_leader{job="tollgate",instance="n1"}'
+        values: 1x9 0x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateNoLeader",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_cluster_voters{job="tollgate",instance="n1"}'
+        values: 3x30
+      - series: 'tollgate_cluster_caught_up_voters{job="tollgate",instance="n1"}'
+        values: 3x9 2x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateVoterMissing",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_cluster_term{job="tollgate",instance="n1"}'
+        values: 1x9 2+1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateFrequentElections",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_writes_refused{job="tollgate",instance="n1"}'
+        values: 0x9 1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateWritesRefused",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'process_resident_memory_bytes{job="tollgate",instance="n1"}'
+        values: 80x9 95x20
+      - series: 'tollgate_memory_limit_bytes{job="tollgate",instance="n1"}'
+        values: 100x30
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateMemoryShort",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_disk_free_bytes{job="tollgate",instance="n1"}'
+        values: 6000000000x9 5000000000x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateDiskShort",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_call_duration_seconds_bucket{job="tollgate",instance="n1",le="0.1"}'
+        values: 0+100x9 950+50x20
+      - series: 'tollgate_call_duration_seconds_bucket{job="tollgate",instance="n1",le="1"}'
+        values: 0+100x30
+      - series: 'tollgate_call_duration_seconds_bucket{job="tollgate",instance="n1",le="+Inf"}'
+        values: 0+100x30
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateSlowCalls",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_calls_total{job="tollgate",instance="n1",procedure="P",outcome="failed"}'
+        values: 0x9 5+5x20
+      - series: 'tollgate_calls_total{job="tollgate",instance="n1",procedure="P",outcome="committed"}'
+        values: 0+100x30
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateCallsFail",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_connections{job="tollgate",instance="n1",protocol="volt"}'
+        values: 10x9 95x20
+      - series: 'tollgate_connections_max{job="tollgate",instance="n1"}'
+        values: 100x30
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateConnectionsShort",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_snapshots_failed_total{job="tollgate",instance="n1"}'
+        values: 0x9 1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateSnapshotFailed",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_recovery_snapshots_refused{job="tollgate",instance="n1"}'
+        values: 0x9 1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateSnapshotDamaged",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_export_running{job="tollgate",instance="n1",export="alerts"}'
+        values: 1x9 0x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateExportStopped",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_export_lost_rows_total{job="tollgate",instance="n1",export="alerts"}'
+        values: 0x9 1+1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateExportLosesRows",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_backup_last_success_timestamp_seconds{job="tollgate",instance="n1"}'
+        values: 0+60x9 540x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateBackupBehind",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_logins_refused_total{job="tollgate",instance="n1"}'
+        values: 0x9 120+120x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateLoginsRefused",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_audit_events_waiting{job="tollgate",instance="n1"}'
+        values: 0x9 7x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateAuditStalled",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]

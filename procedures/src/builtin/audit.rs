@@ -1,0 +1,182 @@
+//! The audit trail: a stream in partition 0, each of whose rows has the hash of the one before. It never
+//! knows what is worth a row.
+
+use super::tables::{Tables, TollgateAudit, TollgateAuditRef};
+use crate::{
+    abort::Abort,
+    own_call::{message, own_call},
+    procedure::Procedure,
+    transaction::Tx,
+};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use tollgate_schema::typed::Access;
+
+/// Exports name it so.
+pub const STREAM: &str = "TOLLGATE_AUDIT";
+/// So many rows stay, however few other streams keep.
+pub const ROWS_KEPT_MIN: u64 = 1_000_000;
+/// Rows of one answer.
+pub const PAGE_ROWS_MAX: u64 = 1000;
+/// A longer text is cut.
+pub const TEXT_BYTES_MAX: usize = 1024;
+
+own_call! {
+    AuditAppend("@AuditAppend") -> () {
+        events: Vec<AuditEvent>,
+    }
+}
+
+own_call! {
+    /// Rows from a serial number on, or else the last ones.
+    AuditRead("@AuditRead") -> Vec<AuditRow> {
+        from: Option<u64>,
+        limit: u64,
+    }
+}
+
+message! {
+    /// Something that somebody did, or tried. The aliases are the names that an export writes.
+    #[derive(Serialize, Deserialize)]
+    struct AuditEvent {
+        #[serde(alias = "AT_US")]
+        at_us: i64,
+        #[serde(alias = "KIND")]
+        kind: String,
+        #[serde(alias = "USER_NAME")]
+        user_name: String,
+        /// Port and address of the client, and the node that it came to.
+        #[serde(alias = "ORIGIN")]
+        origin: String,
+        #[serde(alias = "SUBJECT")]
+        subject: String,
+    }
+}
+
+message! {
+    /// An event in its place.
+    #[derive(Serialize, Deserialize)]
+    struct AuditRow {
+        #[serde(alias = "SERIAL")]
+        serial: u64,
+        #[serde(flatten)]
+        event: AuditEvent,
+        /// The hash of the row before; empty in row 0.
+        #[serde(alias = "PREVIOUS")]
+        previous: String,
+        #[serde(alias = "HASH")]
+        hash: String,
+    }
+}
+
+impl AuditRow {
+    fn after(last: Option<AuditRow>, event: AuditEvent) -> AuditRow {
+        let (serial, previous) = last.map_or((0, String::new()), |last| (last.serial + 1, last.hash));
+        let row = AuditRow { serial, event, previous, hash: String::new() };
+        AuditRow { hash: row.digest(), ..row }
+    }
+
+    /// SHA-256 over the other columns, each as `length:text` (docs/SECURITY.md).
+    fn digest(&self) -> String {
+        let AuditEvent { at_us, kind, user_name, origin, subject } = &self.event;
+        let mut hash = Sha256::new();
+        for text in
+            [&self.serial.to_string(), &at_us.to_string(), kind, user_name, origin, subject, &self.previous]
+        {
+            hash.update(format!("{}:{text}", text.len()));
+        }
+        format!("{:x}", hash.finalize())
+    }
+
+    /// Fails with what is wrong, unless it is whole and follows that row.
+    pub fn verify(&self, before: Option<&AuditRow>) -> Result<(), String> {
+        let serial = self.serial;
+        match before {
+            _ if self.hash != self.digest() => {
+                Err(format!("row {serial} was changed: it does not have its hash"))
+            }
+            Some(before) if before.serial.checked_add(1) != Some(serial) => {
+                Err(format!("row {serial} follows row {}: rows are missing or out of order", before.serial))
+            }
+            Some(before) if before.hash != self.previous => {
+                Err(format!("row {} was replaced: row {serial} has another hash of it", before.serial))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(super) fn procedures() -> Vec<Procedure> {
+    let append_all =
+        |tx: &mut Tx<'_>, AuditAppend { events }| events.into_iter().try_for_each(|event| append(tx, event));
+    vec![Procedure::own(append_all).bounded(), Procedure::own(read).read_only()]
+}
+
+pub(super) fn append(tx: &mut Tx<'_>, mut event: AuditEvent) -> Result<(), Abort> {
+    for text in [&mut event.kind, &mut event.user_name, &mut event.origin, &mut event.subject] {
+        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+    }
+    let last = read(tx, AuditRead { from: None, limit: 1 })?.pop();
+    let AuditRow { serial, event, previous, hash } = &AuditRow::after(last, event);
+    let AuditEvent { at_us, kind, user_name, origin, subject } = event;
+    let (serial, at_us) = (serial.cast_signed(), *at_us);
+    tx.tollgate_audit().append(TollgateAudit {
+        serial,
+        at_us,
+        kind,
+        user_name,
+        origin,
+        subject,
+        previous,
+        hash,
+    })?;
+    Ok(())
+}
+
+fn read(tx: &mut Tx<'_>, AuditRead { from, limit }: AuditRead) -> Result<Vec<AuditRow>, Abort> {
+    let (stream, limit) = (tx.tables()[usize::from(TollgateAudit::ID)], limit.min(PAGE_ROWS_MAX));
+    let (first, next) = tx.store().stream_bounds(stream);
+    let from = from.unwrap_or(next.saturating_sub(limit)).clamp(first, next);
+    let rows = tx.store().stream_read(stream, from, limit as usize).map(|(serial, _, row)| {
+        let row = TollgateAuditRef::from(row);
+        let event = AuditEvent {
+            at_us: row.at_us(),
+            kind: row.kind().into(),
+            user_name: row.user_name().into(),
+            origin: row.origin().into(),
+            subject: row.subject().into(),
+        };
+        AuditRow { serial, event, previous: row.previous().into(), hash: row.hash().into() }
+    });
+    Ok(rows.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_that_is_changed_is_found_even_with_a_new_hash() {
+        let [kind, user_name, origin, subject] = ["login", "ann", "http ::1", "password"].map(String::from);
+        let event = AuditEvent { at_us: 1, kind, user_name, origin, subject };
+        let first = AuditRow::after(None, event.clone());
+        let second = AuditRow::after(Some(first.clone()), event);
+        assert_eq!(second.verify(Some(&first)), Ok(()));
+        let changes: [fn(&mut AuditRow); 7] = [
+            |row| row.serial += 1,
+            |row| row.event.at_us += 1,
+            |row| row.event.user_name.clear(),
+            |row| row.event.origin.clear(),
+            |row| row.event.subject.clear(),
+            |row| row.previous.push('0'),
+            |row| (row.event.kind, row.event.user_name) = ("logina".into(), "nn".into()),
+        ];
+        for change in changes {
+            let mut forgery = first.clone();
+            change(&mut forgery);
+            assert!(forgery.verify(None).is_err());
+            forgery.hash = forgery.digest();
+            assert!(second.verify(Some(&forgery)).is_err());
+        }
+    }
+}

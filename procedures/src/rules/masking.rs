@@ -1,0 +1,182 @@
+//! Decisions, explanations and histories for somebody who may not see `PERSONAL` columns. It works on the
+//! JSON of [`explanation`](super::explanation), wherever an answer has that, and goes by names: what is
+//! computed from a personal column is personal. It never knows who reads.
+
+use super::policy::{Fill, Policy, Told};
+use crate::Registry;
+use serde_json::{Map, Value as Json};
+use std::collections::BTreeSet;
+use tollgate_schema::{
+    catalog::{Catalog, ColumnDef, TableDef},
+    mask::{self, STARS},
+};
+
+/// What is personal in the answers of one policy.
+#[derive(Default)]
+struct PersonalNames {
+    /// Columns of the tables that it reads, and the definitions that name one; in lower case.
+    names: BTreeSet<String>,
+    /// Entities whose keys are.
+    entities: Vec<String>,
+    has_personal_id: bool,
+    has_personal_money: bool,
+    /// A reason shows such a value.
+    has_personal_reason: bool,
+}
+
+impl PersonalNames {
+    fn of_tables<'a>(tables: impl Iterator<Item = &'a TableDef>) -> PersonalNames {
+        let columns = tables.flat_map(|table| &table.columns).filter(|column| column.personal);
+        PersonalNames {
+            names: columns.map(|column| column.name.to_ascii_lowercase()).collect(),
+            ..Default::default()
+        }
+    }
+
+    fn of(policy: &Policy, catalog: &Catalog) -> PersonalNames {
+        let of_entities = policy.entities.iter().flat_map(|entity| {
+            entity.row.into_iter().chain(entity.histories.iter().map(|history| history.table))
+        });
+        let tables = catalog.find(&policy.event.table_name).into_iter().chain(of_entities);
+        let mut personal = PersonalNames::of_tables(tables.map(|table| catalog.table(table)));
+        for (name, text) in &policy.lets {
+            if personal.is_in(text) {
+                personal.names.insert(name.to_ascii_lowercase());
+            }
+        }
+        let has_personal_reason = policy.program.placeholders().any(|text| personal.is_in(text));
+        if has_personal_reason {
+            let own =
+                reason_columns(policy, catalog).filter(|(table, _)| table.name == policy.event.table_name);
+            personal.names.extend(own.map(|(_, column)| column.name.to_ascii_lowercase()));
+        }
+        let is_personal = |value: usize| personal.is_in(&policy.event.names[value]);
+        let entities = policy.entities.iter().filter(|entity| is_personal(entity.value));
+        PersonalNames {
+            entities: entities.map(|entity| entity.name.clone()).collect(),
+            has_personal_id: policy.event.id.is_some_and(is_personal),
+            has_personal_money: policy.event.money.is_some_and(is_personal),
+            has_personal_reason,
+            ..personal
+        }
+    }
+
+    /// Whether a word of an expression is one of the names.
+    fn is_in(&self, expression: &str) -> bool {
+        let mut words = expression.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        !self.names.is_empty() && words.any(|word| self.names.contains(&word.to_ascii_lowercase()))
+    }
+}
+
+/// The columns that a policy writes its reasons into.
+fn reason_columns<'a>(
+    policy: &'a Policy,
+    catalog: &'a Catalog,
+) -> impl Iterator<Item = (&'a TableDef, &'a ColumnDef)> {
+    let streams = policy.publish.iter().chain(&policy.alerts).map(|(stream, fills)| (*stream, fills));
+    let event = catalog.find(&policy.event.table_name).map(|table| (table, &policy.event.fills));
+    event.into_iter().chain(streams).flat_map(move |(table, fills)| {
+        let table = catalog.table(table);
+        let filled = table.columns.iter().zip(fills);
+        filled
+            .filter(|(_, fill)| matches!(fill, Fill::Told(Told::Reasons | Told::Customer)))
+            .map(move |(column, _)| (table, column))
+    })
+}
+
+/// `TABLE.COLUMN` of each that gets a personal value by way of a reason, and is not declared personal.
+pub(super) fn unmasked_copies(policy: &Policy, catalog: &Catalog) -> Vec<String> {
+    let is_personal = PersonalNames::of(policy, catalog).has_personal_reason;
+    let copies = reason_columns(policy, catalog).filter(|(_, column)| is_personal && !column.personal);
+    copies.map(|(table, column)| format!("{}.{}", table.name, column.name)).collect()
+}
+
+/// Whether the keys of an entity are personal. Whoever may not see them may not look one up, for he could try
+/// them all.
+pub fn is_personal_key(policy: &Policy, catalog: &Catalog, entity: &str) -> bool {
+    PersonalNames::of(policy, catalog).entities.iter().any(|personal| personal == entity)
+}
+
+/// Whether the keys of some entity of a policy are personal: links and appeals are lists of keys.
+pub fn has_personal_keys(policy: &Policy, catalog: &Catalog) -> bool {
+    !PersonalNames::of(policy, catalog).entities.is_empty()
+}
+
+/// Puts stars in place of all that is personal in an answer. Returns whether there was anything.
+pub fn mask(registry: &Registry, answer: &mut Json) -> bool {
+    let mut walk = Walk { registry, has_masked: false };
+    walk.value(answer, &PersonalNames::default());
+    walk.has_masked
+}
+
+struct Walk<'a> {
+    registry: &'a Registry,
+    has_masked: bool,
+}
+
+impl Walk<'_> {
+    fn value(&mut self, json: &mut Json, personal: &PersonalNames) {
+        match json {
+            Json::Array(all) => all.iter_mut().for_each(|one| self.value(one, personal)),
+            Json::Object(members) => {
+                // A review has the amount of its event beside the decision.
+                let decision = members.get("decision").and_then(Json::as_object).unwrap_or(members);
+                let own = self.names_of(decision);
+                members
+                    .iter_mut()
+                    .for_each(|(name, member)| self.member(name, member, own.as_ref().unwrap_or(personal)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Of the policy that an object names. Of one that is gone, nothing says what it has read.
+    fn names_of(&self, members: &Map<String, Json>) -> Option<PersonalNames> {
+        let (pack, policy) = (members.get("pack")?.as_str()?, members.get("policy")?.as_str()?);
+        let catalog = self.registry.catalog();
+        Some(match self.registry.policies().get(pack, policy) {
+            Some(policy) => PersonalNames::of(policy, catalog),
+            None => {
+                let all = PersonalNames::of_tables(catalog.tables.iter());
+                PersonalNames { has_personal_reason: !all.names.is_empty(), ..all }
+            }
+        })
+    }
+
+    fn member(&mut self, name: &str, member: &mut Json, personal: &PersonalNames) {
+        match (name, member) {
+            ("values" | "row", Json::Object(columns)) => {
+                columns
+                    .iter_mut()
+                    .filter(|(name, _)| personal.is_in(name))
+                    .for_each(|(_, value)| self.hide(value));
+            }
+            ("about", Json::Object(keys)) => {
+                keys.iter_mut()
+                    .filter(|(entity, _)| personal.entities.contains(entity))
+                    .for_each(|(_, key)| self.hide(key));
+            }
+            ("seen", Json::Array(pairs)) => {
+                let is_personal =
+                    |pair: &&mut Json| pair[0].as_str().is_some_and(|text| personal.is_in(text));
+                pairs.iter_mut().filter(is_personal).for_each(|pair| self.hide(&mut pair[1]));
+            }
+            ("event", id) if personal.has_personal_id => self.hide(id),
+            ("money", amount) if personal.has_personal_money => self.hide(amount),
+            ("reasons" | "reason" | "customer" | "sentence", text) if personal.has_personal_reason => {
+                self.hide(text)
+            }
+            (_, other) => self.value(other, personal),
+        }
+    }
+
+    fn hide(&mut self, json: &mut Json) {
+        match json {
+            Json::Null => return,
+            Json::Array(all) => return all.iter_mut().for_each(|one| self.hide(one)),
+            Json::String(text) => *text = mask::text(text),
+            other => *other = STARS.into(),
+        }
+        self.has_masked = true;
+    }
+}

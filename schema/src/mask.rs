@@ -1,0 +1,137 @@
+//! What stands for the value of a `PERSONAL` column before those who may not see it. It never knows who they
+//! are.
+
+use crate::{
+    catalog::{Aggregate, Catalog, ColumnDef, GroupExpr, TableDef, TableId, TableKind},
+    record::{decode_row, encode_row},
+    row::{RowBuf, RowRef},
+    types::Type,
+    value::Value,
+};
+
+/// Stands for a text of any length.
+pub const STARS: &str = "****";
+
+/// A number as long as a card's keeps its last four digits, which PCI DSS 4, 3.4.1, lets anybody see.
+pub fn text(personal: &str) -> String {
+    let is_card = (13..=19).contains(&personal.len()) && personal.bytes().all(|byte| byte.is_ascii_digit());
+    format!("{STARS}{}", if is_card { &personal[personal.len() - 4..] } else { "" })
+}
+
+/// A text that somebody has typed, for a log: it may be the number of a card.
+pub fn unless_card(typed: &str) -> String {
+    Some(text(typed)).filter(|masked| masked != STARS).unwrap_or_else(|| format!("{typed:.100}"))
+}
+
+/// The personal columns of one table, stream or view.
+#[derive(Clone, Debug)]
+pub struct Mask {
+    table: TableDef,
+}
+
+impl Mask {
+    /// `None`: nothing in it is personal.
+    pub fn of(catalog: &Catalog, table: TableId) -> Option<Mask> {
+        let table = catalog.table(table);
+        let mut table = (table.has_personal() || table.is_view()).then(|| table.clone())?;
+        if let TableKind::View(view) = &table.kind {
+            let source = catalog.table(view.source);
+            // What is computed may come from any column.
+            let is_personal =
+                |at: usize| source.columns.get(at).map_or(source.has_personal(), |column| column.personal);
+            let groups = view.groups.iter().map(|group| match *group {
+                GroupExpr::Column(column)
+                | GroupExpr::Truncate { column, .. }
+                | GroupExpr::TimeWindow { column, .. } => is_personal(column),
+            });
+            let aggregates = view.aggregates.iter().map(|aggregate| match *aggregate {
+                Aggregate::Sum(column) | Aggregate::Min(column) | Aggregate::Max(column) => {
+                    is_personal(column)
+                }
+                Aggregate::CountAll | Aggregate::Count(_) | Aggregate::CountDistinct(_) => false,
+            });
+            for (column, personal) in table.columns.iter_mut().zip(groups.chain(aggregates)) {
+                column.personal = personal;
+            }
+        }
+        table.has_personal().then_some(Mask { table })
+    }
+
+    /// What is shown of the value at that position.
+    pub fn value(&self, column: usize, value: Value) -> Value {
+        let column = &self.table.columns[column];
+        if column.personal { substitute(column, &value) } else { value }
+    }
+
+    /// What stands for the value of the column of that name. `None`: it is not personal.
+    pub fn named(&self, name: &str, value: &Value) -> Option<Value> {
+        let mut personal = self.table.columns.iter().filter(|column| column.personal);
+        personal.find(|column| column.name.eq_ignore_ascii_case(name)).map(|column| substitute(column, value))
+    }
+
+    /// What is shown of one of the table's rows.
+    pub fn row(&self, row: RowRef<'_>) -> RowBuf {
+        let values = decode_row(&self.table, row).into_iter().enumerate();
+        let values: Vec<Value> = values.map(|(column, value)| self.value(column, value)).collect();
+        let (mut fixed, mut tail) = (Vec::new(), Vec::new());
+        encode_row(&self.table, &values, 0, &mut fixed, &mut tail).expect("a substitute fits its column");
+        RowRef { fixed: &fixed, tail: &tail }.to_buf()
+    }
+}
+
+/// It fits the column, because readers of a stream have its schema.
+fn substitute(column: &ColumnDef, value: &Value) -> Value {
+    match (value, column.column_type) {
+        (Value::Varchar(personal), Type::Varchar { max, .. }) => {
+            Value::Varchar(text(personal).chars().take(max as usize).collect())
+        }
+        _ if column.nullable => Value::Null,
+        (_, Type::Varbinary { .. }) => Value::Varbinary(Vec::new()),
+        (_, other) => crate::value::convert(&Value::BigInt(0), other).unwrap_or(Value::Null),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ddl;
+
+    #[test]
+    fn only_a_card_number_keeps_its_end() {
+        let masks = ["4111111111111111", "6175550123", "a long name of somebody", ""].map(text);
+        assert_eq!(masks, ["****1111", STARS, STARS, STARS]);
+    }
+
+    #[test]
+    fn a_masked_row_fits_its_table_whatever_the_type() {
+        let types = "TINYINT SMALLINT INTEGER BIGINT FLOAT DECIMAL TIMESTAMP VARCHAR(2) VARBINARY(2)";
+        for (name, null) in types.split(' ').flat_map(|name| [(name, "NULL"), (name, "NOT NULL")]) {
+            let catalog =
+                ddl::parse(&format!("CREATE TABLE t (a {name} {null} PERSONAL, b INTEGER)")).unwrap();
+            let (table, mut fixed, mut tail) = (catalog.table(0), Vec::new(), Vec::new());
+            let given = if name.starts_with("VAR") { Value::Varchar("42".into()) } else { Value::BigInt(42) };
+            encode_row(table, &[given, Value::Integer(7)], 0, &mut fixed, &mut tail).unwrap();
+            let row = RowRef { fixed: &fixed, tail: &tail };
+            let shown = decode_row(table, Mask::of(&catalog, 0).unwrap().row(row).as_ref());
+            assert!(shown[0] != decode_row(table, row)[0] && shown[1] == Value::Integer(7), "{shown:?}");
+        }
+    }
+
+    #[test]
+    fn views_inherit_and_only_set_not_personal_unmasks() {
+        let personal = |more: &str| {
+            let text = format!(
+                "CREATE TABLE t (a INTEGER, b VARCHAR(9)); ALTER TABLE t ALTER COLUMN b SET PERSONAL; {more}
+                 CREATE VIEW v AS SELECT a, b, COUNT(*), MAX(b) FROM t GROUP BY a, b;"
+            );
+            let catalog = ddl::parse(&ddl::render(&ddl::parse(&text).unwrap())).unwrap();
+            Mask::of(&catalog, 1)
+                .map(|mask| mask.table.columns.iter().map(|c| c.personal).collect::<Vec<_>>())
+        };
+        assert_eq!(
+            personal("ALTER TABLE t ALTER COLUMN b VARCHAR(20);"),
+            Some(vec![false, true, false, true])
+        );
+        assert_eq!(personal("ALTER TABLE t ALTER COLUMN b SET NOT PERSONAL;"), None);
+    }
+}

@@ -1,0 +1,90 @@
+//! Where a request goes. Pure.
+
+use hyper::Uri;
+use std::{fmt, str::FromStr};
+
+/// An `http` or `https` URL without a user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Url {
+    pub is_https: bool,
+    /// An IPv6 address has its brackets.
+    pub host: String,
+    pub port: u16,
+    /// Escaped, as it is sent; it begins with `/`.
+    pub path: String,
+    /// Escaped, without the `?`; empty: there is none.
+    pub query: String,
+}
+
+/// Why a text is no [`Url`]. It never repeats the text, which may have a password in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UrlError {
+    #[error("must begin with http:// or https://")]
+    Scheme,
+    #[error("is no URL such as https://host:port/path")]
+    Malformed,
+    #[error("may not have a user or a password in it")]
+    User,
+}
+
+impl FromStr for Url {
+    type Err = UrlError;
+
+    fn from_str(text: &str) -> Result<Url, UrlError> {
+        let is_https = match text.split_once("://") {
+            Some(("http", _)) => false,
+            Some(("https", _)) => true,
+            _ => return Err(UrlError::Scheme),
+        };
+        let uri: Uri = text.parse().map_err(|_| UrlError::Malformed)?;
+        let authority = uri.authority().filter(|found| !found.host().is_empty());
+        let authority = authority.ok_or(UrlError::Malformed)?;
+        if authority.as_str().contains('@') {
+            return Err(UrlError::User);
+        }
+        let port = match authority.as_str() == authority.host() {
+            true => usual_port(is_https),
+            false => authority.port_u16().ok_or(UrlError::Malformed)?,
+        };
+        let (host, path) = (authority.host().to_string(), uri.path().to_string());
+        Ok(Url { is_https, host, port, path, query: uri.query().unwrap_or_default().to_string() })
+    }
+}
+
+fn usual_port(is_https: bool) -> u16 {
+    if is_https { 443 } else { 80 }
+}
+
+impl Url {
+    /// With an escaped path, which begins with `/`, behind its own, and with this query.
+    pub(crate) fn join(&self, path: &str, query: &str) -> Url {
+        let path = format!("{}{path}", self.path.trim_end_matches('/'));
+        Url { path, query: query.to_string(), ..self.clone() }
+    }
+
+    /// Whether nobody between here and there can read or change what is said.
+    pub(crate) fn is_private(&self) -> bool {
+        self.is_https || ["localhost", "127.0.0.1", "[::1]"].contains(&self.host.as_str())
+    }
+
+    /// What the header `Host` says.
+    pub(crate) fn authority(&self) -> String {
+        match self.port == usual_port(self.is_https) {
+            true => self.host.clone(),
+            false => format!("{}:{}", self.host, self.port),
+        }
+    }
+
+    /// What the request's first line says.
+    pub(super) fn target(&self) -> String {
+        if self.query.is_empty() { self.path.clone() } else { format!("{}?{}", self.path, self.query) }
+    }
+}
+
+/// For messages, so without the query.
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.is_https { "https" } else { "http" };
+        write!(f, "{scheme}://{}{}", self.authority(), self.path.trim_end_matches('/'))
+    }
+}

@@ -1,0 +1,103 @@
+//! Connections that a node opens to its leader for its clients (docs/FORMAT.md, "Between nodes"). They go to
+//! the peers' port, where nodes prove who they are, so the leader can believe what it is told of a client. It
+//! never knows: what is said on them afterwards.
+
+use super::{
+    link::{self, Connector, GREETING_MAX},
+    profile::Profile,
+};
+use crate::{ports::client::Voucher, tls::Stream};
+use serde::{Deserialize, Serialize};
+use std::io;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    sync::OwnedSemaphorePermit,
+    time::timeout,
+};
+
+/// The first bytes, before TLS: the peers' thread hands such a socket to the net thread unread. No greeting
+/// is that long.
+const MARK: [u8; 4] = [0xff; 4];
+
+/// What is spoken on a connection.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Service {
+    Volt,
+    Http,
+    Kafka,
+    /// Events for the audit trail.
+    Audit,
+}
+
+/// The first message. The leader answers it with `true`.
+#[derive(Serialize, Deserialize)]
+struct Opening {
+    cluster: u64,
+    service: Service,
+    /// `None`: the node speaks for itself, or for many clients.
+    voucher: Option<Voucher>,
+}
+
+/// A socket between the two threads, with the place that it takes at the peers' port until it has opened.
+pub(crate) type Arrival = (std::net::TcpStream, OwnedSemaphorePermit);
+
+/// Whether what has connected to the peers' port is such a connection.
+pub(super) async fn is_relay(socket: &TcpStream) -> io::Result<bool> {
+    let mut first = [0; MARK.len()];
+    timeout(GREETING_MAX, socket.peek(&mut first)).await??;
+    Ok(first == MARK)
+}
+
+pub(super) async fn open(
+    connector: &Connector,
+    cluster: u64,
+    leader: &Profile,
+    service: Service,
+    voucher: Option<Voucher>,
+) -> io::Result<Stream> {
+    let connect = async |address: &str| {
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true).map(|()| socket)
+    };
+    if !leader.takes_relays {
+        // A leader of the version before asks for no login, and takes clients only at their own ports.
+        let port = match service {
+            Service::Volt => &leader.volt,
+            Service::Http => &leader.http,
+            Service::Kafka => &leader.kafka,
+            Service::Audit => return Err(io::Error::other("its version has no audit trail")),
+        };
+        return connect(&port.to_string()).await.map(Stream::Plain);
+    }
+    let address = leader.peers.to_string();
+    let mut socket = connect(&address).await?;
+    socket.write_all(&MARK).await?;
+    let mut link = connector.as_client(socket, &address).await?;
+    link.send_json(&Opening { cluster, service, voucher }).await?;
+    link.receive_json::<bool>().await?;
+    link.into_stream()
+}
+
+pub(super) async fn accept(
+    connector: &Connector,
+    cluster: Option<u64>,
+    (socket, _place): Arrival,
+) -> io::Result<(Stream, Service, Voucher)> {
+    let mut socket = TcpStream::from_std(socket)?;
+    let address = socket.peer_addr()?;
+    socket.set_nodelay(true)?;
+    socket2::SockRef::from(&socket).set_keepalive(true)?;
+    let accept = async {
+        socket.read_exact(&mut [0; MARK.len()]).await?;
+        let mut link = connector.as_server(socket).await?;
+        let opening: Opening = link.receive_json().await?;
+        if Some(opening.cluster) != cluster {
+            return Err(link::invalid("it is a node of another cluster"));
+        }
+        link.send_json(&true).await?;
+        Ok((link.into_stream()?, opening.service, opening.voucher.unwrap_or(Voucher { address, user: None })))
+    };
+    timeout(GREETING_MAX, accept).await?
+}

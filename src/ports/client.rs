@@ -1,0 +1,73 @@
+//! A connection as a front end gets it: after the handshake of TLS, and with what is proven of who connects.
+//! It never knows: whether there is such a user.
+
+use super::port::Place;
+use crate::{
+    config::{ClientCertificateRule, TlsConfig},
+    limits,
+    tls::{self, ClientCertificates, Renewable, Stream},
+};
+use anyhow::{Context, Result};
+use rustls::ServerConfig;
+use serde::{Deserialize, Serialize};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+
+/// The first byte of every handshake of TLS.
+pub(super) const HANDSHAKE: u8 = 0x16;
+
+pub(crate) struct Client {
+    pub(crate) stream: Stream,
+    pub(crate) place: Place,
+    pub(crate) voucher: Voucher,
+    /// Another node of the cluster has connected, for a client of its own.
+    pub(crate) is_relayed: bool,
+}
+
+/// What a node knows for certain of a client, and tells its leader.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Voucher {
+    pub(crate) address: SocketAddr,
+    /// Its certificate has this name, or it has logged in as this user at the node that it came to.
+    pub(crate) user: Option<String>,
+}
+
+/// `[tls]`, as its files are now.
+pub(crate) struct ServerTls(Renewable<Arc<ServerConfig>>);
+
+impl ServerTls {
+    /// `None`: the ports speak no TLS.
+    pub(crate) fn new(config: &TlsConfig) -> Result<Option<Arc<ServerTls>>> {
+        if !config.is_on() {
+            return Ok(None);
+        }
+        let TlsConfig { certificate, key, client_ca, client_certificates } = config.clone();
+        let files = vec![certificate.clone(), key.clone(), client_ca.clone()];
+        let load = move || {
+            let clients = match client_certificates {
+                ClientCertificateRule::None => ClientCertificates::None,
+                ClientCertificateRule::Optional => ClientCertificates::Optional { authorities: &client_ca },
+                ClientCertificateRule::Required => ClientCertificates::Required { authorities: &client_ca },
+            };
+            tls::server_config(&certificate, &key, clients)
+        };
+        Ok(Some(Arc::new(ServerTls(Renewable::new(files, load).context("[tls]")?))))
+    }
+
+    /// Reads the files if they have changed.
+    pub(crate) fn renew(&self) {
+        self.0.renew();
+    }
+
+    /// An error of the kind `InvalidData`: the client has offered or shown what is not taken.
+    pub(crate) async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
+        in_time(TlsAcceptor::from(self.0.get()).accept(socket)).await.map(Stream::tls)
+    }
+}
+
+/// Gives a part of a handshake as long as a login has.
+pub(super) async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let outcome = tokio::time::timeout(Duration::from_millis(limits::LOGIN_MAX_MS), part).await;
+    outcome.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake did not come in time"))?
+}

@@ -1,0 +1,187 @@
+//! How events become rows of the audit trail: the leader appends them, and other nodes send theirs to it. A
+//! batch whose fate is unknown is sent again, so an event may be there twice. It never knows: what is worth a
+//! row.
+
+use super::backlog::Backlog;
+use crate::{
+    calls::{own::Calls, router::CallRouter},
+    os::clock,
+    peers::{
+        cluster::{Cluster, Route},
+        link::Link,
+        relay::Service,
+    },
+    tls::Stream,
+};
+use anyhow::{Context, Result};
+use parking_lot::Mutex;
+use std::{net::IpAddr, time::Duration};
+use tokio::{
+    sync::{Notify, watch},
+    time::{sleep, timeout},
+};
+use tollgate_procedures::builtin::audit::{AuditAppend, AuditEvent};
+
+/// So many fit into one message between nodes, however their texts are escaped.
+const BATCH_EVENTS: usize = 16;
+/// A change is answered after so long although its row is not written: operators must be able to act on a
+/// cluster that has no leader.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+const SEND_MAX: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(200);
+const COUNTS_EVERY: Duration = Duration::from_secs(5);
+
+/// The column `KIND`.
+#[derive(Clone, Copy)]
+pub(crate) enum Kind {
+    Login,
+    LoginRefused,
+    Logout,
+    /// Somebody who has logged in may not do that.
+    Refusal,
+    Change,
+    PersonalRead,
+    /// What befell the trail itself, or its node.
+    Node,
+}
+
+impl Kind {
+    fn word(self) -> &'static str {
+        match self {
+            Kind::Login => "login",
+            Kind::LoginRefused => "login_refused",
+            Kind::Logout => "logout",
+            Kind::Refusal => "refusal",
+            Kind::Change => "change",
+            Kind::PersonalRead => "personal_read",
+            Kind::Node => "node",
+        }
+    }
+}
+
+/// Where a client comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Origin {
+    pub(crate) protocol: &'static str,
+    pub(crate) address: IpAddr,
+}
+
+impl Origin {
+    pub(crate) fn new(protocol: &'static str, address: IpAddr) -> Origin {
+        Origin { protocol, address: address.to_canonical() }
+    }
+}
+
+pub(crate) struct Audit {
+    /// Empty for a node alone.
+    node: String,
+    backlog: Mutex<Backlog>,
+    news: Notify,
+    written: watch::Sender<u64>,
+}
+
+impl Audit {
+    pub(super) fn new(node: &str) -> Audit {
+        let (backlog, news, written) = Default::default();
+        Audit { node: node.to_string(), backlog, news, written }
+    }
+
+    pub(super) fn event(
+        &self,
+        kind: Kind,
+        user: &str,
+        origin: Option<Origin>,
+        subject: String,
+    ) -> AuditEvent {
+        let client = origin.map(|Origin { protocol, address }| format!("{protocol} {address}"));
+        let node = (!self.node.is_empty()).then(|| format!("at {}", self.node));
+        let origin = client.into_iter().chain(node).collect::<Vec<_>>().join(" ");
+        AuditEvent {
+            at_us: clock::wall_us(),
+            kind: kind.word().to_string(),
+            user_name: user.to_string(),
+            origin,
+            subject,
+        }
+    }
+
+    /// Has an event written soon, or counted if it was a moment ago.
+    pub(super) fn note(&self, kind: Kind, user: &str, origin: Option<Origin>, subject: String) {
+        if self.backlog.lock().push_or_count(self.event(kind, user, origin, subject)) {
+            self.news.notify_one();
+        }
+    }
+
+    /// Has an event written, and waits until it is.
+    pub(super) async fn record(&self, event: AuditEvent) {
+        let end = self.backlog.lock().push(event);
+        self.wait_for(end).await;
+    }
+
+    /// Has what is being counted written, too: the node stops.
+    pub(super) async fn close(&self) {
+        self.backlog.lock().close_counts(clock::wall_us(), true);
+        self.flush().await;
+    }
+
+    /// Waits until the events so far are rows.
+    pub(crate) async fn flush(&self) {
+        let end = self.backlog.lock().end();
+        self.wait_for(end).await;
+    }
+
+    async fn wait_for(&self, end: u64) {
+        self.news.notify_one();
+        let _ = timeout(WAIT_MAX, self.written.subscribe().wait_for(|written| *written >= end)).await;
+    }
+
+    /// How many events are no rows yet.
+    pub(super) fn waiting(&self) -> u64 {
+        let written = *self.written.borrow();
+        self.backlog.lock().end() - written
+    }
+
+    /// Writes events until the task is ended.
+    pub(super) async fn write_all(&self, router: &CallRouter, cluster: Option<&Cluster>) {
+        loop {
+            self.backlog.lock().close_counts(clock::wall_us(), false);
+            let events = self.backlog.lock().oldest(BATCH_EVENTS);
+            let count = events.len();
+            if count == 0 {
+                let _ = timeout(COUNTS_EVERY, self.news.notified()).await;
+            } else if let Err(error) = write(router, cluster, events).await {
+                tracing::debug!("the audit trail waits: {error:#}");
+                sleep(RETRY).await;
+            } else {
+                let (written, lost) = self.backlog.lock().confirm(count);
+                self.written.send_replace(written);
+                if lost > 0 {
+                    tracing::error!(lost, "events found no place while the audit trail could not be written");
+                    self.note(Kind::Node, "", None, format!("{lost} events were lost"));
+                }
+            }
+        }
+    }
+}
+
+async fn write(router: &CallRouter, cluster: Option<&Cluster>, events: Vec<AuditEvent>) -> Result<()> {
+    let Some(cluster) = cluster else { return append(router, events).await };
+    let Route::Leader(leader) = cluster.route().await? else { return append(router, events).await };
+    let stream = cluster.connect(leader, Service::Audit, None, clock::now()).await?;
+    let mut link = Link::new(stream.context("the leader is gone")?);
+    link.send_json(&events).await?;
+    timeout(SEND_MAX, link.receive_json::<bool>()).await??;
+    Ok(())
+}
+
+/// The trail goes on while writes are paused or refused: who does what matters most then.
+async fn append(router: &CallRouter, events: Vec<AuditEvent>) -> Result<()> {
+    Ok(Calls::in_need(router).run_with(Some(0), AuditAppend { events }).await?)
+}
+
+/// Appends the events that another node sends, and tells it when they are committed.
+pub(crate) async fn receive(router: &CallRouter, stream: Stream) -> Result<()> {
+    let mut link = Link::new(stream);
+    append(router, timeout(SEND_MAX, link.receive_json()).await??).await?;
+    Ok(link.send_json(&true).await?)
+}

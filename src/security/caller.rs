@@ -1,0 +1,219 @@
+//! Whom a connection or a request belongs to, and what he may do. Every port asks here, and every refusal is
+//! recorded here. It never knows: how he has logged in, how a refusal is worded on the wire.
+
+use super::{
+    Security,
+    accounts::Identity,
+    audit::{Kind, Origin},
+};
+use serde_json::Value as Json;
+use std::{
+    fmt::Display,
+    sync::{Arc, atomic::Ordering},
+};
+use tollgate_procedures::{
+    Registry,
+    builtin::audit::AuditEvent,
+    registry::ProcedureId,
+    rights::{Permission, Rights},
+    rules::{Policy, masking},
+};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    mask::Mask,
+};
+
+/// Why somebody may not do something, and what he would need.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Denial(String);
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(super) security: Arc<Security>,
+    /// `None`: nobody has logged in, who may do everything on an open node and nothing on another.
+    pub(super) identity: Option<Arc<Identity>>,
+    pub(crate) origin: Origin,
+    pub(super) rights: Arc<Rights>,
+    /// Of the accounts that the rights are from.
+    pub(super) version: i64,
+}
+
+/// A change under way. If it is given up, because its client has gone, that is recorded.
+pub(crate) struct ChangeRecord<'a> {
+    caller: &'a Caller,
+    subject: Option<String>,
+}
+
+impl ChangeRecord<'_> {
+    /// Waits for the row, so that a change which is acknowledged is in the trail. Failures cost their caller
+    /// nothing, so those that are repeated are counted.
+    pub(crate) async fn finish(mut self, is_done: bool) {
+        let Some(subject) = self.subject.take() else { return };
+        if is_done {
+            let event = self.caller.event(Kind::Change, format!("done: {subject}"));
+            self.caller.security.audit.record(event).await;
+        } else {
+            self.caller.note_change(format_args!("failed: {subject}"));
+        }
+    }
+
+    pub(crate) async fn around<T, E>(self, change: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+        let outcome = change.await;
+        self.finish(outcome.is_ok()).await;
+        outcome
+    }
+}
+
+impl Drop for ChangeRecord<'_> {
+    fn drop(&mut self) {
+        if let Some(subject) = &self.subject {
+            self.caller.note_change(format_args!("outcome unknown: {subject}"));
+        }
+    }
+}
+
+impl Caller {
+    /// The user, if somebody has logged in.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.identity.as_ref().map(|identity| identity.name.as_str())
+    }
+
+    pub(crate) fn rights(&self) -> &Rights {
+        &self.rights
+    }
+
+    /// False: he has not logged in where he has to, or his user is disabled or gone by now.
+    pub(crate) fn is_admitted(&self) -> bool {
+        !Arc::ptr_eq(&self.rights, &self.security.nothing)
+    }
+
+    /// Follows changes of users and roles: a connection may last for months.
+    #[inline]
+    pub(crate) fn refresh(&mut self) {
+        if self.version != self.security.version() {
+            (self.version, self.rights) = self.security.rights_of(self.identity.as_deref());
+        }
+    }
+
+    /// Who is written down as the author of something. Only an open node takes anybody's word.
+    pub(crate) fn author(&self, claim: Option<String>) -> Option<String> {
+        self.name().map(str::to_string).or(claim)
+    }
+
+    pub(super) fn event(&self, kind: Kind, subject: String) -> AuditEvent {
+        self.security.audit.event(kind, self.name().unwrap_or_default(), Some(self.origin), subject)
+    }
+
+    /// Has an event recorded, if anybody has to log in.
+    fn note(&self, kind: Kind, subject: impl Display) {
+        if !self.security.is_open() {
+            self.security.audit.note(
+                kind,
+                self.name().unwrap_or_default(),
+                Some(self.origin),
+                subject.to_string(),
+            );
+        }
+    }
+
+    /// Begins a change that is recorded with its outcome.
+    pub(crate) fn begin_change(&self, subject: String) -> ChangeRecord<'_> {
+        ChangeRecord { caller: self, subject: (!self.security.is_open()).then_some(subject) }
+    }
+
+    /// Records a change of the kind that programs make many of.
+    pub(crate) fn note_change(&self, subject: impl Display) {
+        self.note(Kind::Change, subject);
+    }
+
+    pub(crate) fn note_personal_read(&self, source: impl Display) {
+        self.note(Kind::PersonalRead, source);
+    }
+
+    /// Records a refusal. `action` follows "may not"; `need` follows "that takes".
+    #[cold]
+    pub(crate) fn deny(&self, action: impl Display, need: impl Display) -> Denial {
+        self.security.denials.fetch_add(1, Ordering::Relaxed);
+        self.note(Kind::Refusal, &action);
+        Denial(match self.name() {
+            Some(user) if !self.is_admitted() => format!("user {user} is disabled or removed"),
+            Some(user) => format!("user {user} may not {action}: that takes {need} (docs/SECURITY.md)"),
+            None => format!("this node has users by now: connect again and log in, to {action}"),
+        })
+    }
+
+    pub(crate) fn require(&self, permission: Permission, action: impl Display) -> Result<(), Denial> {
+        match self.rights.has(permission) {
+            true => Ok(()),
+            false => Err(self.deny(action, format_args!("a role with {permission}"))),
+        }
+    }
+
+    pub(crate) fn check_call(&self, registry: &Registry, id: ProcedureId) -> Result<(), Denial> {
+        if self.security.is_open() {
+            return Ok(());
+        }
+        let (catalog, registered) = (registry.catalog(), registry.get(id));
+        let (name, permission) = (&registered.procedure.name, registered.permission());
+        if !self.rights.may_call(catalog, registered) {
+            let grant = if name.starts_with('@') { String::new() } else { format!(" or call:{name}") };
+            return Err(
+                self.deny(format_args!("call {name}"), format_args!("a role with {permission}{grant}"))
+            );
+        }
+        match permission {
+            Permission::DefaultProc => self.note_change(name),
+            // Its rows go from the partition to the socket as they are.
+            Permission::DefaultProcRead
+                if registered
+                    .default_of(catalog)
+                    .is_some_and(|table| self.mask(catalog, table).is_some()) =>
+            {
+                let need = "a role with PERSONAL, for it has personal columns; SELECT masks them";
+                return Err(self.deny(format_args!("call {name}"), need));
+            }
+            // Whoever may call these sees everything.
+            Permission::Admin => self.note_personal_read(name),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Of a stream or a topic.
+    pub(crate) fn deny_reading(&self, name: &str) -> Denial {
+        let need = format_args!("a role with read:{name:.80}, or with STREAMREAD if its topic has no ALLOW");
+        self.deny(format_args!("read {name:.80}"), need)
+    }
+
+    /// An answer about decisions as he may see it. `source`: what the audit trail calls it if he sees
+    /// personal values.
+    pub(crate) fn view_of(&self, registry: &Registry, answer: Json, source: impl Display) -> Json {
+        if self.security.is_open() {
+            return answer;
+        }
+        let mut masked = answer.clone();
+        if !masking::mask(registry, &mut masked) || !self.rights.has(Permission::Personal) {
+            return masked;
+        }
+        self.note_personal_read(source);
+        answer
+    }
+
+    /// Whether he may ask for an entity of a policy by its key.
+    pub(crate) fn may_look_up(&self, policy: &Policy, catalog: &Catalog, entity: &str) -> bool {
+        self.rights.has(Permission::Personal) || !masking::is_personal_key(policy, catalog, entity)
+    }
+
+    /// What hides the personal columns of a table that is about to be read. `None`: it has none, or he may
+    /// see them, which is recorded.
+    pub(crate) fn mask(&self, catalog: &Catalog, table: TableId) -> Option<Mask> {
+        let mask = Mask::of(catalog, table)?;
+        if !self.rights.has(Permission::Personal) {
+            return Some(mask);
+        }
+        self.note_personal_read(&catalog.table(table).name);
+        None
+    }
+}

@@ -1,0 +1,308 @@
+//! Who may come in, what he may do, and what is recorded of it (docs/SECURITY.md). Users, roles and sessions
+//! are rows; each node has a copy of them in memory, so that no check waits for a partition or a leader.
+//!
+//! In reading order: [`verifier`], what is kept of a password; `accounts`, users, roles and sessions as a
+//! value; `attempts`, lockouts; `login`, how somebody becomes a `caller`; `oidc` and `token`, single
+//! sign-on; `audit` and `backlog`, how events become rows. What a role allows is
+//! `tollgate_procedures::rights`.
+//!
+//! Runs on: net threads. It never knows: a client's protocol.
+
+pub(crate) mod accounts;
+mod attempts;
+pub(crate) mod audit;
+mod backlog;
+mod caller;
+mod login;
+pub(crate) mod oidc;
+pub mod token;
+pub mod verifier;
+
+pub(crate) use audit::Origin;
+pub(crate) use caller::{Caller, Denial};
+pub(crate) use login::{LoginRefusal, Proof};
+
+use crate::{
+    calls::{
+        CallError,
+        own::Calls,
+        router::{CallRouter, Refusal},
+    },
+    config::{Config, Password, UserConfig},
+    node::{executors::Executors, replication::Replication},
+    os::clock,
+    peers::cluster::Cluster,
+    ports::reach,
+};
+use accounts::{Accounts, AccountsRefusal, Change, Identity, User};
+use anyhow::{Context, Result};
+use attempts::Attempts;
+use audit::{Audit, Kind};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use oidc::Provider;
+use parking_lot::{Mutex, RwLock};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+use tollgate_procedures::{
+    builtin::{
+        accounts::{self as rows, AccountsChange},
+        audit::AuditEvent,
+    },
+    rights::Rights,
+};
+use tollgate_schema::store::Store;
+use verifier::{Hash, Verifier};
+
+/// A follower learns of a change of the accounts so late.
+const REFRESH_EVERY: Duration = Duration::from_millis(200);
+/// A change is tried so often while its node has not seen the newest rows.
+const CHANGE_TRIES: usize = 5;
+
+/// Why the accounts are not changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChangeError {
+    #[error(transparent)]
+    Refused(#[from] AccountsRefusal),
+    #[error(transparent)]
+    Call(#[from] CallError),
+}
+
+#[derive(Clone, Copy, Debug, serde::Serialize)]
+pub struct SecurityStatus {
+    pub login_required: bool,
+    pub tls: bool,
+    /// Since the start.
+    pub logins_refused: u64,
+    /// Of requests that their users may not make, since the start.
+    pub denials: u64,
+    /// They are no rows yet.
+    pub audit_events_waiting: u64,
+}
+
+/// What all ports of a node share.
+pub(crate) struct Security {
+    config: Arc<Config>,
+    router: Arc<CallRouter>,
+    executors: Executors,
+    replication: Replication,
+    configured: BTreeMap<String, Arc<User>>,
+    accounts: RwLock<Arc<Accounts>>,
+    /// That of the accounts, for those who look at each call whether it is still theirs.
+    version: AtomicI64,
+    is_open: AtomicBool,
+    /// One change at a time.
+    changing: tokio::sync::Mutex<()>,
+    attempts: Mutex<Attempts>,
+    /// By user: an HMAC of the password that was last found right, under `secret`. HTTP's clients send theirs
+    /// with each request.
+    proven: Mutex<BTreeMap<String, Vec<u8>>>,
+    /// Only this process knows it.
+    secret: String,
+    /// What everybody may do on an open node, and on another.
+    everything: Arc<Rights>,
+    nothing: Arc<Rights>,
+    logins_refused: AtomicU64,
+    denials: AtomicU64,
+    pub(crate) audit: Audit,
+    pub(crate) provider: Option<Provider>,
+}
+
+/// 256 bits that nobody can guess.
+pub(crate) fn random_text() -> String {
+    URL_SAFE_NO_PAD.encode(clock::secret())
+}
+
+/// The keys of a new password. They take some milliseconds, which the net thread does not have.
+pub(crate) async fn new_verifier(password: String) -> Result<Box<Verifier>, ChangeError> {
+    accounts::check_password(&password)?;
+    let made = tokio::task::spawn_blocking(move || Box::new(Verifier::new(&password, &clock::secret())));
+    Ok(made.await.map_err(|_| CallError::from(Refusal::Stopping))?)
+}
+
+impl Security {
+    /// It knows no rows until [`Security::read`] is called.
+    pub(crate) fn new(
+        config: Arc<Config>,
+        router: Arc<CallRouter>,
+        executors: Executors,
+        replication: Replication,
+    ) -> Result<Security> {
+        let lockout_us = i64::from(config.security.lockout_ms) * 1000;
+        let mut security = Security {
+            attempts: Mutex::new(Attempts::new(config.security.login_attempts, lockout_us)),
+            audit: Audit::new(&config.cluster.name),
+            provider: Provider::new(&config.security.oidc).context("[security.oidc]")?,
+            config,
+            router,
+            executors,
+            replication,
+            configured: BTreeMap::new(),
+            accounts: RwLock::default(),
+            version: AtomicI64::new(0),
+            is_open: AtomicBool::new(false),
+            changing: tokio::sync::Mutex::default(),
+            proven: Mutex::default(),
+            secret: random_text(),
+            everything: Arc::new(Rights::all()),
+            nothing: Arc::default(),
+            logins_refused: AtomicU64::new(0),
+            denials: AtomicU64::new(0),
+        };
+        let user = |user: &UserConfig| {
+            let made = security.configured_user(user).with_context(|| format!("users: {:?}", user.name))?;
+            Ok((user.name.clone(), Arc::new(made)))
+        };
+        security.configured = security.config.users.iter().map(user).collect::<Result<_>>()?;
+        Ok(security)
+    }
+
+    fn configured_user(&self, config: &UserConfig) -> Result<User> {
+        accounts::check_name(&config.name)?;
+        let password = Password::read(&config.password_file)?.or_else(|| config.password.clone());
+        let password = password.as_ref().map(Password::reveal);
+        password.map(accounts::check_password).transpose()?;
+        let verifier = password.map(|password| Verifier::new(password, &self.seed_of(&config.name)));
+        Ok(User { roles: config.roles.clone(), verifier, is_configured: true, ..User::default() })
+    }
+
+    /// What the salts of a name are made of that has no row. Who could compute that could tell them from
+    /// those of users.
+    fn seed_of(&self, name: &str) -> Vec<u8> {
+        Hash::Sha256.hmac(self.secret.as_bytes(), &[b"seed of ", name.as_bytes()])
+    }
+
+    /// Takes the accounts of partition 0 as a start has found them, and says what is wrong with them.
+    pub(crate) fn read(&self, store: &Store) {
+        self.install(Accounts::read(rows::version(store), &rows::entries(store), &self.configured));
+        let accounts = self.accounts();
+        let named =
+            self.configured.values().map(|user| &user.roles).chain(self.config.security.groups.values());
+        for role in named.flatten().filter(|role| accounts.grants_of(role).is_none()) {
+            tracing::warn!(
+                "the configuration names the role {role}, which allows nothing until `tollgate role set` makes it"
+            );
+        }
+    }
+
+    fn install(&self, accounts: Accounts) {
+        let mut current = self.accounts.write();
+        let has_users = !accounts.users.is_empty() || self.config.names_users();
+        self.is_open.store(!has_users && reach::may_be_open(&self.config), Ordering::Release);
+        self.version.store(accounts.version, Ordering::Release);
+        *current = Arc::new(accounts);
+    }
+
+    /// Reads the rows if they have changed.
+    pub(crate) async fn refresh(&self) {
+        let _turn = self.changing.lock().await;
+        self.read_changes().await;
+    }
+
+    async fn read_changes(&self) {
+        let known = self.version();
+        let found = self.executors.look(self.executors.owner_of(0), move |engine| {
+            let store = engine.partition(0)?.store();
+            let version = rows::version(store);
+            (version != known).then(|| (version, rows::entries(store)))
+        });
+        if let Ok(Some((version, entries))) = found.await {
+            self.install(Accounts::read(version, &entries, &self.configured));
+        }
+    }
+
+    pub(crate) fn accounts(&self) -> Arc<Accounts> {
+        self.accounts.read().clone()
+    }
+
+    #[inline]
+    fn version(&self) -> i64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    /// Whether everybody may do everything without a login.
+    #[inline]
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn status(&self) -> SecurityStatus {
+        SecurityStatus {
+            login_required: !self.is_open(),
+            tls: self.config.tls.is_on(),
+            logins_refused: self.logins_refused.load(Ordering::Relaxed),
+            denials: self.denials.load(Ordering::Relaxed),
+            audit_events_waiting: self.audit.waiting(),
+        }
+    }
+
+    /// Whether anybody could log in.
+    pub(crate) fn has_users(&self) -> bool {
+        self.config.names_users() || !self.accounts().users.is_empty()
+    }
+
+    /// With the version of the accounts that they are from.
+    fn rights_of(&self, identity: Option<&Identity>) -> (i64, Arc<Rights>) {
+        let accounts = self.accounts.read();
+        let rights = match identity {
+            _ if self.is_open() => self.everything.clone(),
+            Some(identity) => accounts.rights_of(identity).map_or_else(|| self.nothing.clone(), Arc::new),
+            None => self.nothing.clone(),
+        };
+        (accounts.version, rights)
+    }
+
+    /// Changes a user or a role, and records that in the same transaction.
+    pub(crate) async fn administer(
+        &self,
+        caller: &Caller,
+        change: Change,
+        subject: String,
+    ) -> Result<(), ChangeError> {
+        self.change(change, Some(caller.event(Kind::Change, subject))).await
+    }
+
+    /// It is made even while writes are paused: somebody has to log in to resume them.
+    async fn change(&self, change: Change, event: Option<AuditEvent>) -> Result<(), ChangeError> {
+        let _turn = self.changing.lock().await;
+        for _ in 0..CHANGE_TRIES {
+            self.read_changes().await;
+            let before = self.accounts();
+            let (put, remove) =
+                before.with(change.clone(), self.is_open(), clock::wall_us())?.changes_since(&before);
+            let call = AccountsChange { version: before.version, put, remove, event: event.clone() };
+            if Calls::in_need(&self.router).run_with(Some(0), call).await? {
+                self.read_changes().await;
+                return Ok(());
+            }
+        }
+        Err(CallError::from(Refusal::Busy).into())
+    }
+
+    /// Follows the rows and writes the audit trail, until the task is ended.
+    pub(crate) async fn run(self: Arc<Self>, cluster: Option<Arc<Cluster>>) {
+        if !self.is_open() {
+            self.audit.note(Kind::Node, "", None, format!("version {} starts", env!("CARGO_PKG_VERSION")));
+        }
+        let follow = async {
+            loop {
+                tokio::time::sleep(REFRESH_EVERY).await;
+                self.refresh().await;
+            }
+        };
+        tokio::join!(follow, self.audit.write_all(&self.router, cluster.as_deref()));
+    }
+
+    /// Records that the node stops, and writes what waits.
+    pub(crate) async fn stop(&self) {
+        if !self.is_open() {
+            self.audit.note(Kind::Node, "", None, "it stops".to_string());
+            self.audit.close().await;
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! What a server does about who comes in, beside its ports: it refuses to start open to strangers, renews its
+//! certificates, and takes the clients that other nodes pass on.
+
+use crate::{
+    node::directory::DataDirectory,
+    peers::relay::{Arrival, Service},
+    ports::{listeners::Addresses, reach},
+    security::audit,
+    status::node::Shared,
+};
+use anyhow::Result;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tollgate_schema::store::Store;
+
+const RENEW_EVERY: Duration = Duration::from_secs(1);
+
+/// Reads the accounts of partition 0, and says or refuses who can come in.
+pub(super) fn check(shared: &Shared, directory: &DataDirectory, store: &Store, at: &Addresses) -> Result<()> {
+    let (config, security) = (&shared.config, &shared.security);
+    security.read(store);
+    // A node that has just joined gets its users with the data, and lets nobody in until then.
+    let awaits_users = directory.member.is_some() && store.catalog().tables.is_empty() && !security.is_open();
+    let has_users = security.has_users() || awaits_users;
+    reach::check(config, has_users)?;
+    reach::declare(config, at, has_users);
+    Ok(())
+}
+
+/// Looks at the certificates' files until the task is ended.
+pub(super) async fn renew_certificates(shared: Arc<Shared>) {
+    while shared.config.tls.is_on() || shared.config.cluster.tls.is_on() {
+        tokio::time::sleep(RENEW_EVERY).await;
+        let shared = shared.clone();
+        let renew = move || {
+            shared.ports.tls.iter().for_each(|tls| tls.renew());
+            shared.cluster.iter().for_each(|cluster| cluster.renew_certificates());
+        };
+        // It fails only while the node stops.
+        let _ = tokio::task::spawn_blocking(renew).await;
+    }
+}
+
+/// Gives each connection that another node has opened to the port whose protocol it speaks.
+pub(super) async fn take_relays(shared: Arc<Shared>, mut arrivals: UnboundedReceiver<Arrival>) {
+    while let Some(arrival) = arrivals.recv().await {
+        let shared = shared.clone();
+        tokio::spawn(async move {
+            if let Err(error) = take_relay(&shared, arrival).await {
+                tracing::debug!("a connection that a node passed on has ended: {error:#}");
+            }
+        });
+    }
+}
+
+async fn take_relay(shared: &Shared, arrival: Arrival) -> Result<()> {
+    let cluster = shared.cluster.as_ref().expect("only a cluster has a peers' port");
+    let (stream, service, voucher) = cluster.accept(arrival).await?;
+    let port = match service {
+        Service::Volt => &shared.ports.volt,
+        Service::Http => &shared.ports.http,
+        Service::Kafka => &shared.ports.kafka,
+        Service::Audit => return audit::receive(&shared.router, stream).await,
+    };
+    port.take_relayed(stream, voucher).await;
+    Ok(())
+}

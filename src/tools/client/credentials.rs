@@ -1,0 +1,81 @@
+//! Who a tool says it is, and whom it trusts. They come from the environment, because every user of a machine
+//! can read a command line.
+
+use super::ClientError;
+use crate::{config::Password, tls};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use rdkafka::ClientConfig;
+use std::{env, path::PathBuf, sync::Arc};
+
+/// By default nobody, and no TLS.
+#[derive(Clone, Default)]
+pub struct Credentials {
+    pub user: String,
+    pub password: String,
+    /// A PEM file with the authorities of the server's certificate; with it, the tool speaks TLS.
+    pub authorities: Option<PathBuf>,
+    /// PEM files with the tool's own certificate and its key.
+    pub certificate: Option<(PathBuf, PathBuf)>,
+}
+
+impl Credentials {
+    /// `TOLLGATE_USER`, `TOLLGATE_PASSWORD` or `TOLLGATE_PASSWORD_FILE`, `TOLLGATE_CA_FILE`, and
+    /// `TOLLGATE_CERTIFICATE_FILE` with `TOLLGATE_KEY_FILE`.
+    pub fn of_environment() -> Result<Credentials, ClientError> {
+        let file = |name| env::var_os(name).filter(|file| !file.is_empty()).map(PathBuf::from);
+        let password = Password::read(&file("TOLLGATE_PASSWORD_FILE").unwrap_or_default());
+        let password = password
+            .map_err(|error| ClientError::Credentials(format!("TOLLGATE_PASSWORD_FILE: {error:#}")))?;
+        let authorities = file("TOLLGATE_CA_FILE");
+        let certificate = match (file("TOLLGATE_CERTIFICATE_FILE"), file("TOLLGATE_KEY_FILE")) {
+            (None, None) => None,
+            (Some(certificate), Some(key)) if authorities.is_some() => Some((certificate, key)),
+            _ => {
+                let text = "a certificate takes TOLLGATE_CERTIFICATE_FILE, TOLLGATE_KEY_FILE and TOLLGATE_CA_FILE together";
+                return Err(ClientError::Credentials(text.to_string()));
+            }
+        };
+        let password = password.map(|password| password.reveal().to_string());
+        Ok(Credentials {
+            user: env::var("TOLLGATE_USER").unwrap_or_default(),
+            password: password.or_else(|| env::var("TOLLGATE_PASSWORD").ok()).unwrap_or_default(),
+            authorities,
+            certificate,
+        })
+    }
+
+    pub(super) fn tls(&self) -> Result<Option<Arc<rustls::ClientConfig>>, ClientError> {
+        let config = self.authorities.as_deref().map(|authorities| match &self.certificate {
+            Some((certificate, key)) => tls::mutual_client_config(authorities, certificate, key),
+            None => tls::client_config(authorities),
+        });
+        config.transpose().map_err(|error| ClientError::Credentials(error.to_string()))
+    }
+
+    /// A header of HTTP with the end of its line, or nothing.
+    pub(super) fn authorization(&self) -> String {
+        let Credentials { user, password, .. } = self;
+        let header = || format!("Authorization: Basic {}\r\n", STANDARD.encode(format!("{user}:{password}")));
+        if user.is_empty() { String::new() } else { header() }
+    }
+
+    /// What librdkafka needs to come in at the Kafka port at `host:port`.
+    pub(crate) fn kafka(&self, address: &str) -> ClientConfig {
+        let mut config = ClientConfig::new();
+        let sasl = if self.user.is_empty() { "" } else { "sasl_" };
+        let transport = if self.authorities.is_some() { "ssl" } else { "plaintext" };
+        config.set("bootstrap.servers", address).set("security.protocol", format!("{sasl}{transport}"));
+        if !self.user.is_empty() {
+            config.set("sasl.mechanism", "SCRAM-SHA-256");
+            config.set("sasl.username", &self.user).set("sasl.password", &self.password);
+        }
+        if let Some(authorities) = &self.authorities {
+            config.set("ssl.ca.location", authorities.to_string_lossy());
+        }
+        if let Some((certificate, key)) = &self.certificate {
+            config.set("ssl.certificate.location", certificate.to_string_lossy());
+            config.set("ssl.key.location", key.to_string_lossy());
+        }
+        config
+    }
+}

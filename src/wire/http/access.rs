@@ -1,0 +1,221 @@
+//! Who sends a request, and what each path takes of him (docs/SECURITY.md). A path that is not named here
+//! takes ADMIN, so a new route is closed until somebody has thought about it. The node that answers a request
+//! asks here; one that passes it on only says where it came from. It never knows: what a request does.
+
+use super::{error::ApiError, schemas, volt_json};
+use crate::{
+    config::ProxyConfig,
+    ports::client::Voucher,
+    security::{
+        Caller, LoginRefusal, Origin, Proof, Security,
+        oidc::{Person, SignOnError},
+        verifier::PasswordHash,
+    },
+    status::node::Shared,
+};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use std::sync::Arc;
+use tollgate_procedures::rights::Permission;
+
+pub(super) const SESSION_COOKIE: &str = "tollgate_session";
+
+/// What a request takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// Nobody is asked who he is.
+    Nothing,
+    /// Whoever can't say is let through as nobody.
+    Nobody,
+    /// Its handler asks for more, if anything.
+    Login,
+    Read(Permission),
+    /// It is recorded in the audit trail.
+    Change(Permission),
+}
+
+pub(super) fn need(method: &Method, path: &str) -> Need {
+    use {Need::*, Permission::*};
+    let is_read = matches!(*method, Method::GET | Method::HEAD);
+    let parts: Vec<&str> = path.split('/').skip(1).collect();
+    let ["api", "v1", parts @ ..] = &parts[..] else {
+        return match parts[..] {
+            [""] | ["console", ..] => Nothing,
+            ["metrics"] => Read(Monitor),
+            ["openapi.json"] => Login,
+            // Its fields may have the user and the password.
+            _ if volt_json::is_at(path) => Nobody,
+            ["subjects", _, "versions"] if *method == Method::POST => Read(StreamWrite),
+            ["subjects", _] | ["compatibility", ..] if *method == Method::POST => Login,
+            _ if schemas::is_at(path) && is_read => Login,
+            _ => Change(Admin),
+        };
+    };
+    match (is_read, parts) {
+        (_, ["health"] | ["session", "oidc", ..]) => Nothing,
+        (_, ["session"]) if *method == Method::POST => Nothing,
+        (_, ["session"]) => Nobody,
+        (_, ["session", "password"] | ["procedures", _] | ["streams", ..]) => Login,
+        (true, ["cluster" | "exports" | "status"] | ["admin", "backup"]) => Read(Monitor),
+        (_, ["cluster", _] | ["admin", "drain" | "snapshot"]) => Change(Operate),
+        (_, ["admin", "backup"]) => Change(Backup),
+        (
+            true,
+            ["decisions", ..]
+            | ["packs" | "casework"]
+            | ["packs", _, "rulesets", _]
+            | ["packs", _, "history"]
+            | ["packs", _, "ledgers", _, _],
+        ) => Read(Decisions),
+        (_, ["packs", _, "check" | "diff" | "backtest" | "report"]) => Read(Rules),
+        (_, ["packs", _] | ["packs", _, "shadow" | "rollback"] | ["packs", _, "policies", _, "run"]) => {
+            Change(Rules)
+        }
+        (true, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Read(Review),
+        (false, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Change(Review),
+        // Whoever can have every number's token made can tell each token's number.
+        (_, ["tokens"]) => Read(Personal),
+        (_, ["audit"]) => Read(Audit),
+        // Their changes are recorded by their own transactions.
+        (_, ["users" | "roles", ..]) => Read(Admin),
+        _ => Change(Admin),
+    }
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    std::str::from_utf8(headers.get(name)?.as_bytes()).ok()
+}
+
+pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
+fn is_proxy(proxy: &ProxyConfig, voucher: &Voucher) -> bool {
+    proxy.addresses.contains(&voucher.address.ip().to_canonical())
+}
+
+/// A trusted proxy has put its client last; what stands before that, the client may have made up.
+pub(super) fn origin(shared: &Shared, headers: &HeaderMap, voucher: &Voucher) -> Origin {
+    let forwarded = || {
+        let line = headers.get_all("x-forwarded-for").into_iter().next_back()?;
+        line.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
+    };
+    let client = is_proxy(&shared.config.security.proxy, voucher).then(forwarded).flatten();
+    Origin::new("http", client.unwrap_or(voucher.address.ip()))
+}
+
+/// By the first of these that a request has: a proxy's word, `Authorization`, a session, a certificate.
+/// `None`: it has none.
+pub(super) async fn identify(
+    shared: &Shared,
+    headers: &HeaderMap,
+    voucher: &Voucher,
+) -> Result<Option<Caller>, ApiError> {
+    let (security, proxy) = (&shared.security, &shared.config.security.proxy);
+    let origin = origin(shared, headers, voucher);
+    let caller = if !proxy.user_header.is_empty() && headers.contains_key(&proxy.user_header) {
+        // A proxy that adds its header to the client's has not vouched for the client's.
+        let is_single = |name: &str| name.is_empty() || headers.get_all(name).iter().count() <= 1;
+        if !(is_proxy(proxy, voucher) && is_single(&proxy.user_header) && is_single(&proxy.groups_header)) {
+            let reason =
+                format!("{} is taken only from security.proxy.addresses, and only once", proxy.user_header);
+            return Err(security.refuse("", origin, &reason).into());
+        }
+        let groups = text(headers, &proxy.groups_header).unwrap_or_default().split(',').map(str::trim);
+        security.log_in_external(
+            text(headers, &proxy.user_header).unwrap_or_default(),
+            groups,
+            origin,
+            "a proxy",
+        )?
+    } else if let Some(credentials) = text(headers, "authorization") {
+        authorize(security, credentials, origin).await?
+    } else if let Some(cookie) = cookie(headers, SESSION_COOKIE) {
+        security.resume_session(cookie, origin).await?
+    } else if let Some(user) = &voucher.user {
+        security.log_in_vouched(user, origin)?
+    } else {
+        return Ok(None);
+    };
+    Ok(Some(caller))
+}
+
+async fn authorize(security: &Arc<Security>, credentials: &str, origin: Origin) -> Result<Caller, ApiError> {
+    let (scheme, token) = credentials.split_once(' ').unwrap_or_default();
+    if let Some(provider) = security.provider.as_ref().filter(|_| scheme.eq_ignore_ascii_case("bearer")) {
+        return sign_on(security, provider.bearer(token.trim()).await, origin, "a bearer token");
+    }
+    let decoded = STANDARD.decode(token.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
+    let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
+    let Some((user, password)) = decoded.split_once(':') else {
+        let reason = "Authorization must be Basic with user:password, or Bearer where [security.oidc] is set";
+        return Err(security.refuse("", origin, reason).into());
+    };
+    log_in(security, user, PasswordHash::of(password), origin).await
+}
+
+pub(super) async fn log_in(
+    security: &Arc<Security>,
+    user: &str,
+    password: PasswordHash,
+    origin: Origin,
+) -> Result<Caller, ApiError> {
+    let outcome = security.log_in(user, Proof::Password(password), origin);
+    if outcome.is_err() {
+        LoginRefusal::delay().await;
+    }
+    Ok(outcome?)
+}
+
+/// Lets in whom the provider of single sign-on has named.
+pub(super) fn sign_on(
+    security: &Arc<Security>,
+    person: Result<Person, SignOnError>,
+    origin: Origin,
+    method: &str,
+) -> Result<Caller, ApiError> {
+    match person {
+        Ok(Person { name, groups }) => {
+            Ok(security.log_in_external(&name, groups.iter().map(String::as_str), origin, method)?)
+        }
+        Err(SignOnError::Refused(reason)) => Err(security.refuse("", origin, &reason).into()),
+        Err(error) => Err(ApiError::unavailable("unavailable", error.to_string())),
+    }
+}
+
+pub(super) fn login_required(security: &Security, origin: Origin) -> ApiError {
+    security.refuse("", origin, "a request without a login");
+    let text = "this node asks for a login: send a user and a password, as by `curl --user`; the tollgate command takes \
+                them from TOLLGATE_USER and TOLLGATE_PASSWORD";
+    ApiError::new(StatusCode::UNAUTHORIZED, "login_required", text)
+}
+
+/// What makes programs send their password. A browser would put a dialog of its own before the console's.
+pub(super) fn challenge(headers: &HeaderMap) -> Option<HeaderValue> {
+    let is_of_page =
+        headers.contains_key(header::REFERER) || text(headers, "sec-fetch-dest") == Some("empty");
+    (!is_of_page).then(|| HeaderValue::from_static("Basic realm=\"Tollgate\", charset=\"UTF-8\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::openapi::ENDPOINTS, *};
+
+    #[test]
+    fn only_health_the_console_and_the_login_are_open_to_strangers() {
+        let open = ENDPOINTS.iter().filter(|(method, path, _)| {
+            matches!(need(&method.to_uppercase().parse().unwrap(), path), Need::Nothing | Need::Nobody)
+        });
+        for (_, path, _) in open {
+            let is_meant =
+                ["/", "/console/", "/api/v1/health"].contains(path) || path.starts_with("/api/v1/session");
+            assert!(is_meant || volt_json::is_at(path), "{path}");
+        }
+        for path in
+            ["/api/v1/new", "/api/v1/health/x", "/api/v1/packs/p/erase", "/config", "/api/v1/admin/new"]
+        {
+            assert_eq!(need(&Method::POST, path), Need::Change(Permission::Admin), "{path}");
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! `/api/v1/decisions/about/{key}`: all that happened to one card, account or device; and the decisions of
+//! compiled procedures, which are read from their events, for the other paths below `/api/v1/decisions`.
+
+use super::{
+    arguments::{Moment, Options, ok},
+    decisions::outcomes_of,
+    error::ApiError,
+};
+use crate::{
+    calls::own::{self, Calls},
+    os::clock,
+    security::Caller,
+    status::node::Shared,
+};
+use axum::{
+    extract::{Extension, Path, State},
+    response::Response,
+};
+use serde::Deserialize;
+use serde_json::{Map, Value as Json, json};
+use std::{cmp::Reverse, sync::Arc};
+use tollgate_procedures::{
+    Registry,
+    own_call::OwnCall,
+    rules::{
+        Policy,
+        answer::iso,
+        decisions::DECISIONS_MAX,
+        explanation,
+        histories::{EntityHistory, EntityRead, EventFind, EventId, EventsNewest, PastEvent, outcome_bits},
+    },
+    transaction::Outcome,
+};
+use tollgate_schema::mask;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Wanted {
+    /// What policies call the entity: `card`.
+    kind: Option<String>,
+    policy: Option<String>,
+    outcome: Option<String>,
+    before: Option<Moment>,
+    limit: Option<usize>,
+}
+
+const LIMIT: usize = 50;
+
+/// Which events of an entity are read.
+#[derive(Clone, Copy)]
+struct Page {
+    before_us: i64,
+    limit: usize,
+    outcomes: u16,
+}
+
+/// A history for each policy and kind of entity that knows the key.
+pub(super) async fn show(
+    State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
+    Path(key): Path<String>,
+    Options(wanted): Options<Wanted>,
+) -> Result<Response, ApiError> {
+    let page = Page {
+        before_us: wanted.before.map_or(i64::MAX, |before| before.0),
+        limit: wanted.limit.unwrap_or(LIMIT).clamp(1, DECISIONS_MAX),
+        outcomes: outcome_bits(outcomes_of(wanted.outcome.as_deref())?),
+    };
+    let is = |wanted: &Option<String>, name: &String| wanted.as_ref().is_none_or(|wanted| wanted == name);
+    let (registry, mut histories) = (shared.router.registry(), Vec::new());
+    let policies = registry.policies().iter().filter(|policy| policy.schedule.is_none());
+    for policy in policies.filter(|policy| is(&wanted.policy, &policy.name)) {
+        for entity in (0..policy.entities.len()).filter(|at| is(&wanted.kind, &policy.entities[*at].name)) {
+            if !caller.may_look_up(policy, registry.catalog(), &policy.entities[entity].name) {
+                continue;
+            }
+            if let Some(history) = read(&shared, policy, entity, &key, page).await?.filter(is_known) {
+                histories.push(explanation::history(policy, registry.catalog(), entity, &history));
+            }
+        }
+    }
+    let answer = json!({ "as_of": iso(clock::wall_us()), "key": key, "histories": histories });
+    ok(&caller.view_of(&registry, answer, format_args!("the history of {}", mask::unless_card(&key))))
+}
+
+fn is_known(history: &EntityHistory) -> bool {
+    let has_points = history.balances.iter().any(|balance| balance.points != 0);
+    history.row.is_some() || !history.events.is_empty() || history.rest_us.is_some() || has_points
+}
+
+/// `None`: no such entity can have that key.
+async fn read(
+    shared: &Shared,
+    policy: &Policy,
+    entity: usize,
+    key: &str,
+    Page { before_us, limit, outcomes }: Page,
+) -> Result<Option<EntityHistory>, ApiError> {
+    let Some(value) = policy.key(entity, key) else { return Ok(None) };
+    let (path, limit) = (&policy.entities[entity], limit as u32);
+    let (entity, key) = (path.name.clone(), key.to_string());
+    let call = EntityRead { policy: policy.into(), entity, key, before_us, limit, outcomes };
+    if path.is_home {
+        return Ok(Some(
+            own::call(&shared.router, shared.router.ring().partition_of_value(&value), call).await?,
+        ));
+    }
+    let Some(mut history) = everywhere(shared, &call).await?.into_iter().reduce(join) else {
+        return Ok(None);
+    };
+    // Behind the end of one partition's page, nobody's events are complete.
+    history.events.retain(|event| Some(event.at_us) >= history.rest_us);
+    history.events.sort_by_key(|event| Reverse(event.at_us));
+    if let Some(last_us) = history.events.get(limit as usize - 1).map(|event| event.at_us)
+        && history.events.last().is_some_and(|oldest| oldest.at_us < last_us)
+    {
+        history.events.retain(|event| event.at_us >= last_us);
+        history.rest_us = Some(last_us);
+    }
+    Ok(Some(history))
+}
+
+fn join(mut all: EntityHistory, one: EntityHistory) -> EntityHistory {
+    all.balances.iter_mut().zip(&one.balances).for_each(|(sum, part)| sum.points += part.points);
+    all.events.extend(one.events);
+    EntityHistory { row: all.row.or(one.row), rest_us: all.rest_us.max(one.rest_us), ..all }
+}
+
+async fn everywhere<C: OwnCall>(shared: &Shared, call: &C) -> Result<Vec<C::Answer>, ApiError> {
+    let mut calls = Calls::new(&shared.router);
+    let places = (0..shared.router.ring().partitions()).map(|partition| calls.add(Some(partition), call));
+    let places = places.collect::<Result<Vec<_>, _>>()?;
+    let mut answers = calls.run().await?;
+    Ok(places.into_iter().map(|place| answers.take(place)).collect::<Result<_, _>>()?)
+}
+
+/// The policies that compiled procedures ask.
+fn asked(registry: &Registry) -> impl Iterator<Item = &Arc<Policy>> {
+    registry.policies().iter().filter(|policy| policy.is_asked)
+}
+
+/// The newest decisions of compiled procedures after a moment, each with its time; the newest first.
+pub(super) async fn newest(
+    shared: &Shared,
+    about: Option<&str>,
+    after_us: i64,
+    limit: usize,
+    outcomes: &[Outcome],
+) -> Result<Vec<(i64, Map<String, Json>)>, ApiError> {
+    let outcomes = outcome_bits(outcomes.iter().copied().filter(|outcome| *outcome != Outcome::None));
+    let (registry, mut found) = (shared.router.registry(), Vec::new());
+    for policy in asked(&registry).filter(|_| outcomes != 0).collect::<Vec<_>>() {
+        let mut events: Vec<PastEvent> = match about {
+            Some(key) => {
+                // An event of the future would move the cursor past all that comes until then.
+                let page = Page { before_us: clock::wall_us() + 1, limit, outcomes };
+                read(shared, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events)
+            }
+            None => {
+                let call =
+                    EventsNewest { policy: (&**policy).into(), after_us, limit: limit as u32, outcomes };
+                everywhere(shared, &call).await?.concat()
+            }
+        };
+        events.sort_by_key(|event| Reverse(event.at_us));
+        let events = events.iter().take_while(|event| event.at_us > after_us).take(limit);
+        found.extend(events.filter_map(|event| Some((event.at_us, explanation::recorded(policy, event)?))));
+    }
+    Ok(found)
+}
+
+/// Why a compiled procedure decided so, if the text is the id of one of its events.
+pub(super) async fn explain(shared: &Shared, text: &str) -> Result<Option<Map<String, Json>>, ApiError> {
+    let registry = shared.router.registry();
+    let Some(EventId { procedure, key, at_us, place }) = EventId::parse(text) else { return Ok(None) };
+    let policy = asked(&registry).find(|policy| policy.procedure == procedure);
+    let Some((policy, value)) = policy.and_then(|policy| Some((policy, policy.key(0, key)?))) else {
+        return Ok(None);
+    };
+    let call = EventFind { policy: (&**policy).into(), key: key.to_string(), at_us, place };
+    let event = own::call(&shared.router, shared.router.ring().partition_of_value(&value), call).await?;
+    let Some(mut explained) = event.and_then(|event| explanation::explain_recorded(policy, &event)) else {
+        return Ok(None);
+    };
+    let page = Page { before_us: at_us + 1, limit: LIMIT, outcomes: outcome_bits(Outcome::ALL) };
+    let events = read(shared, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events);
+    let events = events.iter().filter_map(|event| explanation::past_event(policy, registry.catalog(), event));
+    explained.insert("history".to_string(), events.collect());
+    Ok(Some(explained))
+}

@@ -1,0 +1,125 @@
+// The first minute on an empty node, and the page of one card or account, with real servers. support.js says
+// how to run it.
+"use strict";
+
+const assert = require("node:assert/strict");
+const { execFile } = require("node:child_process");
+const path = require("node:path");
+const { promisify } = require("node:util");
+const support = require("./support");
+
+const { checkLooks, checkStates, checkTree, heading, heading2, open, press, tabTo, write } = support;
+const PAYMENTS = path.join(__dirname, "../../procedures/packs/payments");
+
+let node;
+
+async function search(page, text) {
+  await page.keyboard.press("/");
+  await page.keyboard.insertText(text);
+  await page.keyboard.press("Enter");
+}
+
+const checks = {
+  async "a newcomer has an empty node decide, and takes the call along"() {
+    const { page, close } = await open(`${node.base}/`);
+    await heading(page, "This node works. Have it make its first decision.");
+    await press(page, page.getByRole("button", { name: "Tap" }));
+    await page.getByText("Remaining Balance: 47.50").waitFor();
+    await page.getByText("3 of 3 rules did not hit").waitFor();
+    await checkLooks(page, "start");
+
+    await write(page, page.getByLabel("Card", { exact: true }), "8");
+    const program = page.locator("pre");
+    await program.getByText('"card_id": 8').waitFor();
+    const { stdout } = await promisify(execFile)("sh", ["-c", await program.textContent()]);
+    assert.match(stdout, /Card Invalid/);
+    for (const [name, port] of Object.entries({ Python: node.volt, Java: node.volt, kcat: node.kafka })) {
+      await press(page, page.getByRole("button", { name }));
+      await program.getByText(port.split(":")[1]).waitFor();
+    }
+    await press(page, page.getByRole("link", { name: "Why exactly" }));
+    await heading(page, "Accepted: no rule hit.");
+    await page.goto(`${node.base}/`);
+    await page.getByRole("cell", { name: "The card was not known" }).waitFor();
+    await close();
+  },
+
+  async "somebody finds out on the demo why card 4242 was refused"() {
+    const demo = await support.demo("--cards", "4242", "--rate", "1");
+    const { page, close } = await open(`${demo.base}/`);
+    await page.getByRole("heading", { name: "Refused, newest first" }).waitFor();
+    await search(page, "why was card 4242 refused?");
+    await heading(page, /^Card 4242 was last refused at .*: Entries at \d stations in an hour\.$/);
+    await page.getByRole("region", { name: "The rules that hit" }).getByText("entry at Alewife").waitFor();
+    await page.getByRole("region", { name: "Checked, and not the reason" }).getByText("double_tap").waitFor();
+    await checkLooks(page, "card");
+    await press(page, page.getByRole("heading", { level: 1 }).getByRole("link"));
+    await heading(page, /^Blocked: Entries at/);
+    await close(["404"]);
+    await demo.kill();
+  },
+
+  async "a long history is read a page at a time, and a refusal far back is found"() {
+    const start = Date.parse("2024-03-01T08:00:00Z");
+    const tap = (hour) =>
+      node.post("/api/v1/procedures/ValidateEntry", { parameters: [9, start + hour * 3_600_000, 4, 1, 0] });
+    await node.post("/api/v1/procedures/STATIONS.upsert", { parameters: [4, "Harvard", 250, 1] });
+    await node.post("/api/v1/procedures/CARDS.insert", { parameters: { card_id: 9, balance: 100 } });
+    await tap(0);
+    await node.post("/api/v1/procedures/RechargeCard", { parameters: [9, 10_000, 4] });
+    await Promise.all(Array.from({ length: 26 }, (_, hour) => tap(hour + 1)));
+    const { page, close } = await open(`${node.base}/console/about/card/9`);
+    await heading(
+      page,
+      /refused at 1 Mar 2024, 09:00:00 \(entry at Harvard\): The balance was less than the fare\./,
+    );
+    await heading2(page, "Newest first: 25 events, 0 refused");
+    await page.keyboard.press("n");
+    await heading2(page, /^Before .*: 2 events, 1 refused/);
+    await checkTree(page, "card", (tree) =>
+      tree.replace(/as of [\d:]+/, "as of TIME").replace(/code: \w{16}/, "code: RULESET"),
+    );
+    await press(page, page.getByRole("link", { name: "Only refusals" }));
+    await heading2(page, "Newest first: 1 event, 1 refused");
+    await page.goto(`${node.base}/console/about/card/10`);
+    await heading(page, "Card 10 is not known.");
+    await close();
+  },
+
+  async "a policy is tried, and its user is found"() {
+    await node.command("rules", "deploy", PAYMENTS, "--http", node.http);
+    const { page, close } = await open(`${node.base}/console/start`);
+    await write(page, page.getByLabel("user_id"), "ann");
+    await page.keyboard.press("Enter");
+    await page.getByRole("link", { name: "Why exactly" }).waitFor();
+    for (const [name, value] of Object.entries({
+      amount: "60000",
+      emulator: "1",
+      rooted: "1",
+      located: "1",
+      country: "XX",
+    })) {
+      await write(page, page.getByLabel(name, { exact: true }), value);
+    }
+    await page.keyboard.press("Enter");
+    await page.getByText(/^Very large amount;/).waitFor();
+    await support.picture(page, "start-policy", true);
+    await tabTo(page, page.getByRole("button", { name: "Send" }));
+    await search(page, "ann");
+    await heading(page, /^User ann was last refused at .*: Very large amount; /);
+    await heading2(page, "Newest first: 2 events, 1 refused");
+    await checkLooks(page, "user");
+    await search(page, "card_events");
+    await page.waitForURL(/console\/sql\?query=SELECT/);
+    await close(["404"]);
+  },
+
+  async "these pages say when there is no answer"() {
+    await checkStates(node.base, {
+      "/console/start": /openapi/,
+      "/console/about/card/9": /decisions\/about/,
+    });
+  },
+};
+
+support.run(checks, async () => (node = await support.tollgate()));

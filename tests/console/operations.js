@@ -1,0 +1,161 @@
+// Streams and exports, SQL and the cluster page, with a real server. A cluster in trouble is that server's own
+// status with nodes put into it. support.js says how to run it.
+"use strict";
+
+const assert = require("node:assert/strict");
+const fs = require("node:fs");
+const support = require("./support");
+
+const { checkAccessibility, checkLooks, checkStates, checkTree, heading, open, press, write } = support;
+
+/** Nobody listens there. */
+const EXPORT = '[[export]]\nname = "alerts"\nbrokers = "127.0.0.1:1"\nstreams = ["CARD_ALERT_EXPORT"]';
+const RECHARGES = 30;
+
+let node;
+
+const member = (member, role, more) => ({
+  member,
+  name: `n${member}`,
+  role,
+  is_alive: true,
+  is_caught_up: true,
+  is_receiving: false,
+  committed_index: 900,
+  impediment: null,
+  warnings: [],
+  clock_offset_ms: 0,
+  version: "0.1.0",
+  http: `n${member}.example:8080`,
+  differs_in: [],
+  ...more,
+});
+
+async function ask(page, statement) {
+  await write(page, page.getByRole("textbox", { name: "Statement" }), statement);
+  await page.keyboard.press("Control+Enter");
+}
+
+const checks = {
+  async "streams are read by keyboard, and an export that waits says why"() {
+    const { page, close } = await open(`${node.base}/console/streams`);
+    await heading(page, /^Export alerts of CARD_ALERT_EXPORT waits for its target, 30 rows behind/);
+    await checkLooks(page, "streams");
+    await page.keyboard.press("j");
+    await page.keyboard.press("Enter");
+    await heading(page, "CARD_ALERT_EXPORT has had 30 rows, and keeps 30.");
+    await checkLooks(page, "stream");
+    const { partitions } = (await node.get("/api/v1/streams")).streams[0];
+    const { partition } = partitions.find((one) => one.next_offset > 0);
+    await press(page, page.getByRole("link", { name: `Partition ${partition}` }));
+    await press(page, page.getByRole("link", { name: "Older rows" }));
+    await page.getByRole("cell", { name: `${partition}:0`, exact: true }).waitFor();
+    await page.goto(`${node.base}/console/streams/trips`);
+    await page.getByText("No row is here.").waitFor();
+    await close();
+  },
+
+  async "SQL is completed, run, saved and asked again, and a link runs nothing"() {
+    const { page, close } = await open(`${node.base}/console/sql?query=DELETE+FROM+cards`);
+    const editor = page.getByRole("textbox", { name: "Statement" });
+    await write(page, editor, "SELECT card_id, name, expires, bal");
+    await page.keyboard.press("Tab");
+    await page.keyboard.insertText(" FROM card");
+    await page.getByRole("button", { name: "card_events" }).first().waitFor();
+    const names = await page.locator(".names button").allTextContents();
+    for (let place = 0; place < names.indexOf("cards"); place += 1) await page.keyboard.press("ArrowDown");
+    await page.keyboard.press("Tab");
+    assert.equal(await editor.inputValue(), "SELECT card_id, name, expires, balance FROM cards");
+    await page.keyboard.press("Control+Enter");
+    await heading(page, /^1 row, in/);
+    await checkLooks(page, "sql");
+    const [file] = await Promise.all([
+      page.waitForEvent("download"),
+      press(page, page.getByRole("button", { name: "Download CSV" })),
+    ]);
+    const lines = `CARD_ID,NAME,EXPIRES,BALANCE\r\n1,"'=1, ""Ann""",2030-01-02T03:04:05.000006Z,3000\r\n`;
+    assert.equal(fs.readFileSync(await file.path(), "utf8"), lines);
+
+    await ask(page, "SELECT nothing FROM cards");
+    await page
+      .getByRole("alert")
+      .getByText(/nothing/i)
+      .waitFor();
+    await ask(page, "CREATE TABLE big (n BIGINT)");
+    await page.getByRole("button", { name: "big", exact: true }).waitFor();
+    await ask(page, "INSERT INTO big VALUES (9007199254740993)");
+    await heading(page, /^1 row changed/);
+    await ask(page, "SELECT * FROM big");
+    await page.getByRole("cell", { name: "9007199254740993" }).waitFor();
+    await press(page, page.getByRole("button", { name: "SELECT nothing FROM cards" }));
+    assert.equal(await editor.inputValue(), "SELECT nothing FROM cards");
+
+    const rows = `[${"[7],".repeat(999_999)}[7]]`;
+    const body = `{"status":1,"results":[{"schema":[{"name":"N","type":6}],"data":${rows}}]}`;
+    await page.route(/api\/1\.0/, (route) => route.fulfill({ body }));
+    await ask(page, "SELECT * FROM big");
+    await page.getByText("The first 500 of 1,000,000 rows are shown").waitFor();
+    await close();
+  },
+
+  async "a snapshot is taken by keyboard, and its command is shown"() {
+    const { page, close } = await open(`${node.base}/console/cluster`);
+    await heading(page, /^Export alerts/);
+    await press(page, page.getByRole("button", { name: "Take a snapshot" }));
+    await page.getByRole("dialog").getByText(`curl -X POST ${node.base}/api/v1/admin/snapshot`).waitFor();
+    await checkAccessibility(page);
+    await page.keyboard.press("Enter");
+    await page.getByText(/A snapshot of .* was written/).waitFor();
+    await checkLooks(page, "cluster-alone");
+    await close();
+  },
+
+  async "a cluster in trouble says what to do"() {
+    const status = { ...(await node.get("/api/v1/status")), exports: [] };
+    const nodes = [member(1, "leader"), member(2, "follower"), member(3, "follower")];
+    status.cluster = { id: "c1", term: 2, nodes, leader_changes: [] };
+    Object.assign(status.machine, { disk_free_bytes: 412e9, memory_bytes: 64e9 });
+    const { page, close } = await open(
+      `${node.base}/console/cluster`,
+      support.answering(/v1\/status/, (route) => route.fulfill({ json: status })),
+    );
+    await heading(page, "Nothing is wrong. n1 leads 3 nodes.");
+    nodes[1] = member(2, "follower", { is_alive: false, is_caught_up: false });
+    nodes[2] = member(3, "follower", { impediment: "clock", clock_offset_ms: 4100 });
+    await heading(page, "n2 does not answer. The next failure stops all calls. There is 1 more to look at.");
+    await checkLooks(page, "cluster");
+    await checkTree(page, "cluster", (tree) =>
+      tree.slice(tree.indexOf('  - region "What is wrong"'), tree.indexOf('  - list "This node"')).trimEnd(),
+    );
+
+    await page.route(/cluster\/remove/, (route) =>
+      route.fulfill(support.refusal(409, "refused", `not ${route.request().postDataJSON().node}`)),
+    );
+    await press(page, page.getByRole("button", { name: "Remove: n2" }));
+    await page.getByRole("dialog").getByText("tollgate cluster remove n2").waitFor();
+    await page.keyboard.press("Enter");
+    await page.getByRole("alert").getByText("not n2.").waitFor();
+    await page.keyboard.press("Escape");
+    nodes[2].is_alive = false;
+    await heading(page, /^No node leads, so no call is answered/);
+    status.backup = { last_success_us: 0, error: "the bucket is gone", pruning_error: null };
+    await page.getByText(/^Nothing was backed up\. .* the bucket is gone\.$/).waitFor();
+    await close(["409"]);
+  },
+
+  async "these pages say when there is no answer"() {
+    await checkStates(node.base, {
+      "/console/streams": /v1\/streams/,
+      "/console/sql": /api\/1\.0/,
+      "/console/cluster": /v1\/status/,
+    });
+  },
+};
+
+support.run(checks, async () => {
+  node = await support.tollgate({ tables: EXPORT });
+  const call = (procedure, parameters) => node.post(`/api/v1/procedures/${procedure}`, { parameters });
+  await call("STATIONS.insert", [4, "Harvard", 250, 1]);
+  await call("CARDS.insert", { card_id: 1, name: '=1, "Ann"', expires: "2030-01-02 03:04:05.000006" });
+  await Promise.all(Array.from({ length: RECHARGES }, () => call("RechargeCard", [1, 100, 4])));
+});

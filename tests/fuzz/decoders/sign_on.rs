@@ -1,0 +1,32 @@
+//! What comes with a single sign-on: the provider's keys, and on the next line a token.
+
+use super::{Decoder, said, text};
+use tollgate::security::token::{self, Expectation, KeySet};
+
+/// Node's cryptography has made both.
+const KEYS: &str = r#"{"keys":[{"kty":"EC","x":"wN9q3bSPqsy4TdPDIGkNcrhZnjYMcEjWUGxjz94kfbk","y":"JxyloHFT_VSSV-IL6sDj1vwaYg3BPWDLHulxCOTS_uw","crv":"P-256"}]}"#;
+const TOKEN: &str = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJpIiwiYXVkIjpbImEiXSwiZXhwIjo5fQ.OQM83WldVFNhqIoAUg35-uWkuUF0cqK8ZaGTMkCrEz_4XLxdIKNOdrn7ZujXF6OIcdjMpNSxE2VWKhRqL25o-w";
+
+pub(super) const OIDC_TOKEN: Decoder = Decoder {
+    name: "oidc_token",
+    target: |bytes| {
+        let text = text(bytes);
+        let (keys, token) = text.split_once('\n').unwrap_or((KEYS, &text));
+        let keys: KeySet = serde_json::from_str(keys).unwrap_or_default();
+        let claims = token::verify(token, &keys, Expectation { issuer: "i", audience: "a", now_s: 0.0 });
+        assert!(claims.is_err() || token == TOKEN, "no other token has that signature");
+        said(claims)
+    },
+    seeds: || vec![TOKEN.into(), format!("{KEYS}\n{TOKEN}").into()],
+    words: &[
+        b".",
+        b"\"RSA\"",
+        b"\"n\":",
+        b"\"kid\":",
+        b"eyJhbGciOiJSUzI1NiJ9",
+        b"eyJhbGciOiJub25lIn0",
+        b"e30",
+    ],
+    held_fixed: 64 << 10,
+    held_times: 128,
+};

@@ -1,0 +1,327 @@
+//! The chart as Helm renders it. No Kubernetes runs here: plain processes stand for the pods, and this test
+//! does what the kubelet, the Service and the StatefulSet's controller would, by what the objects say.
+
+use super::{read, released, source, write};
+use crate::support::{Server, Settings, line, programs, server::free_address, wait};
+use base64::{Engine, prelude::BASE64_STANDARD};
+use parking_lot::RwLock;
+use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
+use serde_json::Value;
+use std::{
+    net::SocketAddr,
+    path::PathBuf,
+    process::Command,
+    sync::atomic::{AtomicBool, AtomicI64, Ordering},
+    thread,
+};
+
+const PODS: usize = 3;
+
+/// What `helm install` would hand to Kubernetes, and tell its user.
+struct Release {
+    objects: Vec<Value>,
+    notes: String,
+}
+
+/// Helm 4, or `None` after saying so: it can't be installed on every machine.
+fn helm() -> Option<Command> {
+    let works = |program: &PathBuf| {
+        let version = Command::new(program).args(["version", "--short"]).output();
+        version.is_ok_and(|version| version.stdout.starts_with(b"v4"))
+    };
+    let found = [programs::tools().join("helm/environment/bin/helm"), "helm".into()].into_iter().find(works);
+    if found.is_none() {
+        eprintln!("SKIPPED: Helm 4 is not installed");
+    }
+    let mut helm = Command::new(found?);
+    helm.args(["install", "risk", "--namespace=bank", "--dry-run=client", "--output=json"])
+        .arg(released(".tgz"));
+    Some(helm)
+}
+
+impl Release {
+    /// Renders the released chart with these values, and decodes it strictly.
+    fn render(values: &[&str]) -> Option<Release> {
+        let (mut helm, mut python) = (helm()?, programs::python()?);
+        let rendered = programs::run(helm.args(values.iter().map(|value| format!("--set={value}"))));
+        let rendered: Value = serde_json::from_str(&rendered).unwrap();
+        let manifest = tempfile::NamedTempFile::new().unwrap();
+        write(&manifest, text(&rendered["manifest"]));
+        python.arg(source("tests/packages/decode.py")).arg(programs::tools().join("kubernetes"));
+        let objects = serde_json::from_str(&programs::run(python.arg(manifest.path()))).unwrap();
+        Some(Release { objects, notes: text(&rendered["info"]["notes"]).to_string() })
+    }
+
+    fn object(&self, kind: &str, name: &str) -> &Value {
+        let found = self.objects.iter().find(|item| item["kind"] == kind && item["metadata"]["name"] == name);
+        found.unwrap_or_else(|| panic!("no {kind} {name}"))
+    }
+
+    fn pod(&self) -> &Value {
+        &self.object("StatefulSet", "risk-tollgate")["spec"]["template"]
+    }
+
+    fn container(&self) -> &Value {
+        &self.pod()["spec"]["containers"][0]
+    }
+
+    /// The first command of the notes, which is for the first pod.
+    fn founding_command(&self) -> impl Iterator<Item = &str> {
+        self.notes.lines().find_map(|line| line.split_once("exec risk-tollgate-0 -- ")).unwrap().1.split(' ')
+    }
+
+    /// The name that Kubernetes' DNS gives a pod.
+    fn host(&self, pod: usize) -> String {
+        let service = text(&self.object("StatefulSet", "risk-tollgate")["spec"]["serviceName"]);
+        assert_eq!(self.object("Service", service)["spec"]["publishNotReadyAddresses"], true);
+        format!("risk-tollgate-{pod}.{service}.bank.svc.cluster.local")
+    }
+
+    /// The files that are mounted into a pod: where, and what is in them.
+    fn files(&self) -> Vec<(String, String)> {
+        let mut files = Vec::new();
+        for volume in list(&self.pod()["spec"]["volumes"]) {
+            let mount = list(&self.container()["volumeMounts"]).find(|mount| mount["name"] == volume["name"]);
+            let secret = volume["secret"]["secretName"].as_str();
+            let object = match secret {
+                Some(name) => self.object("Secret", name),
+                None => self.object("ConfigMap", text(&volume["configMap"]["name"])),
+            };
+            for (key, content) in object["data"].as_object().unwrap() {
+                let decoded = || String::from_utf8(BASE64_STANDARD.decode(text(content)).unwrap()).unwrap();
+                let content = if secret.is_some() { decoded() } else { text(content).to_string() };
+                files.push((format!("{}/{key}", text(&mount.unwrap()["mountPath"])), content));
+            }
+        }
+        files
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_else(|| panic!("{value} is no text"))
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().unwrap_or_else(|| panic!("{value} is no list")).iter()
+}
+
+/// A process in a pod's place. The pods share one address, so each has ports of its own.
+struct Pod {
+    server: Server,
+    /// What the chart says, and what that is here.
+    translations: Vec<(String, String)>,
+    environment: Vec<(String, String)>,
+}
+
+impl Pod {
+    fn new(release: &Release, number: usize, peers: &[SocketAddr]) -> Pod {
+        let server = Server::prepare(&Settings::default());
+        let directory = server.data_directory().with_file_name("").display().to_string();
+        let mut translations = vec![("$(POD_NAME)".to_string(), format!("risk-tollgate-{number}"))];
+        for (pod, address) in peers.iter().enumerate() {
+            translations.push((format!("{}:3021", release.host(pod)), address.to_string()));
+            translations.push((release.host(pod), address.ip().to_string()));
+        }
+        for (usual, own) in
+            [(21212, server.volt), (8080, server.http), (9092, server.kafka), (3021, peers[number])]
+        {
+            translations.push((format!(":{usual}\""), format!(":{}\"", own.port())));
+        }
+        translations.push(("=127.0.0.1:8080".to_string(), format!("={}", server.http)));
+        translations
+            .extend(["/etc/tollgate/", "/var/lib/tollgate/"].map(|path| (path.into(), directory.clone())));
+        let mut pod = Pod { server, translations, environment: Vec::new() };
+        for variable in list(&release.container()["env"]).filter(|variable| variable["value"].is_string()) {
+            pod.environment.push((text(&variable["name"]).into(), pod.local(text(&variable["value"]))));
+        }
+        release.files().iter().for_each(|(path, content)| pod.mount(path, content));
+        pod
+    }
+
+    fn local(&self, text: &str) -> String {
+        self.translations.iter().fold(text.to_string(), |text, (from, to)| text.replace(from, to))
+    }
+
+    fn mount(&self, path: &str, content: &str) {
+        write(self.local(path), self.local(content));
+    }
+
+    fn start(&mut self, release: &Release) {
+        self.server.arguments =
+            list(&release.container()["args"]).map(|word| self.local(text(word))).collect();
+        self.server.start_unwatched();
+    }
+
+    /// As `kubectl exec` and a hook do it: without a shell, and without `$(…)` being filled in.
+    fn exec<'a>(&self, command: impl IntoIterator<Item = &'a str>) -> String {
+        let words: Vec<&str> = command.into_iter().collect();
+        assert!(words[0] == "tollgate" && !words.concat().contains('$'), "{words:?}");
+        let mut command = self.server.command(&[]);
+        programs::run(
+            command.args(words[1..].iter().map(|word| self.local(word))).envs(self.environment.clone()),
+        )
+    }
+
+    fn sql(&self, statement: &str) -> String {
+        self.exec(["tollgate", "sql", statement, "--server", &self.server.volt.to_string()])
+    }
+
+    /// The kubelet shows no login, and believes any certificate.
+    fn is_ready(&self, release: &Release) -> bool {
+        let probe = &release.container()["readinessProbe"]["httpGet"];
+        let url = format!("{}://{}{}", text(&probe["scheme"]), self.server.http, text(&probe["path"]));
+        Command::new("curl").args(["--insecure", "--fail", &url]).output().unwrap().status.success()
+    }
+
+    fn wait_until_ready(&self, release: &Release) {
+        wait::until(|| self.is_ready(release).then_some(())).expect("the pod becomes ready");
+    }
+
+    /// What curl needs to be one of the chart's users.
+    fn login(&self, user: &str) -> Vec<String> {
+        let password = read(self.local(&format!("/etc/tollgate/users/{user}-password")));
+        let authority = self.local("/etc/tollgate/tls/ca.crt");
+        ["--silent", "--cacert", &authority, "--user", &format!("{user}:{password}")].map(String::from).into()
+    }
+}
+
+/// The clients' Service, and gates that tap through it and never try again.
+#[derive(Default)]
+struct Service {
+    endpoints: RwLock<Vec<SocketAddr>>,
+    taps: AtomicI64,
+    is_closed: AtomicBool,
+}
+
+impl Service {
+    const TAPS_PER_CONNECTION: i64 = 20;
+
+    /// Until it is closed; the answers that were no decision.
+    fn tap(&self, login: &[String]) -> Vec<String> {
+        let mut failures = Vec::new();
+        while !self.is_closed.load(Ordering::Relaxed) {
+            let endpoints = self.endpoints.read();
+            let first = self.taps.fetch_add(Self::TAPS_PER_CONNECTION, Ordering::Relaxed);
+            let endpoint = endpoints[(first / Self::TAPS_PER_CONNECTION) as usize % endpoints.len()];
+            let mut curl = Command::new("curl");
+            for tap in first..first + Self::TAPS_PER_CONNECTION {
+                curl.args((tap > first).then_some("--next"))
+                    .args(login)
+                    .args(["--write-out", " %{http_code}\n"]);
+                let body = format!(r#"{{"parameters": [1, {}, 4, 1, 0]}}"#, line::MORNING_MS + tap * 60_000);
+                curl.args(["--json", &body, &format!("https://{endpoint}/api/v1/procedures/ValidateEntry")]);
+            }
+            let answers = String::from_utf8(curl.output().unwrap().stdout).unwrap();
+            failures.extend(answers.lines().filter(|answer| !answer.ends_with(" 200")).map(String::from));
+        }
+        failures
+    }
+
+    fn wait_for_taps(&self) {
+        let wanted = self.taps.load(Ordering::Relaxed) + Self::TAPS_PER_CONNECTION * PODS as i64;
+        wait::until(|| (self.taps.load(Ordering::Relaxed) >= wanted).then_some(())).expect("taps go on");
+    }
+}
+
+/// Ends the gates also when the test fails, or it would wait for them for ever.
+struct Closer<'a>(&'a Service);
+
+impl Drop for Closer<'_> {
+    fn drop(&mut self) {
+        self.0.is_closed.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Replaces a pod. The Service learns of it as late as it may: when the hook has ended.
+fn replace(pod: &mut Pod, service: &Service, old: &Release, new: &Release) {
+    pod.exec(list(&old.container()["lifecycle"]["preStop"]["exec"]["command"]).map(text));
+    assert!(!pod.is_ready(old), "it has handed over, and sends its clients away");
+    service.endpoints.write().retain(|endpoint| *endpoint != pod.server.http);
+    assert!(pod.server.stop().success());
+    // Only a cluster can tell Helm what the Secrets have, which it then keeps.
+    new.files()
+        .iter()
+        .filter(|(path, _)| path.ends_with(".toml"))
+        .for_each(|(path, text)| pod.mount(path, text));
+    pod.start(new);
+    pod.wait_until_ready(new);
+    service.endpoints.write().push(pod.server.http);
+    service.wait_for_taps();
+}
+
+#[test]
+fn its_pods_found_a_cluster_and_are_upgraded_under_load_without_a_lost_call() {
+    let Some(old) = Release::render(&["drainSeconds=1"]) else { return };
+    let new = Release::render(&["extraConfig=limits.connections = 77"]).unwrap();
+    assert_ne!(old.pod()["metadata"], new.pod()["metadata"], "a new configuration replaces the pods");
+    let peers = [(); PODS].map(|()| free_address());
+    let mut pods: Vec<Pod> = (0..PODS).map(|number| Pod::new(&old, number, &peers)).collect();
+    pods.iter_mut().for_each(|pod| pod.start(&old));
+    assert!(!pods[0].is_ready(&old));
+    pods[0].exec(old.founding_command());
+    pods.iter().for_each(|pod| pod.wait_until_ready(&old));
+    pods[1].sql("INSERT INTO stations VALUES (4, 'Harvard', 250, 1)");
+    pods[2].sql("INSERT INTO cards VALUES (1, 1, 0, 100000000, NULL, NULL, NULL, NULL, 0)");
+
+    let (service, login) = (Service::default(), pods[0].login("admin"));
+    service.endpoints.write().extend(pods.iter().map(|pod| pod.server.http));
+    let failures = thread::scope(|scope| {
+        let closer = Closer(&service);
+        let gates = [(); 2].map(|()| scope.spawn(|| service.tap(&login)));
+        service.wait_for_taps();
+        pods.iter_mut().rev().for_each(|pod| replace(pod, &service, &old, &new));
+        drop(closer);
+        gates.map(|gate| gate.join().unwrap()).concat()
+    });
+    assert_eq!(failures, [""; 0]);
+    let rows = pods[0].sql("SELECT COUNT(*) FROM card_events").replace(',', "");
+    assert!(
+        rows.split_whitespace().any(|word| word.parse() == Ok(service.taps.load(Ordering::Relaxed))),
+        "{rows}"
+    );
+
+    let url = format!("https://{}/metrics", pods[0].server.http);
+    let metrics = programs::run(Command::new("curl").args(pods[0].login("monitor")).arg(&url));
+    assert!(metrics.contains("\ntollgate_connections_max 77\n"), "{metrics}");
+    let stranger = programs::run(Command::new("curl").args(["--insecure", &url]));
+    assert!(stranger.contains("login_required"), "{stranger}");
+
+    // The processes were reached by their address; pods are reached by names.
+    for (path, pem) in old.files().iter().filter(|(path, _)| path.ends_with("tls.crt")) {
+        let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+        for name in [old.host(2), "risk-tollgate.bank.svc".to_string()] {
+            let name = ServerName::try_from(name).unwrap();
+            rustls::client::verify_server_name(&(&certificate).try_into().unwrap(), &name).expect(path);
+        }
+    }
+}
+
+#[test]
+fn its_options_render_and_a_mistyped_one_is_refused() {
+    let values = [
+        "replicas=5,users.secretName=own-users,tls.secretName=own-tls,tls.peersSecretName=own-peers",
+        "monitoring.serviceMonitor=true,monitoring.prometheusRule=true,monitoring.grafanaBoard=true",
+        "monitoring.labels.release=p,nodeSelector.disk=ssd,tolerations[0].key=risk,storage.className=fast",
+        "extraEnv[0].name=RUST_LOG,extraEnv[0].value=debug,image.pullSecrets[0].name=pull,podAnnotations.a=b",
+        "extraVolumes[0].name=x,extraVolumes[0].configMap.name=x,extraVolumeMounts[0].name=x",
+        "extraVolumeMounts[0].mountPath=/x,service.names[0]=risk.example,priorityClassName=high",
+    ];
+    let Some(release) = Release::render(&values) else { return };
+    assert!(release.objects.iter().all(|item| item["kind"] != "Secret"));
+    assert_eq!(release.object("PodDisruptionBudget", "risk-tollgate")["spec"]["maxUnavailable"], 1);
+    let endpoint = &release.object("ServiceMonitor", "risk-tollgate")["spec"]["endpoints"][0];
+    assert_eq!(endpoint["basicAuth"]["password"]["name"], "own-users");
+    let alerts = list(&release.object("PrometheusRule", "risk-tollgate")["spec"]["groups"][0]["rules"]);
+    assert_eq!(alerts.count(), read(source("packaging/monitoring/rules.yaml")).matches("- alert:").count());
+    let board = &release.object("ConfigMap", "risk-tollgate-board")["data"]["tollgate.json"];
+    assert_eq!(text(board), read(source("packaging/monitoring/board.json")));
+
+    let alone = Release::render(&["replicas=1,insecure=true"]).unwrap();
+    let mut pod = Pod::new(&alone, 0, &[free_address()]);
+    pod.exec(alone.founding_command());
+    pod.start(&alone);
+    pod.wait_until_ready(&alone);
+
+    let refusal = helm().unwrap().arg("--set=replica=5").output().unwrap();
+    assert!(!refusal.status.success() && String::from_utf8_lossy(&refusal.stderr).contains("'replica'"));
+}

@@ -1,0 +1,78 @@
+//! The image, unpacked and started as a container engine would: by what its own index and configuration say.
+
+use super::{load, may_change_root, read, released, server_in, tap, unpack, write};
+use crate::support::{programs, wait};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+fn json(path: PathBuf) -> Value {
+    serde_json::from_str(&read(path)).unwrap()
+}
+
+fn digest(bytes: &[u8]) -> String {
+    format!("sha256:{:x}", Sha256::digest(bytes))
+}
+
+/// The file that a descriptor stands for, which has to have that size and checksum.
+fn blob(layout: &Path, descriptor: &Value) -> PathBuf {
+    let path = layout.join("blobs").join(descriptor["digest"].as_str().unwrap().replace(':', "/"));
+    let bytes = fs::read(&path).unwrap();
+    assert!(descriptor["digest"] == digest(&bytes) && descriptor["size"] == bytes.len(), "{descriptor}");
+    path
+}
+
+#[test]
+fn it_has_no_program_but_the_server_which_decides_as_a_plain_user() {
+    let directory = tempfile::tempdir().unwrap();
+    let (layout, root) = (directory.path().join("layout"), directory.path().join("root"));
+    unpack(&released(".tar"), &layout);
+    let manifest = json(blob(&layout, &json(layout.join("index.json"))["manifests"][0]));
+    let (image, layer) = (json(blob(&layout, &manifest["config"])), blob(&layout, &manifest["layers"][0]));
+    assert_eq!(layout.join(json(layout.join("manifest.json"))[0]["Layers"][0].as_str().unwrap()), layer);
+    let plain = Command::new("gzip").args(["--decompress", "--stdout"]).arg(&layer).output().unwrap().stdout;
+    assert_eq!(image["rootfs"]["diff_ids"][0], digest(&plain));
+    fs::write(&layer, plain).unwrap();
+    unpack(&layer, &root);
+    let mut find = Command::new("find");
+    find.args([".", "-type", "f", "-perm", "/111", "-not", "-name", "*.so*"]).current_dir(&root);
+    assert_eq!(programs::run(&mut find), "./usr/bin/tollgate\n");
+
+    if !may_change_root() {
+        return;
+    }
+    let config = &image["config"];
+    let user = config["User"].as_str().unwrap();
+    assert_eq!(user, "65532:65532");
+    let words = ["Entrypoint", "Cmd"].into_iter().flat_map(|key| config[key].as_array().unwrap());
+    let command: Vec<&str> = words.map(|word| word.as_str().unwrap()).collect();
+    let mut server = server_in(&root, user, &command);
+    server.start_unwatched();
+    assert!(!server.end().success() && server.log().contains("/run/secrets/"), "it is not open by itself");
+
+    let mut server = server_in(&root, user, &[command[0], "serve", "--config", "/etc/tollgate/trial.toml"]);
+    server.restart();
+    load(&server);
+    assert!(tap(&server, 0).contains("Remaining Balance: 7.50"));
+    assert!(server.stop().success());
+
+    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_string()]).unwrap();
+    write(root.join("run/secrets/tls.crt"), certified.cert.pem());
+    write(root.join("run/secrets/tls.key"), certified.signing_key.serialize_pem());
+    write(root.join("run/secrets/admin-password"), "a-long-password\n");
+    programs::run(Command::new("chmod").args(["--recursive", "a+rX"]).arg(root.join("run")));
+    let mut server = server_in(&root, user, &command);
+    server.start_unwatched();
+    let metrics = |login: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["--insecure", "--fail", &format!("https://{}/metrics", server.http)]).args(login);
+        String::from_utf8(curl.output().unwrap().stdout).unwrap()
+    };
+    let has_card = || metrics(&["--user", "admin:a-long-password"]).contains("{table=\"CARDS\"} 1\n");
+    wait::until(|| has_card().then_some(())).expect("the administrator finds the card in the volume");
+    assert_eq!(metrics(&[]), "");
+}

@@ -1,0 +1,99 @@
+//! What `cargo xtask package` makes of the server, used as its users would: the Debian package ([`debian`]),
+//! the container's image ([`image`]), the Helm chart ([`chart`]), alerts and board ([`monitoring`]).
+
+mod chart;
+mod debian;
+mod image;
+mod monitoring;
+
+use crate::support::{Server, Settings, http, line, programs};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::LazyLock,
+};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The directory with the packages, which are made once for all tests.
+static RELEASE: LazyLock<PathBuf> = LazyLock::new(|| {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
+    if directory.exists() {
+        fs::remove_dir_all(&directory).unwrap();
+    }
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["xtask", "package", "--fast", env!("CARGO_BIN_EXE_tollgate")]).arg(&directory);
+    programs::run(cargo.current_dir(source("")));
+    directory
+});
+
+/// The file of the release whose name ends so.
+fn released(ending: &str) -> PathBuf {
+    let mut files = fs::read_dir(&*RELEASE).unwrap().map(|entry| entry.unwrap().path());
+    files.find(|file| file.to_str().unwrap().ends_with(ending)).unwrap()
+}
+
+fn source(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
+fn read(path: impl AsRef<Path>) -> String {
+    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.as_ref().display()))
+}
+
+fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) {
+    fs::create_dir_all(path.as_ref().parent().unwrap()).unwrap();
+    fs::write(path, content).unwrap();
+}
+
+fn unpack(archive: &Path, directory: &Path) {
+    fs::create_dir_all(directory).unwrap();
+    programs::run(Command::new("tar").arg("--extract").arg("--file").arg(archive).current_dir(directory));
+}
+
+/// No tool can be installed that would make up for it, so this skips under `cargo xtask test`, too.
+fn may_change_root() -> bool {
+    let may = Command::new("chroot").args(["/", "true"]).output().is_ok_and(|output| output.status.success());
+    if !may {
+        eprintln!("SKIPPED: only root may use chroot");
+    }
+    may
+}
+
+/// A server that is to run in another root directory. `user` has its group behind a colon.
+fn server_in(root: &Path, user: &str, command: &[&str]) -> Server {
+    let mut server = Server::prepare(&Settings { program: "chroot".into(), ..Settings::default() });
+    server.arguments = vec![format!("--userspec={user}"), root.display().to_string()];
+    server.arguments.extend(command.iter().map(|word| word.to_string()));
+    for (port, address) in [("volt", server.volt), ("http", server.http), ("kafka", server.kafka)] {
+        server.arguments.push(format!("--{port}-port={}", address.port()));
+    }
+    server
+}
+
+/// Gives a new server the line and card 1.
+fn load(server: &Server) {
+    line::load(server);
+    line::new_card(&mut server.connect(), 1, 1_000);
+}
+
+/// What card 1 is told when it enters on that day.
+fn tap(server: &Server, day: i64) -> String {
+    let body = format!(r#"{{"parameters": [1, {}, 4, 1, 0]}}"#, line::MORNING_MS + day * 86_400_000);
+    http::post(server.http, "/api/v1/procedures/ValidateEntry", "application/json", &body).unwrap().body
+}
+
+#[test]
+fn every_file_has_its_checksum_and_the_archive_a_server_with_rules_and_licences() {
+    let checked =
+        programs::run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&*RELEASE));
+    assert_eq!([checked.lines().count(), fs::read_dir(&*RELEASE).unwrap().count()], [4, 5], "{checked}");
+    let directory = tempfile::tempdir().unwrap();
+    unpack(&released(".tar.gz"), directory.path());
+    let top = directory.path().join(format!("tollgate-{VERSION}"));
+    let mut tollgate = Command::new(top.join("bin/tollgate"));
+    programs::run(tollgate.args(["rules", "test"]).arg(top.join("share/tollgate/packs/bonus")));
+    let licenses = read(top.join("share/doc/tollgate/third-party-licenses"));
+    assert!(licenses.contains("\nraft v0.7") && licenses.contains("librdkafka - Apache Kafka C driver"));
+}

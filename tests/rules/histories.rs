@@ -1,0 +1,147 @@
+//! All that happened to one card or account is read a page at a time, and the metro's taps, which keep no
+//! decision, are listed and explained like those that do.
+
+use super::{succeed_to_deploy, text};
+use crate::support::{
+    Server, http,
+    line::{self, MORNING_MS},
+    wait,
+};
+use serde_json::{Value as Json, json};
+use tollgate_procedures::packs::TRANSIT;
+
+const MINUTE_MS: i64 = 60_000;
+
+fn get(server: &Server, path: &str) -> Json {
+    let reply = http::get(server.http, &format!("/api/v1/{path}")).expect("an answer");
+    assert_eq!(reply.status, 200, "{path}: {}", reply.body);
+    reply.json()
+}
+
+fn call(server: &Server, procedure: &str, parameters: Json) {
+    let (path, body) = (format!("/api/v1/procedures/{procedure}"), json!({ "parameters": parameters }));
+    let reply = http::post(server.http, &path, "application/json", &body.to_string()).expect("an answer");
+    assert_eq!(reply.status, 200, "{procedure}: {}", reply.body);
+}
+
+fn tap(server: &Server, card: i32, minute: i64, station: i64) {
+    call(server, "ValidateEntry", json!([card, MORNING_MS + minute * MINUTE_MS, station, 1, 0]));
+}
+
+fn all(list: &Json, member: &str) -> Vec<Json> {
+    list.as_array().expect("a list").iter().map(|one| one[member].clone()).collect()
+}
+
+fn metro() -> Server {
+    let server = Server::start();
+    line::load(&server);
+    line::new_card(&mut server.connect(), 4242, 2_000);
+    server
+}
+
+#[test]
+fn a_tap_is_explained_by_the_taps_before_it() {
+    let server = metro();
+    (1..=7).for_each(|station| tap(&server, 4242, station * 5, station));
+    call(&server, "ProcessExit", json!([4242, MORNING_MS + 6 * MINUTE_MS, 9, -1, 0]));
+    let history = &get(&server, "decisions/about/4242")["histories"][0];
+    assert_eq!((&history["kind"], &history["row"]["balance"]), (&json!("card"), &json!(750)));
+    assert_eq!(history["description"], "pay per ride, 7.50 left, enabled");
+    let actions = json!(["FRAUD", "FRAUD", "ACCEPT", "ACCEPT", "ACCEPT", "ACCEPT", null, "ACCEPT"]);
+    assert_eq!(json!(all(&history["events"], "action")), actions);
+
+    // Neither the tap itself nor the one after it counts.
+    let sixth = format!("decisions/{}", text(&history["events"][1], "id"));
+    let explained = get(&server, &sixth);
+    assert_eq!(explained["sentence"], "FRAUD: Entries at 5 stations in an hour.");
+    assert_eq!(explained["what"], "entry at Kendall Square");
+    assert_eq!(all(&explained["rules"], "hit"), [false, true, false]);
+    assert_eq!(all(&explained["history"], "id")[0], explained["id"]);
+
+    let totals = wait::until(|| {
+        Some(get(&server, "decisions/summary")).filter(|totals| totals["decisions_total"] == 7)
+    });
+    let policy = &totals.expect("taps are counted")["policies"][0];
+    assert_eq!(policy["outcomes"], json!({ "accept": 5, "review": 0, "reject": 0, "block": 2 }));
+    assert_eq!(all(&policy["rules"], "hits_total"), [0, 2, 0]);
+
+    succeed_to_deploy(&server, "transit", &[("entry.toml", &TRANSIT[0].1.replace(">= 5", ">= 9"))], None);
+    let explained = get(&server, &sixth);
+    assert_eq!((&explained["action"], &explained["judged_otherwise"]), (&json!("FRAUD"), &json!(true)));
+}
+
+#[test]
+fn taps_of_one_moment_are_told_apart_and_stay_on_one_page() {
+    let server = metro();
+    [0, 1, 1, 1].into_iter().for_each(|minute| tap(&server, 4242, minute, 4));
+    let history = &get(&server, "decisions/about/4242?limit=1")["histories"][0];
+    assert_eq!(all(&history["events"], "rules"), [json!(["double_tap"]), json!(["double_tap"]), json!([])]);
+    for id in all(&history["events"], "id") {
+        let explained = get(&server, &format!("decisions/{}", id.as_str().expect("an id")));
+        assert_eq!((&explained["id"], &explained["judged_otherwise"]), (&id, &json!(false)));
+    }
+    let rest = get(&server, &format!("decisions/about/4242?before={}", text(history, "before")));
+    assert_eq!(all(&rest["histories"][0]["events"], "action"), ["ACCEPT"]);
+    assert_eq!(rest["histories"][0]["before"], Json::Null);
+}
+
+#[test]
+fn the_newest_taps_are_listed_with_the_check_that_they_failed() {
+    let server = metro();
+    call(&server, "CARDS.insert", json!({ "card_id": 2, "enabled": 0 }));
+    call(&server, "CARDS.insert", json!({ "card_id": 3, "balance": 249 }));
+    call(&server, "CARDS.insert", json!({ "card_id": 4, "card_type": 1, "expires": 0 }));
+    (1..=4).for_each(|card| tap(&server, card, card.into(), card.into()));
+    tap(&server, 4242, 5, 1);
+    let refused = get(&server, "decisions?outcome=reject,block");
+    let reasons = [
+        "The card had expired",
+        "The balance was less than the fare",
+        "The card was disabled",
+        "The card was not known",
+    ];
+    assert_eq!(all(&refused["decisions"], "reasons"), reasons.map(|reason| json!([reason])));
+    let explained = get(&server, &format!("decisions/{}", text(&refused["decisions"][1], "id")));
+    assert_eq!(explained["passed"], json!(["The card was known", "It was enabled"]));
+    let cards = |query: &str| all(&json!(all(&get(&server, query)["decisions"], "about")), "card");
+    assert_eq!(cards(&format!("decisions?after={}", text(&refused, "cursor"))), [4242]);
+    assert_eq!(cards("decisions?limit=2"), [4242, 4]);
+    assert_eq!(cards("decisions?about=3"), [3]);
+    assert_eq!(cards("decisions?action=ACCEPT"), [4242]);
+    for key in ["5", "no-number", "99999999999", "-2147483648"] {
+        assert_eq!(get(&server, &format!("decisions/about/{key}"))["histories"], json!([]), "{key}");
+    }
+}
+
+#[test]
+fn the_events_of_a_device_are_gathered_from_all_partitions() {
+    let server = Server::start();
+    let schema = "CREATE TABLE visits (who INTEGER NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(9), device_id VARCHAR(9));
+                  PARTITION TABLE visits ON COLUMN who; CREATE INDEX of_who ON visits (who, at);
+                  CREATE INDEX of_device ON visits (device_id, at);";
+    let policy = r#"
+        policy = "visit"
+        procedure = "Visit"
+        event = { table = "visits", time = "at", id = "id", history = "visits" }
+        entities = { guest = "who", device = "device_id" }
+        rule = [{ name = "shared", when = 'device.visits.within("1h").size() >= 18', action = "REJECT", reason = "Shared" }]
+        otherwise = { action = "ACCEPT" }"#;
+    succeed_to_deploy(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
+    (0..20).for_each(|who| {
+        call(&server, "Visit", json!([who, MORNING_MS * 1000 + who, format!("v{who}"), "d1"]))
+    });
+
+    let (mut guests, mut query) = (Vec::new(), String::new());
+    for length in [3, 3, 3, 3, 3, 3, 2] {
+        let history =
+            &get(&server, &format!("decisions/about/d1?kind=device&limit=3{query}"))["histories"][0];
+        let page = all(&json!(all(&history["events"], "values")), "who");
+        assert_eq!((page.len(), history["before"].is_null()), (length, length < 3), "{history}");
+        guests.extend(page);
+        query = format!("&before={}", history["before"].as_str().unwrap_or_default());
+    }
+    assert_eq!(guests, (0..20).rev().collect::<Vec<_>>());
+    let refused = &get(&server, "decisions/about/d1?outcome=reject")["histories"][0]["events"];
+    assert_eq!(all(refused, "reasons"), [json!(["Shared"]), json!(["Shared"])]);
+    assert_eq!(get(&server, &format!("decisions/{}", text(&refused[0], "id")))["event"], "v19");
+}

@@ -1,0 +1,96 @@
+//! The audit trail has what was acknowledged, shows what was changed in it, and leaves for other systems.
+
+use super::*;
+use std::fs;
+
+#[test]
+fn a_change_that_was_acknowledged_is_in_the_trail_after_a_kill() {
+    let mut server = Server::with(&secured());
+    add_user(&server, "ann", &["operator"]);
+    run_sql(&server, "CREATE TABLE notes (id INTEGER)");
+    run_sql(&server, "DELETE FROM cards WHERE name = 'Ann Smith'");
+    assert!(!sql(&mut server.connect(), "CREATE TABLE notes (other FLOAT)").is_success());
+    // The trail goes on, and people log in, while writes are paused.
+    assert!(volt(&server, "ann").call("@Pause", &[]).unwrap().is_success());
+    begin_session(&server, "ann");
+    server.kill();
+    server.restart();
+    let rows = trail(&server);
+    for expected in [
+        "change|admin|http 127.0.0.1|user ann: made, a new password, roles [operator]",
+        "change|admin|volt 127.0.0.1|done: CREATE TABLE notes (id INTEGER)",
+        "change|admin|volt 127.0.0.1|done: UPDATE or DELETE in CARDS",
+        "change|admin|volt 127.0.0.1|failed: CREATE TABLE notes (other FLOAT)",
+        "change|ann|volt 127.0.0.1|done: @Pause",
+        "login|ann|http 127.0.0.1|a browser's session begins",
+        "personal_read|admin|http 127.0.0.1|TOLLGATE_AUDIT",
+    ] {
+        assert!(rows.iter().any(|row| row == expected), "no {expected} in {rows:#?}");
+    }
+    assert_eq!(rows.iter().filter(|row| row.starts_with("node|") && row.ends_with("starts")).count(), 2);
+    assert!(!rows.concat().contains("Ann Smith"));
+    for attempt in [
+        "DELETE FROM tollgate_audit",
+        "DROP STREAM tollgate_audit",
+        "INSERT INTO tollgate_audit (serial) VALUES (1)",
+    ] {
+        assert!(!sql(&mut server.connect(), attempt).is_success(), "{attempt}");
+    }
+}
+
+#[test]
+fn a_row_that_is_changed_taken_out_or_cut_off_is_found() {
+    let server = Server::with(&secured());
+    ["ann", "bob", "eve"].iter().for_each(|name| add_user(&server, name, &["auditor"]));
+    let whole = printed(&command(&server, &["audit", "verify"], ""), true);
+    let anchor = whole.trim().rsplit(' ').next().unwrap();
+    assert!(printed(&command(&server, &["audit", "show"], ""), true).contains("user bob: made"));
+    let export = printed(&command(&server, &["audit", "export"], ""), true);
+    let file = server.data_directory().with_file_name("audit.jsonl");
+    let verify = |text: &str, succeeds| {
+        fs::write(&file, text).unwrap();
+        printed(
+            &command(&server, &["audit", "verify", "--file", file.to_str().unwrap(), "--anchor", anchor], ""),
+            succeeds,
+        )
+    };
+    verify(&export, true);
+    assert!(verify(&export.replace("user eve", "user ada"), false).contains("was changed"));
+    let lines = |keeps: &dyn Fn(usize) -> bool| -> String {
+        export.lines().enumerate().filter(|(at, _)| keeps(*at)).map(|(_, line)| format!("{line}\n")).collect()
+    };
+    assert!(verify(&lines(&|at| at != 2), false).contains("row 3 follows row 1"));
+    assert!(verify(&lines(&|at| at < 3), false).contains("cut short"));
+}
+
+#[test]
+fn the_trail_is_exported_like_a_stream_and_verified_there() {
+    use tollgate_engine::records::Batches;
+    let target = Server::with(&Settings {
+        more: "[[kafka.topics]]\nname = 'TOLLGATE_AUDIT'\npartitions = 1\n",
+        ..Settings::default()
+    });
+    let made = format!(
+        "[[export]]\nname = 'siem'\nbrokers = '{}'\nstreams = ['TOLLGATE_AUDIT']\nformat = 'json'\n",
+        target.kafka
+    );
+    let server = Server::with(&Settings { made, partitions: 2, ..secured() });
+    add_user(&server, "ann", &["auditor"]);
+    let arrived = wait::until(|| {
+        let (records, mut lines) =
+            (fetch(&mut KafkaClient::connect(&target), "TOLLGATE_AUDIT").records.0.concat(), String::new());
+        for batch in Batches::new(records.into()) {
+            let records = batch.unwrap().records(1 << 20).unwrap();
+            records.for_each(|record| {
+                lines += &format!("{}\n", str::from_utf8(&record.unwrap().value.unwrap()).unwrap())
+            });
+        }
+        lines.contains("user ann: made").then_some(lines)
+    });
+    let file = server.data_directory().with_file_name("audit.jsonl");
+    fs::write(&file, arrived.expect("the rows arrive")).unwrap();
+    assert!(
+        printed(&command(&server, &["audit", "verify", "--file", file.to_str().unwrap()], ""), true)
+            .contains("are whole")
+    );
+}

@@ -1,0 +1,66 @@
+//! Users, sessions and the audit trail are the cluster's, at whichever node somebody comes in.
+
+use super::*;
+use crate::support::{certificates::Authority, cluster::Cluster, line};
+
+#[test]
+fn any_node_lets_in_the_same_users_before_and_after_a_failover() {
+    let mut cluster = Cluster::start(&secured());
+    let leader = cluster.leader();
+    let (near, far) = ((leader + 1) % 3, (leader + 2) % 3);
+    add_user_with(&cluster.nodes[near], "gate", &["SQLREAD", "MONITOR"]);
+    let cookie = begin_session(&cluster.nodes[near], "gate");
+    let follower = &cluster.nodes[far];
+    assert_eq!(
+        Exchange::make(follower, 1, "GET /api/v1/session", &[&cookie], "").reply.json()["user"],
+        "gate"
+    );
+    // The leader is told where the client is, and does not take the follower for it.
+    assert_eq!([1, 2].map(|host| status_with(follower, host, &[&cookie])), [200, 401]);
+    let mut connection = volt(follower, "gate");
+    assert!(sql(&mut connection, "SELECT * FROM stations").is_success());
+    assert!(sql(&mut connection, "DELETE FROM stations").status_text.contains("user gate may not"));
+    assert_eq!(fetch(&mut kafka(follower, "gate"), "FRAUD").error, ErrorCode::TopicAuthorizationFailed);
+    assert!(Connection::open_as(&follower.volt.into(), &user("eve")).is_err());
+    assert_eq!(Exchange::make(follower, 1, "POST /api/v1/admin/backup", &[], "{}").reply.status, 401);
+    let at_follower = format!("login_refused||volt 127.0.0.1 at {far}|unknown user");
+    assert_recorded(follower, &at_follower);
+
+    cluster.fail_over();
+    cluster.leader();
+    assert!(cluster.nodes.iter().all(|node| status_with(node, 1, &[&cookie]) == 200));
+    assert!(sql(&mut connection, "SELECT * FROM stations").is_success());
+    assert!(sql(&mut connection, "DELETE FROM stations").status_text.contains("user gate may not"));
+    assert_recorded(&cluster.nodes[leader], &at_follower);
+    printed(&command(&cluster.nodes[leader], &["audit", "verify"], ""), true);
+}
+
+#[test]
+fn clients_with_certificates_are_passed_on_over_the_nodes_own_tls() {
+    let (clients, nodes) = (Authority::new(), Authority::new());
+    let (certificate, key) = nodes.issue("node");
+    let made = format!(
+        "[cluster.tls]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {:?}\n{}client_ca = {:?}\nclient_certificates = 'optional'\n",
+        nodes.file(),
+        clients.section(),
+        clients.file()
+    );
+    let credentials = Credentials { authorities: Some(clients.file()), ..user("admin") };
+    let mut cluster = Cluster::start(&Settings { made, credentials, ..secured() });
+    let follower = (cluster.leader() + 1) % 3;
+    let follower = &cluster.nodes[follower];
+    line::load(follower);
+    administer(follower, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"] }));
+    let gate = Credentials {
+        authorities: Some(clients.file()),
+        certificate: Some(clients.issue("gate-7")),
+        ..Credentials::default()
+    };
+    let select =
+        follower.request(&gate, "POST", "/api/v1/procedures/STATIONS.select", r#"{"parameters": [4]}"#);
+    assert_eq!(select.unwrap().status, 200);
+    assert_eq!(follower.request(&gate, "GET", "/api/v1/users", "").unwrap().status, 403);
+    let mut connection = wait::until(|| Connection::open_as(&follower.volt.into(), &gate).ok()).unwrap();
+    line::new_card(&mut connection, 1, 0);
+    assert!(sql(&mut connection, "DROP TABLE trips").status_text.contains("user gate-7 may not"));
+}

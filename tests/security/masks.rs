@@ -1,0 +1,127 @@
+//! Personal columns are masked in SQL, in streams and in what the console shows.
+
+use super::*;
+
+const SCHEMA: &str = "
+    CREATE TABLE orders (customer BIGINT NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(20) NOT NULL,
+        email VARCHAR(40) PERSONAL, pan VARCHAR(19) PERSONAL, cents BIGINT NOT NULL, action VARCHAR(8) NOT NULL,
+        reasons VARCHAR(200));
+    PARTITION TABLE orders ON COLUMN customer;
+    CREATE INDEX orders_of_customer ON orders (customer, at);
+    CREATE INDEX orders_of_email ON orders (email, at);
+    CREATE VIEW per_email (email, n) AS SELECT email, COUNT(*) FROM orders GROUP BY email;
+    CREATE STREAM letters (email VARCHAR(40) PERSONAL, cents BIGINT);
+    CREATE TOPIC USING STREAM letters;";
+
+const POLICY: &str = r#"
+    policy = "orders"
+    procedure = "Order"
+    event = { table = "orders", time = "at", id = "id", history = "orders" }
+    entities = { buyer = "customer", mailbox = { column = "email", read = "strict" } }
+    http = { path = "/api/v1/orders" }
+    let = { address = "email + '!'" }
+    otherwise = { action = "ACCEPT" }
+    review = { a_day = 10 }
+
+    [[rule]]
+    name = "throwaway"
+    when = "address.contains('trash') && cents > 500"
+    action = "REVIEW"
+    reason = "{address} is a throwaway address"
+"#;
+
+const EMAIL: &str = "ann@trash.example";
+const PAN: &str = "4111111111111111";
+
+/// With one order and one letter. The clerk and the officer differ in PERSONAL.
+fn shop() -> Server {
+    let server = Server::with(&secured());
+    let pack = json!({ "files": { "schema.sql": SCHEMA, "orders.toml": POLICY } });
+    administer(&server, "POST", "/api/v1/packs/shop", &pack);
+    let order = json!({ "customer": 7, "at": "2026-03-02 10:00:00", "id": "o1", "email": EMAIL, "pan": PAN, "cents": 777 });
+    let checked = administer(&server, "POST", "/api/v1/packs/shop/check", &pack);
+    assert!(checked["findings"].to_string().contains("ORDERS.REASONS keeps it unmasked"), "{checked}");
+    administer(&server, "POST", "/api/v1/orders", &order);
+    run_sql(&server, &format!("INSERT INTO letters VALUES ('{EMAIL}', 777)"));
+    let grants = ["SQL", "STREAMREAD", "REVIEW", "PERSONAL"];
+    add_user_with(&server, "clerk", &grants[..3]);
+    add_user_with(&server, "officer", &grants);
+    server
+}
+
+#[test]
+fn personal_columns_are_masked_wherever_they_are_read() {
+    let server = shop();
+    let all_that_is_seen_by = |name: &str| {
+        let mut connection = volt(&server, name);
+        let queries = [
+            "SELECT email, pan FROM orders",
+            "SELECT MAX(email), SUM(cents) FROM orders",
+            "SELECT * FROM per_email",
+            "SELECT * FROM letters",
+        ];
+        let mut seen: Vec<String> = queries
+            .iter()
+            .map(|query| format!("{:?}", sql(&mut connection, query).into_first_table().rows))
+            .collect();
+        let paths = [
+            "streams/LETTERS",
+            "decisions",
+            "decisions/o1",
+            "decisions/about/7",
+            "packs/shop/policies/orders/reviews",
+        ];
+        seen.extend(
+            paths
+                .map(|path| server.request(&user(name), "GET", &format!("/api/v1/{path}"), "").unwrap().body),
+        );
+        seen.push(
+            String::from_utf8_lossy(&fetch(&mut kafka(&server, name), "letters").records.0.concat())
+                .into_owned(),
+        );
+        seen
+    };
+    // Each comes after the other: nobody gets what was kept for somebody else.
+    for name in ["clerk", "officer", "clerk"] {
+        for seen in all_that_is_seen_by(name) {
+            let is_plain = name == "officer";
+            assert_eq!(
+                (seen.contains(EMAIL), seen.contains("****")),
+                (is_plain, !is_plain),
+                "{name}: {seen}"
+            );
+            assert!(is_plain || !seen.contains(PAN) && !seen.contains("ann@"), "{seen}");
+        }
+    }
+    let seen = all_that_is_seen_by("clerk");
+    assert!(seen[0].contains("****1111") && seen[6].contains(r#"["cents","777"]"#), "{seen:#?}");
+
+    let mut clerk = volt(&server, "clerk");
+    assert!(
+        sql(&mut clerk, "SELECT id FROM orders WHERE email LIKE 'ann%'").into_first_table().rows.is_empty(),
+        "no condition tells it"
+    );
+    assert!(sql(&mut clerk, "UPDATE orders SET id = pan").status_text.contains("PERSONAL"));
+    assert!(sql(&mut clerk, "SELECT * FROM tollgate_accounts").status_text.contains("there is no table"));
+    for path in [format!("/about/{EMAIL}"), format!("?about={EMAIL}")] {
+        let finds = |name| {
+            server
+                .request(&user(name), "GET", &format!("/api/v1/decisions{path}"), "")
+                .unwrap()
+                .body
+                .contains("REVIEW")
+        };
+        assert_eq!(["clerk", "officer"].map(finds), [false, true], "{path}");
+    }
+    let links = "/api/v1/packs/shop/policies/orders/links?entity=buyer&key=7&via=mailbox";
+    assert_eq!(
+        ["clerk", "officer"].map(|name| server.request(&user(name), "GET", links, "").unwrap().status),
+        [403, 200]
+    );
+    for source in ["volt 127.0.0.1|ORDERS", "kafka 127.0.0.1|LETTERS", "http 127.0.0.1|the history of 7"] {
+        assert_recorded(&server, &format!("personal_read|officer|{source}"));
+    }
+    assert!(
+        !trail(&server).iter().any(|line| line.starts_with("personal_read|clerk") || line.contains(EMAIL))
+    );
+}

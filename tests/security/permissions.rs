@@ -1,0 +1,366 @@
+//! Each permission against each port, allowed and refused, from one table.
+
+use super::*;
+use crate::support::kafka_client::{batch, produce_request};
+use tollgate::wire::kafka::protocol::{
+    alter_configs::{AlterConfigsRequest, AlterConfigsResource},
+    create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic},
+    create_topics::{CreatableTopic, CreateTopicsRequest},
+    delete_groups::DeleteGroupsRequest,
+    delete_records::{DeleteRecordsRequest, DeleteRecordsTopic},
+    delete_topics::DeleteTopicsRequest,
+    describe_groups::DescribeGroupsRequest,
+    join_group::JoinGroupRequest,
+    list_offsets::{ListOffsetsRequest, ListOffsetsTopic},
+    metadata::{MetadataRequest, MetadataRequestTopic},
+    offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic},
+};
+use tollgate_engine::records::Compression;
+use tollgate_procedures::rights::Permission;
+
+/// Users beside those who have one permission and its name in lower case. `vip` is a role of `ALLOW`.
+const OTHERS: [(&str, &[&str]); 5] = [
+    ("nobody", &[]),
+    ("vip", &[]),
+    ("caller", &["call:RechargeCard"]),
+    ("reader", &["read:FRAUD"]),
+    ("writer", &["write:RECHARGE"]),
+];
+
+const EVERYBODY: &str = "*";
+
+/// The way in, what is asked, and who beside the administrator may. `call` and `sql` are tried over the Volt
+/// port and over each interface of HTTP that has them.
+const TABLE: &[(&str, &str, &str)] = &[
+    ("call", "RechargeCard", "allproc caller"),
+    ("call", "ValidateEntry", "allproc"),
+    ("call", "STATIONS.select", "defaultprocread defaultproc sqlread sql"),
+    ("call", "STATIONS.delete", "defaultproc sql"),
+    ("call", "CARDS.select", ""),
+    ("call", "@LoadMultipartitionTable", "defaultproc sql"),
+    ("call", "@StreamRead", ""),
+    ("call", "@Ping", EVERYBODY),
+    ("call", "@SystemCatalog", EVERYBODY),
+    ("call", "@Statistics", "monitor operate"),
+    ("call", "@Resume", "operate"),
+    ("call", "@Quiesce", "operate"),
+    ("sql", "SELECT * FROM cards", "sqlread sql"),
+    ("sql", "SELECT * FROM news", ""),
+    ("sql", "SELECT * FROM news_count", ""),
+    ("sql", "DELETE FROM stations", "sql"),
+    ("sql", "SELECT * FROM stations; DELETE FROM stations", "sql"),
+    ("sql", "DELETE FROM cards WHERE name = 'Ann'", ""),
+    ("sql", "DROP TABLE nothing IF EXISTS", ""),
+    ("http", "GET /api/v1/health", EVERYBODY),
+    ("http", "GET /openapi.json", EVERYBODY),
+    ("http", "GET /metrics", "monitor operate"),
+    ("http", "GET /api/v1/status", "monitor operate"),
+    ("http", "GET /api/v1/cluster", "monitor operate"),
+    ("http", "POST /api/v1/cluster/transfer", "operate"),
+    ("http", "POST /api/v1/admin/drain", "operate"),
+    ("http", "POST /api/v1/admin/backup", "backup"),
+    ("http", "POST /api/v1/bonus/claims", "allproc"),
+    ("http", "GET /api/v1/decisions", "decisions review rules"),
+    ("http", "GET /api/v1/decisions/about/7", "decisions review rules"),
+    ("http", "GET /api/v1/casework", "decisions review rules"),
+    ("http", "GET /api/v1/admin/backup", "monitor operate"),
+    ("http", "GET /api/v1/packs", "decisions review rules"),
+    ("http", "POST /api/v1/packs/bonus", "rules"),
+    ("http", "POST /api/v1/packs/bonus/check", "rules"),
+    ("http", "POST /api/v1/packs/bonus/rollback", "rules"),
+    ("http", "POST /api/v1/packs/bonus/erase", ""),
+    ("http", "GET /api/v1/packs/bonus/policies/claims/reviews", "review"),
+    ("http", "POST /api/v1/packs/bonus/policies/claims/labels", "review"),
+    ("http", "POST /api/v1/packs/bonus/ledgers/points/7/give", "review"),
+    ("http", "GET /api/v1/lists", "review"),
+    ("http", "POST /api/v1/lists/blocked", "review"),
+    ("http", "POST /api/v1/tokens", "personal rules"),
+    ("http", "GET /api/v1/streams/FRAUD", "streamread reader"),
+    ("http", "GET /api/v1/streams/NEWS", "vip"),
+    ("http", "GET /subjects", EVERYBODY),
+    ("http", "POST /subjects/s/versions", "streamwrite"),
+    ("http", "DELETE /subjects/s", ""),
+    ("http", "GET /api/v1/audit", "audit"),
+    ("http", "GET /api/v1/users", ""),
+    ("http", "POST /api/v1/users/-", ""),
+    ("http", "DELETE /api/v1/roles/none", ""),
+    ("kafka", "Produce RECHARGE", "allproc caller writer"),
+    ("kafka", "Produce plain", "streamwrite"),
+    ("kafka", "Produce offers", "vip"),
+    ("kafka", "Fetch FRAUD", "streamread reader"),
+    ("kafka", "Fetch news", "vip"),
+    ("kafka", "Fetch RECHARGE.errors", ""),
+    ("kafka", "Metadata news", "vip monitor operate"),
+    ("kafka", "ListOffsets news", "vip monitor operate"),
+    ("kafka", "OffsetCommit FRAUD", "streamread reader"),
+    ("kafka", "JoinGroup -", "streamread reader vip"),
+    ("kafka", "DescribeGroups g", "streamread reader vip monitor operate"),
+    ("kafka", "DeleteGroups g", ""),
+    ("kafka", "CreateTopics plain", "streamwrite"),
+    ("kafka", "CreatePartitions none", ""),
+    ("kafka", "DeleteTopics none", ""),
+    ("kafka", "DeleteRecords none", ""),
+    ("kafka", "AlterConfigs none", ""),
+];
+
+/// A request of that kind about one topic or group, with a version in which its fields are as they are set.
+fn kafka_request(api: &str, name: String) -> (i16, Request) {
+    macro_rules! one {
+        ($kind:ident { $($fields:tt)* }) => { vec![$kind { $($fields)*, ..Default::default() }] };
+    }
+    macro_rules! request {
+        ($version:literal, $api:ident, $kind:ident { $($fields:tt)* }) => {
+            ($version, Request::$api($kind { $($fields)*, ..Default::default() }))
+        };
+    }
+    fn part<T: Default>() -> Vec<T> {
+        vec![T::default()]
+    }
+    match api {
+        "Produce" => {
+            (9, produce_request(&[(&name, 0, batch(&["1,1,1".into()], Compression::None, None).into())]))
+        }
+        "Fetch" => (11, fetch_request(&name)),
+        "Metadata" => request!(
+            9,
+            Metadata,
+            MetadataRequest { topics: Some(one!(MetadataRequestTopic { name: Some(name) })) }
+        ),
+        "ListOffsets" => request!(
+            5,
+            ListOffsets,
+            ListOffsetsRequest { topics: vec![ListOffsetsTopic { name, partitions: part() }] }
+        ),
+        "OffsetCommit" => request!(
+            7,
+            OffsetCommit,
+            OffsetCommitRequest { topics: vec![OffsetCommitRequestTopic { name, partitions: part() }] }
+        ),
+        "JoinGroup" => request!(5, JoinGroup, JoinGroupRequest { group_id: String::new() }),
+        "DescribeGroups" => request!(3, DescribeGroups, DescribeGroupsRequest { groups: vec![name] }),
+        "DeleteGroups" => (1, Request::DeleteGroups(DeleteGroupsRequest { groups_names: vec![name] })),
+        "CreateTopics" => {
+            request!(4, CreateTopics, CreateTopicsRequest { topics: one!(CreatableTopic { name }) })
+        }
+        "CreatePartitions" => request!(
+            1,
+            CreatePartitions,
+            CreatePartitionsRequest { topics: one!(CreatePartitionsTopic { name }) }
+        ),
+        "DeleteTopics" => request!(3, DeleteTopics, DeleteTopicsRequest { topic_names: vec![name] }),
+        "DeleteRecords" => request!(
+            1,
+            DeleteRecords,
+            DeleteRecordsRequest { topics: vec![DeleteRecordsTopic { name, partitions: part() }] }
+        ),
+        "AlterConfigs" => request!(
+            1,
+            AlterConfigs,
+            AlterConfigsRequest { resources: one!(AlterConfigsResource { resource_name: name }) }
+        ),
+        other => panic!("{other}"),
+    }
+}
+
+/// One user at all ports.
+struct Visitor<'a> {
+    server: &'a Server,
+    credentials: Credentials,
+    volt: Connection,
+    kafka: KafkaClient,
+}
+
+impl Visitor<'_> {
+    /// Whether each interface lets him ask. It may then find the request wrong, which changes nothing.
+    fn may(&mut self, way: &str, what: &str) -> Vec<bool> {
+        let is_let_in = |text: &str| !text.contains(" may not ");
+        let http = |method, path: &str, body| {
+            let reply = self.server.request(&self.credentials, method, path, body).unwrap();
+            assert_ne!(reply.status, 401, "{path}: {}", reply.body);
+            assert!(reply.status != 403 || !is_let_in(&reply.body), "{path}: {}", reply.body);
+            is_let_in(&reply.body)
+        };
+        let (first, second) = what.split_once(' ').unwrap_or_default();
+        let (procedure, parameters) = match way {
+            "http" => return vec![http(first, second, if first == "GET" { "" } else { "[" })],
+            "kafka" => {
+                let (version, request) = kafka_request(first, second.to_string());
+                return vec![
+                    !format!("{:?}", self.kafka.ask(version, &request)).contains("AuthorizationFailed"),
+                ];
+            }
+            "sql" => ("@AdHoc", vec![what]),
+            _ => (what, Vec::new()),
+        };
+        let values: Vec<_> = parameters.iter().map(|text| Value::Varchar(text.to_string())).collect();
+        let mut form = form_urlencoded::Serializer::new(String::new());
+        let form = form
+            .append_pair("Procedure", procedure)
+            .append_pair("Parameters", &json!(parameters).to_string())
+            .finish();
+        let mut answers = vec![
+            is_let_in(&self.volt.call(procedure, &values).unwrap().status_text),
+            http("POST", "/api/2.0/", &form),
+        ];
+        if !procedure.starts_with('@') {
+            answers.push(http("POST", &format!("/api/v1/procedures/{procedure}"), "["));
+        }
+        answers
+    }
+}
+
+#[test]
+fn each_permission_allows_the_same_on_every_port_and_nothing_else() {
+    let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus").into()];
+    let made = "[[kafka.topics]]\nname = 'plain'\n".to_string();
+    let server = Server::with(&Settings { packs, made, ..secured() });
+    run_sql(
+        &server,
+        "CREATE STREAM news (text VARCHAR(9)); CREATE TOPIC USING STREAM news ALLOW vip;
+         CREATE VIEW news_count (text, n) AS SELECT text, COUNT(*) FROM news GROUP BY text;
+         CREATE TOPIC offers EXECUTE PROCEDURE bets.insert ALLOW vip;",
+    );
+    let mut names = vec!["admin".to_string()];
+    for permission in Permission::ALL.into_iter().filter(|permission| *permission != Permission::Admin) {
+        // Some permissions have the name of a role that is built in.
+        let name = permission.to_string().to_lowercase();
+        administer(&server, "POST", &format!("/api/v1/roles/only_{name}"), &json!({ "grants": [name] }));
+        add_user(&server, &name, &[&format!("only_{name}")]);
+        assert!(
+            TABLE.iter().any(|(.., allowed)| allowed.split(' ').any(|user| user == name)),
+            "{name} is tried"
+        );
+        names.push(name);
+    }
+    for (name, grants) in OTHERS {
+        add_user_with(&server, name, grants);
+        names.push(name.to_string());
+    }
+    let mut wrong = Vec::new();
+    for name in &names {
+        let mut visitor = Visitor {
+            server: &server,
+            credentials: user(name),
+            volt: volt(&server, name),
+            kafka: kafka(&server, name),
+        };
+        for (way, what, allowed) in TABLE {
+            let may = name == "admin" || *allowed == EVERYBODY || allowed.split(' ').any(|user| user == name);
+            let found = visitor.may(way, what);
+            if found.contains(&!may) {
+                wrong.push(format!("{name}, {way} {what}: {found:?}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    for row in
+        ["volt 127.0.0.1|call RechargeCard", "http 127.0.0.1|GET /metrics", "kafka 127.0.0.1|write RECHARGE"]
+    {
+        assert_recorded(&server, &format!("refusal|nobody|{row}"));
+    }
+}
+
+#[test]
+fn a_stranger_gets_nothing_but_the_health_and_the_console_s_files() {
+    let server = Server::with(&secured());
+    for (_, what, _) in TABLE.iter().filter(|(way, what, _)| *way == "http" && !what.contains("health")) {
+        let answer = Exchange::make(&server, 1, what, &[], "");
+        assert_eq!(answer.reply.status, 401, "{what}");
+        answer.header("www-authenticate: Basic");
+    }
+    let status = |line, headers| Exchange::make(&server, 1, line, headers, "").reply.status;
+    assert_eq!(status("GET /api/1.0/?Procedure=@Ping", &[]), 401);
+    // {"address":"127.0.0.1:1","user":"admin"}, as a follower would say it.
+    assert_eq!(
+        status(
+            "GET /metrics",
+            &["tollgate-voucher: eyJhZGRyZXNzIjoiMTI3LjAuMC4xOjEiLCJ1c2VyIjoiYWRtaW4ifQ=="]
+        ),
+        401
+    );
+    assert_eq!([status("GET /api/v1/health", &[]), status("GET /console/", &[])], [200; 2]);
+    assert!(Connection::open_as(&server.volt.into(), &Credentials::default()).is_err());
+    assert!(KafkaClient::connect(&server).try_ask(11, &fetch_request("FRAUD")).is_err());
+    for port in ["http", "volt", "kafka"] {
+        assert_recorded(&server, &format!("login_refused||{port} 127.0.0.1"));
+    }
+}
+
+#[test]
+fn connections_follow_a_change_of_their_user_at_once() {
+    let server = Server::with(&secured());
+    add_user_with(&server, "gate", &["SQLREAD", "STREAMREAD"]);
+    let (mut volt, mut kafka) = (volt(&server, "gate"), kafka(&server, "gate"));
+    assert!(sql(&mut volt, "SELECT * FROM stations").is_success());
+    assert_eq!(fetch(&mut kafka, "FRAUD").error, ErrorCode::None);
+    administer(&server, "POST", "/api/v1/roles/gate", &json!({ "grants": [] }));
+    assert!(sql(&mut volt, "SELECT * FROM stations").status_text.contains("that takes a role with SQLREAD"));
+    assert_eq!(fetch(&mut kafka, "FRAUD").error, ErrorCode::TopicAuthorizationFailed);
+    administer(&server, "POST", "/api/v1/users/gate", &json!({ "disabled": true }));
+    assert!(volt.call("@Ping", &[]).unwrap().status_text.contains("disabled"));
+    assert!(kafka.try_ask(11, &fetch_request("FRAUD")).is_err());
+}
+
+fn bonus_files(server: &Server) -> Json {
+    let packs = administer(server, "GET", "/api/v1/packs", &json!({}));
+    packs["packs"].as_array().unwrap().iter().find(|pack| pack["pack"] == "bonus").unwrap()["files"].clone()
+}
+
+#[test]
+fn four_eyes_are_two_users_whatever_their_requests_say() {
+    let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus").into()];
+    let server = Server::with(&Settings { packs, keys: "four_eyes = true", ..secured() });
+    ["ann", "bob"].iter().for_each(|name| add_user(&server, name, &["analyst"]));
+    let mut files = bonus_files(&server);
+    files["claims.toml"] = files["claims.toml"].as_str().unwrap().replace(">= 3", ">= 4").into();
+    let deploy = |name, author| {
+        let body = json!({ "files": files, "author": author }).to_string();
+        server.request(&user(name), "POST", "/api/v1/packs/bonus", &body).unwrap().status
+    };
+    assert_eq!(deploy("ann", "ann"), 202);
+    assert_ne!(deploy("ann", "bob"), 200);
+    assert_eq!(deploy("bob", "ann"), 200);
+    assert_recorded(&server, "change|bob|http 127.0.0.1|done: POST /api/v1/packs/bonus");
+}
+
+#[test]
+fn a_pack_gives_its_author_nothing_that_he_may_not_have() {
+    let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus").into()];
+    let server = Server::with(&Settings { packs, ..secured() });
+    add_user(&server, "ann", &["analyst"]);
+    let deploy = |name: &str, file: &str, from: &str, to: &str| {
+        let mut files = bonus_files(&server);
+        files[file] = files[file].as_str().unwrap().replacen(from, to, 1).into();
+        server
+            .request(&user(name), "POST", "/api/v1/packs/bonus", &json!({ "files": files }).to_string())
+            .unwrap()
+    };
+    let topic = "CREATE TOPIC mine EXECUTE PROCEDURE RechargeCard ALLOW analyst; CREATE TABLE";
+    assert_eq!(deploy("ann", "schema.sql", "CREATE TABLE", topic).status, 403);
+    assert_eq!(deploy("ann", "schema.sql", "(32 BYTES)", "(40 BYTES)").status, 403);
+    assert_eq!(deploy("ann", "schema.sql", "-- A third", "-- Another").status, 200);
+    assert_eq!(deploy("admin", "schema.sql", "(32 BYTES)", "(40 BYTES)").status, 200);
+    let accounts = "[entities]\nuser = { column = \"bonus\", row = \"tollgate_accounts\" }";
+    let refusal = deploy("admin", "claims.toml", "[entities]", accounts);
+    assert!(refusal.body.contains("there is no table tollgate_accounts"), "{}", refusal.body);
+}
+
+/// A procedure of the server's own that is not marked as internal would be open to DEFAULTPROC.
+#[test]
+fn clients_can_call_no_other_procedures_of_the_server_s_own_than_these() {
+    let registry = tollgate::product_registry();
+    let own =
+        registry.named().filter(|found| found.procedure.name.starts_with('@') && !found.procedure.internal);
+    let mut own: Vec<_> =
+        own.map(|found| format!("{} {}", found.procedure.name, found.permission())).collect();
+    own.sort();
+    assert_eq!(
+        own,
+        [
+            "@LoadMultipartitionTable DEFAULTPROC",
+            "@LoadSinglepartitionTable DEFAULTPROC",
+            "@StreamBounds ADMIN",
+            "@StreamRead ADMIN"
+        ]
+    );
+}

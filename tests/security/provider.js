@@ -1,0 +1,66 @@
+// A provider of OpenID Connect with one user, who is always logged in: node provider.js PORT
+// /authorize answers with where it would send the browser. /mint makes a token, as wrong as its query asks.
+
+const crypto = require("node:crypto");
+const http = require("node:http");
+
+const issuer = `http://127.0.0.1:${process.argv[2]}`;
+const rsa = () => crypto.generateKeyPairSync("rsa", { modulusLength: 2048 });
+const keys = { RS256: rsa(), ES256: crypto.generateKeyPairSync("ec", { namedCurve: "P-256" }) };
+const logins = new Map();
+const encoded = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
+
+function token({ alg = "RS256", key, tamper, ...more }) {
+  const claims = { iss: issuer, aud: ["tollgate"], exp: Date.now() / 1000 + 600, email: "ann@metro.example",
+    groups: ["staff", "risk"], ...more };
+  const header = encoded({ alg, kid: alg in keys ? alg : "RS256" });
+  const signed = `${header}.${encoded(claims)}`;
+  const { privateKey, publicKey } = key ? rsa() : keys[alg] ?? keys.RS256;
+  let signature = crypto.sign("sha256", Buffer.from(signed), { key: privateKey, dsaEncoding: "ieee-p1363" });
+  if (alg === "none") signature = Buffer.alloc(0);
+  if (alg === "HS256") {
+    signature = crypto.createHmac("sha256", publicKey.export({ type: "spki", format: "pem" })).update(signed).digest();
+  }
+  const shown = tamper ? `${header}.${encoded({ ...claims, email: "eve@metro.example" })}` : signed;
+  return `${shown}.${signature.toString("base64url")}`;
+}
+
+function redeem(form, authorization) {
+  if (authorization !== `Basic ${btoa("tollgate:top+secret")}`) return [401, { error: "invalid_client" }];
+  const login = logins.get(form.get("code"));
+  logins.delete(form.get("code"));
+  const challenge = crypto.createHash("sha256").update(form.get("code_verifier")).digest("base64url");
+  const isRight = login?.code_challenge === challenge && login.redirect_uri === form.get("redirect_uri");
+  return isRight ? [200, { id_token: token({ nonce: login.nonce }) }] : [400, { error: "invalid_grant" }];
+}
+
+function answer(request, body) {
+  const url = new URL(request.url, issuer);
+  const query = Object.fromEntries(url.searchParams);
+  const typed = ([name, text]) => [name, /^(\d+|false)$/.test(text) ? JSON.parse(text) : text];
+  const code = crypto.randomUUID();
+  switch (url.pathname) {
+    case "/.well-known/openid-configuration":
+      return [200, { issuer, authorization_endpoint: `${issuer}/authorize`, token_endpoint: `${issuer}/token`,
+        jwks_uri: `${issuer}/keys` }];
+    case "/keys":
+      return [200, { keys: Object.entries(keys).map(([kid, pair]) => ({ kid, ...pair.publicKey.export({ format: "jwk" }) })) }];
+    case "/authorize":
+      logins.set(code, query);
+      return [200, `${query.redirect_uri}?code=${code}&state=${query.state}`];
+    case "/token":
+      return redeem(new URLSearchParams(body), request.headers.authorization);
+    case "/mint":
+      return [200, token(Object.fromEntries(Object.entries(query).map(typed)))];
+    default:
+      return [404, {}];
+  }
+}
+
+http.createServer(async (request, response) => {
+  let body = "";
+  for await (const part of request) body += part;
+  const [status, value] = answer(request, body);
+  response.statusCode = status;
+  response.end(typeof value === "string" ? value : JSON.stringify(value));
+}).listen(process.argv[2], "127.0.0.1", () => console.log("ready"));
