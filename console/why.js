@@ -244,7 +244,7 @@ function list(rules, showsAll) {
       h("td", parts(rule)),
     );
   return [
-    table(["Rule", "Would have said", "What it saw"], shown.map(line)),
+    table(["Rule", "Its reason, had it hit", "What it saw"], shown.map(line)),
     rest > 0 && h("button", { type: "button", id: "all-rules" }, `Show ${plural(rest, "more rule")}`),
   ];
 }

@@ -38,7 +38,7 @@ pub mod sql;
 mod status;
 mod tls;
 pub mod tools;
-mod traces;
+pub mod traces;
 pub mod wire;
 
 use std::process::ExitCode;

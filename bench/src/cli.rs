@@ -45,6 +45,8 @@ pub(crate) enum Command {
     Backup(BackupArgs),
     /// Slowest replies while a snapshot is taken under load
     Snapshot(SnapshotArgs),
+    /// Decisions a second with ten consoles open, beside none
+    Consoles(SnapshotArgs),
     /// Slowest replies while the schema is changed under load
     Schema(SchemaArgs),
     /// Records through the Kafka port beside Apache Kafka: appended, carried out, read, soon and in bulk;

@@ -41,7 +41,7 @@ use std::path::Path;
 use clap::Parser;
 use serde::Serialize;
 
-use crate::cli::{Cli, ClusterArgs, Command, Output, RESULTS_PATH, SchemaArgs, TapsArgs};
+use crate::cli::{Cli, ClusterArgs, Command, Output, RESULTS_PATH, SchemaArgs, SnapshotArgs, TapsArgs};
 use crate::transit::stream::TapStream;
 
 fn main() -> anyhow::Result<()> {
@@ -67,6 +67,10 @@ fn main() -> anyhow::Result<()> {
             let history = args.node.history();
             let snapshot = node::snapshot::run(&history, args.seconds, &args.node.tollgate.options())?;
             publish(&output, "snapshot", &[&snapshot], &report::snapshot(&snapshot))
+        }
+        Command::Consoles(SnapshotArgs { seconds, node }) => {
+            let consoles = node::consoles::run(&node.history(), seconds, &node.tollgate.options())?;
+            publish(&output, "consoles", &[&consoles], &report::consoles(&consoles))
         }
         Command::Schema(SchemaArgs { share, phases }) => {
             let options = phases.node.tollgate.options();
@@ -96,12 +100,7 @@ fn main() -> anyhow::Result<()> {
         }
         Command::Permissions => {
             let figures = permissions::run()?;
-            publish(
-                &output,
-                "permissions",
-                &figures.iter().collect::<Vec<_>>(),
-                &permissions::report(&figures),
-            )
+            publish(&output, "permissions", &Vec::from_iter(&figures), &permissions::report(&figures))
         }
         Command::Windows { events, calls } => {
             let figures = windows::run(events, calls)?;

@@ -9,6 +9,7 @@ use crate::decisions;
 use crate::kafka;
 use crate::machine;
 use crate::node::backup::Backup;
+use crate::node::consoles::Consoles;
 use crate::node::memory::Memory;
 use crate::node::recovery::Recovery;
 use crate::node::schema::Schema;
@@ -20,7 +21,7 @@ use crate::taps::Figures;
 use crate::windows;
 
 /// Sections of the results file, in its order.
-const SECTIONS: [(&str, &str); 13] = [
+const SECTIONS: [(&str, &str); 15] = [
     ("taps", "ValidateEntry beside its peers"),
     ("cluster", "Three nodes beside one"),
     ("limits", "What the machine allows"),
@@ -29,8 +30,10 @@ const SECTIONS: [(&str, &str); 13] = [
     ("backup", "Continuous backup"),
     ("snapshot", "Snapshots under load"),
     ("schema", "Changes of the schema under load"),
+    ("consoles", "Open consoles"),
     ("kafka", "The Kafka port beside Apache Kafka"),
     ("decisions", "Whole decisions in process"),
+    ("permissions", "The check of a permission"),
     ("windows", "Large entities beside small ones"),
     ("noon", "Rules at noon"),
     ("risk", "What Tollgate's rules replace"),
@@ -357,6 +360,20 @@ pub(crate) fn backup(backup: &Backup) -> String {
         thousands(backup.taps_per_s),
         backup.p999_ms,
         backup.written_mib
+    )
+}
+
+pub(crate) fn consoles(figures: &Consoles) -> String {
+    let mut table = Table::new(&["open consoles", "decisions a second", "in each phase"]);
+    let mean = |phases: &[f64]| phases.iter().sum::<f64>() / phases.len() as f64;
+    for (consoles, phases) in [(0, &figures.without_per_s), (figures.consoles, &figures.with_per_s)] {
+        let each = Vec::from_iter(phases.iter().copied().map(thousands));
+        table.row(vec![consoles.to_string(), thousands(mean(phases)), each.join("; ")]);
+    }
+    let ratio = mean(&figures.with_per_s) / mean(&figures.without_per_s);
+    format!(
+        "{}\nThe saturated node does {ratio:.2} times as much with them. The phases take turns.\n",
+        table.text()
     )
 }
 

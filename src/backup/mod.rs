@@ -21,7 +21,7 @@ pub mod manifest;
 pub mod opened;
 pub mod protocol;
 pub mod restore;
-mod s3;
+pub mod s3;
 pub mod save;
 pub(crate) mod source;
 pub mod target;

@@ -8,6 +8,7 @@
 
 mod span;
 
+pub use span::Parent;
 pub(crate) use span::{Attribute, Span, SpanKind};
 
 use crate::{
@@ -20,7 +21,6 @@ use anyhow::{Context, Result};
 use crossbeam::channel::{Receiver, Sender, bounded};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use serde::Serialize;
-use span::Parent;
 use std::{
     cell::RefCell,
     sync::{

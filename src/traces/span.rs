@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 /// The caller's span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Parent {
+pub struct Parent {
     pub trace_id: u128,
     pub span_id: u64,
     pub is_sampled: bool,
@@ -12,7 +12,7 @@ pub(super) struct Parent {
 
 impl Parent {
     /// Reads `00-TRACE-SPAN-FLAGS`. A later version may have more behind that.
-    pub(super) fn parse(traceparent: &[u8]) -> Option<Parent> {
+    pub fn parse(traceparent: &[u8]) -> Option<Parent> {
         let mut fields = std::str::from_utf8(traceparent).ok()?.split('-');
         let mut number = |digits: usize| {
             let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');

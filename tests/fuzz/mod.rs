@@ -63,6 +63,8 @@ tests![
     raft_message,
     http_body,
     oidc_token,
+    s3_answer,
+    traceparent,
     csv_lines,
     tfl_lines,
     config_text,

@@ -5,7 +5,7 @@ use roxmltree::{Document, Node};
 
 /// A part of a listing.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Page {
+pub struct Page {
     /// Keys and lengths.
     pub objects: Vec<(String, u64)>,
     /// What the next page is asked for by, if there is one.
@@ -20,7 +20,11 @@ fn text_of<'a>(parent: Node<'a, '_>, name: &str) -> Option<&'a str> {
     parent.children().find(|child| child.tag_name().name() == name)?.text()
 }
 
-pub(super) fn page(body: &[u8]) -> Result<Page> {
+/// Reads the answer to `ListObjectsV2`.
+///
+/// # Errors
+/// If it is no listing, or not a whole one.
+pub fn page(body: &[u8]) -> Result<Page> {
     let document = parse(body)?;
     let root = document.root_element();
     ensure!(root.tag_name().name() == "ListBucketResult", "it is no ListBucketResult");
@@ -36,7 +40,7 @@ pub(super) fn page(body: &[u8]) -> Result<Page> {
 
 /// A refusal's status and code, with what to do about it. The store's own message is left out: some repeat
 /// the request in it, with its token.
-pub(super) fn refusal(status: u16, region: Option<&str>, body: &[u8]) -> String {
+pub fn refusal(status: u16, region: Option<&str>, body: &[u8]) -> String {
     let document = parse(body).ok();
     let field = |name| text_of(document.as_ref()?.root_element(), name);
     let is_word =

@@ -4,7 +4,7 @@
 //! [`credentials`]: who asks; [`signature`]: the proof of that; [`answers`]: what the store says.
 //! It never knows: what is in an object.
 
-mod answers;
+pub mod answers;
 mod credentials;
 mod signature;
 

@@ -8,6 +8,7 @@ mod kafka_seeds;
 mod messages;
 mod rules;
 mod sealed;
+mod services;
 mod sign_on;
 mod store;
 mod text;
@@ -36,7 +37,7 @@ impl Decoder {
 /// What a target says when there is nothing wrong.
 pub const ACCEPTED: &str = "accepted";
 
-pub const DECODERS: [Decoder; 35] = [
+pub const DECODERS: [Decoder; 37] = [
     volt::FRAMES,
     volt::LOGIN,
     volt::CALL,
@@ -64,6 +65,8 @@ pub const DECODERS: [Decoder; 35] = [
     cluster::RAFT_MESSAGE,
     text::HTTP_BODY,
     sign_on::OIDC_TOKEN,
+    services::S3_ANSWER,
+    services::TRACEPARENT,
     text::CSV,
     text::TFL,
     text::CONFIG,
@@ -79,7 +82,7 @@ pub const DECODERS: [Decoder; 35] = [
 /// # Panics
 /// If there is none.
 pub fn find(name: &str) -> &'static Decoder {
-    static DECODERS: [Decoder; 35] = self::DECODERS;
+    static DECODERS: [Decoder; 37] = self::DECODERS;
     DECODERS.iter().find(|decoder| decoder.name == name).expect("a decoder of that name")
 }
 

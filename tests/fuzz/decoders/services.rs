@@ -1,0 +1,43 @@
+//! What the services around a node send: an object store's answers, and a caller's place in a trace.
+
+use super::{Decoder, said};
+use tollgate::{backup::s3::answers, traces::Parent};
+
+const LISTING: &str = "<?xml version=\"1.0\"?><ListBucketResult xmlns=\"urn:s3\"><IsTruncated>true</IsTruncated>\
+    <Contents><Key>a&amp;b/c</Key><Size>7</Size></Contents>\
+    <NextContinuationToken>1/+=</NextContinuationToken></ListBucketResult>";
+
+pub(super) const S3_ANSWER: Decoder = Decoder {
+    name: "s3_answer",
+    target: |bytes| {
+        assert!(answers::refusal(403, None, bytes).len() < 256, "a refusal repeats no more than two words");
+        said(answers::page(bytes))
+    },
+    seeds: || vec![LISTING.into()],
+    words: &[
+        b"<a>",
+        b"<Code>PermanentRedirect</Code>",
+        b"<Region>eu-west-1</Region>",
+        b"<!DOCTYPE a [<!ENTITY b \"&b;\">]>",
+        b"<![CDATA[",
+        b"&#x10FFFF;",
+    ],
+    held_fixed: 64 << 10,
+    held_times: 256,
+};
+
+pub(super) const TRACEPARENT: Decoder = Decoder {
+    name: "traceparent",
+    target: |bytes| {
+        let parent = Parent::parse(bytes);
+        if let Some(Parent { trace_id, span_id, .. }) = parent {
+            let ids = format!("-{trace_id:032x}-{span_id:016x}-");
+            assert!(bytes[2..].starts_with(ids.as_bytes()), "the ids are the caller's");
+        }
+        said(parent.ok_or("malformed"))
+    },
+    seeds: || vec![b"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".into()],
+    words: &[b"-", b"ff", b"+", b"0000000000000000"],
+    held_fixed: 4 << 10,
+    held_times: 1,
+};
