@@ -2,6 +2,8 @@
 # Makes a system of Debian's essential packages and of what a package depends on, and of nothing else, from
 # the files that this machine has of them. Arguments: a directory, and the package.
 set -eu
+# A server that has run in the tests' process leaves a mask that keeps other users out.
+umask 022
 root=$1
 
 # Of "a (>= 1), b | c" come a and b, if they are installed.

@@ -39,7 +39,7 @@ impl System {
     fn run(&self, command: &str) -> String {
         let mut chroot = Command::new("chroot");
         chroot.arg(self.path("")).args(["env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin"]);
-        programs::run(chroot.args(["sh", "-e", "-c", command]))
+        programs::run(chroot.args(["sh", "-e", "-c", &format!("umask 022; {command}")]))
     }
 
     /// Runs dpkg, which has to ask systemd for this; what it printed.

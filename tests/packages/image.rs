@@ -38,6 +38,8 @@ fn it_has_no_program_but_the_server_which_decides_as_a_plain_user() {
     assert_eq!(image["rootfs"]["diff_ids"][0], digest(&plain));
     fs::write(&layer, plain).unwrap();
     unpack(&layer, &root);
+    // The root is the engine's to make, and open to every user.
+    programs::run(Command::new("chmod").arg("755").arg(&root));
     let mut find = Command::new("find");
     find.args([".", "-type", "f", "-perm", "/111", "-not", "-name", "*.so*"]).current_dir(&root);
     assert_eq!(programs::run(&mut find), "./usr/bin/tollgate\n");
