@@ -263,7 +263,8 @@ async function tollgate({ keys = "", tables = "" } = {}) {
 }
 
 function chromiumPath() {
-  const places = process.env.PATH.split(path.delimiter).map((directory) => path.join(directory, "chromium"));
+  const directories = process.env.PATH.split(path.delimiter);
+  const places = directories.map((directory) => path.join(directory, "chromium-headless-shell"));
   return places.find((place) => fs.existsSync(place));
 }
 

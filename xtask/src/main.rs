@@ -58,9 +58,9 @@ fn main() -> ExitCode {
         "package" => package::run(&mut steps, &arguments),
         "ci" => {
             steps.cargo("formatting", &["fmt", "--all", "--check"]);
-            // Libraries that the product is built with are among them.
-            tools::install(&mut steps);
-            steps.cargo("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
+            tools::install_beside(&mut steps, |steps| {
+                steps.cargo("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
+            });
             run_tests(&mut steps, &arguments);
         }
         "help" | "--help" | "-h" => {

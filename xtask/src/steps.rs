@@ -62,6 +62,17 @@ impl<'a> Steps<'a> {
         self.step(name, |workspace, _| succeed(cargo(workspace).args(arguments)));
     }
 
+    /// Runs two rows of steps at the same time, and remembers what failed in either.
+    pub(crate) fn side_by_side(&mut self, one: impl FnOnce(&mut Self) + Send, other: impl FnOnce(&mut Self)) {
+        let mut beside = Steps::new(self.workspace);
+        std::thread::scope(|scope| {
+            scope.spawn(|| one(&mut beside));
+            other(self);
+        });
+        self.done += beside.done;
+        self.failures.append(&mut beside.failures);
+    }
+
     pub(crate) fn summary(self) -> ExitCode {
         if self.failures.is_empty() {
             println!("==> all {} steps passed", self.done);
@@ -106,4 +117,19 @@ pub(crate) fn shown(command: &Command) -> String {
     let program = Path::new(command.get_program()).file_name().unwrap_or_default();
     let words = std::iter::once(program).chain(command.get_args());
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_on_either_side_is_remembered() {
+        let workspace = Workspace::find();
+        let mut steps = Steps::new(&workspace);
+        let failing = |name| move |steps: &mut Steps<'_>| steps.step(name, |_, _| bail!("no"));
+        steps.side_by_side(failing("download"), failing("lints"));
+        assert_eq!(steps.done, 2);
+        assert_eq!(steps.failures, ["lints: no", "download: no"]);
+    }
 }

@@ -28,7 +28,8 @@ const PROGRAMS: [Program; 10] = [
     Program { probe: &["javac", "-version"], package: "default-jdk-headless" },
     Program { probe: &["mvn", "--version"], package: "maven" },
     Program { probe: &["curl", "--version"], package: "curl" },
-    Program { probe: &["chromium", "--version"], package: "chromium" },
+    // Chromium without its own windows and tabs, which take more time than the pages in them.
+    Program { probe: &["chromium-headless-shell", "--version"], package: "chromium-headless-shell" },
     // bench's peers: a server of each is started and its answers are compared with the rules.
     Program { probe: &["redis-server", "--version"], package: "redis-server" },
     Program { probe: &["sh", "-c", "ls /usr/lib/postgresql/*/bin/postgres"], package: "postgresql" },
@@ -38,8 +39,8 @@ const PROGRAMS: [Program; 10] = [
 const PYTHON_CLIENT: &str = "voltdbclient";
 
 /// What `tests/services` is made of: an S3 server, and OTLP's definitions. moto's extra `server` would bring
-/// all of AWS, where flask is enough.
-const SERVICES: [&str; 4] = ["moto[s3]", "flask", "flask-cors", "opentelemetry-proto"];
+/// all of AWS, where flask is enough. Few of their modules are ever loaded, so none is compiled beforehand.
+const SERVICES: [&str; 5] = ["--no-compile", "moto[s3]", "flask", "flask-cors", "opentelemetry-proto"];
 
 /// VoltDB's Java client: the newest on Maven Central, and one from before its rewrite for Java 17. What else
 /// they need is in tests/java/pom.xml.
@@ -48,9 +49,23 @@ pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
 /// Installs what is missing. A failure doesn't keep the tests from running: those that lack a tool fail by
 /// name.
 pub(crate) fn install(steps: &mut Steps<'_>) {
+    install_beside(steps, |_| {});
+}
+
+/// The same, with `work` beside the downloads, which leave a processor idle. Debian's packages come before
+/// both, since the product is built with some of them.
+pub(crate) fn install_beside(steps: &mut Steps<'_>, work: impl FnOnce(&mut Steps<'_>)) {
     steps.step("Debian packages that the tests need", |_, _| install_programs());
-    steps.step("VoltDB's Python client", |workspace, _| install_python_client(workspace));
-    steps.step("an S3 server and a collector of traces", |workspace, _| install_services(workspace));
+    steps.side_by_side(download, work);
+}
+
+fn download(steps: &mut Steps<'_>) {
+    steps.step("VoltDB's Python client", |workspace, _| {
+        install_python(&workspace.tools().join("python"), &[PYTHON_CLIENT])
+    });
+    steps.step("an S3 server and a collector of traces", |workspace, _| {
+        install_python(&workspace.tools().join("services"), &SERVICES)
+    });
     for version in JAVA_CLIENT_VERSIONS {
         steps.step(&format!("VoltDB's Java client {version}"), |workspace, _| {
             install_java_client(workspace, version)
@@ -105,32 +120,13 @@ pub(crate) fn apt_get(arguments: &[&str]) -> Result<()> {
     succeed(command.args(&words[1..]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive"))
 }
 
-fn install_python_client(workspace: &Workspace) -> Result<()> {
-    let directory = workspace.tools().join("python");
-    once(&directory, PYTHON_CLIENT, || {
-        succeed(Command::new("python3").args(["-m", "venv"]).arg(&directory))?;
+/// An environment of Python's with these packages from PyPI; options of pip may be among them.
+pub(crate) fn install_python(directory: &Path, packages: &[&str]) -> Result<()> {
+    once(directory, &packages.join(" "), || {
+        succeed(Command::new("python3").args(["-m", "venv"]).arg(directory))?;
         let mut pip = Command::new(directory.join("bin/python"));
-        pip.args([
-            "-m",
-            "pip",
-            "install",
-            "--quiet",
-            "--disable-pip-version-check",
-            "--upgrade",
-            PYTHON_CLIENT,
-        ]);
-        succeed(&mut pip)
-    })
-}
-
-fn install_services(workspace: &Workspace) -> Result<()> {
-    let directory = workspace.tools().join("services");
-    once(&directory, &SERVICES.join(" "), || {
-        succeed(Command::new("python3").args(["-m", "venv"]).arg(&directory))?;
-        let mut pip = Command::new(directory.join("bin/python"));
-        // Few of their modules are ever loaded.
-        pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
-        succeed(pip.args(SERVICES))
+        pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check"]);
+        succeed(pip.args(packages))
     })
 }
 

@@ -3,7 +3,7 @@
 
 use crate::{
     steps::{Steps, Workspace, succeed},
-    tools::{Program, once},
+    tools::{Program, install_python, once},
 };
 use anyhow::{Context as _, Result};
 use std::{fs, path::Path, process::Command};
@@ -44,7 +44,7 @@ pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 3] = ["2.3.0", "3.9.0", "4.4.0"];
 pub(crate) fn install(steps: &mut Steps<'_>) {
     for (name, packages) in PYTHON_CLIENTS {
         steps.step(&format!("Kafka client {name} for Python"), |workspace, _| {
-            install_python_client(workspace, name, packages)
+            install_python(&workspace.tools().join("kafka-python").join(name), packages)
         });
     }
     steps.step("Kafka client KafkaJS", |workspace, _| {
@@ -59,16 +59,6 @@ pub(crate) fn install(steps: &mut Steps<'_>) {
     steps.step("Apache Kafka's broker", |workspace, _| {
         install_jars(workspace, "broker", "kafka-broker", None)
     });
-}
-
-fn install_python_client(workspace: &Workspace, name: &str, packages: &[&str]) -> Result<()> {
-    let directory = workspace.tools().join("kafka-python").join(name);
-    once(&directory, &packages.join(" "), || {
-        succeed(Command::new("python3").args(["-m", "venv"]).arg(&directory))?;
-        let mut pip = Command::new(directory.join("bin/python"));
-        pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check"]).args(packages);
-        succeed(&mut pip)
-    })
 }
 
 /// What a directory's `package.json` names; npm wants it in the directory that it fills.
