@@ -43,8 +43,8 @@ pub(crate) fn install(steps: &mut Steps<'_>) {
 }
 
 /// Runs the tests with these numbers, or all of the list in tests/kafka/librdkafka, against the server at an
-/// address.
-pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
+/// address. `wait_for_quiet` returns when nothing else runs on the machine.
+pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String], wait_for_quiet: impl Fn()) {
     install(steps);
     steps.step("librdkafka's tests against a server", |workspace, failures| {
         let (address, numbers) = arguments.split_first().context("the server's address is missing")?;
@@ -53,7 +53,7 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
         let logs = workspace.tools().join("librdkafka-logs");
         fs::create_dir_all(&logs).with_context(|| format!("making {}", logs.display()))?;
         let (mut passed, mut skipped, mut slow) = (0, 0, Vec::new());
-        for (number, outcome) in outcomes(workspace, &numbers, &logs)? {
+        for (number, outcome) in outcomes(workspace, &numbers, &logs, wait_for_quiet)? {
             match outcome {
                 Outcome::Passed(_) => passed += 1,
                 Outcome::Skipped => skipped += 1,
@@ -78,6 +78,7 @@ fn outcomes<'a>(
     workspace: &Workspace,
     numbers: &'a [String],
     logs: &Path,
+    wait_for_quiet: impl Fn(),
 ) -> Result<Vec<(&'a str, Outcome)>> {
     let next = AtomicUsize::new(0);
     let work = || -> Result<Vec<(&'a str, Outcome)>> {
@@ -95,6 +96,7 @@ fn outcomes<'a>(
     });
     let mut outcomes = parts.into_iter().collect::<Result<Vec<_>>>()?.concat();
     for (number, outcome) in outcomes.iter_mut().filter(|(_, outcome)| *outcome == Outcome::Failed) {
+        wait_for_quiet();
         *outcome = run_one(workspace, number, logs)?;
         println!("    {number} alone: {}", shown(*outcome));
     }
@@ -102,14 +104,14 @@ fn outcomes<'a>(
 }
 
 /// Runs those of the list against a server of the built program, started for them.
-pub(crate) fn run_on_own_server(steps: &mut Steps<'_>) {
+pub(crate) fn run_on_own_server(steps: &mut Steps<'_>, wait_for_quiet: impl Fn()) {
     let directory = steps.workspace.tools().join("librdkafka-server");
     let server = match start_server(steps.workspace, &directory) {
         Ok(server) => server,
         Err(error) => return steps.step("a server for librdkafka's tests", |_, _| Err(error)),
     };
     let address = server.address.clone();
-    run(steps, &[address]);
+    run(steps, &[address], wait_for_quiet);
 }
 
 /// A server that is ended when it is dropped.

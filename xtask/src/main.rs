@@ -10,7 +10,7 @@ mod tools;
 mod tools_kafka;
 mod tools_packages;
 
-use std::process::ExitCode;
+use std::{convert::Infallible, process::ExitCode, sync::mpsc};
 use steps::{Steps, Workspace};
 
 const USAGE: &str = "\
@@ -36,7 +36,7 @@ fn main() -> ExitCode {
     match command.as_str() {
         "test" => test(&mut steps, &arguments),
         "tools" => tools::install(&mut steps),
-        "librdkafka" => librdkafka::run(&mut steps, &arguments),
+        "librdkafka" => librdkafka::run(&mut steps, &arguments, || {}),
         "simulate" => {
             let seeds = format!("env.TOLLGATE_SEEDS='{}'", arguments.first().map_or("10000", String::as_str));
             steps.cargo(
@@ -81,8 +81,17 @@ fn test(steps: &mut Steps<'_>, arguments: &[String]) {
 }
 
 fn run_tests(steps: &mut Steps<'_>, arguments: &[String]) {
-    cargo_test::run(steps, arguments);
-    if arguments.is_empty() {
-        librdkafka::run_on_own_server(steps);
+    if !arguments.is_empty() {
+        return cargo_test::run(steps, arguments);
     }
+    // librdkafka's tests mostly wait, so they run beside ours, with the server that is built for those.
+    steps.cargo("building the tests", &["test", "--workspace", "--no-run"]);
+    let (running, end) = mpsc::channel::<Infallible>();
+    steps.side_by_side(
+        move |steps| librdkafka::run_on_own_server(steps, || _ = end.recv()),
+        move |steps| {
+            cargo_test::run(steps, arguments);
+            drop(running);
+        },
+    );
 }
