@@ -4,6 +4,7 @@
 //! In reading order: `topic_identity`, what a topic is known by; [`options`], its properties; [`encoder`],
 //! the way out, over `cells`, a row's columns; [`decoder`], the way in, over `parameter`, text as a typed
 //! parameter; then each format's own module, `csv`, `json` and [`avro`], with a writer and a reader.
+//! [`columnar`] is apart from them: many rows at once, as Parquet or Arrow.
 //!
 //! What the formats have in common:
 //! - NULL is an empty unquoted field in CSV (or the text of `config.csv.null`), `null` in JSON;
@@ -15,6 +16,7 @@
 
 pub(crate) mod avro;
 mod cells;
+pub mod columnar;
 mod csv;
 pub(crate) mod decoder;
 pub(crate) mod encoder;

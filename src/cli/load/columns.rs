@@ -4,7 +4,7 @@ use super::records;
 use crate::tools::client::declared::{Declared, DeclaredTable};
 use anyhow::{Result, bail, ensure};
 use csv::StringRecord;
-use tollgate_schema::{nearest::did_you_mean, value::Value};
+use tollgate_schema::{nearest::did_you_mean, value::{Value, convert}};
 
 /// Whether the first line names the columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +111,16 @@ impl ColumnMap {
                 "" | "\\N" => Ok(Value::Null),
                 text => declared.parse(text),
             },
+        };
+        self.columns.iter().map(value).collect()
+    }
+
+    /// The same of a row whose values have types. An empty text is no NULL here.
+    pub(super) fn convert(&self, row: &[Value]) -> Result<Vec<Value>, String> {
+        let value = |(declared, origin): &(Declared, Origin)| match origin {
+            Origin::Default(value) => Ok(value.clone()),
+            Origin::Field(field) => convert(&row[*field], declared.declared_type)
+                .map_err(|error| format!("{}: {error}", declared.name)),
         };
         self.columns.iter().map(value).collect()
     }

@@ -1,7 +1,8 @@
-//! `tollgate load`: the rows of a CSV file into a table, each a call of its own, many under way. A row that
-//! fails does not stop the others: it goes to a rejects file with its line and the reason.
+//! `tollgate load`: the rows of a CSV or Parquet file into a table, each a call of its own, many under way. A
+//! row that fails does not stop the others: it goes to a rejects file with its line and the reason.
 
 mod columns;
+mod parquet;
 mod progress;
 mod records;
 mod rejects;
@@ -26,6 +27,7 @@ use clap::{Args, ValueEnum};
 use columns::{ColumnMap, Header, SEPARATORS, separator_of};
 use csv::StringRecord;
 use parking_lot::Mutex;
+use parquet::{ParquetInput, is_parquet};
 use progress::Progress;
 use records::{ReadError, Records};
 use rejects::Rejects;
@@ -38,13 +40,13 @@ use std::{
 };
 use tollgate_schema::{codec::status::Status, value::Value};
 
-/// Load a CSV file into a table
+/// Load a CSV or Parquet file into a table
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Load {
     /// The table's name
     table: String,
-    /// The file; .gz is unpacked, - is standard input
+    /// The file; .parquet is Parquet, .gz is unpacked, - is standard input
     #[arg(value_parser = options::path())]
     file: PathBuf,
     #[command(flatten)]
@@ -79,10 +81,23 @@ Exit code 0 when every row of the file is in the table; 1 when any failed or was
 Examples:
   tollgate load STATIONS stations.csv
   tollgate load CARDS cards.csv.gz --header no --max-errors 0 --rejects bad.csv
+  tollgate load CARDS cards.parquet
   tollgate load CARDS export.txt --separator tab --upsert";
 
 /// How long to wait for the last replies.
 const LAST_REPLIES_MAX: Duration = Duration::from_secs(60);
+
+/// A row of the file.
+struct InputRow {
+    line: u64,
+    /// For the rejects file.
+    record: StringRecord,
+    /// In the table's order, or what is wrong with the row.
+    values: Result<Vec<Value>, String>,
+}
+
+/// An error ends them.
+type InputRows<'a> = Box<dyn Iterator<Item = Result<InputRow>> + 'a>;
 
 /// A row under way.
 struct Row {
@@ -113,15 +128,14 @@ impl Load {
         let procedure = format!("{}.{}", table.name, if self.upsert { "upsert" } else { "insert" });
         // Views have neither, and without a primary key there is nothing to upsert by.
         declared::procedure(&mut connection, &procedure)?;
-        let source = Source::open(&self.file)?;
-        let mut progress = Progress::new(source.read_bytes.clone(), source.total_bytes);
+        let (input, mut progress) = self.open(&table)?;
         let rejects = self.rejects.clone().unwrap_or_else(|| rejects::default_path(&self.file));
         let is_input =
             rejects.canonicalize().is_ok_and(|path| self.file.canonicalize().is_ok_and(|f| f == path));
         ensure!(!is_input, "--rejects names the file that is loaded");
         let outcome = Outcome { loaded: 0, rejects: Rejects::new(rejects), refused: None };
         let outcome = Arc::new(Mutex::new(outcome));
-        let ended = self.send_rows(source, &table, &procedure, &outcome, stop, &mut progress);
+        let ended = self.send_rows(input, &procedure, &outcome, stop, &mut progress);
         progress.end();
         let outcome = &mut *outcome.lock();
         outcome.rejects.finish()?;
@@ -131,15 +145,16 @@ impl Load {
         Ok(if whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    fn send_rows(
-        &self,
-        source: Source,
-        table: &DeclaredTable,
-        procedure: &str,
-        outcome: &Shared,
-        stop: &Stop,
-        progress: &mut Progress,
-    ) -> Result<()> {
+    /// The file's rows, and what shows how many of them were read.
+    fn open<'a>(&'a self, table: &'a DeclaredTable) -> Result<(InputRows<'a>, Progress)> {
+        if is_parquet(&self.file) {
+            let input = ParquetInput::open(&self.file, table)?;
+            self.check(&input.map)?;
+            let progress = input.progress();
+            return Ok((Box::new(input.rows(self.skip)), progress));
+        }
+        let source = Source::open(&self.file)?;
+        let progress = Progress::new(source.read_bytes.clone(), source.total_bytes);
         let (beginning, rest) = beginning_of(source.skip_lines(self.skip)?)?;
         let separator = self.separator.unwrap_or_else(|| {
             let found = separator_of(&beginning, &table.columns);
@@ -147,21 +162,20 @@ impl Load {
             found
         });
         let mut records = Records::new(io::Cursor::new(beginning).chain(rest), separator);
-        let counted = outcome.clone();
-        let on_reply = move |row: Row, reply: Reply<'_>| count(&mut counted.lock(), row, &reply);
-        let mut pipeline = Pipeline::open(&self.server.server, self.window, on_reply)?;
         let mut map = None;
-        let mut rows = 0_u64;
-        let read = loop {
-            if stop.is_stopped() {
-                break Ok(());
-            }
-            let record = match records.next_record() {
-                Ok(Some(record)) => record,
-                Ok(None) => break Ok(()),
-                Err(error) => break Err(self.unreadable(error, map.as_ref())),
-            };
-            let map = match &map {
+        let rows = std::iter::from_fn(move || self.next_csv_row(&mut records, table, &mut map).transpose());
+        Ok((Box::new(rows), progress))
+    }
+
+    /// `map` is made of the first line.
+    fn next_csv_row(
+        &self,
+        records: &mut Records<impl BufRead>,
+        table: &DeclaredTable,
+        map: &mut Option<ColumnMap>,
+    ) -> Result<Option<InputRow>> {
+        while let Some(record) = records.next_record().map_err(|error| self.unreadable(error, map.as_ref()))? {
+            let map = match map {
                 Some(map) => map,
                 None => {
                     let (found, is_header) =
@@ -174,18 +188,43 @@ impl Load {
                     found
                 }
             };
-            let line = self.skip + record.line;
             let wrong = record.wrong.map(|(field, reason)| format!("{}: {reason}", map.name_of(field)));
-            match wrong.map_or_else(|| map.values(&record.fields), Err) {
+            let values = wrong.map_or_else(|| map.values(&record.fields), Err);
+            return Ok(Some(InputRow { line: self.skip + record.line, record: record.fields, values }));
+        }
+        Ok(None)
+    }
+
+    fn send_rows(
+        &self,
+        mut input: InputRows<'_>,
+        procedure: &str,
+        outcome: &Shared,
+        stop: &Stop,
+        progress: &mut Progress,
+    ) -> Result<()> {
+        let counted = outcome.clone();
+        let on_reply = move |row: Row, reply: Reply<'_>| count(&mut counted.lock(), row, &reply);
+        let mut pipeline = Pipeline::open(&self.server.server, self.window, on_reply)?;
+        let mut rows = 0_u64;
+        let read = loop {
+            if stop.is_stopped() {
+                break Ok(());
+            }
+            let InputRow { line, record, values } = match input.next() {
+                Some(Ok(row)) => row,
+                Some(Err(error)) => break Err(error),
+                None => break Ok(()),
+            };
+            match values {
                 Ok(values) => {
-                    let row = Row { line, record: record.fields };
-                    pipeline.call(procedure, row, clock::now(), |params| {
+                    pipeline.call(procedure, Row { line, record }, clock::now(), |params| {
                         for value in &values {
                             params.put_value(value);
                         }
                     })?;
                 }
-                Err(reason) => outcome.lock().rejects.add(line, &reason, &record.fields),
+                Err(reason) => outcome.lock().rejects.add(line, &reason, &record),
             }
             rows += 1;
             if rows.is_multiple_of(LOOK_EVERY) {
