@@ -91,7 +91,7 @@ function overview(page, { streams, exports }) {
 
 function exportTable(exports) {
   if (exports.length === 0) {
-    const how = [h("code", "[[export]]"), " in the configuration sends streams to a Kafka cluster."];
+    const how = [h("code", "[[export]]"), " in the configuration sends rows to Kafka or to a lake."];
     return h("p.empty", "Nothing is exported. Kafka's consumers can read the topics here, and ", how);
   }
   const looks = { running: "accept", starting: "", waiting: "review", stopped: "reject" };
@@ -99,14 +99,16 @@ function exportTable(exports) {
     h(
       "tr",
       h("th", { scope: "row" }, one.export),
-      h("td", h("a", { href: address(["streams", one.stream]) }, one.stream)),
-      h("td", one.topic),
+      one.mode === "pictures"
+        ? h("td", one.stream, h("span.quiet", " as whole pictures"))
+        : h("td", h("a", { href: address(["streams", one.stream]) }, one.stream)),
+      h("td", one.topic, one.files !== undefined && h("span.quiet", ` ${plural(one.files, "file")}`)),
       h("td", h("span.badge", { class: looks[one.state] }, one.state)),
       [one.rows, one.lag_rows, one.dead_letters, one.lost_rows].map((number) =>
         h("td.number", count(number)),
       ),
     );
-  const columns = ["Export", "Stream", "To topic", "State", ">Sent", ">Behind", ">Dead letters", ">Lost"];
+  const columns = ["Export", "Of", "To", "State", ">Sent", ">Behind", ">Dead letters", ">Lost"];
   return [wideTable("Exports", columns, exports.map(line)), commandLine("tollgate export status")];
 }
 

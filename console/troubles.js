@@ -167,10 +167,9 @@ export function exportsOf(partitions) {
     const key = `${one.export} ${one.stream}`;
     const known = all.get(key);
     const worse = !known || STATES.indexOf(one.state) > STATES.indexOf(known.state) ? one : known;
-    const sums = ["rows", "lag_rows", "dead_letters", "lost_rows"].map((name) => [
-      name,
-      one[name] + (known?.[name] ?? 0),
-    ]);
+    const sums = ["rows", "lag_rows", "dead_letters", "lost_rows", "files"]
+      .filter((name) => name in one)
+      .map((name) => [name, one[name] + (known?.[name] ?? 0)]);
     all.set(key, { ...worse, ...Object.fromEntries(sums) });
   }
   return [...all.values()];

@@ -73,7 +73,8 @@ CREATE TABLE TOLLGATE_OFFSETS (
 );
 CREATE INDEX TOLLGATE_OFFSETS_OF_GROUP ON TOLLGATE_OFFSETS (GROUP_ID, TOPIC, PART);
 
--- How far each export has come with the stream's rows of this partition.
+-- How far each export has come with the stream's rows of this partition. The lake also keeps NAME/claim,
+-- the end of the file that it writes, and NAME/picture, when the period of a table's last picture began.
 CREATE TABLE TOLLGATE_EXPORTS (
   NAME           VARCHAR(128 BYTES)  NOT NULL,
   STREAM         VARCHAR(249 BYTES)  NOT NULL,

@@ -23,6 +23,7 @@ mod kafka_keeping;
 mod kafka_lag;
 mod kafka_port;
 mod kill9;
+mod lake;
 mod long_calls;
 mod new_project;
 mod online_ddl;

@@ -52,6 +52,7 @@ struct PartitionExport {
     dead_letters: u64,
     lost_rows: u64,
     last_error: Option<String>,
+    last_file: Option<String>,
 }
 
 impl Export {
@@ -113,10 +114,13 @@ fn text(partition_exports: &[PartitionExport]) -> String {
     }
     let mut text = grid.render();
     for partition_export in partition_exports {
+        let PartitionExport { export, stream, partition, last_file, .. } = partition_export;
+        if let Some(file) = last_file {
+            text.push_str(&format!("\n{export} {stream}:{partition}: the last file is {file}"));
+        }
         if let Some(error) =
             partition_export.last_error.as_deref().filter(|_| partition_export.state != "running")
         {
-            let PartitionExport { export, stream, partition, .. } = partition_export;
             text.push_str(&format!("\n{export} {stream}:{partition}: {error}"));
         }
     }

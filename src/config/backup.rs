@@ -24,7 +24,7 @@ pub struct BackupConfig {
 }
 
 /// How an object store is reached. What is empty is taken from AWS's usual environment variables.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct S3Config {
     /// `http(s)://host:port` of a store that is not AWS's.
@@ -38,7 +38,7 @@ pub struct S3Config {
     pub ca: PathBuf,
 }
 
-/// Where backups are kept.
+/// Where backups are kept, or the files of the lake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupPlace {
     Directory(PathBuf),
@@ -69,7 +69,7 @@ impl BackupConfig {
     }
 }
 
-fn place<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<BackupPlace>, D::Error> {
+pub(super) fn place<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<BackupPlace>, D::Error> {
     let text = String::deserialize(deserializer)?;
     (!text.is_empty()).then(|| text.parse()).transpose().map_err(de::Error::custom)
 }
@@ -81,7 +81,7 @@ impl FromStr for BackupPlace {
         let rest = match text.split_once("://") {
             None => return units::at_home(text.into()).map(BackupPlace::Directory),
             Some(("s3", rest)) => rest,
-            Some(_) => return Err("a place for backups is a directory or s3://BUCKET/PREFIX".to_string()),
+            Some(_) => return Err("a place is a directory or s3://BUCKET/PREFIX".to_string()),
         };
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);

@@ -1,6 +1,8 @@
-//! `[[export]]` of the configuration: what leaves for which cluster, and how. Never knows: how it is done.
+//! `[[export]]` of the configuration: what leaves for which Kafka cluster or lake, and how. Never knows: how
+//! it is done.
 
-use crate::format::Format;
+use super::{BackupPlace, S3Config, backup, units};
+use crate::{format::Format, outgoing::Url};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use tollgate_schema::{
@@ -8,42 +10,75 @@ use tollgate_schema::{
     nearest::did_you_mean,
 };
 
-/// One export: streams that leave for one Kafka cluster.
+/// One export: streams that leave for one Kafka cluster, or streams and tables that leave as Parquet files.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(default, deny_unknown_fields)]
 pub struct ExportConfig {
     /// Positions are kept under it.
     pub name: String,
     /// `host:port`, with commas between.
     pub brokers: String,
+    /// The lake, in the place of brokers.
+    #[serde(deserialize_with = "backup::place")]
+    pub to: Option<BackupPlace>,
     pub streams: Vec<String>,
-    #[serde(default)]
-    pub mode: ExportMode,
-    #[serde(default)]
-    pub format: ExportFormat,
+    /// The lake gets whole pictures of them.
+    pub tables: Vec<String>,
+    /// `None`: what [`ExportConfig::mode`] says.
+    pub mode: Option<ExportMode>,
+    pub format: Option<ExportFormat>,
     /// In front of the name of each topic that is not named in `topics`.
-    #[serde(default)]
     pub topic_prefix: String,
     /// The topic of a stream, by the stream's name.
-    #[serde(default)]
     pub topics: BTreeMap<String, String>,
     /// Rows that wait for this export, in each stream and partition. When there are more, the oldest are
     /// trimmed, and lost for the export.
-    #[serde(default = "backlog_rows_default")]
     pub backlog_rows_max: u64,
-    /// Exactly once: begin at the position kept here although the target's memory of it is gone.
-    #[serde(default)]
+    /// Exactly once: begin at the position kept here although the target's memory of it is gone, or the lake
+    /// has files with the offsets to come.
     pub reset: bool,
     /// Of librdkafka.
-    #[serde(default)]
     pub properties: BTreeMap<String, String>,
+    /// A row waits so long for more rows to share its file.
+    #[serde(deserialize_with = "units::milliseconds")]
+    pub every_ms: u64,
+    /// A file has rows that take so much in memory, at most.
+    #[serde(deserialize_with = "units::bytes")]
+    pub file_bytes: u64,
+    #[serde(deserialize_with = "units::milliseconds")]
+    pub tables_every_ms: u64,
+    pub s3: S3Config,
+}
+
+impl Default for ExportConfig {
+    fn default() -> ExportConfig {
+        ExportConfig {
+            name: String::new(),
+            brokers: String::new(),
+            to: None,
+            streams: Vec::new(),
+            tables: Vec::new(),
+            mode: None,
+            format: None,
+            topic_prefix: String::new(),
+            topics: BTreeMap::new(),
+            // The rows are in memory until they have left: what 4 partitions then take is the operator's to
+            // judge.
+            backlog_rows_max: 10_000_000,
+            reset: false,
+            properties: BTreeMap::new(),
+            every_ms: 60_000,
+            file_bytes: 128 << 20,
+            tables_every_ms: 86_400_000,
+            s3: S3Config::default(),
+        }
+    }
 }
 
 /// What is promised.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExportMode {
-    #[default]
     AtLeastOnce,
     ExactlyOnce,
 }
@@ -57,32 +92,30 @@ impl ExportMode {
     }
 }
 
-/// What a message's value is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+/// What a message's value is, or a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ExportFormat {
-    #[default]
     Csv,
     Json,
     /// With schemas of the schema registry, under the names of the target's topics.
     Avro,
+    Parquet,
 }
 
-impl From<ExportFormat> for Format {
-    fn from(format: ExportFormat) -> Format {
-        match format {
-            ExportFormat::Csv => Format::Csv,
-            ExportFormat::Json => Format::Json,
-            ExportFormat::Avro => Format::Avro,
+impl ExportFormat {
+    /// `None`: it is a format of files.
+    pub(crate) fn of_messages(self) -> Option<Format> {
+        match self {
+            ExportFormat::Csv => Some(Format::Csv),
+            ExportFormat::Json => Some(Format::Json),
+            ExportFormat::Avro => Some(Format::Avro),
+            ExportFormat::Parquet => None,
         }
     }
 }
 
-/// The rows are in memory until they have left: what 4 partitions then take is the operator's to judge.
-fn backlog_rows_default() -> u64 {
-    10_000_000
-}
-
+const YEAR_MS: u64 = 365 * 86_400_000;
 const NAME_BYTES_MAX: usize = 64;
 /// What Kafka lets a topic be called.
 const TOPIC_BYTES_MAX: usize = 249;
@@ -117,6 +150,26 @@ const OURS: [(&str, &str); 25] = [
 ];
 
 impl ExportConfig {
+    pub fn is_lake(&self) -> bool {
+        self.to.is_some()
+    }
+
+    pub fn mode(&self) -> ExportMode {
+        self.mode.unwrap_or(if self.is_lake() { ExportMode::ExactlyOnce } else { ExportMode::AtLeastOnce })
+    }
+
+    pub fn format(&self) -> ExportFormat {
+        self.format.unwrap_or(if self.is_lake() { ExportFormat::Parquet } else { ExportFormat::Csv })
+    }
+
+    pub(crate) fn every_us(&self) -> i64 {
+        self.every_ms as i64 * 1000
+    }
+
+    pub(crate) fn tables_every_us(&self) -> i64 {
+        self.tables_every_ms as i64 * 1000
+    }
+
     /// What can be said without a schema; the error names the key.
     pub fn check(&self) -> anyhow::Result<()> {
         let name = &self.name;
@@ -125,9 +178,61 @@ impl ExportConfig {
             (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(plain),
             "export.name must be of 1 to {NAME_BYTES_MAX} letters, digits, _ and -, not {name:?}"
         );
-        anyhow::ensure!(!self.brokers.trim().is_empty(), "export {name}: brokers must name a broker");
-        anyhow::ensure!(!self.streams.is_empty(), "export {name}: streams must name a stream");
         anyhow::ensure!(self.backlog_rows_max > 0, "export {name}: backlog_rows_max must be at least 1");
+        if self.is_lake() { self.check_lake() } else { self.check_kafka() }
+    }
+
+    fn check_lake(&self) -> anyhow::Result<()> {
+        let name = &self.name;
+        let of_kafka = [
+            ("brokers", !self.brokers.is_empty()),
+            ("topic_prefix", !self.topic_prefix.is_empty()),
+            ("topics", !self.topics.is_empty()),
+            ("properties", !self.properties.is_empty()),
+            ("a format other than \"parquet\"", self.format() != ExportFormat::Parquet),
+            ("a mode other than \"exactly_once\"", self.mode() != ExportMode::ExactlyOnce),
+        ];
+        if let Some((key, _)) = of_kafka.iter().find(|(_, is_given)| *is_given) {
+            anyhow::bail!("export {name}: {key} is for Kafka; an export with `to` writes Parquet files");
+        }
+        anyhow::ensure!(
+            !(self.streams.is_empty() && self.tables.is_empty()),
+            "export {name}: streams or tables must name one"
+        );
+        for (key, ms) in [("every_ms", self.every_ms), ("tables_every_ms", self.tables_every_ms)] {
+            anyhow::ensure!((10..=YEAR_MS).contains(&ms), "export {name}: {key} must be of 10 ms to a year");
+        }
+        anyhow::ensure!(
+            (1 << 10..=1 << 30).contains(&self.file_bytes),
+            "export {name}: file_bytes must be of \"1KiB\" to \"1GiB\""
+        );
+        if !self.s3.endpoint.is_empty() {
+            let endpoint = self.s3.endpoint.parse::<Url>();
+            endpoint.map_err(|error| anyhow::anyhow!("export {name}: s3.endpoint {error}"))?;
+        }
+        Ok(())
+    }
+
+    fn check_kafka(&self) -> anyhow::Result<()> {
+        let (name, usual) = (&self.name, ExportConfig::default());
+        anyhow::ensure!(
+            !self.brokers.trim().is_empty(),
+            "export {name}: brokers must name a broker, or `to` a directory or s3://BUCKET/PREFIX"
+        );
+        let of_lake = [
+            ("tables", !self.tables.is_empty()),
+            ("format = \"parquet\"", self.format() == ExportFormat::Parquet),
+            ("every_ms", self.every_ms != usual.every_ms),
+            ("file_bytes", self.file_bytes != usual.file_bytes),
+            ("tables_every_ms", self.tables_every_ms != usual.tables_every_ms),
+            ("s3", self.s3 != usual.s3),
+        ];
+        if let Some((key, _)) = of_lake.iter().find(|(_, is_given)| *is_given) {
+            anyhow::bail!(
+                "export {name}: {key} is for an export to files, with `to` in the place of brokers"
+            );
+        }
+        anyhow::ensure!(!self.streams.is_empty(), "export {name}: streams must name a stream");
         for property in self.properties.keys() {
             if let Some((_, why)) = OURS.iter().find(|(ours, _)| ours == property) {
                 anyhow::bail!("export {name}: properties must not have {property}: {why}");
@@ -153,6 +258,9 @@ impl ExportConfig {
             let def = catalog.table(id);
             found.push(ExportedStream { id, def, topic: self.topic_of(def) });
         }
+        if self.is_lake() {
+            return Ok(found);
+        }
         for key in self.topics.keys() {
             let is_exported = found.iter().any(|stream| stream.def.name.eq_ignore_ascii_case(key));
             anyhow::ensure!(is_exported, "export {name}: topics: {key} is not one of its streams");
@@ -177,7 +285,29 @@ impl ExportConfig {
         Ok(found)
     }
 
-    fn topic_of(&self, def: &TableDef) -> String {
+    /// The tables, in the order of the configuration; the error names the key.
+    pub fn tables(&self, catalog: &Catalog) -> anyhow::Result<Vec<TableId>> {
+        let is_table = |def: &TableDef| matches!(def.kind, TableKind::Table(_)) && !def.is_internal();
+        let (name, mut found) = (&self.name, Vec::new());
+        for table in &self.tables {
+            let Some(id) = catalog.find(table).filter(|&id| is_table(catalog.table(id))) else {
+                let tables = catalog.tables.iter().filter(|def| is_table(def));
+                let hint = did_you_mean(table, tables.map(|def| def.name.as_str()));
+                anyhow::bail!(
+                    "export {name}: tables: there is no table {table} (a view or stream is none){hint}"
+                )
+            };
+            anyhow::ensure!(!found.contains(&id), "export {name}: tables names {table} twice");
+            found.push(id);
+        }
+        Ok(found)
+    }
+
+    /// Where the rows go: a topic, or a folder of the lake.
+    pub(crate) fn topic_of(&self, def: &TableDef) -> String {
+        if let Some(place) = &self.to {
+            return format!("{}/{}", place.to_string().trim_end_matches('/'), def.name.to_lowercase());
+        }
         let named = self.topics.iter().find(|(stream, _)| stream.eq_ignore_ascii_case(&def.name));
         if let Some((_, topic)) = named {
             return topic.clone();
@@ -199,6 +329,18 @@ pub(crate) fn check(exports: &[ExportConfig]) -> anyhow::Result<()> {
             "export.name: there are two of the name {}",
             export.name
         );
+        for other in exports[..number].iter().filter(|other| other.is_lake() && other.to == export.to) {
+            let names = |export: &ExportConfig| -> Vec<String> {
+                export.streams.iter().chain(&export.tables).map(|name| name.to_uppercase()).collect()
+            };
+            if let Some(name) = names(export).iter().find(|name| names(other).contains(name)) {
+                anyhow::bail!(
+                    "export {}: to: export {} writes {name} there already",
+                    export.name,
+                    other.name
+                );
+            }
+        }
     }
     Ok(())
 }
@@ -227,7 +369,7 @@ mod tests {
     fn little_has_to_be_said() {
         let config = Config::parse(EXPORT).unwrap();
         let export = &config.export[0];
-        assert_eq!((export.mode, export.format), (ExportMode::AtLeastOnce, ExportFormat::Csv));
+        assert_eq!((export.mode(), export.format()), (ExportMode::AtLeastOnce, ExportFormat::Csv));
         assert_eq!((export.backlog_rows_max, export.reset), (10_000_000, false));
     }
 
@@ -245,6 +387,24 @@ mod tests {
             assert!(error(&text).contains(&format!("properties must not have {ours}: ")), "{ours}");
         }
         assert!(Config::parse(&format!("{EXPORT}[export.properties]\n\"linger.ms\" = \"50\"")).is_ok());
+    }
+
+    #[test]
+    fn kafka_and_the_lake_refuse_each_other_s_keys() {
+        let lake = "[[export]]\nname = \"l\"\nto = \"s3://b/p\"\ntables = [\"u\"]\n";
+        assert!(Config::parse(&format!("{lake}format = \"parquet\"\nevery_ms = \"5m\"")).is_ok());
+        for key in ["brokers = \"b\"", "format = \"csv\"", "mode = \"at_least_once\"", "topic_prefix = \"x\""]
+        {
+            assert!(error(&format!("{lake}{key}")).contains("is for Kafka"), "{key}");
+        }
+        for key in ["tables = [\"u\"]", "format = \"parquet\"", "every_ms = 50", "s3.region = \"x\""] {
+            assert!(error(&format!("{EXPORT}{key}")).contains("is for an export to files"), "{key}");
+        }
+        assert!(error(&format!("{lake}tables_every_ms = 0")).contains("export l: tables_every_ms"));
+        assert!(error(&format!("{lake}{}", lake.replace("\"l\"", "\"m\""))).contains("l writes U there"));
+        let catalog = ddl::parse("CREATE STREAM u (a INTEGER);").unwrap();
+        let error = Config::parse(lake).unwrap().export[0].tables(&catalog).unwrap_err().to_string();
+        assert!(error.contains("there is no table u"), "{error}");
     }
 
     #[test]

@@ -379,7 +379,7 @@ mod tests {
         let text = text.join("\n").replacen("\nurl = \"\"", "\nurl = \"http://registry:8081\"", 1);
         let text = text.replacen("user = \"\"", "user = \"gate\"", 1);
         let config = Config::parse(&text).unwrap();
-        assert_eq!((config.kafka.topics.len(), config.users.len(), config.export.len()), (2, 1, 1));
+        assert_eq!((config.kafka.topics.len(), config.users.len(), config.export.len()), (2, 1, 2));
         let export = &config.export[0];
         assert_eq!((export.streams.len(), export.topics.len(), export.properties.len()), (2, 1, 2));
         assert_eq!(config.users[0].roles, ["admin"]);

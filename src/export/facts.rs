@@ -1,7 +1,10 @@
 //! What operators see of the exports: how far each partition of a stream has come, and what is wrong. Written
 //! by the threads that export, read by whoever asks.
 
-use crate::config::export::{ExportConfig, ExportMode};
+use crate::{
+    config::export::{ExportConfig, ExportMode},
+    os::clock,
+};
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::sync::{
@@ -15,11 +18,12 @@ use tollgate_schema::catalog::{Catalog, TableId};
 #[derive(Debug, Default)]
 pub struct ExportFacts(OnceLock<Vec<Arc<PartitionExportFacts>>>);
 
-/// One partition of a stream on its way.
+/// One partition of a stream on its way, or a table whose pictures are taken, as its partition 0.
 #[derive(Debug)]
 pub(crate) struct PartitionExportFacts {
     pub export: String,
-    pub mode: ExportMode,
+    /// `None`: it is a table.
+    pub mode: Option<ExportMode>,
     pub stream: TableId,
     pub stream_name: String,
     pub topic: String,
@@ -40,6 +44,16 @@ struct Health {
     last_error: Option<String>,
     /// The log has it that rows wait.
     is_told: bool,
+    files: Option<LakeFiles>,
+}
+
+/// What an export to the lake has written since the start of this node.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct LakeFiles {
+    pub files: u64,
+    /// Below the export's place.
+    pub last_file: Option<String>,
+    pub last_file_us: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -75,6 +89,8 @@ pub struct PartitionExportStatus {
     pub dead_letters: u64,
     pub lost_rows: u64,
     pub last_error: Option<String>,
+    #[serde(flatten)]
+    pub lake: Option<LakeFiles>,
 }
 
 impl ExportFacts {
@@ -82,14 +98,17 @@ impl ExportFacts {
     pub fn begin(&self, exports: &[ExportConfig], catalog: &Catalog, partitions: PartitionId) {
         let mut partition_exports = Vec::new();
         for export in exports {
-            for stream in export.streams(catalog).unwrap_or_default() {
+            let streams = export.streams(catalog).unwrap_or_default().into_iter();
+            let streams = streams.map(|stream| (stream.id, Some(export.mode()), partitions));
+            let tables = export.tables(catalog).unwrap_or_default().into_iter().map(|id| (id, None, 1));
+            for (id, mode, partitions) in streams.chain(tables) {
                 for partition in 0..partitions {
                     partition_exports.push(Arc::new(PartitionExportFacts {
                         export: export.name.clone(),
-                        mode: export.mode,
-                        stream: stream.id,
-                        stream_name: stream.def.name.clone(),
-                        topic: stream.topic.clone(),
+                        mode,
+                        stream: id,
+                        stream_name: catalog.table(id).name.clone(),
+                        topic: export.topic_of(catalog.table(id)),
                         partition,
                         first: AtomicU64::new(0),
                         end: AtomicU64::new(0),
@@ -102,6 +121,7 @@ impl ExportFacts {
                             state: ExportState::Starting,
                             last_error: None,
                             is_told: false,
+                            files: export.is_lake().then(LakeFiles::default),
                         }),
                     }));
                 }
@@ -130,16 +150,17 @@ impl PartitionExportFacts {
     fn status(&self, ends: &HighWatermarks) -> PartitionExportStatus {
         let acknowledged = self.acknowledged.load(Relaxed);
         let first_offset = self.first.load(Relaxed);
-        let next_offset = self.end.load(Relaxed).max(ends.end(self.stream, self.partition)).max(acknowledged);
-        let (state, last_error) = {
+        let committed = self.mode.map_or(0, |_| ends.end(self.stream, self.partition));
+        let next_offset = self.end.load(Relaxed).max(committed).max(acknowledged);
+        let (state, last_error, lake) = {
             let health = self.health.lock();
-            (health.state, health.last_error.clone())
+            (health.state, health.last_error.clone(), health.files.clone())
         };
         // Until it is known how far it came, nothing lags.
         let lag_rows = if state == ExportState::Starting { 0 } else { next_offset - acknowledged };
         PartitionExportStatus {
             export: self.export.clone(),
-            mode: self.mode.name(),
+            mode: self.mode.map_or("pictures", ExportMode::name),
             stream: self.stream_name.clone(),
             partition: self.partition,
             topic: self.topic.clone(),
@@ -153,6 +174,7 @@ impl PartitionExportFacts {
             dead_letters: self.dead_letters.load(Relaxed),
             lost_rows: self.lost_rows.load(Relaxed),
             last_error,
+            lake,
         }
     }
 
@@ -172,6 +194,15 @@ impl PartitionExportFacts {
             let PartitionExportFacts { export, stream_name, partition, .. } = self;
             tracing::info!(export, stream = stream_name, partition, "rows leave again");
         }
+    }
+
+    /// A file with so many rows is in the lake.
+    pub(super) fn note_file(&self, path: &str, rows: u64) {
+        if let Some(lake) = &mut self.health.lock().files {
+            let (last_file, last_file_us) = (Some(path.to_string()), Some(clock::wall_us()));
+            *lake = LakeFiles { files: lake.files + 1, last_file, last_file_us };
+        }
+        self.arrived(rows);
     }
 
     /// Something went wrong; it will be tried again. Logged the first time since rows arrived.

@@ -6,6 +6,7 @@
 //! `calls` and `partition_export`, a partition's rows on their way, with `dead_letters` for those that are
 //! refused; `target` and `topics`, the other cluster; `at_least_once` and `exactly_once` (with `memory`), the
 //! two promises, and `trouble`, what ends them for a while; [`facts`], what operators see.
+//! `lake` is the other kind of export, to Parquet files.
 //!
 //! Runs on: threads of its own, beside those of librdkafka. It never knows: rows' meaning, the log.
 
@@ -14,6 +15,7 @@ mod calls;
 mod dead_letters;
 mod exactly_once;
 pub(crate) mod facts;
+mod lake;
 mod memory;
 pub(crate) mod partition_export;
 mod progress;
@@ -30,7 +32,7 @@ use crate::{
         Config,
         export::{ExportConfig, ExportMode},
     },
-    format::{Encoder, Format, Options},
+    format::{Encoder, Options},
     node::{executors::Executors, thread::join},
     os::stop::Stop,
     schema_registry::Schemas,
@@ -40,6 +42,7 @@ use at_least_once::AtLeastOnce;
 use calls::Caller;
 use exactly_once::ExactlyOnce;
 use facts::{ExportFacts, PartitionExportFacts};
+use lake::{PictureExport, StreamExport};
 use partition_export::PartitionExport;
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -54,6 +57,10 @@ use tollgate_schema::catalog::{Catalog, TableDef, TableKind};
 /// Checks the exports against the schema and the library; the error names the key.
 pub(crate) fn check(exports: &[ExportConfig], catalog: &Catalog) -> Result<()> {
     for export in exports {
+        if export.is_lake() {
+            lake::check(export, catalog)?;
+            continue;
+        }
         target::check(export)?;
         for stream in export.streams(catalog)? {
             encoder(export, stream.def)?;
@@ -63,7 +70,7 @@ pub(crate) fn check(exports: &[ExportConfig], catalog: &Catalog) -> Result<()> {
 }
 
 fn encoder(export: &ExportConfig, def: &TableDef) -> Result<Encoder> {
-    let format: Format = export.format.into();
+    let format = export.format().of_messages().context("Parquet is no format of messages")?;
     let options = Options { value_format: format, key_format: format, ..Options::default() };
     let key: &[usize] = match &def.kind {
         TableKind::Stream { key, .. } => key,
@@ -86,7 +93,7 @@ pub struct SourceNode {
     pub facts: Arc<ExportFacts>,
 }
 
-/// The streams that the configuration exports stay while the server runs.
+/// The streams and tables that the configuration exports stay while the server runs.
 pub(crate) struct ExportedStreams(pub(crate) Arc<Config>);
 
 impl SchemaUser for ExportedStreams {
@@ -109,11 +116,15 @@ impl Exports {
     pub(crate) fn start(configured: &[ExportConfig], node: &SourceNode) -> Result<Exports> {
         let mut exports = Exports { stop: Arc::default(), threads: Vec::new() };
         for export in configured {
+            if export.is_lake() {
+                exports.start_lake(export, node)?;
+                continue;
+            }
             let mut partition_exports = Vec::new();
             for facts in node.facts.of(&export.name) {
                 partition_exports.push(partition_export(node, export, facts)?);
             }
-            match export.mode {
+            match export.mode() {
                 ExportMode::AtLeastOnce => {
                     let facts = partition_exports
                         .iter()
@@ -133,6 +144,21 @@ impl Exports {
             }
         }
         Ok(exports)
+    }
+
+    /// Streams and tables have a thread each, so that no row waits for a large picture.
+    fn start_lake(&mut self, export: &ExportConfig, node: &SourceNode) -> Result<()> {
+        let (tables, streams): (Vec<_>, Vec<_>) =
+            node.facts.of(&export.name).cloned().partition(|facts| facts.mode.is_none());
+        if !streams.is_empty() {
+            let run = StreamExport::new(export.clone(), Caller::new(node.clone())?, &streams);
+            self.spawn(streams, move |stop| run.run(stop))?;
+        }
+        if !tables.is_empty() {
+            let run = PictureExport { export: export.clone(), caller: Caller::new(node.clone())?, tables };
+            self.spawn(run.tables.clone(), move |stop| run.run(stop))?;
+        }
+        Ok(())
     }
 
     /// Nothing depends on an export: one that panics is shown as stopped, and the node goes on.

@@ -89,8 +89,13 @@ const SCHEMAS: &str = "schema and packs";
 
 impl DataSettings {
     pub(crate) fn new(config: &Config, registry: &Registry) -> DataSettings {
-        let exports =
-            config.export.iter().map(|e| (&e.name, &e.streams, e.mode, e.format, &e.topic_prefix, &e.topics));
+        let exports = config
+            .export
+            .iter()
+            .map(|e| (&e.name, &e.streams, e.mode(), e.format(), &e.topic_prefix, &e.topics));
+        // It is empty without a lake, so that nodes of a version before it have the same checksum.
+        let lakes = config.export.iter().filter(|e| e.is_lake());
+        let lakes: String = lakes.map(|e| format!("{:?}", (&e.tables, e.tables_every_ms))).collect();
         let users: Vec<_> = config.users.iter().map(|user| (&user.name, &user.roles)).collect();
         let token_key = config.token_key().ok().flatten().map(|key| key.fingerprint());
         let parts = [
@@ -100,7 +105,7 @@ impl DataSettings {
             ("token_key_file", token_key.unwrap_or_default()),
             ("limits.stream_rows", config.limits.stream_rows.to_string()),
             ("[sessions]", format!("{} {}", config.sessions.keep_hours, config.sessions.rows)),
-            ("[[export]]", format!("{:?}", exports.collect::<Vec<_>>())),
+            ("[[export]]", format!("{:?}{lakes}", exports.collect::<Vec<_>>())),
             ("[[kafka.topics]]", format!("{:?}", config.kafka.topics)),
             ("[[users]]", format!("{users:?} {:?}", config.kafka.sasl)),
             ("security.groups", format!("{:?}", config.security.groups)),

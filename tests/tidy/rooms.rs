@@ -44,8 +44,8 @@ const ROOMS: [&str; 23] = [
     "security",
     "schema_registry",
     "sql",
-    "export",
     "backup",
+    "export",
     "status",
     "rules",
     "wire",
@@ -130,6 +130,8 @@ fn decides(source: &Source) -> bool {
     let directories =
         ["schema/src/", "procedures/src/", "cluster/src/replica/", "cluster/src/consensus/", "engine/src/"];
     let files = [
+        "src/export/lake/layout.rs",
+        "src/export/lake/progress.rs",
         "src/export/progress.rs",
         "src/export/verdict.rs",
         "src/security/backlog.rs",

@@ -42,6 +42,9 @@ const PYTHON_CLIENT: &str = "voltdbclient";
 /// all of AWS, where flask is enough. Few of their modules are ever loaded, so none is compiled beforehand.
 const SERVICES: [&str; 5] = ["--no-compile", "moto[s3]", "flask", "flask-cors", "opentelemetry-proto"];
 
+/// It reads the Parquet and the Arrow that `tests/lake` has written, and checks both.
+const PYARROW: [&str; 2] = ["--no-compile", "pyarrow==27.0.0"];
+
 /// VoltDB's Java client: the newest on Maven Central, and one from before its rewrite for Java 17. What else
 /// they need is in tests/java/pom.xml.
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
@@ -66,6 +69,7 @@ fn download(steps: &mut Steps<'_>) {
     steps.step("an S3 server and a collector of traces", |workspace, _| {
         install_python(&workspace.tools().join("services"), &SERVICES)
     });
+    steps.step("pyarrow", |workspace, _| install_python(&workspace.tools().join("pyarrow"), &PYARROW));
     for version in JAVA_CLIENT_VERSIONS {
         steps.step(&format!("VoltDB's Java client {version}"), |workspace, _| {
             install_java_client(workspace, version)

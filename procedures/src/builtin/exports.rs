@@ -35,13 +35,71 @@ message! {
     }
 }
 
+own_call! {
+    /// Asks for the rows of an export's next file, and answers the claim that is in force then. A claim stays
+    /// until a position behind it is kept.
+    ExportClaim("@ExportClaim") -> FileClaim {
+        export: String,
+        stream: String,
+        wanted: FileClaim,
+    }
+}
+
+message! {
+    /// The rows of one file of the lake.
+    struct FileClaim {
+        /// The export's position.
+        from: i64,
+        /// The offset behind the last row.
+        to: i64,
+        /// Of the first row. It says which folder the file is in, also when that row has been trimmed.
+        time_us: i64,
+    }
+}
+
+impl FileClaim {
+    /// Of an export that has come so far and has claimed nothing more.
+    pub fn at(position: i64) -> FileClaim {
+        FileClaim { from: position, to: position, time_us: 0 }
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.from < self.to
+    }
+
+    /// What is in force after somebody has asked for rows. They may begin behind the position: those between
+    /// were trimmed.
+    pub fn after(self, wanted: FileClaim) -> FileClaim {
+        if !self.is_open() && wanted.is_open() && wanted.from >= self.from { wanted } else { self }
+    }
+}
+
 /// The procedures that keep and list the positions of exports.
 pub(super) fn procedures() -> Vec<Procedure> {
-    vec![Procedure::own(keep), Procedure::own(list).read_only()]
+    vec![Procedure::own(keep), Procedure::own(list).read_only(), Procedure::own(claim)]
 }
 
 fn keep(tx: &mut Tx<'_>, call: ExportKeep) -> Result<(), Abort> {
     keep_position(tx, &call.export, &call.stream, call.next_offset)
+}
+
+/// A claim is a row beside the position, under a name that no export can have.
+fn claim(tx: &mut Tx<'_>, call: ExportClaim) -> Result<FileClaim, Abort> {
+    let ExportClaim { export, stream, wanted } = call;
+    let name = format!("{export}/claim");
+    let from = tx.read().tollgate_exports().get(&export, &stream).map_or(0, |row| row.next_offset());
+    let last = tx.read().tollgate_exports().get(&name, &stream).map(|row| (row.next_offset(), row.at()));
+    let before = match last {
+        Some((to, time_us)) if to > from => FileClaim { from, to, time_us },
+        _ => FileClaim::at(from),
+    };
+    let after = before.clone().after(wanted);
+    if after != before {
+        keep_position(tx, &export, &stream, after.from)?;
+        let row = TollgateExports { name: &name, stream: &stream, next_offset: after.to, at: after.time_us };
+        tx.tollgate_exports().upsert(row)?;
+    }
+    Ok(after)
 }
 
 /// The rows before that offset have arrived. A position never goes back.

@@ -1,5 +1,6 @@
 //! Backups in a bucket of S3, or of a store that speaks as it does. Four requests are all that is used: put,
 //! get, list and delete. A large file is in pieces already, each an object, so none needs a multipart upload.
+//! The lake writes its files by the same client.
 //!
 //! [`credentials`]: who asks; [`signature`]: the proof of that; [`answers`]: what the store says.
 //! It never knows: what is in an object.
@@ -13,7 +14,7 @@ use crate::{
     config::S3Config,
     format::url::escape,
     os::clock,
-    outgoing::{Client, Request, Url},
+    outgoing::{Client, Request, Response, Url},
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -38,7 +39,7 @@ const PAGES_MAX: usize = 20_000;
 const PARALLEL_REQUESTS: usize = 8;
 
 /// The objects under a prefix in a bucket.
-pub(super) struct Bucket {
+pub(crate) struct Bucket {
     /// `s3://bucket/prefix`.
     shown: String,
     /// Of the bucket itself.
@@ -51,7 +52,7 @@ pub(super) struct Bucket {
 
 impl Bucket {
     /// Asks the store nothing yet.
-    pub(super) fn new(name: &str, prefix: &str, config: &S3Config) -> Result<Bucket> {
+    pub(crate) fn new(name: &str, prefix: &str, config: &S3Config) -> Result<Bucket> {
         let environment = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let (url, region) = locate(name, config, &environment)?;
         let named = Some(config.ca.clone()).filter(|file| !file.as_os_str().is_empty());
@@ -72,14 +73,40 @@ impl Bucket {
         Request { time_max: REQUEST_MAX, ..Request::new(method, url) }
     }
 
+    fn put_request(&self, name: &str, content: Bytes) -> Request {
+        let time_max = REQUEST_MAX + Duration::from_secs(content.len() as u64 / BYTES_PER_SECOND_MIN);
+        Request { time_max, ..self.request("PUT", name).body(content) }
+    }
+
+    /// Writes an object unless there is one of that name; whether it did. A store that knows no conditions
+    /// replaces the object.
+    pub(crate) fn create(&self, name: &str, content: Bytes) -> Result<bool> {
+        const PRECONDITION_FAILED: u16 = 412;
+        const NOT_IMPLEMENTED: u16 = 501;
+        let request = self.put_request(name, content);
+        let conditional = request.clone().header("if-none-match", "*");
+        let answer = self.send_expecting(conditional, &[PRECONDITION_FAILED, NOT_IMPLEMENTED]);
+        let is_new = answer.and_then(|response| match response.status {
+            NOT_IMPLEMENTED => self.send(request).map(|_| true),
+            status => Ok(status != PRECONDITION_FAILED),
+        });
+        is_new.with_context(|| format!("{}/{name} could not be written", self.shown))
+    }
+
     /// The body of a success. Each of the four requests may be repeated without harm.
     fn send(&self, request: Request) -> Result<Bytes> {
+        self.send_expecting(request, &[]).map(|response| response.body)
+    }
+
+    /// A success, or an answer with one of these statuses.
+    fn send_expecting(&self, request: Request, statuses: &[u16]) -> Result<Response> {
         let mut pauses = PAUSES_BEFORE_RETRIES.into_iter();
         loop {
             let credentials = self.credentials.current()?;
             let signed = signature::sign(request.clone(), &credentials, &self.region, clock::wall_us());
             let (reason, may_pass) = match self.client.send_blocking(signed) {
-                Ok(response) if (200..300).contains(&response.status) => return Ok(response.body),
+                Ok(response) if (200..300).contains(&response.status) => return Ok(response),
+                Ok(response) if statuses.contains(&response.status) => return Ok(response),
                 Ok(response) => {
                     let region = response.headers.get("x-amz-bucket-region").and_then(|v| v.to_str().ok());
                     let reason = answers::refusal(response.status, region, &response.body);
@@ -139,8 +166,7 @@ fn locate(name: &str, config: &S3Config, environment: Environment<'_>) -> Result
 
 impl Target for Bucket {
     fn put(&self, name: &str, content: &[u8]) -> Result<()> {
-        let time_max = REQUEST_MAX + Duration::from_secs(content.len() as u64 / BYTES_PER_SECOND_MIN);
-        let request = Request { time_max, ..self.request("PUT", name).body(content.to_vec()) };
+        let request = self.put_request(name, Bytes::copy_from_slice(content));
         self.send(request).map(drop).with_context(|| format!("{}/{name} could not be written", self.shown))
     }
 

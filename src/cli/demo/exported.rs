@@ -2,7 +2,7 @@
 
 use crate::{
     cli::output::grouped,
-    config::export::{ExportConfig, ExportFormat, ExportMode},
+    config::export::ExportConfig,
     export::facts::{ExportState, PartitionExportStatus},
 };
 use serde_json::{Value as Json, json};
@@ -16,13 +16,8 @@ pub(super) fn config(brokers: &str) -> ExportConfig {
         name: "demo".to_string(),
         brokers: brokers.to_string(),
         streams: ["FRAUD", "TRIPS", "CARD_ALERT_EXPORT"].map(str::to_string).to_vec(),
-        mode: ExportMode::AtLeastOnce,
-        format: ExportFormat::Csv,
-        topic_prefix: String::new(),
-        topics: Default::default(),
         backlog_rows_max: BACKLOG_ROWS_MAX,
-        reset: false,
-        properties: Default::default(),
+        ..ExportConfig::default()
     }
 }
 

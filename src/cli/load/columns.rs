@@ -4,7 +4,10 @@ use super::records;
 use crate::tools::client::declared::{Declared, DeclaredTable};
 use anyhow::{Result, bail, ensure};
 use csv::StringRecord;
-use tollgate_schema::{nearest::did_you_mean, value::{Value, convert}};
+use tollgate_schema::{
+    nearest::did_you_mean,
+    value::{Value, convert},
+};
 
 /// Whether the first line names the columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

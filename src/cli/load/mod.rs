@@ -174,7 +174,9 @@ impl Load {
         table: &DeclaredTable,
         map: &mut Option<ColumnMap>,
     ) -> Result<Option<InputRow>> {
-        while let Some(record) = records.next_record().map_err(|error| self.unreadable(error, map.as_ref()))? {
+        while let Some(record) =
+            records.next_record().map_err(|error| self.unreadable(error, map.as_ref()))?
+        {
             let map = match map {
                 Some(map) => map,
                 None => {

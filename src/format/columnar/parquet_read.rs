@@ -44,9 +44,13 @@ pub struct ParquetReader {
 enum Meaning {
     Plain,
     Unsigned,
-    Decimal { scale: i32 },
+    Decimal {
+        scale: i32,
+    },
     /// So many microseconds each.
-    Time { unit_us: i64 },
+    Time {
+        unit_us: i64,
+    },
     Nanoseconds,
     Text,
     Uuid,
@@ -148,7 +152,10 @@ fn meaning(column: &ColumnDescriptor) -> Result<Meaning, ColumnarError> {
         (Some(LogicalType::Uuid), _) => Meaning::Uuid,
         (Some(LogicalType::Time(_) | LogicalType::Float16), _)
         | (_, C::TIME_MILLIS | C::TIME_MICROS | C::INTERVAL) => {
-            return Err(refusal(column.name(), "no column here has its type; write it as a number or a text"));
+            return Err(refusal(
+                column.name(),
+                "no column here has its type; write it as a number or a text",
+            ));
         }
         (_, C::TIMESTAMP_MILLIS) => Meaning::Time { unit_us: 1000 },
         (_, C::TIMESTAMP_MICROS) => Meaning::Time { unit_us: 1 },
@@ -169,7 +176,9 @@ fn column_type(physical: Physical, meaning: Meaning) -> Type {
         (Physical::BOOLEAN, _) => Type::TinyInt,
         (Physical::INT32 | Physical::INT64, _) => Type::BigInt,
         (Physical::FLOAT | Physical::DOUBLE, _) => Type::Float,
-        (Physical::BYTE_ARRAY | Physical::FIXED_LEN_BYTE_ARRAY, _) => Type::Varbinary { max: VALUE_BYTES_MAX },
+        (Physical::BYTE_ARRAY | Physical::FIXED_LEN_BYTE_ARRAY, _) => {
+            Type::Varbinary { max: VALUE_BYTES_MAX }
+        }
     }
 }
 

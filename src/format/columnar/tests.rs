@@ -58,7 +58,8 @@ fn names_are_made_distinct() {
 
 #[test]
 fn a_value_that_does_not_fit_names_its_column() {
-    let error = |row: Vec<Value>| file(&[Field::new("n", FieldType::TinyInt)], &[row]).unwrap_err().to_string();
+    let error =
+        |row: Vec<Value>| file(&[Field::new("n", FieldType::TinyInt)], &[row]).unwrap_err().to_string();
     assert_eq!(error(vec![Value::BigInt(300)]), "column n: 300 is no TinyInt");
     assert_eq!(error(vec!["x".into()]), "column n: a value is not of its type, TinyInt");
     assert_eq!(error(vec![]), "a row has 0 values for 1 columns");

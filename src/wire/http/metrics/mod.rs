@@ -199,7 +199,10 @@ fn exports(out: &mut Exposition, partition_exports: &[PartitionExportStatus]) {
     each(lag, |partition_export| partition_export.lag_rows);
     let running = out.gauge("tollgate_export_running", "1 while rows leave, or could; 0 after an error.");
     each(running, |partition_export| u64::from(partition_export.state == ExportState::Running));
-    let counters: [(&str, &str, Value); 4] = [
+    let counters: [(&str, &str, Value); 5] = [
+        ("tollgate_export_files_total", "Files that were written to the lake.", |partition_export| {
+            partition_export.lake.as_ref().map_or(0, |lake| lake.files)
+        }),
         ("tollgate_export_rows_total", "Rows that arrived at the target.", |partition_export| {
             partition_export.rows
         }),

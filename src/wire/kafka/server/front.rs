@@ -59,7 +59,8 @@ impl KafkaFront {
         let topics = Topics::new(shared.high_watermarks.clone());
         topics.declare(&registry, &config.kafka.topics, config.partitions)?;
         let catalog = registry.catalog();
-        let exported = shared.config.export.iter().flat_map(|export| &export.streams);
+        let exported =
+            config.export.iter().filter(|export| !export.is_lake()).flat_map(|export| &export.streams);
         let exported =
             exported.filter_map(|name| catalog.find(name)).map(|id| catalog.table(id).name.as_str());
         topics.add_export_errors(exported, shared.config.partitions);

@@ -1,0 +1,33 @@
+//! `tollgate load` reads Parquet as other programs write it.
+
+use super::*;
+use crate::support::Server;
+use tollgate_schema::value::{Decimal, timestamp::parse_timestamp};
+
+#[test]
+fn other_programs_parquet_is_loaded() {
+    let Some(mut pyarrow) = pyarrow() else { return };
+    let (server, folder) = (Server::with(&settings(String::new())), tempfile::tempdir().unwrap());
+    programs::run(pyarrow.arg("write").arg(folder.path()));
+    let load = |name: &str| {
+        let mut command = server.command(&["load", "things", "--server", &server.volt.to_string()]);
+        let output = command.arg(folder.path().join(name)).output().unwrap();
+        assert_eq!(output.status.code(), Some(1));
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let moment = Value::Timestamp(parse_timestamp("2026-03-01 12:00:00.000005").unwrap());
+    let first = vec![Value::Integer(1), "".into(), Value::TinyInt(1), Decimal::new(-125, 2).into(), moment];
+    let second = [vec![Value::Integer(2)], vec![Value::Null; 4]].concat();
+    let mut connection = server.connect();
+    for name in ["snappy.parquet", "zstd.parquet", "gzip.parquet"] {
+        let printed = load(name);
+        assert!(
+            printed.contains("2 rows loaded") && printed.contains("ID: 4294967295 is out of"),
+            "{printed}"
+        );
+        let rows = sql(&mut connection, "SELECT id, words, tiny, exact, moment FROM things ORDER BY id");
+        assert_eq!(rows, [first.clone(), second.clone()], "{name}");
+        sql(&mut connection, "DELETE FROM things");
+    }
+    assert!(load("nested.parquet").contains("column id: it is nested"));
+}

@@ -1,0 +1,54 @@
+"""Reads and writes files with pyarrow, for tests/lake.
+
+read PLACE...   prints, for each Parquet file, folder or s3:// URL, a line of JSON with its types and rows;
+                a file that ends in .arrow is Arrow's stream
+write FOLDER    writes the same rows in the ways of several programs
+"""
+
+import datetime
+import decimal
+import json
+import sys
+
+import pyarrow
+import pyarrow.dataset
+import pyarrow.ipc
+import pyarrow.parquet
+
+
+def read(place):
+    if place.endswith(".arrow"):
+        table = pyarrow.ipc.open_stream(place).read_all()
+    else:
+        table = pyarrow.dataset.dataset(place, partitioning="hive").to_table()
+    table.validate(full=True)
+    types = {field.name: str(field.type) for field in table.schema}
+    # Python's own times would need the machine's time zones.
+    plain = [(name, pyarrow.int64() if "timestamp" in types[name] else table[name].type) for name in types]
+    rows = table.cast(pyarrow.schema(plain)).to_pylist()
+    text = lambda value: value.hex() if isinstance(value, bytes) else str(value)
+    print(json.dumps({"types": types, "rows": rows}, default=text))
+
+
+def write(folder):
+    at = datetime.datetime(2026, 3, 1, 12, 0, 0, 5)
+    columns = {
+        "Words": pyarrow.array(["", None, "x"]),
+        "id": pyarrow.array([1, 2, 2**32 - 1], pyarrow.uint32()),
+        "tiny": pyarrow.array([True, None, False]),
+        "exact": pyarrow.array([decimal.Decimal("-1.25"), None, None], pyarrow.decimal128(9, 2)),
+        "moment": pyarrow.array([at, None, None], pyarrow.timestamp("ns")),
+    }
+    ways = {
+        "snappy": {},
+        "zstd": {"store_decimal_as_integer": True, "data_page_version": "2.0"},
+        "gzip": {"use_deprecated_int96_timestamps": True, "row_group_size": 1},
+    }
+    for codec, options in ways.items():
+        path = f"{folder}/{codec}.parquet"
+        pyarrow.parquet.write_table(pyarrow.table(columns), path, compression=codec, **options)
+    pyarrow.parquet.write_table(pyarrow.table({"id": [[1]]}), f"{folder}/nested.parquet")
+
+
+for argument in sys.argv[2:]:
+    {"read": read, "write": write}[sys.argv[1]](argument)
