@@ -16,7 +16,13 @@ use crate::{
     transaction::RULES_MAX,
 };
 use rustc_hash::FxHashMap;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, ProcedureDecl, TableId},
     ddl::{self, DdlError},
@@ -65,7 +71,12 @@ pub struct Registered {
     /// The policy that its code asks.
     pub asked: Option<Arc<Policy>>,
     origin: Origin,
+    /// Never 0, and no other entry of any registry has it, so what is known of it holds for its catalogue,
+    /// too.
+    pub(crate) serial: u64,
 }
+
+static NEXT_SERIAL: AtomicU64 = AtomicU64::new(1);
 
 /// Where a procedure comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -268,7 +279,8 @@ impl Registry {
         let reads_tables = reads_tables.collect();
         let asked = self.asked.get(&procedure.name).cloned();
         let tables = tables.into();
-        self.procedures.push(Registered { id, procedure, tables, reads_tables, asked, origin });
+        let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
+        self.procedures.push(Registered { id, procedure, tables, reads_tables, asked, origin, serial });
     }
 
     /// How many schemas there are, the server's own among them.

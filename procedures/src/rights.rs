@@ -3,7 +3,11 @@
 
 use crate::registry::Registered;
 use serde::{Deserialize, Serialize};
-use std::{fmt, str::FromStr};
+use std::{
+    fmt,
+    str::FromStr,
+    sync::atomic::{AtomicU64, Ordering},
+};
 use tollgate_schema::catalog::{Catalog, TableId, TableKind, TopicSource};
 
 /// A kind of things to do. The first six have VoltDB's names; docs/SECURITY.md says what each allows.
@@ -128,13 +132,16 @@ impl From<Grant> for String {
 }
 
 /// All that some roles may do together; by default, nothing.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub struct Rights {
     permissions: u16,
     roles: Vec<String>,
     procedures: Vec<String>,
     readable: Vec<String>,
     writable: Vec<String>,
+    /// The serials of procedures that were found allowed, each at a place that its id chooses. Names are
+    /// compared only at a procedure's first call, however many grants there are.
+    allowed: [AtomicU64; 32],
 }
 
 #[inline]
@@ -170,8 +177,22 @@ impl Rights {
         self.permissions & 1 << permission as u16 != 0
     }
 
+    /// `catalog`: that of the procedure's registry.
     #[inline]
     pub fn may_call(&self, catalog: &Catalog, procedure: &Registered) -> bool {
+        let place = &self.allowed[usize::from(procedure.id) % self.allowed.len()];
+        if place.load(Ordering::Relaxed) == procedure.serial {
+            return true;
+        }
+        let is_granted = self.is_granted(catalog, procedure);
+        if is_granted {
+            place.store(procedure.serial, Ordering::Relaxed);
+        }
+        is_granted
+    }
+
+    #[cold]
+    fn is_granted(&self, catalog: &Catalog, procedure: &Registered) -> bool {
         let name = &procedure.procedure.name;
         self.has(procedure.permission())
             || is_among(&self.procedures, name)
@@ -229,5 +250,29 @@ impl Rights {
     #[inline]
     fn is_allowed(&self, roles: &[String]) -> bool {
         roles.iter().any(|role| is_among(&self.roles, role))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transit;
+    use std::sync::Arc;
+
+    #[test]
+    fn what_was_allowed_allows_no_other_procedure_and_ends_with_its_allow() {
+        let first = transit::registry();
+        let mut catalog = (**first.catalog()).clone();
+        let declared = catalog.procedures.iter_mut().find(|declared| declared.name == "ProcessExit");
+        declared.unwrap().allow = vec!["gates".to_string()];
+        let with_allow = first.over(Arc::new(catalog));
+        let without = with_allow.over(first.catalog().clone());
+        let rights = Rights::new(vec!["gates".to_string()], [Grant::Call("validateentry".to_string())]);
+        let both = ["ValidateEntry", "ProcessExit"];
+        for (registry, expected) in [(&with_allow, &both[..]), (&with_allow, &both), (&without, &both[..1])] {
+            assert!(registry.procedures().len() > rights.allowed.len(), "some share a place");
+            let allowed = registry.named().filter(|known| rights.may_call(registry.catalog(), known));
+            assert_eq!(Vec::from_iter(allowed.map(|known| known.procedure.name.as_str())), expected);
+        }
     }
 }
