@@ -54,6 +54,14 @@ pub(crate) enum Command {
     Kafka(KafkaArgs),
     /// Three nodes beside one: what they cost, and what clients see when one fails
     Cluster(ClusterArgs),
+    /// Slowest replies while three nodes are replaced, one after the other, by the steps of the Helm chart
+    Upgrade {
+        /// Taps a second
+        #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..))]
+        rate: u32,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
     /// Payments judged by the systems that Tollgate's rules replace: a service over HTTP, engines in process
     Risk(RiskArgs),
     /// Whole decisions in process on one core, with all that they store, log and answer

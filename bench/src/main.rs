@@ -83,15 +83,10 @@ fn main() -> anyhow::Result<()> {
             let lines: Vec<&kafka::Figure> = figures.iter().collect();
             publish(&output, "kafka", &lines, &report::kafka(&figures))
         }
-        Command::Cluster(ClusterArgs { kills, stall_seconds, phases }) => {
-            let plan = cluster::Plan {
-                history: phases.node.history(),
-                seconds: phases.seconds,
-                kills,
-                stall_seconds,
-            };
-            let figures = cluster::run(&plan, &phases.node.tollgate.options())?;
-            publish(&output, "cluster", &figures.iter().collect::<Vec<_>>(), &cluster::text(&figures))
+        Command::Cluster(args) => run_cluster(args, &output),
+        Command::Upgrade { rate, node } => {
+            let figures = cluster::upgrade::run(node.history(), rate.into(), &node.tollgate.options())?;
+            publish(&output, "upgrade", &Vec::from_iter(&figures), &cluster::upgrade::text(&figures))
         }
         Command::Risk(args) => run_risk(&args.plan(), &output),
         Command::Decisions { calls } => {
@@ -122,6 +117,14 @@ fn main() -> anyhow::Result<()> {
             publish(&output, "limits", &[&limits], &report::limits(&limits))
         }
     }
+}
+
+fn run_cluster(args: ClusterArgs, output: &Output) -> anyhow::Result<()> {
+    let ClusterArgs { kills, stall_seconds, phases } = args;
+    let plan =
+        cluster::Plan { history: phases.node.history(), seconds: phases.seconds, kills, stall_seconds };
+    let figures = cluster::run(&plan, &phases.node.tollgate.options())?;
+    publish(output, "cluster", &figures.iter().collect::<Vec<_>>(), &cluster::text(&figures))
 }
 
 /// A contender that cannot be measured does not cost the others their figures, but bench then ends with an

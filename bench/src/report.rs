@@ -21,9 +21,10 @@ use crate::taps::Figures;
 use crate::windows;
 
 /// Sections of the results file, in its order.
-const SECTIONS: [(&str, &str); 15] = [
+const SECTIONS: [(&str, &str); 16] = [
     ("taps", "ValidateEntry beside its peers"),
     ("cluster", "Three nodes beside one"),
+    ("upgrade", "A rolling upgrade under load"),
     ("limits", "What the machine allows"),
     ("memory", "Memory"),
     ("recovery", "Recovery"),

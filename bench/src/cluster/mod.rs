@@ -2,6 +2,7 @@
 //! All nodes and the generator share this machine and its disk.
 
 mod trio;
+pub(crate) mod upgrade;
 
 use std::time::Duration;
 
@@ -63,13 +64,17 @@ pub(crate) fn run(plan: &Plan, options: &Options) -> anyhow::Result<Vec<Figure>>
     Ok(run.figures)
 }
 
-pub(crate) fn text(figures: &[Figure]) -> String {
+fn table(figures: &[Figure]) -> String {
     let lines = figures.iter().map(|figure| format!("| {} | {} |\n", figure.measure, figure.value));
+    format!("| measure | value |\n|---|---|\n{}", lines.collect::<String>())
+}
+
+pub(crate) fn text(figures: &[Figure]) -> String {
     format!(
-        "| measure | value |\n|---|---|\n{}\nAll nodes and the generator share the machine and its disk. Latencies are p50 / p99 / \
+        "{}\nAll nodes and the generator share the machine and its disk. Latencies are p50 / p99 / \
          p99.9, open loop. A silence is the longest time without a decision, for a client that taps {PROBE_RATE} times a \
          second through a node that survives.\n",
-        lines.collect::<String>()
+        table(figures)
     )
 }
 

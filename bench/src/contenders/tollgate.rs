@@ -134,6 +134,13 @@ impl Tollgate {
         super::process::run(command.args(["restore", place, "--data-dir"]).arg(self.data_dir())).map(drop)
     }
 
+    /// The chart's `preStop`: ends `wait` after the node has handed over.
+    pub(crate) fn drain(&self, wait: &str) -> anyhow::Result<()> {
+        let mut command = Command::new(&self.binary);
+        command.args(["cluster", "drain", "--wait", wait, "--http"]).arg(self.http.to_string());
+        super::process::run(&mut command).map(drop)
+    }
+
     pub(crate) fn signal(&mut self, signal: i32) {
         self.server.signal(signal);
     }
