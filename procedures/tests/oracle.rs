@@ -363,7 +363,9 @@ fn compare_rows(oracle: &Oracle, real: &Real) {
 
 #[test]
 fn a_million_random_calls_are_answered_as_the_oracle_answers() {
-    for seed in 0..10 {
-        run(100_000, seed);
-    }
+    std::thread::scope(|scope| {
+        for seed in 0..10 {
+            scope.spawn(move || run(100_000, seed));
+        }
+    });
 }

@@ -62,7 +62,8 @@ impl KafkaBroker {
     fn java(&self) -> Command {
         let mut command = Command::new("java");
         command
-            .args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-cp"])
+            .args(programs::SHORT_LIVED_JVM)
+            .args(["-Xmx512m", "-cp"])
             .arg(format!("{}/*", self.jars.display()));
         command.current_dir(self.directory.path()).stdin(Stdio::null());
         command

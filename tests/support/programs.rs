@@ -10,6 +10,9 @@ use std::{
 
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
 
+/// A JVM that lives for seconds gains nothing by its second compiler or by a concurrent collector.
+pub(crate) const SHORT_LIVED_JVM: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
+
 /// Where `cargo xtask tools` puts what isn't a Debian package.
 pub(crate) fn tools() -> PathBuf {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it is in the target directory");
@@ -70,6 +73,7 @@ impl Java {
         let classes = tempfile::tempdir().expect("a directory for classes");
         let class_path = format!("{}:{}/*", classes.path().display(), jars.display());
         let mut javac = Command::new("javac");
+        javac.args(SHORT_LIVED_JVM.map(|option| format!("-J{option}")));
         javac.args(["-Xlint:all,-processing,-classfile,-path", "-Werror", "-cp", &class_path, "-d"]);
         run(javac.arg(classes.path()).args(sources));
         Java { class_path, _classes: classes }
@@ -79,7 +83,7 @@ impl Java {
     pub(crate) fn start(&self, class: &str) -> Command {
         let mut command = Command::new("java");
         command.args(["-Xmx256m", "-ea", "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED"]);
-        command.args(["-cp", &self.class_path, class]);
+        command.args(SHORT_LIVED_JVM).args(["-cp", &self.class_path, class]);
         command
     }
 }

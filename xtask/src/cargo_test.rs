@@ -11,11 +11,18 @@ use std::{
 /// Tells the tests that a missing tool is a failure, since this command was to install it.
 const TOOLS_REQUIRED: (&str, &str) = ("TOLLGATE_TEST_TOOLS", "required");
 
+/// Many tests wait, for a timeout or for another program. With one for each processor, these are often idle.
+const TESTS_A_PROCESSOR: usize = 2;
+
 pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
     steps.step("tests", |workspace, failures| {
         let mut command = cargo(workspace);
         command.args(["test", "--workspace", "--no-fail-fast"]).args(arguments);
         command.env(TOOLS_REQUIRED.0, TOOLS_REQUIRED.1).stdout(Stdio::piped());
+        if std::env::var_os("RUST_TEST_THREADS").is_none() {
+            let processors = std::thread::available_parallelism().map_or(1, usize::from);
+            command.env("RUST_TEST_THREADS", (TESTS_A_PROCESSOR * processors).to_string());
+        }
         let mut child = command.spawn().context("cannot start cargo")?;
         let output = child.stdout.take().expect("its output is piped");
         for line in BufReader::new(output).split(b'\n') {

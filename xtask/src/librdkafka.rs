@@ -194,7 +194,11 @@ fn build(workspace: &Workspace) -> Result<()> {
         let modules = "chmod +x configure lds-gen.py mklove/modules/*";
         succeed(Command::new("sh").args(["-c", modules]).current_dir(&directory))?;
         let processors = std::thread::available_parallelism().map_or(1, usize::from).to_string();
-        quietly(&directory, &["./configure", "--disable-curl"])?;
+        // To optimise them takes far longer than it saves, for they mostly wait.
+        quietly(
+            &directory,
+            &["./configure", "--disable-curl", "--disable-optimization", "--disable-debug-symbols"],
+        )?;
         quietly(&directory, &["make", "-j", &processors, "libs"])?;
         quietly(&directory, &["make", "-j", &processors, "-C", "tests", "build"])
     })

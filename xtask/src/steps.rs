@@ -90,6 +90,16 @@ impl<'a> Steps<'a> {
 pub(crate) fn cargo(workspace: &Workspace) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(&workspace.root).env("CARGO_TARGET_DIR", &workspace.target);
+    // `cargo run` has set these for this program. ring's build script watches them, so ring and all that uses
+    // it would be built again whenever cargo is started by hand in between.
+    for (name, _) in std::env::vars_os() {
+        if name
+            .to_str()
+            .is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
+        {
+            command.env_remove(name);
+        }
+    }
     command
 }
 
