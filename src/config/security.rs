@@ -75,6 +75,10 @@ pub struct SecurityConfig {
     pub groups: BTreeMap<String, Vec<String>>,
     pub proxy: ProxyConfig,
     pub oidc: OidcConfig,
+    /// Clients in the server's own process need no login: the simulators of a demo, which go on when somebody
+    /// sets the first password. No file can say so.
+    #[serde(skip)]
+    pub admits_simulators: bool,
 }
 
 /// `[security.proxy]`: proxies before the HTTP port whose word is taken.
@@ -123,6 +127,7 @@ impl Default for SecurityConfig {
             groups: BTreeMap::new(),
             proxy: ProxyConfig::default(),
             oidc: OidcConfig::default(),
+            admits_simulators: false,
         }
     }
 }

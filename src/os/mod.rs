@@ -8,6 +8,7 @@ pub(crate) mod child;
 pub mod clock;
 pub(crate) mod memory;
 pub(crate) mod open_files;
+pub(crate) mod own_socket;
 pub(crate) mod process;
 pub(crate) mod stop;
 pub(crate) mod threads;

@@ -17,6 +17,9 @@ use tokio_rustls::TlsAcceptor;
 /// The first byte of every handshake of TLS.
 pub(super) const HANDSHAKE: u8 = 0x16;
 
+/// Stands in a voucher for a demo's clients in the server's own process. No user can have this name.
+pub(crate) const SIMULATORS: &str = "(simulators)";
+
 pub(crate) struct Client {
     pub(crate) stream: Stream,
     pub(crate) place: Place,

@@ -11,9 +11,9 @@ use super::{
     places::{Conduct, Given, Places, Rules},
 };
 use crate::{
-    config::Limits,
+    config::Config,
     limits,
-    os::{clock, open_files},
+    os::{clock, open_files, own_socket},
     tls::Stream,
 };
 use bytes::Bytes;
@@ -53,9 +53,9 @@ pub(crate) struct Farewells {
 }
 
 impl Ports {
-    pub(crate) fn new(config: &Limits, tls: Option<Arc<ServerTls>>, witness: &Witness) -> Ports {
-        let places = config.connections.min(open_files::connections_max());
-        let per_address = match config.connections_per_address {
+    pub(crate) fn new(config: &Config, tls: Option<Arc<ServerTls>>, witness: &Witness) -> Ports {
+        let places = config.limits.connections.min(open_files::connections_max());
+        let per_address = match config.limits.connections_per_address {
             0 => places.div_ceil(2),
             most => most,
         };
@@ -67,7 +67,10 @@ impl Ports {
             silence_us: limits::CALLER_SILENCE_MS * 1000,
         };
         let of_http = Rules { looks_at_requests: true, silence_us: limits::HTTP_SILENCE_MS * 1000, ..rules };
-        let port = |protocol, rules| Arc::new(Port::new(protocol, rules, tls.clone(), witness.clone()));
+        let port = |protocol, rules| {
+            let port = Port::new(protocol, rules, tls.clone(), witness.clone());
+            Arc::new(Port { admits_simulators: config.security.admits_simulators, ..port })
+        };
         Ports { volt: port("volt", rules), http: port("http", of_http), kafka: port("kafka", rules), tls }
     }
 }
@@ -82,6 +85,7 @@ pub struct Port {
     trouble: Notice,
     tls: Option<Arc<ServerTls>>,
     witness: Witness,
+    admits_simulators: bool,
     /// Takes the connections that other nodes pass on, once the port is served.
     relayed: OnceLock<mpsc::Sender<(Stream, Voucher)>>,
 }
@@ -135,6 +139,7 @@ impl Port {
             trouble: Notice::default(),
             tls,
             witness,
+            admits_simulators: false,
             relayed: OnceLock::new(),
         }
     }
@@ -187,8 +192,10 @@ impl Port {
             let (port, conduct) = (self.clone(), place.conduct.clone());
             let (serve, no_tls) = (serve.clone(), farewells.no_tls.clone());
             self.spawn(peer, &conduct, async move {
+                let is_simulator = port.admits_simulators && own_socket::connects(peer, socket.local_addr()?);
                 let stream = port.shake_hands(socket, peer, no_tls).await?;
-                let voucher = Voucher { address: peer, user: stream.peer_name().map(str::to_string) };
+                let user = if is_simulator { Some(client::SIMULATORS) } else { stream.peer_name() };
+                let voucher = Voucher { address: peer, user: user.map(str::to_string) };
                 serve(Client { stream, place, voucher, is_relayed: false }).await
             });
         }
@@ -400,7 +407,7 @@ mod tests {
 
     #[tokio::test]
     async fn whoever_is_turned_away_is_told_so() {
-        let ports = Ports::new(&Limits::default(), None, &(Arc::new(|_, _, _: &str| ()) as Witness));
+        let ports = Ports::new(&Config::default(), None, &(Arc::new(|_, _, _: &str| ()) as Witness));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         // As clients do, it speaks first.

@@ -20,7 +20,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
-    mask::Mask,
+    mask::{self, Mask},
 };
 
 /// Why somebody may not do something, and what he would need.
@@ -187,9 +187,9 @@ impl Caller {
         self.deny(format_args!("read {name:.80}"), need)
     }
 
-    /// An answer about decisions as he may see it. `source`: what the audit trail calls it if he sees
-    /// personal values.
-    pub(crate) fn view_of(&self, registry: &Registry, answer: Json, source: impl Display) -> Json {
+    /// An answer about decisions as he may see it. If he sees personal values, the audit trail calls it
+    /// `source`, followed by its key or id as the masked answer has that: auditors may see no personal value.
+    pub(crate) fn view_of(&self, registry: &Registry, answer: Json, source: &str) -> Json {
         if self.security.is_open() {
             return answer;
         }
@@ -197,7 +197,10 @@ impl Caller {
         if !masking::mask(registry, &mut masked) || !self.rights.has(Permission::Personal) {
             return masked;
         }
-        self.note_personal_read(source);
+        match masked["key"].as_str().or(masked["id"].as_str()) {
+            Some(name) => self.note_personal_read(format_args!("{source} {}", mask::unless_card(name))),
+            None => self.note_personal_read(source),
+        }
         answer
     }
 

@@ -9,7 +9,11 @@ use super::{
     random_text,
     verifier::{Hash, PasswordHash, ScramKeys, Verifier},
 };
-use crate::{limits, os::clock};
+use crate::{
+    limits,
+    os::clock,
+    ports::client::{SIMULATORS, Voucher},
+};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -146,6 +150,16 @@ impl Security {
             method.to_string(),
         );
         caller
+    }
+
+    /// A demo's simulator, if the voucher is of one. It has a name from its start, so that its connection
+    /// outlasts the first password.
+    pub(crate) fn simulator(self: &Arc<Self>, voucher: &Voucher, origin: Origin) -> Option<Caller> {
+        if !self.config.security.admits_simulators || voucher.user.as_deref() != Some(SIMULATORS) {
+            return None;
+        }
+        let roles = ["application", "analyst"].map(str::to_string).to_vec();
+        self.caller(Identity { name: SIMULATORS.to_string(), group_roles: Some(roles) }, origin)
     }
 
     /// The user whom a verified certificate names, or whom another node of the cluster has let in.

@@ -103,7 +103,7 @@ impl Shared {
             recorder.refuse("", Origin::new(protocol, peer.ip()), &format!("TLS: {reason}"));
         });
         Ok(Shared {
-            ports: Ports::new(&config.limits, ServerTls::new(&config.tls)?, &witness),
+            ports: Ports::new(&config, ServerTls::new(&config.tls)?, &witness),
             security,
             tracer: Tracer::start(&config)?.map(Arc::new),
             config,

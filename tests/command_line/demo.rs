@@ -1,13 +1,14 @@
 //! The demo as a process: it counts, stops when asked, and goes on from its directory.
 
 use super::{command, run};
-use crate::support::{KafkaBroker, wait};
+use crate::support::{KafkaBroker, server::free_address, wait};
 use rdkafka::consumer::Consumer as _;
 use std::{
     io::{BufRead as _, BufReader, Read as _},
     path::Path,
     process::{Command, Stdio},
 };
+use tollgate::tools::client::{Credentials, http::request};
 
 const ARGUMENTS: [&str; 9] =
     ["demo", "--volt-port", "0", "--http-port", "0", "--kafka-port", "0", "--cards", "300"];
@@ -39,6 +40,40 @@ fn two_runs_on_one_directory() {
         assert!(line["recovered_blocks"].as_u64() >= Some(blocks_min), "{line}");
     }
     assert!(directory.path().join("tollgate-demo").is_dir());
+}
+
+#[test]
+fn the_first_password_shuts_everybody_out_but_the_simulators() {
+    for (kind, failures) in [("demo --cards 300 --rate 500", "errors"), ("demo payments --rate 50", "failed")]
+    {
+        let (directory, http) = (tempfile::tempdir().unwrap(), free_address());
+        let line = format!("{kind} --volt-port 0 --kafka-port 0 --http-port {} --json", http.port());
+        let arguments: Vec<&str> = line.split(' ').collect();
+        let mut demo = command(directory.path(), &arguments);
+        let mut demo = demo.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(demo.stderr.take().unwrap()).lines().map(Result::unwrap);
+        let mut runs_on = || lines.any(|line| line.contains(" p99 "));
+        let had_begun = runs_on();
+        let status = |method, path, body: &str| {
+            let answer = request(&http.into(), &Credentials::default(), method, path, body.as_bytes());
+            answer.map_or(0, |answer| answer.status)
+        };
+        let ann = r#"{"password": "twelve letters or more", "roles": ["admin"]}"#;
+        let statuses = [status("POST", "/api/v1/users/ann", ann), status("GET", "/api/v1/status", "")];
+        let went_on = runs_on() && runs_on();
+        Command::new("kill").arg(demo.id().to_string()).status().unwrap();
+        let rest: Vec<String> = lines.collect();
+        let ended = demo.wait_with_output().unwrap();
+        assert!(had_begun && went_on && ended.status.success(), "{kind}: {rest:?}");
+        assert_eq!(statuses, [200, 401], "{kind}");
+        let summary: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
+        assert_eq!(summary[failures], 0, "{summary}");
+        assert_eq!(summary["fraud_read"], summary["fraud"], "{summary}");
+        assert_eq!(summary["kafka_decisions"], summary["kafka_sent"], "{summary}");
+
+        let again = run(directory.path(), &[&arguments[..], &["--seconds", "1"]].concat());
+        assert_eq!((again.code, &again.json()[failures]), (0, &0.into()), "{again:?}");
+    }
 }
 
 /// A cluster that answers gets every row of both runs, in topics that the export makes.

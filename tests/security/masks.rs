@@ -1,6 +1,7 @@
 //! Personal columns are masked in SQL, in streams and in what the console shows.
 
 use super::*;
+use crate::support::line;
 
 const SCHEMA: &str = "
     CREATE TABLE orders (customer BIGINT NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(20) NOT NULL,
@@ -118,10 +119,46 @@ fn personal_columns_are_masked_wherever_they_are_read() {
         ["clerk", "officer"].map(|name| server.request(&user(name), "GET", links, "").unwrap().status),
         [403, 200]
     );
-    for source in ["volt 127.0.0.1|ORDERS", "kafka 127.0.0.1|LETTERS", "http 127.0.0.1|the history of 7"] {
+    ask_with_a_key_in_the_path(&server);
+    for source in ["volt 127.0.0.1|ORDERS", "kafka 127.0.0.1|LETTERS"] {
         assert_recorded(&server, &format!("personal_read|officer|{source}"));
+    }
+    for key in ["7", "****"] {
+        assert_recorded(&server, &format!("personal_read|officer|http 127.0.0.1|the history of {key}"));
     }
     assert!(
         !trail(&server).iter().any(|line| line.starts_with("personal_read|clerk") || line.contains(EMAIL))
     );
+}
+
+/// Refusals and changes are recorded with their paths.
+fn ask_with_a_key_in_the_path(server: &Server) {
+    add_user(server, "watcher", &["monitor"]);
+    for (name, method, path, kind) in [
+        ("watcher", "GET", "decisions/about/KEY", "refusal"),
+        ("watcher", "GET", "decisions/KEY", "refusal"),
+        ("officer", "POST", "packs/shop/ledgers/points/KEY/appeal", "change"),
+    ] {
+        let with = |key| format!("/api/v1/{}", path.replace("KEY", key));
+        server.request(&user(name), method, &with(EMAIL), "{}").unwrap();
+        let failed = if kind == "change" { "failed: " } else { "" };
+        assert_recorded(server, &format!("{kind}|{name}|http 127.0.0.1|{failed}{method} {}", with("****")));
+    }
+}
+
+/// The ids of a compiled procedure's decisions are made of a key.
+#[test]
+fn a_personal_key_is_in_no_id_of_a_decision() {
+    let server = Server::with(&secured());
+    line::load(&server);
+    line::new_card(&mut server.connect(), 987_654, 1000);
+    run_sql(&server, "ALTER TABLE card_events ALTER COLUMN card_id SET PERSONAL");
+    let tap = json!({ "parameters": [987_654, 1_700_000_000_000_i64, 4, 1, 0] });
+    administer(&server, "POST", "/api/v1/procedures/ValidateEntry", &tap);
+    add_user_with(&server, "clerk", &["DECISIONS"]);
+    let path = "/api/v1/decisions/ValidateEntry:987654:1700000000000000:0";
+    assert!(administer(&server, "GET", path, &json!({}))["id"].to_string().contains("987654"));
+    let seen = server.request(&user("clerk"), "GET", path, "").unwrap().body;
+    assert!(seen.contains(r#""id":"****""#), "{seen}");
+    assert_recorded(&server, "personal_read|admin|http 127.0.0.1|decision ****");
 }

@@ -19,6 +19,8 @@ struct PersonalNames {
     /// Entities whose keys are.
     entities: Vec<String>,
     has_personal_id: bool,
+    /// The ids of a compiled procedure's decisions are made of the key of its first entity.
+    has_personal_decision_id: bool,
     has_personal_money: bool,
     /// A reason shows such a value.
     has_personal_reason: bool,
@@ -55,6 +57,8 @@ impl PersonalNames {
         PersonalNames {
             entities: entities.map(|entity| entity.name.clone()).collect(),
             has_personal_id: policy.event.id.is_some_and(is_personal),
+            has_personal_decision_id: policy.is_asked
+                && policy.entities.first().is_some_and(|entity| is_personal(entity.value)),
             has_personal_money: policy.event.money.is_some_and(is_personal),
             has_personal_reason,
             ..personal
@@ -102,6 +106,12 @@ pub fn has_personal_keys(policy: &Policy, catalog: &Catalog) -> bool {
     !PersonalNames::of(policy, catalog).entities.is_empty()
 }
 
+/// Whether somebody may name a personal value when he asks for an entity or a decision.
+pub fn has_personal_keys_or_ids(registry: &Registry) -> bool {
+    let mut all = registry.policies().iter().map(|policy| PersonalNames::of(policy, registry.catalog()));
+    all.any(|personal| personal.has_personal_id || !personal.entities.is_empty())
+}
+
 /// Puts stars in place of all that is personal in an answer. Returns whether there was anything.
 pub fn mask(registry: &Registry, answer: &mut Json) -> bool {
     let mut walk = Walk { registry, has_masked: false };
@@ -125,9 +135,18 @@ impl Walk<'_> {
                 members
                     .iter_mut()
                     .for_each(|(name, member)| self.member(name, member, own.as_ref().unwrap_or(personal)));
+                let histories = members.get("histories").and_then(Json::as_array);
+                if histories.is_some_and(|all| all.iter().any(|history| self.has_personal_key(history))) {
+                    members.get_mut("key").into_iter().for_each(|key| self.hide(key));
+                }
             }
             _ => {}
         }
+    }
+
+    fn has_personal_key(&self, history: &Json) -> bool {
+        let personal = history.as_object().and_then(|members| self.names_of(members));
+        personal.is_some_and(|personal| personal.entities.iter().any(|entity| history["kind"] == **entity))
     }
 
     /// Of the policy that an object names. Of one that is gone, nothing says what it has read.
@@ -162,6 +181,7 @@ impl Walk<'_> {
                 pairs.iter_mut().filter(is_personal).for_each(|pair| self.hide(&mut pair[1]));
             }
             ("event", id) if personal.has_personal_id => self.hide(id),
+            ("id", id) if personal.has_personal_decision_id => self.hide(id),
             ("money", amount) if personal.has_personal_money => self.hide(amount),
             ("reasons" | "reason" | "customer" | "sentence", text) if personal.has_personal_reason => {
                 self.hide(text)

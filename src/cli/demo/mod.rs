@@ -143,6 +143,7 @@ impl Demo {
     fn config(&self, listen: Listen) -> Config {
         let mut config =
             Config { data_dir: self.data_dir.clone(), create_data_dir: true, listen, ..Config::default() };
+        config.security.admits_simulators = true;
         config.export.extend(self.kafka.as_deref().map(exported::config));
         config
     }

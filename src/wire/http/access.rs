@@ -15,8 +15,9 @@ use crate::{
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use std::sync::Arc;
-use tollgate_procedures::rights::Permission;
+use std::{fmt, sync::Arc};
+use tollgate_procedures::{rights::Permission, rules::masking};
+use tollgate_schema::mask;
 
 pub(super) const SESSION_COOKIE: &str = "tollgate_session";
 
@@ -82,6 +83,33 @@ pub(super) fn need(method: &Method, path: &str) -> Need {
     }
 }
 
+/// A request as the audit trail names it. Auditors may see no personal value, and nothing says whose key a
+/// refused request has, so every key is masked where some are personal.
+pub(super) struct Action<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) method: &'a Method,
+    pub(super) path: &'a str,
+}
+
+impl fmt::Display for Action<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let parts: Vec<&str> = self.path.split('/').take(10).collect();
+        let key_at = match parts[..] {
+            ["", "api", "v1", "decisions", "summary"] => None,
+            ["", "api", "v1", "decisions", "about", _, ..] => Some(5),
+            ["", "api", "v1", "decisions", _, ..] => Some(4),
+            ["", "api", "v1", "packs", _, "ledgers", _, _, ..] => Some(7),
+            _ => None,
+        };
+        let key_at = key_at.filter(|_| masking::has_personal_keys_or_ids(&self.shared.router.registry()));
+        let shown = |(at, part): (usize, &&str)| match key_at == Some(at) {
+            true => mask::text(part),
+            false => mask::unless_card(part),
+        };
+        write!(f, "{} {}", self.method, parts.iter().enumerate().map(shown).collect::<Vec<_>>().join("/"))
+    }
+}
+
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     std::str::from_utf8(headers.get(name)?.as_bytes()).ok()
 }
@@ -133,6 +161,8 @@ pub(super) async fn identify(
         authorize(security, credentials, origin).await?
     } else if let Some(cookie) = cookie(headers, SESSION_COOKIE) {
         security.resume_session(cookie, origin).await?
+    } else if let Some(simulator) = security.simulator(voucher, origin) {
+        simulator
     } else if let Some(user) = &voucher.user {
         security.log_in_vouched(user, origin)?
     } else {

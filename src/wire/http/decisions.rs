@@ -191,11 +191,7 @@ pub(super) async fn explain(
     Path(id): Path<String>,
 ) -> Result<Response, ApiError> {
     if let Some(explained) = histories::explain(&shared, &id).await? {
-        return ok(&caller.view_of(
-            &shared.router.registry(),
-            explained.into(),
-            format_args!("decision {id:.100}"),
-        ));
+        return ok(&caller.view_of(&shared.router.registry(), explained.into(), "decision"));
     }
     let registry = shared.router.registry();
     let (id, decision) = find(&shared, &registry, &id).await?;
@@ -210,8 +206,7 @@ pub(super) async fn explain(
         let events = rows.iter().filter_map(|row| explanation::event(&policy, registry.catalog(), row));
         explained.insert("history".to_string(), events.collect::<Vec<_>>().into());
     }
-    let source = format!("decision {}", explained["id"].as_str().unwrap_or_default());
-    ok(&caller.view_of(&registry, explained.into(), source))
+    ok(&caller.view_of(&registry, explained.into(), "decision"))
 }
 
 /// Looks in all partitions: an id does not say where its event belongs.

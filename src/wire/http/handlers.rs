@@ -2,7 +2,7 @@
 //! own.
 
 use super::{
-    access::{self, Need},
+    access::{self, Action, Need},
     error::ApiError,
     policies, schemas, spans,
 };
@@ -17,7 +17,6 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use std::sync::Arc;
 use tollgate_procedures::rules::policy::is_server_path;
-use tollgate_schema::mask;
 
 pub(super) struct Handlers {
     shared: Arc<Shared>,
@@ -79,14 +78,11 @@ impl Handlers {
     async fn route(&self, mut request: Request, voucher: &Voucher) -> Result<Response, ApiError> {
         let need = access::need(request.method(), request.uri().path());
         let caller = self.caller(need, request.headers(), voucher).await?;
-        let method = request.method();
-        // A holder or a key in it may be the number of a card.
-        let path =
-            request.uri().path().split('/').take(10).map(mask::unless_card).collect::<Vec<_>>().join("/");
+        let action = Action { shared: &self.shared, method: request.method(), path: request.uri().path() };
         if let Need::Read(permission) | Need::Change(permission) = need {
-            caller.require(permission, format_args!("{method} {path}"))?;
+            caller.require(permission, &action)?;
         }
-        let record = matches!(need, Need::Change(_)).then(|| caller.begin_change(format!("{method} {path}")));
+        let record = matches!(need, Need::Change(_)).then(|| caller.begin_change(action.to_string()));
         request.extensions_mut().insert(caller.clone());
         let response = self.routes.call(request).await.into_response();
         if let Some(record) = record {

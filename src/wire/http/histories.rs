@@ -28,11 +28,9 @@ use tollgate_procedures::{
         decisions::DECISIONS_MAX,
         explanation,
         histories::{EntityHistory, EntityRead, EventFind, EventId, EventsNewest, PastEvent, outcome_bits},
-        masking,
     },
     transaction::Outcome,
 };
-use tollgate_schema::mask;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -69,7 +67,6 @@ pub(super) async fn show(
     };
     let is = |wanted: &Option<String>, name: &String| wanted.as_ref().is_none_or(|wanted| wanted == name);
     let (registry, mut histories) = (shared.router.registry(), Vec::new());
-    let mut key_in_trail = mask::unless_card(&key);
     let policies = registry.policies().iter().filter(|policy| policy.schedule.is_none());
     for policy in policies.filter(|policy| is(&wanted.policy, &policy.name)) {
         for entity in (0..policy.entities.len()).filter(|at| is(&wanted.kind, &policy.entities[*at].name)) {
@@ -79,15 +76,11 @@ pub(super) async fn show(
             }
             if let Some(history) = read(&shared, policy, entity, &key, page).await?.filter(is_known) {
                 histories.push(explanation::history(policy, registry.catalog(), entity, &history));
-                // Auditors read the trail, and may not see personal values.
-                if masking::is_personal_key(policy, registry.catalog(), kind) {
-                    key_in_trail = format!("a {kind}");
-                }
             }
         }
     }
     let answer = json!({ "as_of": iso(clock::wall_us()), "key": key, "histories": histories });
-    ok(&caller.view_of(&registry, answer, format_args!("the history of {key_in_trail}")))
+    ok(&caller.view_of(&registry, answer, "the history of"))
 }
 
 fn is_known(history: &EntityHistory) -> bool {

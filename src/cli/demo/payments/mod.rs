@@ -87,13 +87,14 @@ impl PaymentsDemo {
         let folder = self.data_dir.parent().unwrap_or(Path::new("")).join(FOLDER);
         packs::write(&folder, PAYMENTS)?;
         let pack = packs::read(&folder)?.name;
-        let config = Config {
+        let mut config = Config {
             data_dir: self.data_dir.clone(),
             create_data_dir: true,
             listen,
             packs: vec![folder.clone()],
             ..Config::default()
         };
+        config.security.admits_simulators = true;
         let registry = with_packs(registry, &config.packs)?;
         let node = Node::start(config, Arc::new(registry))?;
         announce(&node, &self.data_dir, is_new);

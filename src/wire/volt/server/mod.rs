@@ -157,6 +157,9 @@ fn log_in(
     is_relayed: bool,
 ) -> Option<Caller> {
     let origin = Origin::new("volt", voucher.address.ip());
+    if let Some(simulator) = security.simulator(voucher, origin) {
+        return Some(simulator);
+    }
     let vouched = |name: &str| security.log_in_vouched(name, origin).ok();
     match &voucher.user {
         _ if security.is_open() => Some(security.anonymous(origin)),
