@@ -206,9 +206,10 @@ CREATE TABLE TOLLGATE_TIMERS (
 );
 CREATE INDEX TOLLGATE_TIMERS_IN_ORDER ON TOLLGATE_TIMERS (DUE);
 
--- The last period in which each scheduled policy ran to its end; in partition 0.
+-- The last period in which each scheduled policy ran to its end, and the time that the schedule of each task
+-- counts from; in partition 0.
 CREATE TABLE TOLLGATE_RUNS (
-  POLICY         VARCHAR(512 BYTES)  NOT NULL,  -- pack.name
+  POLICY         VARCHAR(512 BYTES)  NOT NULL,  -- pack.name, or task NAME
   PERIOD_START   TIMESTAMP           NOT NULL,  -- as clocks in its zone show it
   PRIMARY KEY (POLICY)
 );

@@ -40,5 +40,6 @@ mod simulator;
 mod snapshots;
 mod support;
 mod system;
+mod tasks;
 mod tidy;
 mod traces;

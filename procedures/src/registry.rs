@@ -199,17 +199,28 @@ impl Registry {
 
     /// Adds a schema with the procedures written for it; each of its tables gets its default procedures.
     pub fn schema(
-        mut self,
+        self,
         name: &str,
         ddl_text: &str,
         procedures: impl IntoIterator<Item = Procedure>,
     ) -> Result<Registry, RegistryError> {
+        self.schema_of(ddl::Source::new(name, ddl_text), procedures)
+    }
+
+    /// The same for a schema that may be of several files.
+    pub fn schema_of(
+        mut self,
+        source: ddl::Source,
+        procedures: impl IntoIterator<Item = Procedure>,
+    ) -> Result<Registry, RegistryError> {
+        let name = source.name();
         let first = self.declared.tables.len() as TableId;
         let packs = self.declared.packs.len();
         let mut catalog = (*self.declared).clone();
-        let warnings = ddl::extend(&mut catalog, ddl_text)
-            .map_err(|error| RegistryError::Ddl { schema: name.to_string(), error })?;
-        self.warnings.extend(warnings.iter().map(|warning| format!("schema {name}, {warning}")));
+        let warnings = source
+            .extend(&mut catalog)
+            .map_err(|(file, error)| RegistryError::Ddl { schema: file.to_string(), error })?;
+        self.warnings.extend(warnings.iter().map(|(file, warning)| format!("schema {file}, {warning}")));
         let mut tables = catalog.tables[usize::from(first)..].iter();
         if let Some(table) = tables.find(|table| table.is_internal()) {
             return Err(RegistryError::Reserved { schema: name.to_string(), table: table.name.clone() });

@@ -4,7 +4,9 @@
 
 use crate::{
     abort::Abort,
+    procedure::Kind,
     registry::{Registry, RegistryError},
+    rights::Grant,
     rules::{
         self, CompiledCatalog, conflicts,
         deployments::{self, Deployment, DeploymentKind},
@@ -20,6 +22,7 @@ use tollgate_schema::{
     dynamic,
     record::decode_row,
     store::{Frozen, NextCatalog, Preparation, ReplacedTables, Store},
+    task::{TaskDef, TaskScope},
     value::Value,
 };
 
@@ -53,6 +56,9 @@ pub enum SchemaChangeError {
     Ddl(#[from] DdlError),
     #[error(transparent)]
     Registry(#[from] RegistryError),
+    /// It names the task or the role.
+    #[error("{0}")]
+    Declaration(String),
 }
 
 /// The table of what was declared last.
@@ -127,6 +133,7 @@ impl SchemaChange {
         rules::drop_former_topics(&before, &mut after);
         let after = CompiledCatalog::from(Arc::new(after));
         registry.check(&after)?;
+        check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;
         paths::check(&before, &after)?;
         let rules = NewRules::new(&before, &after);
         if rules.ddl.len() > ddl::DDL_BYTES_MAX {
@@ -210,6 +217,38 @@ impl SchemaChange {
     pub fn after(&self) -> &CompiledCatalog {
         &self.after
     }
+}
+
+/// Whether the new tasks have procedures that they can call, and the roles permissions that there are.
+fn check_tasks_and_roles(
+    registry: &Registry,
+    before: &Catalog,
+    after: &CompiledCatalog,
+) -> Result<(), String> {
+    for role in &after.roles {
+        let read = role.permissions.iter().try_for_each(|permission| permission.parse::<Grant>().map(drop));
+        read.map_err(|reason| format!("role {}: {reason}", role.name))?;
+    }
+    // A task that has lost its procedure can still be disabled.
+    let is_new = |task: &&TaskDef| task.is_enabled && !before.tasks.contains(task);
+    let mut next = None;
+    for TaskDef { name, procedure, scope, .. } in after.tasks.iter().filter(is_new) {
+        let next = next.get_or_insert_with(|| registry.over(after.clone()));
+        let reason = match next.find(procedure).map(|id| next.get(id).procedure.kind == Kind::Directed) {
+            None if next.missing(procedure).is_none() => {
+                format!("there is no procedure {procedure}{}", next.did_you_mean(procedure))
+            }
+            Some(true) if *scope != TaskScope::Partitions => {
+                format!("{procedure} is DIRECTED: say RUN ON PARTITIONS")
+            }
+            Some(false) if *scope == TaskScope::Partitions => {
+                format!("RUN ON PARTITIONS needs a DIRECTED procedure, and {procedure} is none")
+            }
+            _ => continue,
+        };
+        return Err(format!("task {name}: {reason}"));
+    }
+    Ok(())
 }
 
 impl Task for SchemaChange {

@@ -3,7 +3,13 @@
 
 use std::cmp::Ordering;
 
-use crate::{expression::Expression, row::Layout, types::Type, value::Value};
+use crate::{
+    expression::{Condition, Expression},
+    row::Layout,
+    task::TaskDef,
+    types::Type,
+    value::Value,
+};
 
 /// Position of a table, stream or view in [`Catalog::tables`]: one numbering for the three.
 pub type TableId = u16;
@@ -21,6 +27,30 @@ pub struct Catalog {
     pub topics: Vec<TopicDef>,
     pub procedures: Vec<ProcedureDecl>,
     pub packs: Vec<PackDef>,
+    pub query_views: Vec<QueryView>,
+    pub tasks: Vec<TaskDef>,
+    pub roles: Vec<RoleDef>,
+}
+
+/// A view that is not stored: its query runs whenever it is read. It shares its name with no table, and no
+/// chain of such views is a circle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueryView {
+    /// Upper case.
+    pub name: String,
+    /// Upper case. Empty: the query names them.
+    pub columns: Vec<String>,
+    /// The SELECT, as it was written.
+    pub sql: String,
+}
+
+/// `CREATE ROLE`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoleDef {
+    /// Lower case.
+    pub name: String,
+    /// Upper case, in the order of the alphabet. Which there are is not known here.
+    pub permissions: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -36,6 +66,8 @@ pub struct TableDef {
     /// Unique constraints other than the primary key.
     pub uniques: Vec<KeyDef>,
     pub indexes: Vec<IndexDef>,
+    /// In the order of their names.
+    pub expression_indexes: Vec<ExpressionIndex>,
     pub ttl: Option<Ttl>,
 }
 
@@ -102,6 +134,33 @@ pub struct IndexDef {
     pub name: String,
     pub columns: Vec<usize>,
     pub unique: bool,
+}
+
+/// An index on expressions, or of the rows for which a condition holds. It finds no rows; if it begins with
+/// columns, [`TableDef::indexes`] has an index of its name on those, of all rows and not unique.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ExpressionIndex {
+    pub name: String,
+    /// What the DDL has behind the table's name.
+    pub text: String,
+    pub unique: Option<UniqueExpressions>,
+}
+
+/// No two rows for which the filter holds have the same values of the parts.
+#[derive(Clone, Debug, PartialEq)]
+pub struct UniqueExpressions {
+    pub parts: Vec<Expression>,
+    pub filter: Option<Condition>,
+}
+
+impl ExpressionIndex {
+    /// The parts of a unique one that are columns.
+    pub fn unique_columns(&self) -> Vec<usize> {
+        let parts = self.unique.iter().flat_map(|unique| &unique.parts);
+        parts
+            .filter_map(|part| if let Expression::Column(column) = part { Some(*column) } else { None })
+            .collect()
+    }
 }
 
 /// `USING TTL n UNIT ON COLUMN c`: a row is expired when `column * unit_us < now - period_us`.
@@ -286,6 +345,11 @@ impl Catalog {
         self.tables.iter().position(|t| t.name.eq_ignore_ascii_case(name)).map(|i| i as TableId)
     }
 
+    /// The view of that name that is not stored, in any case.
+    pub fn query_view(&self, name: &str) -> Option<&QueryView> {
+        self.query_views.iter().find(|view| view.name.eq_ignore_ascii_case(name))
+    }
+
     pub fn table(&self, id: TableId) -> &TableDef {
         &self.tables[id as usize]
     }
@@ -329,8 +393,14 @@ impl TableDef {
             primary_key: None,
             uniques: Vec::new(),
             indexes: Vec::new(),
+            expression_indexes: Vec::new(),
             ttl: None,
         }
+    }
+
+    /// Whether an index on expressions, or of some rows, keeps rows apart.
+    pub fn has_unique_expressions(&self) -> bool {
+        self.expression_indexes.iter().any(|index| index.unique.is_some())
     }
 
     /// Whether it only stands where a table was.

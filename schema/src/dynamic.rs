@@ -165,7 +165,7 @@ pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> 
         let Some(new) = &change.new else { return false };
         keys.iter().all(|key| key::of_row(change.old.as_ref(), key) == key::of_row(new.as_ref(), key))
     };
-    if def.primary_key.is_some() && changes.iter().all(stays) {
+    if def.primary_key.is_some() && !def.has_unique_expressions() && changes.iter().all(stays) {
         for change in changes {
             let id = find_image(store, table, change.old.as_ref()).expect(there);
             store.update(table, id, change.new.as_ref().expect("every row stays").as_ref())?;

@@ -72,4 +72,11 @@ pub enum Function {
     SinceEpoch(TimeUnit),
     /// The other way round.
     ToTimestamp(TimeUnit),
+    /// `DATEADD(unit, count, time)`. A day that the new month does not have becomes its last one.
+    DateAdd(TimeUnit),
+    Upper,
+    Lower,
+    Concat,
+    /// `SUBSTRING(text, first [, count])`, in characters that count from 1.
+    Substring,
 }

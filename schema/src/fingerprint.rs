@@ -12,8 +12,7 @@ use std::{fmt::Write as _, sync::Arc};
 /// same places, with the same columns, primary keys and organisation. Indexes, defaults, TTLs, topics and
 /// procedures may differ.
 pub fn fingerprint(catalog: &Catalog) -> u32 {
-    let mut bare =
-        Catalog { topics: Vec::new(), procedures: Vec::new(), packs: Vec::new(), ..catalog.clone() };
+    let mut bare = Catalog { tables: catalog.tables.clone(), ..Catalog::default() };
     bare.tables.iter_mut().for_each(strip);
     let mut text = ddl::render(&bare);
     for table in &catalog.tables {
@@ -51,12 +50,8 @@ impl LegacyCatalogs {
             if fingerprint(catalog) == wanted {
                 return Some(catalog.clone());
             }
-            let first = |tables: usize| Catalog {
-                tables: catalog.tables[..tables].to_vec(),
-                topics: Vec::new(),
-                procedures: Vec::new(),
-                packs: Vec::new(),
-            };
+            let first =
+                |tables: usize| Catalog { tables: catalog.tables[..tables].to_vec(), ..Catalog::default() };
             let shorter = (0..catalog.tables.len()).rev().map(first);
             shorter.into_iter().find(|catalog| fingerprint(catalog) == wanted).map(Arc::new)
         })
@@ -66,6 +61,7 @@ impl LegacyCatalogs {
 /// Takes out what does not say where a value of a row is.
 fn strip(table: &mut TableDef) {
     table.indexes.clear();
+    table.expression_indexes.clear();
     table.uniques.clear();
     table.ttl = None;
     if let Some(key) = &mut table.primary_key {

@@ -26,6 +26,7 @@ pub mod record;
 pub mod ring;
 pub mod row;
 pub mod store;
+pub mod task;
 pub mod typed;
 pub mod types;
 pub mod value;

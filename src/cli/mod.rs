@@ -21,12 +21,14 @@ mod replay;
 mod report;
 mod restore;
 mod rules;
+mod schema;
 mod serve;
 mod simulate;
 mod source;
 mod sql;
 mod status;
 mod stream;
+mod terminal;
 
 #[doc(hidden)]
 pub use load::rows_of_csv;
@@ -76,6 +78,7 @@ enum Command {
     Load(load::Load),
     Call(call::Call),
     Sql(sql::Sql),
+    Schema(schema::Schema),
     Rules(rules::Rules),
     Explain(explain::Explain),
     Status(status::Status),
@@ -157,6 +160,7 @@ fn run(command: Command, registry: Registry) -> Result<ExitCode> {
         Command::Load(load) => load.run(),
         Command::Call(call) => call.run(),
         Command::Sql(sql) => sql.run(),
+        Command::Schema(schema) => schema.run(),
         Command::Rules(rules) => rules.run(&registry),
         Command::Explain(explain) => explain.run(),
         Command::Status(status) => status.run(),

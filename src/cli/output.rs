@@ -164,7 +164,7 @@ pub(super) fn table_text(table: &ResultTable) -> String {
     format!("{}({rows} row{})\n", grid.render(), if rows == 1 { "" } else { "s" })
 }
 
-fn value_text(value: &Value) -> String {
+pub(super) fn value_text(value: &Value) -> String {
     match value {
         Value::Timestamp(micros) => time_text(*micros),
         other => other.to_string(),

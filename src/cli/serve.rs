@@ -2,10 +2,9 @@
 
 use super::{options, output::log_fields};
 use crate::{config::Config, os::stop::Stop, packs, peers::joining, server::Node};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
 use std::{
-    fs,
     io::IsTerminal,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -88,11 +87,9 @@ impl Serve {
 
 /// Adds the schemas of the configuration behind those that are compiled in.
 fn with_schemas(registry: Registry, files: &[PathBuf]) -> Result<Registry> {
-    files.iter().try_fold(registry, |registry, file| {
-        let name = file.display().to_string();
-        let text = fs::read_to_string(file).with_context(|| format!("schema: {name} could not be read"))?;
-        Ok(registry.schema(&name, &text, [])?)
-    })
+    files
+        .iter()
+        .try_fold(registry, |registry, file| Ok(registry.schema_of(super::source::schema_file(file)?, [])?))
 }
 
 /// Adds the packs of the configuration.

@@ -1,16 +1,36 @@
-//! The bytes of a file: plain, packed with gzip, or standard input; counted as they are read.
+//! The bytes of a file: plain, packed with gzip, or standard input; counted as they are read. And the files
+//! that a script names.
 
 use anyhow::{Context, Result};
 use flate2::read::MultiGzDecoder;
 use std::{
     fs::File,
     io::{self, BufRead, BufReader, Read},
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
+use tollgate_schema::ddl;
+
+/// A file that a script names: beside the script, or else from the current directory, as sqlcmd has it.
+pub(super) fn beside(script: Option<&Path>, name: &str) -> PathBuf {
+    let near = script.and_then(Path::parent).map(|directory| directory.join(name));
+    near.filter(|path| path.exists()).unwrap_or_else(|| name.into())
+}
+
+/// A schema's file with those that it names.
+pub(super) fn schema_file(path: &Path) -> Result<ddl::Source> {
+    let name = path.display().to_string();
+    let text = std::fs::read_to_string(path).with_context(|| format!("schema: {name} could not be read"))?;
+    let mut find = |script: &str, name: &str| {
+        let path = beside(Some(Path::new(script)), name);
+        Some((path.display().to_string(), std::fs::read_to_string(&path).ok()?))
+    };
+    ddl::Source::with_files(&name, &text, &mut find)
+        .map_err(|(file, error)| anyhow::anyhow!("schema {file}: {error}"))
+}
 
 /// Reads the bytes of the file, unpacked, and counts those that were read as they lie there.
 pub(crate) struct Source {

@@ -9,7 +9,7 @@ use tollgate_procedures::{
     builtin::accounts::AccountEntry,
     rights::{Grant, Permission, Rights},
 };
-use tollgate_schema::nearest::did_you_mean;
+use tollgate_schema::{catalog::RoleDef, nearest::did_you_mean};
 
 /// Roles that are always there; docs/SECURITY.md says whom each is for.
 pub(crate) const BUILT_IN_ROLES: [(&str, &[Permission]); 7] = {
@@ -103,6 +103,10 @@ pub(crate) struct Accounts {
     /// Without those that are built in.
     pub(crate) roles: BTreeMap<String, Vec<Grant>>,
     pub(crate) sessions: BTreeMap<String, Session>,
+    /// Those of `CREATE ROLE`, which are no rows. Any other role of the name comes first.
+    pub(crate) declared_roles: Vec<RoleDef>,
+    /// Tells these accounts from all others that this process has had.
+    pub(crate) edition: i64,
 }
 
 pub(crate) fn check_name(name: &str) -> Result<(), AccountsRefusal> {
@@ -159,6 +163,7 @@ impl Accounts {
             sessions: of_kind(entries, "session/")
                 .filter_map(|(key, session)| Some((key, session?)))
                 .collect(),
+            ..Accounts::default()
         }
     }
 
@@ -189,14 +194,36 @@ impl Accounts {
     }
 
     pub(crate) fn role_names(&self) -> impl Iterator<Item = &str> + Clone {
-        BUILT_IN_ROLES.iter().map(|(name, _)| *name).chain(self.roles.keys().map(String::as_str))
+        let declared = self.declared_roles.iter().map(|role| role.name.as_str());
+        let own = BUILT_IN_ROLES.iter().map(|(name, _)| *name).chain(self.roles.keys().map(String::as_str));
+        own.chain(declared.filter(|name| !self.hides(name)))
+    }
+
+    /// Whether a role that is built in or a row has that name, so that the schema's does not count.
+    pub(super) fn hides(&self, role: &str) -> bool {
+        BUILT_IN_ROLES.iter().any(|(name, _)| *name == role) || self.roles.contains_key(role)
+    }
+
+    /// The role of the schema that goes by that name.
+    pub(crate) fn declared_role(&self, name: &str) -> Option<&RoleDef> {
+        self.declared_roles
+            .iter()
+            .find(|role| role.name.eq_ignore_ascii_case(name) && !self.hides(&role.name))
     }
 
     /// `None`: there is no such role.
     pub(crate) fn grants_of(&self, role: &str) -> Option<Vec<Grant>> {
         match BUILT_IN_ROLES.iter().find(|(name, _)| *name == role) {
             Some((_, permissions)) => Some(permissions.iter().copied().map(Grant::Permission).collect()),
-            None => self.roles.get(role).cloned(),
+            None => self.roles.get(role).cloned().or_else(|| {
+                Some(
+                    self.declared_role(role)?
+                        .permissions
+                        .iter()
+                        .filter_map(|name| name.parse().ok())
+                        .collect(),
+                )
+            }),
         }
     }
 
@@ -214,8 +241,10 @@ impl Accounts {
         Some(Rights::new(roles, grants))
     }
 
+    /// A role of the schema does not count: DROP ROLE asks nobody here.
     fn has_administrator(&self) -> bool {
-        let rights = |name: &String| self.rights_of(&Identity { name: name.clone(), group_roles: None });
+        let own = Accounts { users: self.users.clone(), roles: self.roles.clone(), ..Accounts::default() };
+        let rights = |name: &String| own.rights_of(&Identity { name: name.clone(), group_roles: None });
         let able = self.users.iter().filter(|(_, user)| user.verifier.is_some() || user.is_configured);
         able.filter_map(|(name, _)| rights(name)).any(|rights| rights.has(Permission::Admin))
     }
@@ -319,7 +348,11 @@ impl Accounts {
         // `ALLOW` in the DDL knows no case, so two roles must differ in more.
         let namesake = self.role_names().find(|known| known.eq_ignore_ascii_case(&name));
         if let Some(known) = namesake.filter(|_| !self.roles.contains_key(&name)) {
-            let kind = if self.roles.contains_key(known) { "there already" } else { "built in" };
+            let kind = match self.declared_role(known) {
+                Some(_) => "the schema's",
+                None if self.roles.contains_key(known) => "there already",
+                None => "built in",
+            };
             return Err(AccountsRefusal::Conflict(format!(
                 "the role {known} is {kind}: choose another name"
             )));
@@ -334,6 +367,9 @@ impl Accounts {
     fn remove_role(&mut self, name: &str) -> Result<(), AccountsRefusal> {
         if self.roles.remove(name).is_none() {
             return Err(match self.grants_of(name) {
+                Some(_) if self.declared_role(name).is_some() => AccountsRefusal::Conflict(format!(
+                    "the role {name} is the schema's: DROP ROLE removes it"
+                )),
                 Some(_) => AccountsRefusal::Conflict(format!("the role {name} is built in")),
                 None => AccountsRefusal::Unknown(format!("there is no role {name:.80}")),
             });

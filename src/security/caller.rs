@@ -37,7 +37,7 @@ pub(crate) struct Caller {
     pub(crate) origin: Origin,
     pub(super) rights: Arc<Rights>,
     /// Of the accounts that the rights are from.
-    pub(super) version: i64,
+    pub(super) edition: i64,
 }
 
 /// A change under way. If it is given up, because its client has gone, that is recorded.
@@ -92,8 +92,8 @@ impl Caller {
     /// Follows changes of users and roles: a connection may last for months.
     #[inline]
     pub(crate) fn refresh(&mut self) {
-        if self.version != self.security.version() {
-            (self.version, self.rights) = self.security.rights_of(self.identity.as_deref());
+        if self.edition != self.security.edition() {
+            (self.edition, self.rights) = self.security.rights_of(self.identity.as_deref());
         }
     }
 

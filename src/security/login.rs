@@ -60,15 +60,15 @@ fn session_key(cookie: &str) -> String {
 impl Security {
     /// Somebody who has not logged in.
     pub(crate) fn anonymous(self: &Arc<Self>, origin: Origin) -> Caller {
-        let (version, rights) = self.rights_of(None);
-        Caller { security: self.clone(), identity: None, origin, rights, version }
+        let (edition, rights) = self.rights_of(None);
+        Caller { security: self.clone(), identity: None, origin, rights, edition }
     }
 
     /// `None`: there is no such user, or he may not come in.
     fn caller(self: &Arc<Self>, identity: Identity, origin: Origin) -> Option<Caller> {
         let accounts = self.accounts();
-        let (rights, version) = (Arc::new(accounts.rights_of(&identity)?), accounts.version);
-        Some(Caller { security: self.clone(), identity: Some(Arc::new(identity)), origin, rights, version })
+        let (rights, edition) = (Arc::new(accounts.rights_of(&identity)?), accounts.edition);
+        Some(Caller { security: self.clone(), identity: Some(Arc::new(identity)), origin, rights, edition })
     }
 
     /// Records a refusal. `user` and `reason` must not be a stranger's to choose: he could fill the trail.
@@ -221,7 +221,7 @@ impl Security {
         let (key, config) = (session_key(cookie), &self.config.security);
         let begun_us = cookie.split('.').next().and_then(|time| time.parse::<i64>().ok()).unwrap_or(0);
         let deadline_us = clock::wall_us().min(begun_us).saturating_add(SESSION_LAG_MAX_US);
-        while self.version() < begun_us && clock::wall_us() < deadline_us {
+        while self.accounts().version < begun_us && clock::wall_us() < deadline_us {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         let now_us = clock::wall_us();

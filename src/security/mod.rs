@@ -50,13 +50,15 @@ use std::{
     time::Duration,
 };
 use tollgate_procedures::{
+    Registry,
     builtin::{
         accounts::{self as rows, AccountsChange},
         audit::AuditEvent,
     },
+    registry::ProcedureId,
     rights::Rights,
 };
-use tollgate_schema::store::Store;
+use tollgate_schema::{catalog::RoleDef, store::Store};
 use verifier::{Hash, Verifier};
 
 /// A follower learns of a change of the accounts so late.
@@ -94,7 +96,7 @@ pub(crate) struct Security {
     configured: BTreeMap<String, Arc<User>>,
     accounts: RwLock<Arc<Accounts>>,
     /// That of the accounts, for those who look at each call whether it is still theirs.
-    version: AtomicI64,
+    edition: AtomicI64,
     is_open: AtomicBool,
     /// One change at a time.
     changing: tokio::sync::Mutex<()>,
@@ -144,7 +146,7 @@ impl Security {
             replication,
             configured: BTreeMap::new(),
             accounts: RwLock::default(),
-            version: AtomicI64::new(0),
+            edition: AtomicI64::new(0),
             is_open: AtomicBool::new(false),
             changing: tokio::sync::Mutex::default(),
             proven: Mutex::default(),
@@ -179,7 +181,8 @@ impl Security {
 
     /// Takes the accounts of partition 0 as a start has found them, and says what is wrong with them.
     pub(crate) fn read(&self, store: &Store) {
-        self.install(Accounts::read(rows::version(store), &rows::entries(store), &self.configured));
+        let rows = Accounts::read(rows::version(store), &rows::entries(store), &self.configured);
+        self.install(rows, store.catalog().roles.clone());
         let accounts = self.accounts();
         let named =
             self.configured.values().map(|user| &user.roles).chain(self.config.security.groups.values());
@@ -190,11 +193,20 @@ impl Security {
         }
     }
 
-    fn install(&self, accounts: Accounts) {
+    fn install(&self, accounts: Accounts, declared_roles: Vec<RoleDef>) {
         let mut current = self.accounts.write();
+        let is_new = |role: &&RoleDef| !current.declared_roles.contains(role);
+        for RoleDef { name, .. } in
+            declared_roles.iter().filter(is_new).filter(|role| accounts.hides(&role.name))
+        {
+            tracing::warn!(
+                "CREATE ROLE {name} is passed over: there is such a role (`tollgate role list`), which allows what it did"
+            );
+        }
+        let accounts = Accounts { declared_roles, edition: current.edition + 1, ..accounts };
         let has_users = !accounts.users.is_empty() || self.config.names_users();
         self.is_open.store(!has_users && reach::may_be_open(&self.config), Ordering::Release);
-        self.version.store(accounts.version, Ordering::Release);
+        self.edition.store(accounts.edition, Ordering::Release);
         *current = Arc::new(accounts);
     }
 
@@ -205,14 +217,16 @@ impl Security {
     }
 
     async fn read_changes(&self) {
-        let known = self.version();
+        let known = self.accounts();
         let found = self.executors.look(self.executors.owner_of(0), move |engine| {
             let store = engine.partition(0)?.store();
             let version = rows::version(store);
-            (version != known).then(|| (version, rows::entries(store)))
+            let roles = &store.catalog().roles;
+            (version != known.version || *roles != known.declared_roles)
+                .then(|| (version, rows::entries(store), roles.clone()))
         });
-        if let Ok(Some((version, entries))) = found.await {
-            self.install(Accounts::read(version, &entries, &self.configured));
+        if let Ok(Some((version, entries, roles))) = found.await {
+            self.install(Accounts::read(version, &entries, &self.configured), roles);
         }
     }
 
@@ -221,8 +235,14 @@ impl Security {
     }
 
     #[inline]
-    fn version(&self) -> i64 {
-        self.version.load(Ordering::Acquire)
+    fn edition(&self) -> i64 {
+        self.edition.load(Ordering::Acquire)
+    }
+
+    /// Whether a user may call a procedure who has not logged in: a task does it in his name.
+    pub(crate) fn may_call(&self, user: &str, registry: &Registry, id: ProcedureId) -> bool {
+        let (_, rights) = self.rights_of(Some(&Identity { name: user.to_string(), group_roles: None }));
+        rights.may_call(registry.catalog(), registry.get(id))
     }
 
     /// Whether everybody may do everything without a login.
@@ -246,7 +266,7 @@ impl Security {
         self.config.names_users() || !self.accounts().users.is_empty()
     }
 
-    /// With the version of the accounts that they are from.
+    /// With the edition of the accounts that they are from.
     fn rights_of(&self, identity: Option<&Identity>) -> (i64, Arc<Rights>) {
         let accounts = self.accounts.read();
         let rights = match identity {
@@ -254,7 +274,7 @@ impl Security {
             Some(identity) => accounts.rights_of(identity).map_or_else(|| self.nothing.clone(), Arc::new),
             None => self.nothing.clone(),
         };
-        (accounts.version, rights)
+        (accounts.edition, rights)
     }
 
     /// Changes a user or a role, and records that in the same transaction.

@@ -1,6 +1,6 @@
 //! What only the leader does: it brings in the schemas, coordinates Kafka's groups and topics, and exports.
 //! All that these know is rows, so each tenure begins by reading them, as a node alone does at its start.
-//! What it does for rules is in [`crate::rules::duties`].
+//! What it does for rules is in [`crate::rules::duties`], what it does for tasks in [`super::tasks`].
 
 use crate::{
     export::{self, Exports},

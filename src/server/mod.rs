@@ -3,6 +3,7 @@
 
 mod leader;
 mod security;
+mod tasks;
 
 use crate::{
     backup::continuous::{BackupParts, BackupThread},
@@ -508,6 +509,7 @@ fn start_net(
                 tokio::spawn(duties.follow_leadership());
             }
             let rules = tokio::spawn(crate::rules::duties::run(shared.clone()));
+            let tasks = tokio::spawn(tasks::run(shared.clone()));
             let watch = tokio::spawn(watch_usage(shared.clone()));
             let relays = tokio::spawn(security::take_relays(shared.clone(), relays));
             tokio::spawn(security::renew_certificates(shared.clone()));
@@ -515,6 +517,7 @@ fn start_net(
             // Ends when told to, or when the node is dropped.
             let _ = stopped.await;
             rules.abort();
+            tasks.abort();
             relays.abort();
             volt.abort();
             http.abort();

@@ -31,7 +31,6 @@ pub use execute::{Execution, Progress, QueryResult};
 pub use insert::{InsertCell, InsertPlan};
 pub use merge::ViewMerge;
 pub use select::SelectPlan;
-pub(crate) use split::statements;
 
 use sqlparser::{
     ast::Statement,

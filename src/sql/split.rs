@@ -3,7 +3,7 @@
 
 use sqlparser::{
     dialect::GenericDialect,
-    tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Word},
+    tokenizer::{Token, TokenWithSpan, Tokenizer, Word},
 };
 use tollgate_schema::ddl::Position;
 
@@ -65,32 +65,6 @@ pub(super) fn split(text: &str) -> Result<Script, SqlError> {
     Ok(script)
 }
 
-/// The statements of a text, to be sent one after the other; those of DDL that follow each other together.
-pub(crate) fn statements(text: &str) -> Result<Vec<&str>, SqlError> {
-    let tokens = Tokenizer::new(&GenericDialect {}, text)
-        .tokenize_with_location()
-        .map_err(|e| SqlError::at(position_of(e.location), e.message))?;
-    let starts: Vec<usize> =
-        std::iter::once(0).chain(text.match_indices('\n').map(|(newline, _)| newline + 1)).collect();
-    let byte_at = |location: Location| {
-        let start = starts[location.line as usize - 1];
-        let column = text[start..].char_indices().nth(location.column as usize - 1);
-        column.map_or(text.len(), |(byte, _)| start + byte)
-    };
-    let mut statements: Vec<(bool, std::ops::Range<usize>)> = Vec::new();
-    for tokens in tokens.split(|token| token.token == Token::SemiColon) {
-        let mut tokens = tokens.iter().filter(|token| !is_blank(&token.token));
-        let Some(first) = tokens.next() else { continue };
-        let last = tokens.next_back().unwrap_or(first);
-        let (is_ddl, range) = (is_ddl(&first.token), byte_at(first.span.start)..byte_at(last.span.end));
-        match statements.last_mut() {
-            Some((true, before)) if is_ddl => before.end = range.end,
-            _ => statements.push((is_ddl, range)),
-        }
-    }
-    Ok(statements.into_iter().map(|(_, range)| &text[range]).collect())
-}
-
 /// `tokens` is not empty.
 fn piece(mut tokens: Vec<TokenWithSpan>, placeholders: &mut usize) -> Result<Piece, SqlError> {
     let mut words = 0;
@@ -139,25 +113,5 @@ fn is_counted(token: &Token) -> bool {
         | Token::HexStringLiteral(_)
         | Token::Placeholder(_) => false,
         word => !["NULL", "NOW", "CURRENT_TIMESTAMP", "DEFAULT"].iter().any(|value| is_word(word, value)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_is_sent_statement_by_statement() {
-        let text = "-- shops\nCREATE TABLE a (x INTEGER);\nPARTITION TABLE a ON COLUMN x; INSERT INTO a VALUES (';é');;
-            SELECT *\nFROM a -- all\n;DROP TABLE a";
-        let expected = [
-            "CREATE TABLE a (x INTEGER);\nPARTITION TABLE a ON COLUMN x",
-            "INSERT INTO a VALUES (';é')",
-            "SELECT *\nFROM a",
-            "DROP TABLE a",
-        ];
-        assert_eq!(statements(text), Ok(expected.to_vec()));
-        assert_eq!(statements(" ; -- nothing"), Ok(Vec::new()));
-        assert!(statements("SELECT 'open").is_err());
     }
 }

@@ -145,6 +145,8 @@ fn with_a_server() {
     load(&site);
     call(&site);
     sql(&site);
+    scripts(&site);
+    schema(&site);
     simulate_and_tail(&site);
     replay(&site);
     status(&site);
@@ -188,6 +190,60 @@ fn sql(site: &Site) {
     assert!(refused.code == 1 && refused.err.contains("there is no table SHOP"), "{refused:?}");
     assert!(site.at(&["sql", "SELECT id FROM shops"]).out.contains('7'), "both statements or none");
     assert_eq!(site.at(&["sql", "DROP TABLE shops"]).code, 0);
+}
+
+/// A script for sqlcmd, and rows out into files and back.
+fn scripts(site: &Site) {
+    site.write(
+        "stalls.sql",
+        "LOAD CLASSES market.jar\nfile -inlinebatch END_OF_IT
+CREATE TABLE stalls (id INTEGER NOT NULL, name VARCHAR(20), rent DECIMAL, since TIMESTAMP, PRIMARY KEY (id));
+CREATE FUNCTION tax FROM METHOD a.B.tax\nEND_OF_IT\nfile rows.sql\nshow tables\ndescribe stalls\necho the end",
+    );
+    site.write(
+        "rows.sql",
+        "exec stalls.insert 1 'Ann''s, \"fish\"' 2.5 '2024-05-06';\nEXEC stalls.insert 2, NULL, NULL, 7;",
+    );
+    let ran = site.at(&["sql", "--file", "stalls.sql"]);
+    assert!(
+        ran.code == 0 && ran.err.contains("line 4, column 1: CREATE FUNCTION TAX is passed over"),
+        "{ran:?}"
+    );
+    assert!(
+        ["STALLS ", "VARCHAR(20)", "PRIMARY KEY (ID)", "the end"].iter().all(|part| ran.out.contains(part)),
+        "{ran:?}"
+    );
+    let all = || site.at(&["sql", "--csv", "SELECT * FROM stalls ORDER BY id"]).out;
+    let rows = all();
+    assert!(rows.contains("\n1,\"Ann's, \"\"fish\"\"\",2.5") && rows.contains("\n2,,,1970"), "{rows}");
+    for file in ["stalls.csv", "stalls.parquet"] {
+        let ran = site.at(&[
+            "sql",
+            &format!("\\export {file} SELECT * FROM stalls\nDELETE FROM stalls;\n\\import stalls {file}"),
+        ]);
+        assert!(ran.code == 0 && ran.out.contains("2 rows changed"), "{ran:?}");
+        assert_eq!(all(), rows, "{file}");
+    }
+    // Both calls fail now.
+    let errors = |more: &[&str]| {
+        let ran = site.at(&[&["sql", "--file", "rows.sql"], more].concat());
+        (ran.code, ran.err.contains("rows.sql:1: "), ran.err.contains("rows.sql:2: "))
+    };
+    assert_eq!([errors(&[]), errors(&["--keep-going"])], [(1, true, false), (1, true, true)]);
+}
+
+fn schema(site: &Site) {
+    let present = site.at(&["schema", "show"]).out;
+    site.write("same.sql", &present);
+    assert_eq!(site.at(&["schema", "diff", "same.sql"]).code, 0);
+    site.write("next.sql", &present.replace("RENT DECIMAL,", "size INTEGER DEFAULT 4,"));
+    let diff = site.at(&["schema", "diff", "next.sql"]);
+    let statement = "ALTER TABLE STALLS ADD COLUMN SIZE INTEGER DEFAULT 4 BEFORE SINCE;\n";
+    assert!(diff.code == 1 && diff.out == statement && diff.err.contains("column STALLS.RENT"), "{diff:?}");
+    assert_eq!(site.at(&["schema", "apply", "next.sql", "--drop"]).code, 0);
+    assert_eq!(site.at(&["schema", "diff", "next.sql", "--drop"]).code, 0);
+    let ran = site.at(&["sql", "--csv", "SELECT * FROM stalls WHERE id = 2; DROP TABLE stalls"]);
+    assert!(ran.out.starts_with("ID,NAME,SIZE,SINCE\n2,,4,"), "{ran:?}");
 }
 
 fn call(site: &Site) {

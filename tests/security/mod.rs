@@ -6,6 +6,7 @@ mod cluster;
 mod logins;
 mod masks;
 mod permissions;
+mod roles;
 mod sign_on;
 mod tls;
 

@@ -4,7 +4,7 @@
 //! - [`logs`]: topics whose records are kept as they came, in batches; [`topics`]: those topics' names;
 //! - [`producers`]: what makes the retry of an idempotent producer harmless;
 //! - [`groups`]: consumer groups and what they have read; [`exports`]: what has left for another system;
-//! - [`registry`]: schemas of message formats;
+//! - [`registry`]: schemas of message formats; [`task_times`]: when tasks are due;
 //! - [`accounts`]: who may log in; [`audit`]: what they did.
 //!
 //! Each is declared once for both sides ([`own_call`](crate::own_call)). They run like any other procedure,
@@ -19,6 +19,7 @@ pub mod logs;
 pub mod producers;
 pub mod registry;
 pub mod streams;
+pub mod task_times;
 pub mod topics;
 
 use crate::procedure::Procedure;
@@ -70,6 +71,7 @@ pub fn procedures() -> Vec<Procedure> {
         registry::procedures(),
         accounts::procedures(),
         audit::procedures(),
+        task_times::procedures(),
     ];
     all.into_iter().flatten().collect()
 }

@@ -133,6 +133,11 @@ pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), Regi
     if let Some(table) = declared.tables.iter().find(|table| table.is_internal()) {
         return Err(RegistryError::Reserved { schema: pack.name.clone(), table: table.name.clone() });
     }
+    // Whoever may deploy rules would else get at what only an administrator may do.
+    if !declared.roles.is_empty() || !declared.tasks.is_empty() {
+        let message = "a pack declares no roles and no tasks: send them to the server as DDL".to_string();
+        return Err(wrong(vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)]));
+    }
     Ok((declared, warnings))
 }
 
@@ -178,7 +183,7 @@ pub fn check(registry: &Registry, pack: &PackDef) -> Result<(Registry, Vec<Findi
             Ok((registry.over(after.clone()), found))
         }
         Err(SchemaChangeError::Registry(RegistryError::Pack { found, .. })) => Err(found),
-        Err(SchemaChangeError::Ddl(DdlError { message, .. })) => {
+        Err(SchemaChangeError::Ddl(DdlError { message, .. }) | SchemaChangeError::Declaration(message)) => {
             Err(vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)])
         }
         Err(SchemaChangeError::Registry(error)) => {

@@ -2,10 +2,10 @@
 
 use super::{
     DdlError,
-    check::{self, Builder},
+    check::{self, AnyView, Builder},
     read,
-    render::{procedure_text, table_text, topic_text},
-    statement::{CreateStream, Drop, Name, Statement},
+    render::{procedure_text, query_view_text, role_text, table_text, task_text, topic_text},
+    statement::{CreateIndex, CreateQueryView, CreateStream, Drop, Name, Statement},
 };
 use crate::catalog::{Catalog, TableDef, TableKind, TopicDef};
 
@@ -14,7 +14,7 @@ use crate::catalog::{Catalog, TableDef, TableKind, TopicDef};
 /// or names what there is not.
 pub fn difference(catalog: &Catalog, text: &str) -> Result<Option<String>, DdlError> {
     let builder = Builder::new(catalog.clone());
-    for statement in &read::statements(text)? {
+    for statement in &read::script(text, false)?.0 {
         let difference = of_statement(catalog, &builder, statement)?;
         if difference.is_some() {
             return Ok(difference);
@@ -37,6 +37,7 @@ fn of_statement(
                 kind: said.kind.clone(),
                 partition_column: None,
                 indexes: Vec::new(),
+                expression_indexes: Vec::new(),
                 ..known.clone()
             };
             of_table(catalog, &create.name, &said, bare)
@@ -47,18 +48,39 @@ fn of_statement(
             let is_so = matches!(table.kind, TableKind::Table(_)) && table.partition_column == Some(column);
             (!is_so).then(|| partitioning(table))
         }
-        Statement::CreateIndex(create) => {
-            let table = catalog.table(builder.find(&create.table, "table or view")?);
-            let is_there = table.indexes.contains(&builder.index(create, table)?);
-            (!is_there).then(|| format!("{} has no such index {}", table.name, create.name.text))
-        }
+        Statement::CreateIndex(create) => of_index(catalog, builder, create)?,
         Statement::CreateStream(create) => of_stream(catalog, builder, create)?,
-        Statement::CreateView(create) => {
-            let bare = |known: &TableDef| TableDef { indexes: Vec::new(), ..known.clone() };
-            match catalog.find(&create.name.text) {
-                Some(_) => of_table(catalog, &create.name, &builder.view(create)?, bare),
-                None => Some(missing("view", &create.name.text)),
-            }
+        Statement::CreateView(create)
+            if catalog.find(&create.name.text).is_none()
+                && catalog.query_view(&create.name.text).is_none() =>
+        {
+            Some(missing("view", &create.name.text))
+        }
+        Statement::CreateView(create) => match builder.any_view(create)? {
+            AnyView::Stored(said) => of_table(catalog, &create.name, &said, |known| TableDef {
+                indexes: Vec::new(),
+                expression_indexes: Vec::new(),
+                ..known.clone()
+            }),
+            AnyView::Query(create) => of_query_view(catalog, builder, &create)?,
+        },
+        Statement::CreateQueryView(create) => of_query_view(catalog, builder, create)?,
+        Statement::PartitionProcedure { name, partition } => {
+            let said = Some(builder.partition_clause(partition)?);
+            let mut known =
+                catalog.procedures.iter().filter(|known| known.name.eq_ignore_ascii_case(&name.text));
+            (!known.any(|known| known.partition == said))
+                .then(|| format!("{} is not partitioned so", name.text))
+        }
+        Statement::CreateTask(create) => {
+            let known = catalog.tasks.iter().find(|known| known.name == create.name.text);
+            of_texts("task", &create.name, known.map(task_text), &task_text(&builder.task(create)?))
+        }
+        Statement::AlterTask(alter) => Some(format!("it changes the task {}", alter.name.text)),
+        Statement::CreateRole(create) => {
+            let said = builder.role(create);
+            let known = catalog.roles.iter().find(|known| known.name == said.name);
+            of_texts("role", &create.name, known.map(role_text), &role_text(&said))
         }
         Statement::CreateTopic(create) => of_topic(catalog, &builder.topic(create)?),
         Statement::CreateProcedure(create) => {
@@ -106,6 +128,34 @@ fn of_table(
         let what = format!("{} {}", said.kind_word(), said.name);
         first_difference(&what, &table_text(catalog, &known), &table_text(catalog, said))
     })
+}
+
+fn of_index(catalog: &Catalog, builder: &Builder, create: &CreateIndex) -> Result<Option<String>, DdlError> {
+    if catalog.query_view(&create.table.text).is_some() && create.unique.is_none() {
+        // It would be passed over.
+        return Ok(None);
+    }
+    let table = catalog.table(builder.find(&create.table, "table or view")?);
+    let (plain, on_expressions) = builder.index(create, table)?;
+    let known = table.expression_indexes.iter().find(|known| known.name == create.name.text);
+    let is_there =
+        plain.is_none_or(|index| table.indexes.contains(&index)) && known == on_expressions.as_ref();
+    Ok((!is_there).then(|| format!("{} has no such index {}", table.name, create.name.text)))
+}
+
+fn of_query_view(
+    catalog: &Catalog,
+    builder: &Builder,
+    create: &CreateQueryView,
+) -> Result<Option<String>, DdlError> {
+    let known = catalog.query_view(&create.name.text).map(query_view_text);
+    Ok(of_texts("view", &create.name, known, &query_view_text(&builder.query_view(create)?)))
+}
+
+/// Compares by the canonical statements.
+fn of_texts(kind: &str, name: &Name, known: Option<String>, said: &str) -> Option<String> {
+    let Some(known) = known else { return Some(missing(kind, &name.text)) };
+    (known != said).then(|| first_difference(&format!("{kind} {}", name.text), &known, said))
 }
 
 fn of_stream(

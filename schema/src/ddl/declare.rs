@@ -8,39 +8,40 @@ use super::{
     DdlError,
     check::Builder,
     read,
-    render::{pack_text, procedure_text, topic_text, whole_table_text},
+    render::{
+        pack_text, procedure_text, query_view_text, role_text, task_text, topic_text, whole_table_text,
+    },
     statement::{Column, CreateTable, Name, Statement},
 };
-use crate::catalog::{Catalog, PackDef, ProcedureDecl, TableDef, TableKind, TopicDef, Ttl};
+use crate::catalog::{Catalog, TableDef, TableKind, Ttl};
 
-/// What schemas say of each table, stream, view, topic, procedure and pack: canonical DDL by kind and name.
+/// What schemas say of each table and of all else that has a name: canonical DDL by kind and name.
 pub type Declarations = BTreeMap<String, String>;
 
 /// What a catalogue says of each thing in it.
 pub fn declarations(catalog: &Catalog) -> Declarations {
     let tables = catalog.tables.iter().map(|table| (table_key(table), whole_table_text(catalog, table)));
-    let topics = catalog.topics.iter().map(|topic| (topic_key(topic), topic_text(catalog, topic)));
-    let procedures = catalog.procedures.iter();
-    let procedures =
-        procedures.map(|procedure| (procedure_key(procedure), procedure_text(catalog, procedure)));
-    let packs = catalog.packs.iter().map(|pack| (pack_key(pack), pack_text(pack)));
-    tables.chain(topics).chain(procedures).chain(packs).collect()
+    tables.chain(rowless(catalog).into_iter().flatten()).collect()
 }
 
 fn table_key(table: &TableDef) -> String {
     format!("table {}", table.name)
 }
 
-fn topic_key(topic: &TopicDef) -> String {
-    format!("topic {}", topic.name)
-}
-
-fn procedure_key(procedure: &ProcedureDecl) -> String {
-    format!("procedure {}", procedure.name)
-}
-
-fn pack_key(pack: &PackDef) -> String {
-    format!("pack {}", pack.name)
+/// The declarations of what has no rows, kind by kind and in the catalogue's order.
+pub(super) fn rowless(catalog: &Catalog) -> [Vec<(String, String)>; 6] {
+    let Catalog { tables: _, query_views, topics, procedures, packs, roles, tasks } = catalog;
+    [
+        query_views.iter().map(|view| (format!("view {}", view.name), query_view_text(view))).collect(),
+        topics.iter().map(|topic| (format!("topic {}", topic.name), topic_text(catalog, topic))).collect(),
+        procedures
+            .iter()
+            .map(|known| (format!("procedure {}", known.name), procedure_text(catalog, known)))
+            .collect(),
+        packs.iter().map(|pack| (format!("pack {}", pack.name), pack_text(pack))).collect(),
+        roles.iter().map(|role| (format!("role {}", role.name), role_text(role))).collect(),
+        tasks.iter().map(|task| (format!("task {}", task.name), task_text(task))).collect(),
+    ]
 }
 
 /// The catalogue after the schemas' say. `known`: what they said when that was last done.
@@ -51,7 +52,8 @@ pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> R
     };
     let mut places: Vec<Vec<Statement>> = Vec::new();
     for table in &catalog.tables {
-        places.push(read::statements(&present[&table_key(table)])?);
+        let is_replaced = table.is_view() && is_new(&format!("view {}", table.name));
+        places.push(if is_replaced { Vec::new() } else { read::statements(&present[&table_key(table)])? });
     }
     for table in declared.tables.iter().filter(|table| is_new(&table_key(table))) {
         let mut statements = read::statements(&new[&table_key(table)])?;
@@ -82,18 +84,12 @@ pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> R
         }
         statements.iter().try_for_each(|statement| builder.apply(statement))?;
     }
-    let topics = |catalog: &Catalog| catalog.topics.iter().map(topic_key).collect::<Vec<_>>();
-    let procedures = |catalog: &Catalog| catalog.procedures.iter().map(procedure_key).collect::<Vec<_>>();
-    let packs = |catalog: &Catalog| catalog.packs.iter().map(pack_key).collect::<Vec<_>>();
-    let in_order = [
-        (topics(catalog), topics(declared)),
-        (procedures(catalog), procedures(declared)),
-        (packs(catalog), packs(declared)),
-    ];
-    for (of_data, of_schemas) in &in_order {
-        let kept = of_data.iter().filter(|key| !is_new(key)).map(|key| &present[key]);
-        let added = of_schemas.iter().filter(|key| is_new(key)).map(|key| &new[key]);
-        for text in kept.chain(added) {
+    // A view may have become one that is stored, or the other way round.
+    let is_stored_now =
+        |key: &str| key.strip_prefix("view ").is_some_and(|name| is_new(&format!("table {name}")));
+    for (of_data, of_schemas) in rowless(catalog).iter().zip(&rowless(declared)) {
+        let kept = of_data.iter().filter(|(key, _)| !is_new(key) && !is_stored_now(key));
+        for (_, text) in kept.chain(of_schemas.iter().filter(|(key, _)| is_new(key))) {
             read::statements(text)?.iter().try_for_each(|statement| builder.apply(statement))?;
         }
     }

@@ -2,11 +2,12 @@
 //!
 //! - [`tokens`]: a cursor over sqlparser's tokens; [`statement`]: what a statement says, names not yet looked
 //!   up.
-//! - [`script`]: what is no DDL in the files that people have, and is passed over.
+//! - [`script`]: the files that people have, with all in them that is no DDL.
 //! - [`read`]: tokens to statements; [`check`]: statements to catalogue entries, by the rules of the dialect.
 //! - [`change`]: what becomes of a catalogue whose tables have rows; [`declare`]: what becomes of it when the
 //!   schemas of a server say something new.
-//! - [`render`]: a catalogue as canonical DDL; [`compare`]: in what a catalogue is not as a statement says.
+//! - [`render`]: a catalogue as canonical DDL; [`compare`]: in what a catalogue is not as a statement says;
+//!   [`mod@migration`]: the statements that make it another.
 //!
 //! Never knows rows, nor what a procedure does.
 
@@ -14,6 +15,7 @@ mod check;
 mod compare;
 mod declare;
 mod error;
+mod migration;
 mod read;
 mod render;
 mod script;
@@ -25,8 +27,10 @@ mod tokens;
 pub use compare::difference;
 pub use declare::{Declarations, declarations, declare};
 pub use error::{DdlError, DdlWarning, Position};
+pub use migration::{Migration, migration};
 pub(crate) use render::table_text;
-pub use render::{pack_text, render};
+pub use render::{pack_text, public_statements, render, table_clauses};
+pub use script::{FindFile, Piece, PieceKind, Source, call_of, in_their_places, pieces};
 
 use crate::catalog::{Catalog, INTERNAL_PREFIX};
 use statement::{Name, Statement};
@@ -45,11 +49,13 @@ pub fn parse(text: &str) -> Result<Catalog, DdlError> {
 /// dropped or changed. On an error the catalogue is as it was. What the text says and is not done as it says
 /// is told by warnings, in the order of the text.
 pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlError> {
-    let (statements, warnings) = read::script(text)?;
+    let (statements, mut warnings) = read::script(text, true)?;
     let mut builder = check::Builder::new(catalog.clone());
     for statement in &statements {
         builder.apply(statement)?;
     }
+    warnings.append(&mut builder.warnings);
+    warnings.sort_by_key(|warning| warning.at);
     *catalog = builder.finish();
     Ok(warnings)
 }
@@ -57,7 +63,7 @@ pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlE
 /// Changes a catalogue whose tables have rows as the text says: creates, drops, alters. What stays keeps its
 /// number. On an error the catalogue is as it was.
 pub fn change(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlError> {
-    let (statements, warnings) = read::script(text)?;
+    let (statements, mut warnings) = read::script(text, false)?;
     let mut builder = check::Builder::changing(catalog.clone());
     for statement in &statements {
         if let Some(name) = written(statement).filter(|name| name.text.starts_with(INTERNAL_PREFIX)) {
@@ -67,6 +73,7 @@ pub fn change(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlE
         }
         builder.apply(statement)?;
     }
+    warnings.append(&mut builder.warnings);
     let changed = builder.finish();
     // It has to be read again when the server starts.
     if render(&changed).len() > DDL_BYTES_MAX {
@@ -80,6 +87,16 @@ pub fn change(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlE
     Ok(warnings)
 }
 
+/// What a text of DDL says in vain whatever catalogue it is for, so that whoever sends it can say so, too.
+pub fn warnings(text: &str) -> Vec<DdlWarning> {
+    let Ok((statements, mut warnings)) = read::script(text, false) else { return Vec::new() };
+    warnings.extend(statements.iter().filter_map(|statement| match statement {
+        Statement::CreateQueryView(create) => create.warning(),
+        _ => None,
+    }));
+    warnings
+}
+
 /// The table, stream or view that a statement makes or changes.
 fn written(statement: &Statement) -> Option<&Name> {
     match statement {
@@ -90,6 +107,13 @@ fn written(statement: &Statement) -> Option<&Name> {
         Statement::PartitionTable { table, .. } => Some(table),
         Statement::AlterTable(alter) => Some(&alter.name),
         Statement::Drop(drop) => Some(&drop.name),
-        Statement::CreateTopic(_) | Statement::CreateProcedure(_) | Statement::CreatePack(_) => None,
+        Statement::CreateQueryView(create) => Some(&create.name),
+        Statement::CreateTopic(_)
+        | Statement::CreateProcedure(_)
+        | Statement::PartitionProcedure { .. }
+        | Statement::CreateTask(_)
+        | Statement::AlterTask(_)
+        | Statement::CreateRole(_)
+        | Statement::CreatePack(_) => None,
     }
 }

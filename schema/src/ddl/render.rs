@@ -2,20 +2,24 @@
 
 use std::fmt::{self, Write};
 
-use super::check::{is_assumed_unique, is_key_property};
+use super::{
+    check::{is_assumed_unique, is_key_property},
+    declare::rowless,
+};
 use expression::{operator, unit_word, write_expression};
 
 mod expression;
 use crate::{
     catalog::{
-        Aggregate, Catalog, ColumnDef, CompareOp, GroupExpr, PackDef, ProcedureDecl, TableDef, TableKind,
-        TopicDef, TopicSource, Ttl, ViewDef,
+        Aggregate, Catalog, ColumnDef, CompareOp, ExpressionIndex, GroupExpr, KeyDef, PackDef, ProcedureDecl,
+        QueryView, RoleDef, TableDef, TableKind, TopicDef, TopicSource, Ttl, ViewDef,
     },
+    task::TaskDef,
     value::{Value, timestamp},
 };
 
 /// One statement a line, each ended by a semicolon: tables, streams and views in their order, each with its
-/// partitioning and indexes, then topics, then procedures, then packs.
+/// partitioning and indexes, then views that are not stored, topics, procedures, packs, roles and tasks.
 pub fn render(catalog: &Catalog) -> String {
     written(|out| write_catalog(out, catalog))
 }
@@ -57,9 +61,38 @@ fn write_catalog(out: &mut String, catalog: &Catalog) -> fmt::Result {
         write_any_table(out, catalog, table)?;
         write_indexes(out, table)?;
     }
+    catalog.query_views.iter().try_for_each(|view| out.write_str(&query_view_text(view)))?;
     catalog.topics.iter().try_for_each(|topic| write_topic(out, topic, catalog))?;
     catalog.procedures.iter().try_for_each(|procedure| write_procedure(out, catalog, procedure))?;
-    catalog.packs.iter().try_for_each(|pack| write_pack(out, pack))
+    catalog.packs.iter().try_for_each(|pack| write_pack(out, pack))?;
+    catalog.roles.iter().try_for_each(|role| out.write_str(&role_text(role)))?;
+    catalog.tasks.iter().try_for_each(|task| out.write_str(&task_text(task)))
+}
+
+/// It says VIRTUAL, for a later version that could store it would else give other numbers to the tables.
+pub(super) fn query_view_text(view: &QueryView) -> String {
+    let columns =
+        if view.columns.is_empty() { String::new() } else { format!(" ({})", view.columns.join(", ")) };
+    format!("CREATE VIRTUAL VIEW {}{columns} AS {};\n", view.name, view.sql)
+}
+
+pub(super) fn role_text(role: &RoleDef) -> String {
+    let with = if role.permissions.is_empty() { "" } else { " WITH " };
+    format!("CREATE ROLE {}{with}{};\n", role.name, role.permissions.join(", "))
+}
+
+pub(super) fn task_text(task: &TaskDef) -> String {
+    written(|out| {
+        write!(out, "CREATE TASK {} ON SCHEDULE {} PROCEDURE {}", task.name, task.schedule, task.procedure)?;
+        for (position, value) in task.parameters.iter().enumerate() {
+            out.write_str(if position == 0 { " WITH (" } else { ", " })?;
+            write_literal(out, value)?;
+        }
+        out.write_str(if task.parameters.is_empty() { "" } else { ")" })?;
+        write!(out, " ON ERROR {} RUN ON {}", task.on_error.word(), task.scope.word())?;
+        write_optional(out, " AS USER ", task.user.as_deref())?;
+        out.write_str(if task.is_enabled { " ENABLE;\n" } else { " DISABLE;\n" })
+    })
 }
 
 fn write_any_table(out: &mut String, catalog: &Catalog, table: &TableDef) -> fmt::Result {
@@ -95,26 +128,55 @@ fn write_pack(out: &mut String, pack: &PackDef) -> fmt::Result {
     out.write_str(";\n")
 }
 
-fn write_table(out: &mut String, table: &TableDef) -> fmt::Result {
-    write!(out, "CREATE TABLE {} (", table.name)?;
-    write_columns(out, &table.columns)?;
+/// The statements of all that clients may know: not the server's own tables, and no packs.
+pub fn public_statements(catalog: &Catalog) -> Vec<String> {
+    let tables = catalog.tables.iter().filter(|table| !table.is_internal());
+    let others = rowless(catalog)
+        .concat()
+        .into_iter()
+        .filter(|(key, text)| !key.starts_with("pack ") && !text.is_empty());
+    tables.map(|table| whole_table_text(catalog, table)).chain(others.map(|(_, text)| text)).collect()
+}
+
+/// What `CREATE TABLE` says besides the columns: keys and the TTL.
+pub fn table_clauses(table: &TableDef) -> Vec<String> {
+    key_texts(table).into_iter().map(|(_, text)| text).chain(ttl_text(table)).collect()
+}
+
+/// The name and the clause of each key.
+pub(super) fn key_texts(table: &TableDef) -> Vec<(String, String)> {
     let keys = table.primary_key.iter().map(|key| ("PRIMARY KEY", key));
     let uniques = table
         .uniques
         .iter()
         .map(|key| (if is_assumed_unique(table, &key.columns) { "ASSUMEUNIQUE" } else { "UNIQUE" }, key));
-    for (kind, key) in keys.chain(uniques) {
-        write!(out, ", CONSTRAINT {} {kind} ({})", key.name, names(table, &key.columns))?;
-    }
+    let text =
+        |kind, key: &KeyDef| format!("CONSTRAINT {} {kind} ({})", key.name, names(table, &key.columns));
+    keys.chain(uniques).map(|(kind, key)| (key.name.clone(), text(kind, key))).collect()
+}
+
+pub(super) fn ttl_text(table: &TableDef) -> Option<String> {
+    const UNITS: [(i64, &str); 4] = [(1, "SECONDS"), (60, "MINUTES"), (3600, "HOURS"), (86_400, "DAYS")];
+    let Ttl { period_us, column, unit_us, batch_size, max_frequency } = table.ttl.clone()?;
+    // A TIMESTAMP does not care in what unit the period is written.
+    let (seconds, unit) =
+        UNITS.into_iter().find(|(seconds, _)| seconds * 1_000_000 == unit_us).unwrap_or(UNITS[0]);
+    let (period, column) = (period_us / 1_000_000 / seconds, &table.columns[column].name);
+    Some(format!(
+        "USING TTL {period} {unit} ON COLUMN {column} BATCH_SIZE {batch_size} MAX_FREQUENCY {max_frequency}"
+    ))
+}
+
+pub(super) fn column_text(column: &ColumnDef) -> String {
+    written(|out| write_columns(out, std::slice::from_ref(column)))
+}
+
+fn write_table(out: &mut String, table: &TableDef) -> fmt::Result {
+    write!(out, "CREATE TABLE {} (", table.name)?;
+    write_columns(out, &table.columns)?;
+    key_texts(table).iter().try_for_each(|(_, key)| write!(out, ", {key}"))?;
     out.write_char(')')?;
-    if let Some(Ttl { period_us, column, unit_us, batch_size, max_frequency }) = table.ttl {
-        const UNITS: [(i64, &str); 4] = [(1, "SECONDS"), (60, "MINUTES"), (3600, "HOURS"), (86_400, "DAYS")];
-        // A TIMESTAMP does not care in what unit the period is written.
-        let unit = UNITS.into_iter().find(|(seconds, _)| seconds * 1_000_000 == unit_us).unwrap_or(UNITS[0]);
-        let (period, column) = (period_us / 1_000_000 / unit.0, &table.columns[column].name);
-        write!(out, " USING TTL {period} {} ON COLUMN {column}", unit.1)?;
-        write!(out, " BATCH_SIZE {batch_size} MAX_FREQUENCY {max_frequency}")?;
-    }
+    write_optional(out, " ", ttl_text(table).as_deref())?;
     out.write_str(";\n")?;
     if let Some(column) = table.partition_column {
         writeln!(out, "PARTITION TABLE {} ON COLUMN {};", table.name, table.columns[column].name)?;
@@ -248,21 +310,34 @@ fn write_aggregate(out: &mut String, aggregate: Aggregate, of: &dyn Fn(usize) ->
 }
 
 fn write_indexes(out: &mut String, table: &TableDef) -> fmt::Result {
-    for index in &table.indexes {
-        let kind = match (index.unique, is_assumed_unique(table, &index.columns)) {
-            (false, _) => "",
-            (true, false) => "UNIQUE ",
-            (true, true) => "ASSUMEUNIQUE ",
+    index_texts(table).iter().try_for_each(|(_, text)| out.write_str(text))
+}
+
+/// The name and the statement of each index. Those that find rows keep their order.
+pub(super) fn index_texts(table: &TableDef) -> Vec<(String, String)> {
+    let statement = |name: &String, unique: Option<&[usize]>, text: &str| {
+        let kind = match unique.map(|columns| is_assumed_unique(table, columns)) {
+            None => "",
+            Some(false) => "UNIQUE ",
+            Some(true) => "ASSUMEUNIQUE ",
         };
-        writeln!(
-            out,
-            "CREATE {kind}INDEX {} ON {} ({});",
-            index.name,
-            table.name,
-            names(table, &index.columns)
-        )?;
-    }
-    Ok(())
+        (name.clone(), format!("CREATE {kind}INDEX {name} ON {} {text};\n", table.name))
+    };
+    let of_expressions = |index: &ExpressionIndex| {
+        statement(&index.name, index.unique.as_ref().map(|_| index.unique_columns()).as_deref(), &index.text)
+    };
+    let plain = table.indexes.iter().map(|index| {
+        match table.expression_indexes.iter().find(|known| known.name == index.name) {
+            Some(index) => of_expressions(index),
+            None => statement(
+                &index.name,
+                index.unique.then_some(&index.columns),
+                &format!("({})", names(table, &index.columns)),
+            ),
+        }
+    });
+    let is_alone = |index: &&ExpressionIndex| table.indexes.iter().all(|known| known.name != index.name);
+    plain.chain(table.expression_indexes.iter().filter(is_alone).map(of_expressions)).collect()
 }
 
 fn write_topic(out: &mut String, topic: &TopicDef, catalog: &Catalog) -> fmt::Result {

@@ -1,7 +1,13 @@
 //! What a DDL statement says, as read: names are not looked up, rules not checked.
 
-use super::Position;
-use crate::{catalog::CompareOp, expression::Function, types::Type, value::ArithmeticOp};
+use super::{DdlError, Position};
+use crate::{
+    catalog::CompareOp,
+    expression::Function,
+    task::{ErrorAction, Schedule, TaskScope},
+    types::Type,
+    value::ArithmeticOp,
+};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Name {
@@ -16,8 +22,13 @@ pub(super) enum Statement {
     CreateIndex(CreateIndex),
     CreateStream(CreateStream),
     CreateView(CreateView),
+    CreateQueryView(CreateQueryView),
     CreateTopic(CreateTopic),
     CreateProcedure(CreateProcedure),
+    PartitionProcedure { name: Name, partition: PartitionOn },
+    CreateTask(CreateTask),
+    AlterTask(AlterTask),
+    CreateRole(CreateRole),
     CreatePack(CreatePack),
     AlterTable(AlterTable),
     Drop(Drop),
@@ -29,6 +40,8 @@ pub(super) struct CreateTable {
     pub(super) columns: Vec<Column>,
     pub(super) keys: Vec<Key>,
     pub(super) ttl: Option<TtlClause>,
+    /// `MIGRATE TO`, which can't be had.
+    pub(super) migrates: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -96,9 +109,58 @@ pub(super) struct TtlClause {
 pub(super) struct CreateIndex {
     pub(super) name: Name,
     pub(super) table: Name,
+    /// Those that it begins with, up to its first expression.
     pub(super) columns: Vec<Name>,
+    /// `None`: it is on columns, and of all rows.
+    pub(super) expressions: Option<IndexExpressions>,
     /// `None`: not unique.
     pub(super) unique: Option<KeyKind>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct IndexExpressions {
+    /// All behind the table's name.
+    pub(super) text: String,
+    /// The columns that it names besides those that it begins with.
+    pub(super) mentioned: Vec<Name>,
+    /// These two are read of a unique index only.
+    pub(super) parts: Vec<Expr>,
+    pub(super) filter: Option<Expr>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct CreateQueryView {
+    pub(super) name: Name,
+    pub(super) column_names: Vec<Name>,
+    pub(super) sql: String,
+    /// Why it can't be stored. `None`: it says VIRTUAL.
+    pub(super) reason: Option<DdlError>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct CreateTask {
+    pub(super) name: Name,
+    pub(super) schedule: Schedule,
+    pub(super) procedure: Name,
+    pub(super) parameters: Vec<Literal>,
+    pub(super) on_error: ErrorAction,
+    pub(super) scope: TaskScope,
+    pub(super) user: Option<String>,
+    pub(super) is_enabled: bool,
+}
+
+/// What is `None` stays.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct AlterTask {
+    pub(super) name: Name,
+    pub(super) is_enabled: Option<bool>,
+    pub(super) on_error: Option<ErrorAction>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct CreateRole {
+    pub(super) name: Name,
+    pub(super) permissions: Vec<Name>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -128,6 +190,8 @@ pub(super) struct CreateView {
     /// All of these must hold.
     pub(super) filter: Vec<Expr>,
     pub(super) groups: Vec<Expr>,
+    /// The SELECT as it was written.
+    pub(super) sql: String,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -186,6 +250,37 @@ pub(super) enum ExprKind {
     Not(Box<Expr>),
     And(Vec<Expr>),
     Or(Vec<Expr>),
+}
+
+impl ExprKind {
+    /// The expressions that it is made of.
+    pub(super) fn parts(&self) -> Vec<&Expr> {
+        match self {
+            ExprKind::Column(_) | ExprKind::Literal(_) | ExprKind::Aggregate { of: None, .. } => Vec::new(),
+            ExprKind::Aggregate { of: Some(of), .. }
+            | ExprKind::Negate(of)
+            | ExprKind::Cast { of, .. }
+            | ExprKind::IsNull(of)
+            | ExprKind::Not(of) => vec![of],
+            ExprKind::Arithmetic { operands, .. } | ExprKind::Compare { operands, .. } => {
+                operands.iter().collect()
+            }
+            ExprKind::Call { arguments: parts, .. } | ExprKind::And(parts) | ExprKind::Or(parts) => {
+                parts.iter().collect()
+            }
+            ExprKind::Case { branches, otherwise } => {
+                branches.iter().flatten().chain(otherwise.as_deref()).collect()
+            }
+        }
+    }
+
+    /// The first aggregate that stands within it.
+    pub(super) fn inner_aggregate(&self) -> Option<&Expr> {
+        self.parts().into_iter().find_map(|part| match &part.kind {
+            ExprKind::Aggregate { .. } => Some(part),
+            other => other.inner_aggregate(),
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -253,6 +348,8 @@ pub(super) enum DropKind {
     Procedure,
     Index,
     Pack,
+    Task,
+    Role,
 }
 
 impl DropKind {
@@ -265,6 +362,8 @@ impl DropKind {
             DropKind::Procedure => "procedure",
             DropKind::Index => "index",
             DropKind::Pack => "pack",
+            DropKind::Task => "task",
+            DropKind::Role => "role",
         }
     }
 }
@@ -314,4 +413,6 @@ pub(super) enum TableChange {
     DropKey(Option<Name>),
     /// `None`: rows stay.
     SetTtl(Option<TtlClause>),
+    /// A constraint that is passed over.
+    Nothing,
 }

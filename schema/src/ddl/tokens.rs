@@ -105,6 +105,39 @@ impl<'a> Tokens<'a> {
         }
     }
 
+    /// Steps up to the semicolon that ends the statement.
+    pub(super) fn skip_statement(&mut self) {
+        self.next += self.statement().count();
+    }
+
+    /// How far the tokens are read, to go back there.
+    pub(super) fn mark(&self) -> usize {
+        self.next
+    }
+
+    pub(super) fn rewind(&mut self, mark: usize) {
+        self.next = mark;
+    }
+
+    /// The tokens that were read since the mark, in one spelling whatever blanks, comments and case they had.
+    pub(super) fn normal_text_from(&self, mark: usize) -> String {
+        let (mut text, mut before) = (String::new(), &Token::LParen);
+        for Spanned { token, start, end, .. } in &self.tokens[mark..self.next] {
+            let is_joined = matches!(before, Token::LParen | Token::Period)
+                || matches!(token, Token::RParen | Token::Comma | Token::Period)
+                || matches!((before, token), (Token::Word(_), Token::LParen));
+            text.push_str(if is_joined { "" } else { " " });
+            let written = &self.text[*start..*end];
+            text.push_str(&if let Token::Word(_) = token {
+                written.to_ascii_uppercase()
+            } else {
+                written.to_string()
+            });
+            before = token;
+        }
+        text
+    }
+
     /// Where the next token begins, in bytes.
     pub(super) fn start_byte(&self) -> usize {
         self.current().start
@@ -249,6 +282,13 @@ impl<'a> Tokens<'a> {
             format!("`{text}`")
         }
     }
+}
+
+/// The tokens of some SQL that was read before.
+pub(super) fn words_of(sql: &str) -> Vec<Token> {
+    Tokens::new(sql)
+        .map(|read| read.tokens.into_iter().map(|spanned| spanned.token).collect())
+        .unwrap_or_default()
 }
 
 /// Quoted words are names, never keywords.

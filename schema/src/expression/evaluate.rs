@@ -2,7 +2,7 @@
 
 use super::{
     Condition, Expression, Function,
-    time_window::{time_window, truncate},
+    time_window::{add_units, time_window, truncate},
 };
 use crate::{
     catalog::TimeUnit,
@@ -53,7 +53,7 @@ impl Expression {
 
 impl Condition {
     /// `None` when it is unknown.
-    fn holds(&self, row: Columns<'_>) -> Result<Option<bool>, ExpressionError> {
+    pub(crate) fn holds(&self, row: Columns<'_>) -> Result<Option<bool>, ExpressionError> {
         Ok(match self {
             Condition::Compare { op, left, right } => {
                 let (left, right) = (left.value(row)?, right.value(row)?);
@@ -126,6 +126,39 @@ impl Function {
                 let Some(count) = arguments[0].value(row)?.as_integer() else { return Ok(Value::Null) };
                 let time_us = count.checked_mul(unit_us(unit)).filter(|time_us| *time_us != NULL_BIGINT);
                 time_us.map(Value::Timestamp).ok_or(ExpressionError::Cast(Type::Timestamp))
+            }
+            Function::DateAdd(unit) => {
+                match (arguments[0].value(row)?.as_integer(), arguments[1].value(row)?) {
+                    (Some(count), Value::Timestamp(time_us)) => add_units(unit, count, time_us)
+                        .map(Value::Timestamp)
+                        .ok_or(ExpressionError::Cast(Type::Timestamp)),
+                    _ => Ok(Value::Null),
+                }
+            }
+            Function::Upper | Function::Lower | Function::Concat | Function::Substring => {
+                let values = arguments.iter().map(|argument| argument.value(row));
+                Ok(self.text(&values.collect::<Result<Vec<_>, _>>()?).map_or(Value::Null, Value::Varchar))
+            }
+        }
+    }
+}
+
+impl Function {
+    /// What a function of texts gives; `None` of a NULL.
+    fn text(self, values: &[Value]) -> Option<String> {
+        let text =
+            |at: usize| if let Value::Varchar(text) = &values[at] { Some(text.as_str()) } else { None };
+        match self {
+            Function::Upper => text(0).map(str::to_uppercase),
+            Function::Lower => text(0).map(str::to_lowercase),
+            Function::Concat => (0..values.len()).map(text).collect(),
+            _ => {
+                let first = values[1].as_integer()?;
+                let count = values.get(2).map_or(Some(i64::MAX), Value::as_integer)?;
+                let wanted = first..first.saturating_add(count);
+                Some(
+                    text(0)?.chars().zip(1..).filter(|(_, at)| wanted.contains(at)).map(|(c, _)| c).collect(),
+                )
             }
         }
     }

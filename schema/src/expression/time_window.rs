@@ -60,6 +60,20 @@ pub fn time_window(unit: TimeUnit, count: u32, time_us: i64, end: bool) -> i64 {
     window.clamp(i128::from(NULL_BIGINT) + 1, i128::from(i64::MAX)) as i64
 }
 
+/// The time so many units later; `None` if no timestamp holds it.
+pub(super) fn add_units(unit: TimeUnit, count: i64, time_us: i64) -> Option<i64> {
+    let (count, time) = (i128::from(count), i128::from(time_us));
+    let later = match length(unit) {
+        Length::Fixed { us, .. } => time + count * us,
+        Length::Months(months) => {
+            let (from, to) = (month_of(time), month_of(time) + count * months);
+            let day = days_before_month(to) + time.div_euclid(DAY_US) - days_before_month(from);
+            day.min(days_before_month(to + 1) - 1) * DAY_US + time.rem_euclid(DAY_US)
+        }
+    };
+    i64::try_from(later).ok().filter(|later| *later != NULL_BIGINT)
+}
+
 /// Months from 1970-01 to the month of that time.
 fn month_of(time_us: i128) -> i128 {
     // Years counted from March end with the leap day. 719468 days lie between 0000-03-01 and the epoch.

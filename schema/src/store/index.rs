@@ -4,7 +4,8 @@
 //! An entry is the encoding of the index's columns, then what finds the row: of a keyed table or a heap the
 //! row's number, of a history the clustering key and the time, unless they are among the columns; all rows of
 //! that key, time and columns are its rows. An index of a history that begins with the clustering key and the
-//! time is the clustering itself, and has no entries.
+//! time is the clustering itself, and has no entries. A unique index on expressions only keeps rows apart:
+//! nobody finds rows by it.
 
 use std::{
     collections::{BTreeSet, btree_set},
@@ -13,12 +14,13 @@ use std::{
 
 use super::{
     UniqueKey,
+    expression_key::ExpressionKey,
     history::{History, HistoryRows},
     key::{self, KeyColumn},
     leaves::{ENTRY_MAX, Leaves, LeavesBack, LeavesRange},
 };
 use crate::{
-    catalog::{Organisation, TableDef, TableKind},
+    catalog::{Organisation, TableDef, TableKind, UniqueExpressions},
     row::{RowRef, Slot},
     types::Type,
 };
@@ -32,6 +34,15 @@ pub(crate) struct Index {
     finds: Finds,
     pub(crate) unique: Option<UniqueKey>,
     entries: Entries,
+    /// What stands for the columns in a unique index on expressions.
+    expressions: Option<Box<ExpressionKey>>,
+}
+
+/// What an index goes by.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum IndexKey<'a> {
+    Columns(&'a [usize]),
+    Expressions(&'a UniqueExpressions),
 }
 
 /// How an entry finds its rows.
@@ -71,7 +82,20 @@ const SAMPLE: usize = 128;
 const ROW_ID: usize = 4;
 
 impl Index {
-    pub(crate) fn new(table: &TableDef, columns: &[usize], unique: Option<UniqueKey>) -> Index {
+    pub(crate) fn new(table: &TableDef, key: IndexKey<'_>, unique: Option<UniqueKey>) -> Index {
+        let columns = match key {
+            IndexKey::Columns(columns) => columns,
+            IndexKey::Expressions(expressions) => {
+                return Index {
+                    columns: Vec::new(),
+                    entry_columns: Vec::new(),
+                    finds: Finds::ByRowId,
+                    unique,
+                    entries: Entries::Variable(BTreeSet::new()),
+                    expressions: Some(Box::new(ExpressionKey::new(table, expressions))),
+                };
+            }
+        };
         let column =
             |&c: &usize| KeyColumn { slot: table.layout.slots[c], column_type: table.columns[c].column_type };
         let columns_of: Vec<KeyColumn> = columns.iter().map(column).collect();
@@ -97,7 +121,7 @@ impl Index {
             }
             _ => Entries::Variable(BTreeSet::new()),
         };
-        Index { columns: columns_of, entry_columns, finds, unique, entries }
+        Index { columns: columns_of, entry_columns, finds, unique, entries, expressions: None }
     }
 
     /// Whether there is anything to keep up to date.
@@ -109,6 +133,9 @@ impl Index {
     /// Whether two rows have the same entry, their numbers apart.
     #[inline]
     pub(crate) fn same(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
+        if let Some(expressions) = &self.expressions {
+            return expressions.of(a) == expressions.of(b);
+        }
         self.entry_columns.iter().all(|column| match column.slot {
             Slot::Fixed { offset } => {
                 let at = offset as usize;
@@ -136,7 +163,7 @@ impl Index {
                 leaves.insert(fixed_entry(&self.entry_columns, self.finds, row, id, &mut fixed))
             }
             Entries::Variable(set) => {
-                set.insert(entry(&self.entry_columns, self.finds, row, id).into_boxed_slice());
+                set.extend(any_entry(self.expressions.as_deref(), &self.entry_columns, self.finds, row, id));
             }
             Entries::Batch(batch) => {
                 batch.inserted.push(entry(&self.entry_columns, self.finds, row, id).into())
@@ -153,8 +180,8 @@ impl Index {
                 leaves.remove(fixed_entry(&self.entry_columns, self.finds, row, id, &mut fixed))
             }
             Entries::Variable(set) => {
-                let entry = entry(&self.entry_columns, self.finds, row, id);
-                assert!(set.remove(entry.as_slice()), "the entry is there");
+                let entry = any_entry(self.expressions.as_deref(), &self.entry_columns, self.finds, row, id);
+                assert!(entry.is_none_or(|entry| set.remove(&entry)), "the entry is there");
             }
             Entries::Batch(batch) => {
                 batch.removed.push(entry(&self.entry_columns, self.finds, row, id).into())
@@ -198,7 +225,11 @@ impl Index {
 
     /// Whether some row has the columns of this one. `but`: not that row.
     pub(crate) fn holds(&self, row: RowRef<'_>, but: Option<u32>) -> bool {
-        let key = key::of_row(row, &self.columns);
+        let key = match self.expressions.as_ref().map(|expressions| expressions.of(row)) {
+            None => key::of_row(row, &self.columns),
+            Some(Some(key)) => key,
+            Some(None) => return false,
+        };
         let is_other = |entry: &[u8]| entry.starts_with(&key) && but.is_none_or(|but| row_id(entry) != but);
         // Of a unique index at most one entry has the key.
         match &self.entries {
@@ -243,7 +274,15 @@ impl Index {
                 leaves.fill(entries.iter().map(|entry| &entry[..width]));
             }
             Entries::Variable(set) => {
-                set.extend(rows.map(|(id, row)| entry(columns, finds, row, id).into_boxed_slice()));
+                let expressions = self.expressions.as_deref();
+                for mut entry in rows.filter_map(|(id, row)| any_entry(expressions, columns, finds, row, id))
+                {
+                    // A history's rows all have the number 0, and `has_duplicates` has to see both of two.
+                    if expressions.is_some() && set.contains(&entry) {
+                        *entry.last_mut().expect("it ends with a number") ^= 1;
+                    }
+                    set.insert(entry);
+                }
             }
         }
     }
@@ -253,7 +292,11 @@ impl Index {
         let mut before: Option<&[u8]> = None;
         self.unique.is_some()
             && self.range(Bound::Unbounded, Bound::Unbounded).any(|entry| {
-                let key = &entry[..key::measure(&self.columns, entry).expect("an entry is well formed")];
+                let length = match self.expressions {
+                    Some(_) => entry.len() - ROW_ID,
+                    None => key::measure(&self.columns, entry).expect("an entry is well formed"),
+                };
+                let key = &entry[..length];
                 before.replace(key) == Some(key)
             })
     }
@@ -434,6 +477,18 @@ fn entry(columns: &[KeyColumn], finds: Finds, row: RowRef<'_>, id: u32) -> Vec<u
         entry.extend_from_slice(&id.to_be_bytes());
     }
     entry
+}
+
+/// The same by the expressions, if there are any. `None`: their index is not of that row.
+fn any_entry(
+    expressions: Option<&ExpressionKey>,
+    columns: &[KeyColumn],
+    finds: Finds,
+    row: RowRef<'_>,
+    id: u32,
+) -> Option<Box<[u8]>> {
+    let Some(expressions) = expressions else { return Some(entry(columns, finds, row, id).into()) };
+    expressions.of(row).map(|key| [&key[..], &id.to_be_bytes()].concat().into())
 }
 
 /// Whether a key is not before a range's lower bound. An excluded bound excludes the keys that begin with it.

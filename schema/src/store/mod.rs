@@ -12,6 +12,7 @@ mod digest;
 mod directories;
 mod effect;
 mod exact_sum;
+mod expression_key;
 mod found_rows;
 mod frozen;
 mod guard;
@@ -112,6 +113,8 @@ pub enum UniqueKey {
     Unique(usize),
     /// Position in `TableDef::indexes`.
     Index(usize),
+    /// Position in `TableDef::expression_indexes`.
+    Expressions(usize),
 }
 
 impl WriteError {
@@ -124,6 +127,7 @@ impl WriteError {
                     UniqueKey::Primary => table.primary_key.as_ref().map_or("the primary key", |k| &k.name),
                     UniqueKey::Unique(i) => &table.uniques[i].name,
                     UniqueKey::Index(i) => &table.indexes[i].name,
+                    UniqueKey::Expressions(i) => &table.expression_indexes[i].name,
                 };
                 format!("{} already has a row with this key: {key}", table.name)
             }

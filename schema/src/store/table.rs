@@ -7,7 +7,7 @@ use super::{
     UniqueKey, WriteError,
     found_rows::FoundRows,
     history::{HistoryRows, TimeColumn},
-    index::Index,
+    index::{Index, IndexKey},
     key::KeyColumn,
     keying::Keying,
     shape::{Shape, key_column},
@@ -23,7 +23,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Table {
     pub(crate) body: Body,
-    /// Of `TableDef::indexes`, then of `TableDef::uniques`.
+    /// In the order of [`index_definitions`].
     pub(crate) indexes: Vec<Index>,
     /// Whether some index has entries to keep up to date.
     pub(crate) is_indexed: bool,
@@ -49,15 +49,19 @@ pub(crate) enum Body {
     Runs(Arc<ViewPlan>),
 }
 
-/// The columns of each index that is kept, and whether it is unique: of `TableDef::indexes`, then of
-/// `TableDef::uniques`.
-pub(crate) fn index_definitions(table: &TableDef) -> impl Iterator<Item = (&Vec<usize>, Option<UniqueKey>)> {
+/// What each index that is kept goes by, and whether it is unique: of `TableDef::indexes`, then of
+/// `TableDef::uniques`, then the unique ones of `TableDef::expression_indexes`.
+pub(crate) fn index_definitions(table: &TableDef) -> impl Iterator<Item = (IndexKey<'_>, Option<UniqueKey>)> {
     let indexes = table.indexes.iter().enumerate();
-    let indexes = indexes.map(|(n, index)| (&index.columns, index.unique.then_some(UniqueKey::Index(n))));
+    let indexes = indexes
+        .map(|(n, index)| (IndexKey::Columns(&index.columns), index.unique.then_some(UniqueKey::Index(n))));
     let uniques = table.uniques.iter().enumerate();
-    let uniques = uniques.map(|(n, key)| (&key.columns, Some(UniqueKey::Unique(n))));
+    let uniques = uniques.map(|(n, key)| (IndexKey::Columns(&key.columns), Some(UniqueKey::Unique(n))));
+    let computed = table.expression_indexes.iter().enumerate().filter_map(|(n, index)| {
+        Some((IndexKey::Expressions(index.unique.as_ref()?), Some(UniqueKey::Expressions(n))))
+    });
     let is_table = matches!(table.kind, TableKind::Table(_));
-    indexes.chain(uniques).filter(move |_| is_table)
+    indexes.chain(uniques).chain(computed).filter(move |_| is_table)
 }
 
 impl Table {

@@ -4,6 +4,7 @@
 mod any_schema;
 mod catalog_changes;
 mod compare;
+mod expression_keys;
 mod garbage;
 mod generate;
 mod golden;

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 use anyhow::{Context, Result, ensure};
-use clap::{Args, ValueEnum};
+use clap::{Args, FromArgMatches, ValueEnum};
 use columns::{ColumnMap, Header, SEPARATORS, separator_of};
 use csv::StringRecord;
 use parking_lot::Mutex;
@@ -119,6 +119,21 @@ impl Load {
     pub(super) fn run(self) -> Result<ExitCode> {
         let stop = Stop::on_signals()?;
         self.load(&stop)
+    }
+
+    /// What the shell's `\import` says in these words.
+    pub(super) fn of_words(words: &[&str], server: &Server) -> Result<Load> {
+        let command = Load::augment_args(clap::Command::new("\\import").no_binary_name(true));
+        let matches = command.try_get_matches_from(words);
+        let matches = matches
+            .map_err(|error| anyhow::anyhow!("{}", error.to_string().trim_start_matches("error: ")))?;
+        Ok(Load { server: server.clone(), ..Load::from_arg_matches(&matches)? })
+    }
+
+    /// The shell keeps its signals, and a row that fails is its statement's failure.
+    pub(super) fn run_in_shell(self) -> Result<()> {
+        ensure!(self.load(&Stop::default())? == ExitCode::SUCCESS, "not all rows were loaded");
+        Ok(())
     }
 
     fn load(&self, stop: &Stop) -> Result<ExitCode> {

@@ -81,6 +81,12 @@ const COMPUTING_VIEW: &[u8] =
     b"CREATE TABLE t (a INTEGER, b TIMESTAMP); CREATE VIEW v AS SELECT CASE WHEN a > 1 THEN 'x' ELSE 'y' END w,
     SUM(DECODE(a, 1, -a * 2.5, 0)), MAX(CAST(EXTRACT(HOUR FROM b) AS FLOAT)) FROM t WHERE a IN (1, 2) OR b IS NULL GROUP BY w;";
 
+const TASKS_AND_INDEXES: &[u8] = b"CREATE TABLE t (a INTEGER CHECK (a > 0), b VARCHAR(9), c GEOGRAPHY(9));
+CREATE UNIQUE INDEX i ON t (a, LOWER(b) || 'x') WHERE a > 1; CREATE INDEX j ON t (b DESC, FIELD(b, 'k'));
+CREATE VIEW v AS SELECT AVG(x.a) FROM t x JOIN t y ON x.a = y.a; CREATE ROLE r WITH adhoc;
+CREATE PROCEDURE p AS BEGIN SELECT CASE a WHEN 1 THEN 2 END FROM t; END; CREATE FUNCTION f FROM METHOD a.b;
+CREATE TASK k ON SCHEDULE CRON 0 */5 1-3 ? JAN,2 * PROCEDURE p WITH (1, 'a') ON ERROR LOG; ALTER TASK k DISABLE;";
+
 pub(super) const DDL: Decoder = Decoder {
     name: "ddl_text",
     target: |bytes| match ddl::parse(&text(bytes)) {
@@ -93,7 +99,9 @@ pub(super) const DDL: Decoder = Decoder {
     },
     seeds: || {
         let mut seeds: Vec<Vec<u8>> =
-            [store::METRO.as_bytes(), SQLCMD_FILE, COMPUTING_VIEW].map(<[u8]>::to_vec).into();
+            [store::METRO.as_bytes(), SQLCMD_FILE, COMPUTING_VIEW, TASKS_AND_INDEXES]
+                .map(<[u8]>::to_vec)
+                .into();
         // Statement by statement, for those that stand alone.
         let alone = store::METRO.split_inclusive(';').filter(|statement| ddl::parse(statement).is_ok());
         seeds.extend(alone.map(|statement| statement.as_bytes().to_vec()));

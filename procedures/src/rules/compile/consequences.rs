@@ -196,7 +196,9 @@ impl PolicyCompiler<'_> {
             "{name} is no column of an entity's `row`, such as \"account.risk_level\", in quotes"
         ))?;
         let key = table.primary_key.as_ref().expect("an entity's row has a key").columns[0];
-        let is_unique = !table.uniques.is_empty() || table.indexes.iter().any(|index| index.unique);
+        let is_unique = !table.uniques.is_empty()
+            || table.has_unique_expressions()
+            || table.indexes.iter().any(|index| index.unique);
         if column == key || table.partition_column != Some(key) || is_unique {
             return Err(format!(
                 "{name} can't be set: it is the key, or {} is not partitioned by that or has another unique one",

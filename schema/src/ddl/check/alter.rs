@@ -115,6 +115,7 @@ fn apply(
             create.keys.remove(position);
         }
         TableChange::SetTtl(clause) => create.ttl = clause.clone(),
+        TableChange::Nothing => {}
     }
     Ok(())
 }

@@ -6,8 +6,13 @@ use super::{
         statement::{Drop, DropKind},
     },
     Builder,
+    query_view::readers_of,
+    table::index_names,
 };
-use crate::catalog::{Catalog, TableDef, TableId, TableKind, TopicSource};
+use crate::{
+    catalog::{Catalog, TableDef, TableId, TableKind, TopicSource},
+    task::TaskDef,
+};
 
 impl Builder {
     pub(super) fn drop(&mut self, drop: &Drop) -> Result<(), DdlError> {
@@ -25,6 +30,11 @@ impl Builder {
                 let position = self.catalog.procedures.iter().position(|procedure| is_name(&procedure.name));
                 let position = position.expect("it exists");
                 self.refuse_base(position < self.base.procedures, drop)?;
+                let calls_it = |task: &TaskDef| is_name(&task.procedure);
+                if let Some(task) = self.catalog.tasks.iter().find(|task| calls_it(task) && !drop.cascade) {
+                    return Err(depends(&format!("the task {}", task.name), drop));
+                }
+                self.catalog.tasks.retain(|task| !calls_it(task));
                 self.catalog.procedures.remove(position);
                 Ok(())
             }
@@ -35,12 +45,34 @@ impl Builder {
                 self.catalog.packs.remove(position);
                 Ok(())
             }
+            DropKind::Task => {
+                let position =
+                    self.catalog.tasks.iter().position(|task| is_name(&task.name)).expect("it exists");
+                self.refuse_base(position < self.base.tasks, drop)?;
+                self.catalog.tasks.remove(position);
+                Ok(())
+            }
+            DropKind::Role => {
+                let position =
+                    self.catalog.roles.iter().position(|role| is_name(&role.name)).expect("it exists");
+                self.refuse_base(position < self.base.roles, drop)?;
+                self.catalog.roles.remove(position);
+                Ok(())
+            }
+            DropKind::View if self.catalog.query_view(&drop.name.text).is_some() => {
+                let position = self.catalog.query_views.iter().position(|view| is_name(&view.name));
+                self.refuse_base(position.expect("it exists") < self.base.query_views, drop)?;
+                self.drop_readers(&drop.name.text, drop)?;
+                self.catalog.query_views.retain(|view| !is_name(&view.name));
+                Ok(())
+            }
             DropKind::Index => {
                 let tables = &mut self.catalog.tables;
-                let has_index = |table: &TableDef| table.indexes.iter().any(|index| is_name(&index.name));
+                let has_index = |table: &TableDef| index_names(table).any(|name| is_name(name));
                 let table = tables.iter().position(has_index).expect("it exists");
                 self.refuse_base(table < self.base.tables, drop)?;
                 self.catalog.tables[table].indexes.retain(|index| !is_name(&index.name));
+                self.catalog.tables[table].expression_indexes.retain(|index| !is_name(&index.name));
                 Ok(())
             }
             DropKind::Table | DropKind::View | DropKind::Stream => {
@@ -80,12 +112,13 @@ impl Builder {
         self.refuse_base(usize::from(id) < self.base.tables, drop)?;
         let dependents = self.dependents(id);
         if let (Some(dependent), false) = (dependents.first(), drop.cascade) {
-            let message = format!("{dependent} depends on {}: drop it first, or CASCADE", drop.name.text);
-            return Err(DdlError::at(drop.name.at, message));
+            return Err(depends(dependent, drop));
         }
         let name = self.catalog.table(id).name.clone();
+        self.drop_readers(&name, drop)?;
         let is_view_on_it = |kind: &TableKind| matches!(kind, TableKind::View(view) if view.source == id);
         while let Some(view) = self.catalog.tables.iter().position(|table| is_view_on_it(&table.kind)) {
+            self.drop_readers(&self.catalog.tables[view].name.clone(), drop)?;
             self.remove(view as TableId);
         }
         self.catalog.topics.retain(|topic| topic.source != TopicSource::Stream(name.clone()));
@@ -94,6 +127,16 @@ impl Builder {
             .retain(|procedure| procedure.partition.as_ref().is_none_or(|p| p.table != id));
         // A view stands behind its source, so the source kept its place.
         self.remove(id);
+        Ok(())
+    }
+
+    /// Drops the views that are not stored and read that table or view, if the statement says CASCADE.
+    fn drop_readers(&mut self, name: &str, drop: &Drop) -> Result<(), DdlError> {
+        let readers = readers_of(&self.catalog, name);
+        if let Some(reader) = readers.first().filter(|_| !drop.cascade) {
+            return Err(depends(&format!("the view {reader}"), drop));
+        }
+        self.catalog.query_views.retain(|view| !readers.contains(&view.name));
         Ok(())
     }
 
@@ -134,6 +177,13 @@ impl Builder {
     }
 }
 
+fn depends(dependent: &str, drop: &Drop) -> DdlError {
+    DdlError::at(
+        drop.name.at,
+        format!("{dependent} depends on {}: drop it first, or CASCADE", drop.name.text),
+    )
+}
+
 /// Whether there is what the statement drops. An error when the name belongs to something of another kind.
 pub(in super::super) fn exists(catalog: &Catalog, drop: &Drop) -> Result<bool, DdlError> {
     let is_name = |name: &str| name.eq_ignore_ascii_case(&drop.name.text);
@@ -141,8 +191,12 @@ pub(in super::super) fn exists(catalog: &Catalog, drop: &Drop) -> Result<bool, D
         DropKind::Topic => catalog.topics.iter().any(|topic| is_name(&topic.name)),
         DropKind::Procedure => catalog.procedures.iter().any(|procedure| is_name(&procedure.name)),
         DropKind::Pack => catalog.packs.iter().any(|pack| is_name(&pack.name)),
-        DropKind::Index => {
-            catalog.tables.iter().flat_map(|table| &table.indexes).any(|index| is_name(&index.name))
+        DropKind::Task => catalog.tasks.iter().any(|task| is_name(&task.name)),
+        DropKind::Role => catalog.roles.iter().any(|role| is_name(&role.name)),
+        DropKind::Index => catalog.tables.iter().flat_map(index_names).any(|name| is_name(name)),
+        DropKind::View if catalog.query_view(&drop.name.text).is_some() => true,
+        DropKind::Table | DropKind::Stream if catalog.query_view(&drop.name.text).is_some() => {
+            return Err(DdlError::at(drop.name.at, format!("{} is a view", drop.name.text)));
         }
         DropKind::Table | DropKind::View | DropKind::Stream => match catalog.find(&drop.name.text) {
             None => false,

@@ -3,7 +3,7 @@
 use super::{
     super::{
         DdlError, Position,
-        statement::{ColumnRef, CreateView, Expr, ExprKind, Literal},
+        statement::{ColumnRef, Expr, ExprKind, Literal},
     },
     columns, find_column,
 };
@@ -19,13 +19,14 @@ pub(super) type Wanted = (&'static str, fn(Type) -> bool);
 
 pub(super) const NUMBER: Wanted = ("a number", is_number);
 pub(super) const TIME: Wanted = ("TIMESTAMP", |found| matches!(found, Type::Timestamp));
+const TEXT: Wanted = ("VARCHAR", |found| matches!(found, Type::Varchar { .. }));
 const INTEGER: Wanted = ("an integer", Type::is_integer);
 
 /// The table or stream that a view is over, and the name it goes by.
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
     pub(super) table: &'a TableDef,
-    pub(super) create: &'a CreateView,
+    pub(super) name: &'a str,
 }
 
 /// An expression and what it gives.
@@ -40,11 +41,8 @@ pub(super) struct Typed {
 
 impl Source<'_> {
     pub(super) fn column(&self, reference: &ColumnRef) -> Result<usize, DdlError> {
-        if let Some(table) = &reference.table {
-            let alias = self.create.source_alias.as_ref().unwrap_or(&self.create.source);
-            if table.text != alias.text {
-                return Err(DdlError::at(table.at, format!("expected {}, found {}", alias.text, table.text)));
-            }
+        if let Some(table) = reference.table.as_ref().filter(|table| table.text != self.name) {
+            return Err(DdlError::at(table.at, format!("expected {}, found {}", self.name, table.text)));
         }
         find_column(self.table, &reference.column)
     }
@@ -140,6 +138,11 @@ impl Source<'_> {
                 return Ok(Typed { expression, value_type, nullable, at });
             }
             Function::Decode => return self.decode(arguments, at),
+            Function::DateAdd(_) => return self.plain_call(function, arguments, [INTEGER, TIME], at),
+            Function::Upper | Function::Lower | Function::Concat => {
+                return self.plain_call(function, arguments, [TEXT, TEXT], at);
+            }
+            Function::Substring => return self.plain_call(function, arguments, [TEXT, INTEGER], at),
             Function::Abs => {
                 let argument = one(NUMBER)?;
                 let value_type = computed_type(&[argument.value_type]);
@@ -154,6 +157,27 @@ impl Source<'_> {
         let nullable = argument.nullable;
         let expression = Expression::Call { function, arguments: vec![argument.expression] };
         Ok(Typed { expression, value_type, nullable, at })
+    }
+
+    /// A function that is NULL when an argument is. `wanted`: of the first argument, and of all others.
+    fn plain_call(
+        &self,
+        function: Function,
+        arguments: &[Expr],
+        wanted: [Wanted; 2],
+        at: Position,
+    ) -> Result<Typed, DdlError> {
+        let values =
+            arguments.iter().enumerate().map(|(n, argument)| self.operand(argument, wanted[n.min(1)]));
+        let values = values.collect::<Result<Vec<_>, _>>()?;
+        let value_type = match function {
+            Function::DateAdd(_) => Some(Type::Timestamp),
+            Function::Substring if values[0].value_type.is_some() => values[0].value_type,
+            _ => Some(Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true }),
+        };
+        let nullable = values.iter().any(|value| value.nullable);
+        let arguments = values.into_iter().map(|value| value.expression).collect();
+        Ok(Typed { expression: Expression::Call { function, arguments }, value_type, nullable, at })
     }
 
     fn decode(&self, arguments: &[Expr], at: Position) -> Result<Typed, DdlError> {

@@ -4,19 +4,23 @@ mod alter;
 mod columns;
 mod drop;
 mod expression;
+mod index;
 mod pack;
 mod procedure;
+mod query_view;
 mod stream;
 mod table;
+mod task;
 mod topic;
 mod view;
 
 pub(super) use columns::is_assumed_unique;
 pub(super) use drop::exists;
+pub(super) use query_view::AnyView;
 pub(super) use topic::is_key_property;
 
 use super::{
-    DdlError,
+    DdlError, DdlWarning, Position,
     statement::{Name, Statement},
 };
 use crate::catalog::{Catalog, TableDef, TableId, TableKind};
@@ -33,14 +37,18 @@ pub(super) struct Builder {
     keeps_numbers: bool,
     /// Names of keys and indexes that were declared ASSUMEUNIQUE.
     assumed_unique: Vec<String>,
+    pub(super) warnings: Vec<DdlWarning>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Lengths {
     tables: usize,
     topics: usize,
     procedures: usize,
     packs: usize,
+    query_views: usize,
+    tasks: usize,
+    roles: usize,
 }
 
 impl Builder {
@@ -50,14 +58,20 @@ impl Builder {
             topics: catalog.topics.len(),
             procedures: catalog.procedures.len(),
             packs: catalog.packs.len(),
+            query_views: catalog.query_views.len(),
+            tasks: catalog.tasks.len(),
+            roles: catalog.roles.len(),
         };
-        Builder { catalog, base, keeps_numbers: false, assumed_unique: Vec::new() }
+        Builder { catalog, base, keeps_numbers: false, assumed_unique: Vec::new(), warnings: Vec::new() }
     }
 
     /// The same, but what was there before can be changed and dropped, too.
     pub(super) fn changing(catalog: Catalog) -> Builder {
-        let base = Lengths { tables: 0, topics: 0, procedures: 0, packs: 0 };
-        Builder { catalog, base, keeps_numbers: true, assumed_unique: Vec::new() }
+        Builder { base: Lengths::default(), keeps_numbers: true, ..Builder::new(catalog) }
+    }
+
+    fn warn(&mut self, at: Position, message: String) {
+        self.warnings.push(DdlWarning { at, message });
     }
 
     pub(super) fn apply(&mut self, statement: &Statement) -> Result<(), DdlError> {
@@ -70,10 +84,15 @@ impl Builder {
             Statement::PartitionTable { table, column } => self.partition_table(table, column),
             Statement::CreateIndex(create) => self.create_index(create),
             Statement::CreateStream(create) => self.create_stream(create),
-            Statement::CreateView(create) => {
-                let view = self.view(create)?;
-                self.add_table(&create.name, view)
-            }
+            Statement::CreateView(create) => match self.any_view(create)? {
+                AnyView::Stored(view) => self.add_table(&create.name, *view),
+                AnyView::Query(create) => self.create_query_view(&create),
+            },
+            Statement::CreateQueryView(create) => self.create_query_view(create),
+            Statement::PartitionProcedure { name, partition } => self.partition_procedure(name, partition),
+            Statement::CreateTask(create) => self.create_task(create),
+            Statement::AlterTask(alter) => self.alter_task(alter),
+            Statement::CreateRole(create) => self.create_role(create),
             Statement::CreateTopic(create) => self.create_topic(create),
             Statement::CreateProcedure(create) => {
                 self.refuse_known_procedure(&create.name)?;
@@ -112,14 +131,19 @@ impl Builder {
         self.catalog.tables.push(TableDef::dropped(number));
     }
 
-    fn add_table(&mut self, name: &Name, table: TableDef) -> Result<(), DdlError> {
-        if let Some(known) = self.catalog.find(&name.text) {
-            let what = self.catalog.table(known).kind_word();
+    fn refuse_known_table(&self, name: &Name) -> Result<(), DdlError> {
+        let stored = self.catalog.find(&name.text).map(|known| self.catalog.table(known).kind_word());
+        if let Some(what) = stored.or(self.catalog.query_view(&name.text).map(|_| "view")) {
             return Err(DdlError::at(name.at, format!("there is a {what} {} already", name.text)));
         }
-        if self.catalog.tables.len() == TABLES_MAX {
+        if self.catalog.tables.len() + self.catalog.query_views.len() >= TABLES_MAX {
             return Err(DdlError::at(name.at, format!("more than {TABLES_MAX} tables, streams and views")));
         }
+        Ok(())
+    }
+
+    fn add_table(&mut self, name: &Name, table: TableDef) -> Result<(), DdlError> {
+        self.refuse_known_table(name)?;
         self.catalog.tables.push(table);
         Ok(())
     }

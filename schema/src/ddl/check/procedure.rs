@@ -30,7 +30,24 @@ impl Builder {
         })
     }
 
-    fn partition_clause(&self, clause: &PartitionOn) -> Result<PartitionClause, DdlError> {
+    pub(super) fn partition_procedure(&mut self, name: &Name, clause: &PartitionOn) -> Result<(), DdlError> {
+        let clause = self.partition_clause(clause)?;
+        let mut own = self.catalog.procedures.iter_mut().skip(self.base.procedures);
+        let error = |message: String| Err(DdlError::at(name.at, message));
+        match own.find(|known| known.name.eq_ignore_ascii_case(&name.text)) {
+            None => return error(format!("there is no procedure {}", name.text)),
+            Some(known) if known.directed => {
+                return error(format!("{} is DIRECTED, so it is not partitioned", name.text));
+            }
+            Some(known) => known.partition = Some(clause),
+        }
+        Ok(())
+    }
+
+    pub(in super::super) fn partition_clause(
+        &self,
+        clause: &PartitionOn,
+    ) -> Result<PartitionClause, DdlError> {
         let id = self.find(&clause.table, "table")?;
         let table = self.catalog.table(id);
         if table.is_view() {

@@ -37,6 +37,7 @@ impl Builder {
             primary_key: None,
             uniques: Vec::new(),
             indexes: Vec::new(),
+            expression_indexes: Vec::new(),
             ttl: None,
         };
         if let Some(column) = &create.partition_column {

@@ -1,14 +1,14 @@
-//! Tables, their keys, partitioning and indexes.
+//! Tables, their keys and partitioning.
 
 use super::{
     super::{
         DdlError, Position,
-        statement::{CreateIndex, CreateTable, Key, KeyKind, Name, TtlClause},
+        statement::{CreateTable, Key, KeyKind, Name, TtlClause},
     },
     Builder, columns, find_column, find_columns,
 };
 use crate::{
-    catalog::{IndexDef, KeyDef, Organisation, TableDef, TableKind, Ttl},
+    catalog::{KeyDef, Organisation, TableDef, TableKind, Ttl},
     row::{HISTORY_ROW_BYTES_MAX, Layout},
     types::Type,
 };
@@ -27,6 +27,7 @@ impl Builder {
             primary_key: None,
             uniques: Vec::new(),
             indexes: Vec::new(),
+            expression_indexes: Vec::new(),
             ttl: None,
         };
         let mut assumed_unique = Vec::new();
@@ -85,51 +86,26 @@ impl Builder {
             let what = format!("the unique index {}", index.name);
             columns::check_unique(&table, &what, &index.columns, column.at)?;
         }
+        for index in &table.expression_indexes {
+            if index.unique.is_some() && !self.assumed_unique.contains(&index.name) {
+                let what = format!("the unique index {}", index.name);
+                columns::check_unique(&table, &what, &index.unique_columns(), column.at)?;
+            }
+        }
         self.catalog.tables[usize::from(id)] = table;
         Ok(())
     }
 
-    pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<(), DdlError> {
-        let id = self.find_own(&create.table, "table or view")?;
-        let table = self.catalog.table(id);
-        let index = self.index(create, table)?;
-        self.refuse_known_index(None, &index.name, create.name.at)?;
-        if create.unique == Some(KeyKind::Unique) {
-            let what = format!("the unique index {}", index.name);
-            columns::check_unique(table, &what, &index.columns, create.name.at)?;
-        }
-        if create.unique == Some(KeyKind::AssumeUnique) {
-            self.assumed_unique.push(index.name.clone());
-        }
-        self.catalog.tables[usize::from(id)].indexes.push(index);
-        Ok(())
-    }
-
-    pub(in super::super) fn index(
-        &self,
-        create: &CreateIndex,
-        table: &TableDef,
-    ) -> Result<IndexDef, DdlError> {
-        let name = create.name.text.clone();
-        if table.is_stream() {
-            let message = format!("{} is a stream: it keeps no rows to index", table.name);
-            return Err(DdlError::at(create.table.at, message));
-        }
-        if table.is_view() && create.unique.is_some() {
-            return Err(DdlError::at(
-                create.name.at,
-                "a view's rows are unique by their groups: a plain index will do",
-            ));
-        }
-        let columns = find_columns(table, &create.columns)?;
-        Ok(IndexDef { name, columns, unique: create.unique.is_some() })
-    }
-
     /// Names of indexes, keys among them, are the whole catalogue's.
-    fn refuse_known_index(&self, table: Option<&TableDef>, name: &str, at: Position) -> Result<(), DdlError> {
+    pub(super) fn refuse_known_index(
+        &self,
+        table: Option<&TableDef>,
+        name: &str,
+        at: Position,
+    ) -> Result<(), DdlError> {
         let known = self.catalog.tables.iter().chain(table).any(|table| {
             let keys = table.primary_key.iter().chain(&table.uniques).map(|key| &key.name);
-            keys.chain(table.indexes.iter().map(|index| &index.name)).any(|known| known == name)
+            keys.chain(index_names(table)).any(|known| known == name)
         });
         if known {
             Err(DdlError::at(at, format!("there is an index or a key {name} already")))
@@ -137,6 +113,12 @@ impl Builder {
             Ok(())
         }
     }
+}
+
+/// Of both kinds; a name may come twice.
+pub(super) fn index_names(table: &TableDef) -> impl Iterator<Item = &String> {
+    let plain = table.indexes.iter().map(|index| &index.name);
+    plain.chain(table.expression_indexes.iter().map(|index| &index.name))
 }
 
 /// A column that rows can be partitioned by.

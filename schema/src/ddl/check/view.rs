@@ -2,9 +2,9 @@
 
 use super::{
     super::{
-        DdlError, read,
+        DdlError, Position, read,
         render::table_text,
-        statement::{AggregateWord, ColumnRef, CreateView, Expr, ExprKind, Literal, Name},
+        statement::{AggregateWord, ColumnRef, CreateView, Expr, ExprKind, Literal, Name, Statement},
     },
     Builder,
     columns::{self, COLUMNS_MAX},
@@ -28,14 +28,21 @@ enum Resolved {
 }
 
 impl Builder {
-    pub(in super::super) fn view(&self, create: &CreateView) -> Result<TableDef, DdlError> {
+    /// The inner error says why a view that may be right can't be stored.
+    pub(super) fn view(&self, create: &CreateView) -> Result<Result<TableDef, DdlError>, DdlError> {
+        let is_view =
+            self.catalog.find(&create.source.text).is_some_and(|id| self.catalog.table(id).is_view());
+        if is_view || self.catalog.query_view(&create.source.text).is_some() {
+            return Ok(Err(DdlError::at(create.source.at, "a stored view over a view is not supported")));
+        }
+        if let Some(inner) = create.items.iter().find_map(|item| item.expr.kind.inner_aggregate()) {
+            let message = "an aggregate stands by itself in a stored view, not within an expression";
+            return Ok(Err(DdlError::at(inner.at, message)));
+        }
         let source_id = self.find(&create.source, "table or stream")?;
         let source = self.catalog.table(source_id);
         if source.is_internal() {
             return Err(DdlError::at(create.source.at, "the server's own tables have no views"));
-        }
-        if source.is_view() {
-            return Err(DdlError::at(create.source.at, "a view over a view is not supported"));
         }
         let items = create.items.iter().map(|item| &item.expr).skip(COLUMNS_MAX);
         if let Some(item) = items.chain(create.groups.iter().skip(COLUMNS_MAX)).next() {
@@ -48,10 +55,15 @@ impl Builder {
             aggregates: Vec::new(),
             filter: Vec::new(),
         };
-        let mut scope = Scope { source: Source { table: source, create }, create, view };
+        let name = &create.source_alias.as_ref().unwrap_or(&create.source).text;
+        let mut scope = Scope { source: Source { table: source, name }, create, view };
         scope.filter()?;
         scope.groups()?;
-        scope.aggregates()?;
+        if let Some(at) = scope.aggregates()? {
+            let message =
+                "a stored view selects all it groups by, in the order of GROUP BY, and then its aggregates";
+            return Ok(Err(DdlError::at(at, message)));
+        }
         let columns = scope.columns()?;
         let view = scope.view;
         let computes = !view.computed.is_empty();
@@ -64,16 +76,19 @@ impl Builder {
             primary_key: None,
             uniques: Vec::new(),
             indexes: Vec::new(),
+            expression_indexes: Vec::new(),
             ttl: None,
         };
         // Casts and brackets may have come in, and the canonical text has to read.
-        if computes && read::statements(&table_text(&self.catalog, &table)).is_err() {
+        let is_stored =
+            |text: &str| matches!(read::statements(text).as_deref(), Ok([Statement::CreateView(_)]));
+        if computes && !is_stored(&table_text(&self.catalog, &table)) {
             return Err(DdlError::at(
                 create.name.at,
                 "the view's expressions are too long, or nested too deeply",
             ));
         }
-        Ok(table)
+        Ok(Ok(table))
     }
 }
 
@@ -123,23 +138,18 @@ impl<'a> Scope<'a> {
         self.create.items.iter().find(|item| has_alias(&item.alias)).map(|item| &item.expr)
     }
 
-    /// What follows the groups in SELECT.
-    fn aggregates(&mut self) -> Result<(), DdlError> {
-        const ORDER: &str =
-            "a view selects all it groups by, in the order of GROUP BY, and then its aggregates";
+    /// What follows the groups in SELECT. Answers the place of an item that is out of that order.
+    fn aggregates(&mut self) -> Result<Option<Position>, DdlError> {
         for (position, item) in self.create.items.iter().enumerate() {
             match self.resolve(&item.expr)? {
                 Resolved::Group(group) if self.view.groups.get(position) == Some(&group) => {}
                 Resolved::Aggregate(aggregate) if position >= self.view.groups.len() => {
                     self.view.aggregates.push(aggregate);
                 }
-                _ => return Err(DdlError::at(item.expr.at, ORDER)),
+                _ => return Ok(Some(item.expr.at)),
             }
         }
-        match self.create.groups.get(self.create.items.len()) {
-            Some(group) => Err(DdlError::at(group.at, ORDER)),
-            None => Ok(()),
-        }
+        Ok(self.create.groups.get(self.create.items.len()).map(|group| group.at))
     }
 
     fn resolve(&mut self, item: &Expr) -> Result<Resolved, DdlError> {

@@ -12,7 +12,7 @@ use super::{
 /// `TABLE t {ADD | DROP | ALTER} … [CASCADE]`, after `ALTER`.
 pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     if !tokens.accept_word("TABLE") {
-        return Err(tokens.expected("TABLE"));
+        return Err(tokens.expected("TABLE or TASK"));
     }
     let name = tokens.name("a table's name")?;
     let change = if tokens.accept_word("ADD") {
@@ -34,7 +34,7 @@ fn add(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
         return ttl(tokens);
     }
     if !tokens.accept_word("COLUMN") && table::begins_constraint(tokens) {
-        return table::constraint(tokens).map(TableChange::AddKey);
+        return Ok(table::constraint(tokens)?.map_or(TableChange::Nothing, TableChange::AddKey));
     }
     let mut keys = Vec::new();
     let column = columns::column(tokens, &mut keys)?;

@@ -39,7 +39,9 @@ pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Col
             column.added = u16::try_from(tokens.number("a number")?).unwrap_or(u16::MAX);
         } else if let Some(kind) = key_kind(tokens)? {
             keys.push(Key { kind, name: None, columns: vec![column.name.clone()], at });
-        } else if ["REFERENCES", "CHECK", "GENERATED", "IDENTITY"].iter().any(|word| tokens.peek_word(word)) {
+        } else if tokens.peek_word("REFERENCES") || tokens.peek_word("CHECK") {
+            pass_constraint(tokens, &["NOT", "DEFAULT", "PRIMARY", "UNIQUE", "ASSUMEUNIQUE", "PERSONAL"]);
+        } else if ["GENERATED", "IDENTITY"].iter().any(|word| tokens.peek_word(word)) {
             return Err(tokens.unsupported(&tokens.found()));
         } else if matches!(tokens.peek(), Token::Comma | Token::RParen | Token::SemiColon | Token::EOF)
             || tokens.peek_word("BEFORE")
@@ -50,6 +52,36 @@ pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Col
             return Err(tokens.expected("NOT NULL, DEFAULT, PRIMARY KEY, UNIQUE, ASSUMEUNIQUE, `,` or `)`"));
         }
     }
+}
+
+/// Steps over a constraint that is not checked, up to the end of its item or one of these words.
+pub(super) fn pass_constraint(tokens: &mut Tokens<'_>, ends: &[&str]) {
+    let message = format!("the constraint {} is passed over: no row is checked by it", tokens.found());
+    tokens.warn(tokens.at(), message);
+    let mut depth = 0_usize;
+    loop {
+        tokens.skip();
+        match tokens.peek() {
+            Token::SemiColon | Token::EOF => return,
+            Token::Comma | Token::RParen if depth == 0 => return,
+            Token::LParen => depth += 1,
+            Token::RParen => depth -= 1,
+            _ if depth == 0 && ends.iter().any(|word| tokens.peek_word(word)) => return,
+            _ => {}
+        }
+    }
+}
+
+/// A point or a polygon is kept as the text that it is written as.
+fn geography(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
+    let message =
+        format!("{} is kept as a text (VARCHAR): there are no functions of geography", tokens.found());
+    let max = if tokens.peek_word("GEOGRAPHY") { 32_768 } else { 128 };
+    tokens.warn(tokens.at(), message);
+    tokens.skip();
+    let said =
+        (*tokens.peek() == Token::LParen).then(|| tokens.bracketed(|tokens| length(tokens, VALUE_BYTES_MAX)));
+    Ok(Type::Varchar { max: said.transpose()?.map_or(max, |lengths| lengths[0].max(max)), in_bytes: true })
 }
 
 /// `PRIMARY KEY`, `UNIQUE` or `ASSUMEUNIQUE`, when one of them is next.
@@ -69,7 +101,10 @@ pub(super) fn key_kind(tokens: &mut Tokens<'_>) -> Result<Option<KeyKind>, DdlEr
 pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     const TYPES: &str =
         "a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, VARBINARY or TIMESTAMP)";
-    if ["GEOGRAPHY", "GEOGRAPHY_POINT", "DATE"].iter().any(|word| tokens.peek_word(word)) {
+    if tokens.peek_word("GEOGRAPHY") || tokens.peek_word("GEOGRAPHY_POINT") {
+        return geography(tokens);
+    }
+    if tokens.peek_word("DATE") {
         return Err(tokens.unsupported(&format!("the type {}", tokens.found())));
     }
     let Token::Word(word) = tokens.peek() else {
@@ -80,8 +115,8 @@ pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
         "SMALLINT" => Type::SmallInt,
         "INTEGER" | "INT" => Type::Integer,
         "BIGINT" => Type::BigInt,
-        "FLOAT" => Type::Float,
-        "DECIMAL" => Type::Decimal,
+        "FLOAT" | "DOUBLE" | "REAL" => Type::Float,
+        "DECIMAL" | "NUMERIC" => Type::Decimal,
         "TIMESTAMP" => Type::Timestamp,
         "VARCHAR" | "STRING" => VARCHAR_DEFAULT,
         "VARBINARY" => Type::Varbinary { max: 2048 },
@@ -137,13 +172,11 @@ fn decimal_precision(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     tokens.expect(&Token::LParen)?;
     let at = tokens.at();
     let precision = tokens.number("38")?;
-    tokens.expect(&Token::Comma)?;
-    let scale = tokens.number("12")?;
+    let scale = if tokens.accept(&Token::Comma) { tokens.number("12")? } else { 0 };
     tokens.expect(&Token::RParen)?;
     if (precision, scale) != (38, 12) {
-        let message =
-            format!("DECIMAL({precision}, {scale}) is not supported; every DECIMAL is DECIMAL(38, 12)");
-        return Err(DdlError::at(at, message));
+        let message = format!("DECIMAL({precision}, {scale}) is DECIMAL(38, 12), as every DECIMAL is");
+        tokens.warn(at, message);
     }
     Ok(Type::Decimal)
 }

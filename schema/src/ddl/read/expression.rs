@@ -38,22 +38,7 @@ pub(super) fn expression(tokens: &mut Tokens<'_>) -> Result<Expr, DdlError> {
 
 impl Expr {
     fn new(kind: ExprKind, at: Position) -> Result<Expr, DdlError> {
-        let all = |parts: &[Expr]| parts.iter().map(|part| part.size).sum::<usize>();
-        let size = 1 + match &kind {
-            ExprKind::Column(_) | ExprKind::Literal(_) | ExprKind::Aggregate { of: None, .. } => 0,
-            ExprKind::Aggregate { of: Some(of), .. }
-            | ExprKind::Negate(of)
-            | ExprKind::Cast { of, .. }
-            | ExprKind::IsNull(of)
-            | ExprKind::Not(of) => of.size,
-            ExprKind::Arithmetic { operands, .. } | ExprKind::Compare { operands, .. } => all(&operands[..]),
-            ExprKind::Call { arguments: parts, .. } | ExprKind::And(parts) | ExprKind::Or(parts) => {
-                all(parts)
-            }
-            ExprKind::Case { branches, otherwise } => {
-                all(branches.as_flattened()) + otherwise.as_ref().map_or(0, |of| of.size)
-            }
-        };
+        let size = 1 + kind.parts().iter().map(|part| part.size).sum::<usize>();
         if size > SIZE_MAX {
             return Err(DdlError::at(at, format!("the expression has more than {SIZE_MAX} parts")));
         }
@@ -99,8 +84,11 @@ fn operators(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Expr, D
                 }
                 kind => Expr::new(ExprKind::Or(vec![Expr { kind, ..left }, right]), at)?,
             };
-        } else if *tokens.peek() == Token::StringConcat || tokens.peek_word("LIKE") {
-            return Err(tokens.unsupported(&format!("{} in a view", tokens.found())));
+        } else if above < SUM && tokens.accept(&Token::StringConcat) {
+            let arguments = vec![left, operators(tokens, SUM, depth + 1)?];
+            left = Expr::new(ExprKind::Call { function: Function::Concat, arguments }, at)?;
+        } else if tokens.peek_word("LIKE") {
+            return Err(tokens.unsupported(&format!("{} in a stored view or a unique index", tokens.found())));
         } else {
             return Ok(left);
         }
@@ -159,7 +147,7 @@ fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr,
         Expr::new(ExprKind::And(vec![above, compare(CompareOp::LessOrEqual, left, high, at)?]), at)?
     } else if tokens.accept_word("IN") {
         if is_word(tokens.peek_second(), "SELECT") {
-            return Err(tokens.unsupported("a query within a view"));
+            return Err(tokens.unsupported("a query within a stored view or a unique index"));
         }
         let mut size = 0;
         let any = tokens.bracketed(|tokens| {
@@ -173,7 +161,7 @@ fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr,
         })?;
         Expr::new(ExprKind::Or(any), at)?
     } else {
-        return Err(tokens.unsupported(&format!("{} in a view", tokens.found())));
+        return Err(tokens.unsupported(&format!("{} in a stored view or a unique index", tokens.found())));
     };
     negated(is_not, condition)
 }
@@ -207,7 +195,7 @@ fn primary(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
     let at = tokens.at();
     if tokens.accept(&Token::LParen) {
         if tokens.peek_word("SELECT") {
-            return Err(tokens.unsupported("a query within a view"));
+            return Err(tokens.unsupported("a query within a stored view or a unique index"));
         }
         let inner = operators(tokens, 0, depth + 1)?;
         tokens.expect(&Token::RParen)?;
@@ -294,7 +282,8 @@ const PARTS: [(&str, DatePart); 16] = [
 
 /// A function or an aggregate, its brackets behind it.
 fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
-    let unknown = tokens.unsupported(&format!("the function {} in a view", tokens.found()));
+    let unknown =
+        tokens.unsupported(&format!("the function {} in a stored view or a unique index", tokens.found()));
     let Token::Word(word) = tokens.peek() else { return Err(unknown) };
     let name = word.value.to_ascii_uppercase();
     tokens.skip();
@@ -349,6 +338,17 @@ fn function(
             }
             Ok(ExprKind::Call { function: Function::Decode, arguments })
         }
+        "UPPER" | "UCASE" => one(tokens, Function::Upper, depth),
+        "LOWER" | "LCASE" => one(tokens, Function::Lower, depth),
+        "CONCAT" => Ok(ExprKind::Call { function: Function::Concat, arguments: several(tokens, depth)? }),
+        "SUBSTRING" | "SUBSTR" => substring(tokens, depth),
+        "DATEADD" => {
+            let function = Function::DateAdd(time_unit(tokens)?);
+            tokens.expect(&Token::Comma)?;
+            let count = operators(tokens, 0, depth + 1)?;
+            tokens.expect(&Token::Comma)?;
+            Ok(ExprKind::Call { function, arguments: vec![count, operators(tokens, 0, depth + 1)?] })
+        }
         "MOD" => {
             let left = operators(tokens, 0, depth + 1)?;
             tokens.expect(&Token::Comma)?;
@@ -386,6 +386,19 @@ fn function(
         "FROM_UNIXTIME" => one(tokens, Function::ToTimestamp(TimeUnit::Second), depth),
         _ => Err(unknown),
     }
+}
+
+/// `text FROM first [FOR count]`, or the same with commas.
+fn substring(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
+    let mut arguments = vec![operators(tokens, 0, depth + 1)?];
+    if !tokens.accept_word("FROM") {
+        tokens.expect(&Token::Comma)?;
+    }
+    arguments.push(operators(tokens, 0, depth + 1)?);
+    if tokens.accept_word("FOR") || tokens.accept(&Token::Comma) {
+        arguments.push(operators(tokens, 0, depth + 1)?);
+    }
+    Ok(ExprKind::Call { function: Function::Substring, arguments })
 }
 
 /// A text is as long as it comes, unless its type says a length.

@@ -3,51 +3,56 @@
 mod alter;
 mod columns;
 mod expression;
+mod foreign;
+mod index;
 mod pack;
 mod procedure;
 mod stream;
 mod table;
+mod task;
 mod topic;
 mod view;
 
 use sqlparser::tokenizer::Token;
 
+use foreign::Foreign;
+
 use super::{
     DdlError, DdlWarning,
-    script::PassedOver,
     statement::{Drop, DropKind, KeyKind, Name, Statement},
     tokens::Tokens,
 };
 
-/// All statements of a text that is DDL and nothing else.
+/// All statements of a text that this server has written itself.
 pub(super) fn statements(text: &str) -> Result<Vec<Statement>, DdlError> {
-    read(&mut Tokens::new(text)?, |_| false)
+    read(&mut Tokens::new(text)?, None)
 }
 
-/// All statements of a file as people have it: what else is in it is passed over, with a warning.
-pub(super) fn script(text: &str) -> Result<(Vec<Statement>, Vec<DdlWarning>), DdlError> {
-    let mut passed = PassedOver::default();
-    let text = passed.lines(text);
+/// All statements of a text as people have it: what can't be had is passed over, with a warning.
+/// `is_script`: so are commands and other SQL than DDL.
+pub(super) fn script(text: &str, is_script: bool) -> Result<(Vec<Statement>, Vec<DdlWarning>), DdlError> {
+    let mut foreign = Foreign::default();
+    let text = foreign.passed.ddl_of(text, is_script);
     let mut tokens = Tokens::new(&text)?;
-    let statements = read(&mut tokens, |tokens| passed.statement(tokens))?;
+    let statements = read(&mut tokens, Some(&mut foreign))?;
     let mut warnings = tokens.into_warnings();
-    warnings.extend(passed.into_warnings());
+    warnings.extend(foreign.passed.into_warnings());
     warnings.sort_by_key(|warning| warning.at);
     Ok((statements, warnings))
 }
 
-/// `pass`: steps over a statement that is not to be read, if the next one is such.
-fn read(
-    tokens: &mut Tokens<'_>,
-    mut pass: impl FnMut(&mut Tokens<'_>) -> bool,
-) -> Result<Vec<Statement>, DdlError> {
+fn read(tokens: &mut Tokens<'_>, mut foreign: Option<&mut Foreign>) -> Result<Vec<Statement>, DdlError> {
     let mut statements = Vec::new();
     loop {
         while tokens.accept(&Token::SemiColon) {}
         if tokens.at_end() {
             return Ok(statements);
         }
-        if !pass(tokens) {
+        if let Some(foreign) = &mut foreign {
+            if !foreign.skip_statement(tokens)? {
+                statements.extend(foreign.filter(statement(tokens)?));
+            }
+        } else {
             statements.push(statement(tokens)?);
         }
         if !tokens.at_end() && !tokens.accept(&Token::SemiColon) {
@@ -63,12 +68,12 @@ fn statement(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
         partition(tokens)
     } else if tokens.accept_word("DROP") {
         drop(tokens)
-    } else if tokens.accept_word("ALTER") {
-        alter::alter_table(tokens)
-    } else if tokens.peek_word("DR") {
-        Err(tokens.unsupported(&tokens.found()))
-    } else {
+    } else if !tokens.accept_word("ALTER") {
         Err(tokens.expected("CREATE, PARTITION, ALTER or DROP"))
+    } else if tokens.accept_word("TASK") {
+        task::alter_task(tokens)
+    } else {
+        alter::alter_table(tokens)
     }
 }
 
@@ -78,30 +83,38 @@ fn create(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     } else if tokens.accept_word("STREAM") {
         stream::create_stream(tokens)
     } else if tokens.accept_word("VIEW") {
-        view::create_view(tokens)
+        view::create_view(tokens, false)
+    } else if tokens.accept_word("VIRTUAL") {
+        tokens.expect_word("VIEW")?;
+        view::create_view(tokens, true)
     } else if tokens.accept_word("INDEX") {
-        table::create_index(tokens, None)
+        index::create_index(tokens, None)
     } else if tokens.peek_words("UNIQUE", "INDEX") || tokens.peek_words("ASSUMEUNIQUE", "INDEX") {
         let kind = if tokens.peek_word("UNIQUE") { KeyKind::Unique } else { KeyKind::AssumeUnique };
         tokens.skip();
         tokens.skip();
-        table::create_index(tokens, Some(kind))
+        index::create_index(tokens, Some(kind))
     } else if tokens.peek_word("TOPIC") || tokens.peek_word("OPAQUE") {
         topic::create_topic(tokens)
-    } else if tokens.peek_word("PROCEDURE") || tokens.peek_words("DIRECTED", "PROCEDURE") {
+    } else if tokens.peek_word("PROCEDURE") || tokens.peek_second_word("PROCEDURE") {
         procedure::create_procedure(tokens)
     } else if tokens.accept_word("PACK") {
         pack::create_pack(tokens)
-    } else if ["ROLE", "FUNCTION", "AGGREGATE", "TASK", "COMPOUND"].iter().any(|word| tokens.peek_word(word))
-    {
-        Err(tokens.unsupported(&format!("CREATE {}", tokens.found())))
+    } else if tokens.accept_word("TASK") {
+        task::create_task(tokens)
+    } else if tokens.accept_word("ROLE") {
+        task::create_role(tokens)
     } else {
-        Err(tokens.expected("TABLE, STREAM, VIEW, INDEX, TOPIC, PROCEDURE or PACK"))
+        Err(tokens.expected("TABLE, STREAM, VIEW, INDEX, TOPIC, PROCEDURE, TASK, ROLE or PACK"))
     }
 }
 
-/// `PARTITION TABLE t ON COLUMN c`.
+/// `PARTITION TABLE t ON COLUMN c`, or `PARTITION PROCEDURE p ON TABLE …`.
 fn partition(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+    if tokens.accept_word("PROCEDURE") {
+        let name = procedure::last_part(tokens.dotted_name("a procedure's name")?);
+        return Ok(Statement::PartitionProcedure { name, partition: procedure::partition_on(tokens)? });
+    }
     tokens.expect_word("TABLE")?;
     let table = tokens.name("a table's name")?;
     tokens.expect_word("ON")?;
@@ -109,7 +122,7 @@ fn partition(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     Ok(Statement::PartitionTable { table, column: tokens.name("a column's name")? })
 }
 
-/// `DROP kind name [IF EXISTS] [CASCADE]`.
+/// `DROP kind name [IF EXISTS] [CASCADE]`; IF EXISTS may stand before the name, too.
 fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let kinds = [
         ("TABLE", DropKind::Table),
@@ -119,15 +132,19 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
         ("PROCEDURE", DropKind::Procedure),
         ("INDEX", DropKind::Index),
         ("PACK", DropKind::Pack),
+        ("TASK", DropKind::Task),
+        ("ROLE", DropKind::Role),
     ];
     let Some((_, kind)) = kinds.into_iter().find(|(word, _)| tokens.accept_word(word)) else {
-        return Err(tokens.expected("TABLE, VIEW, STREAM, TOPIC, PROCEDURE, INDEX or PACK"));
+        return Err(tokens.expected("TABLE, VIEW, STREAM, TOPIC, PROCEDURE, INDEX, TASK, ROLE or PACK"));
     };
+    let mut if_exists =
+        tokens.peek_words("IF", "EXISTS") && tokens.accept_word("IF") && tokens.accept_word("EXISTS");
     let name = match kind {
         DropKind::Procedure => procedure::last_part(tokens.dotted_name("a procedure's name")?),
         _ => tokens.name(&format!("a {}'s name", kind.word()))?,
     };
-    let (mut if_exists, mut cascade) = (false, false);
+    let mut cascade = false;
     loop {
         if tokens.accept_word("IF") {
             tokens.expect_word("EXISTS")?;

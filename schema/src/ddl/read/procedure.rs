@@ -14,17 +14,26 @@ use super::{
 /// `[DIRECTED] PROCEDURE [name] [clauses]`, after `CREATE`; DIRECTED may be among the clauses, too.
 pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let mut directed = tokens.accept_word("DIRECTED");
+    // A compound procedure is a class like any other.
+    tokens.accept_word("COMPOUND");
     tokens.expect_word("PROCEDURE")?;
     let start = tokens.at();
     let unnamed = tokens.peek_words("PARTITION", "ON")
         || tokens.peek_words("FROM", "CLASS")
         || tokens.peek_words("DIRECTED", "FROM")
+        || tokens.peek_words("DIRECTED", "ALLOW")
         || (tokens.peek_word("ALLOW") && matches!(tokens.peek_second(), Token::Word(_)));
     let mut name = if unnamed { None } else { Some(tokens.name_as_written("a procedure's name")?) };
     let (mut partition, mut allow, mut class, mut sql) = (None, Vec::new(), None, None);
     loop {
         if tokens.accept_word("PARTITION") {
             partition = Some(partition_on(tokens)?);
+            if tokens.accept_word("AND") {
+                let message = "a procedure of two partitions (AND ON TABLE) runs over all of them";
+                tokens.warn(start, message.to_string());
+                partition_on(tokens)?;
+                partition = None;
+            }
         } else if tokens.accept_word("DIRECTED") {
             directed = true;
         } else if tokens.accept_word("ALLOW") {
@@ -63,7 +72,7 @@ pub(super) fn last_part(class: Name) -> Name {
 }
 
 /// `ON TABLE t COLUMN c [PARAMETER n]`, after `PARTITION`.
-fn partition_on(tokens: &mut Tokens<'_>) -> Result<PartitionOn, DdlError> {
+pub(super) fn partition_on(tokens: &mut Tokens<'_>) -> Result<PartitionOn, DdlError> {
     tokens.expect_word("ON")?;
     tokens.expect_word("TABLE")?;
     let table = tokens.name("a table's name")?;
@@ -78,9 +87,6 @@ fn partition_on(tokens: &mut Tokens<'_>) -> Result<PartitionOn, DdlError> {
             return Err(error);
         }
     }
-    if tokens.peek_word("AND") {
-        return Err(tokens.unsupported("a procedure of two partitions (AND ON TABLE)"));
-    }
     Ok(PartitionOn { table, column, parameter: parameter as usize })
 }
 
@@ -88,22 +94,25 @@ fn partition_on(tokens: &mut Tokens<'_>) -> Result<PartitionOn, DdlError> {
 fn body(tokens: &mut Tokens<'_>) -> Result<String, DdlError> {
     let start = tokens.start_byte();
     if tokens.accept_word("BEGIN") {
-        let mut open_blocks = 1;
+        // An END in brackets belongs to a CASE there, or to TIME_WINDOW.
+        let (mut open_blocks, mut brackets) = (1, 0_usize);
         while open_blocks > 0 {
             if tokens.at_end() {
                 return Err(tokens.expected("END"));
-            } else if tokens.peek_word("CASE") {
-                open_blocks += 1;
-            } else if tokens.peek_word("END") {
-                open_blocks -= 1;
+            }
+            match tokens.peek() {
+                Token::LParen => brackets += 1,
+                Token::RParen => brackets = brackets.saturating_sub(1),
+                Token::SemiColon => brackets = 0,
+                _ if brackets == 0 && tokens.peek_word("CASE") => open_blocks += 1,
+                _ if brackets == 0 && tokens.peek_word("END") => open_blocks -= 1,
+                _ => {}
             }
             tokens.skip();
         }
         return Ok(tokens.text_from(start).to_owned());
     }
-    while !tokens.at_end() && *tokens.peek() != Token::SemiColon {
-        tokens.skip();
-    }
+    tokens.skip_statement();
     if tokens.start_byte() == start {
         return Err(tokens.expected("SQL"));
     }

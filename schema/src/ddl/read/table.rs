@@ -1,11 +1,11 @@
-//! `CREATE TABLE` with `USING TTL`, and `CREATE INDEX`.
+//! `CREATE TABLE` with `USING TTL`.
 
 use sqlparser::tokenizer::Token;
 
 use super::{
     super::{
         DdlError,
-        statement::{Column, CreateIndex, CreateTable, Key, KeyKind, Statement, TtlClause},
+        statement::{Column, CreateTable, Key, Name, Statement, TtlClause},
         tokens::Tokens,
     },
     column_names, columns,
@@ -17,15 +17,42 @@ const TTL_MAX_FREQUENCY: u32 = 1;
 
 pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let name = tokens.name("a table's name")?;
-    if tokens.peek_word("MIGRATE") || tokens.peek_word("EXPORT") {
-        return Err(tokens.unsupported(&format!("{} on a table", tokens.found())));
-    }
+    let mut migrates = destination(tokens, &name)?;
     let (columns, keys) = column_list(tokens)?;
     let ttl = if tokens.accept_word("USING") { Some(ttl(tokens)?) } else { None };
-    if tokens.peek_word("MIGRATE") || tokens.peek_word("EXPORT") {
-        return Err(tokens.unsupported(&format!("{} on a table", tokens.found())));
+    migrates |= destination(tokens, &name)?;
+    Ok(Statement::CreateTable(CreateTable { name, columns, keys, ttl, migrates }))
+}
+
+/// Steps over `{MIGRATE | EXPORT} TO {TARGET | TOPIC} name [ON change, …] [WITH [KEY (…)] [VALUE (…)]]`, if
+/// it comes next. Whether it is MIGRATE.
+fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool, DdlError> {
+    let (at, migrates) = (tokens.at(), tokens.accept_word("MIGRATE"));
+    if !migrates && !tokens.accept_word("EXPORT") {
+        return Ok(false);
     }
-    Ok(Statement::CreateTable(CreateTable { name, columns, keys, ttl }))
+    tokens.expect_word("TO")?;
+    if !tokens.accept_word("TARGET") && !tokens.accept_word("TOPIC") {
+        return Err(tokens.expected("TOPIC or TARGET"));
+    }
+    let (table, target) = (&table.text, tokens.name("a target's name")?.text);
+    while tokens.accept_word("ON") || tokens.accept(&Token::Comma) {
+        tokens.name("INSERT, DELETE, UPDATE, UPDATE_OLD or UPDATE_NEW")?;
+    }
+    tokens.accept_word("WITH");
+    while tokens.accept_word("KEY") || tokens.accept_word("VALUE") {
+        column_names(tokens)?;
+    }
+    let message = match migrates {
+        true => format!(
+            "MIGRATE TO {target} is passed over, and with it the TTL: the rows of {table} stay until they are deleted"
+        ),
+        false => format!(
+            "EXPORT TO {target} is passed over: changes of {table} do not leave; write them into a stream, too"
+        ),
+    };
+    tokens.warn(at, message);
+    Ok(migrates)
 }
 
 /// The columns in their brackets, and the keys among them.
@@ -33,7 +60,7 @@ pub(super) fn column_list(tokens: &mut Tokens<'_>) -> Result<(Vec<Column>, Vec<K
     let (mut columns, mut keys) = (Vec::new(), Vec::new());
     tokens.bracketed(|tokens| {
         if begins_constraint(tokens) {
-            keys.push(constraint(tokens)?);
+            keys.extend(constraint(tokens)?);
         } else {
             columns.push(columns::column(tokens, &mut keys)?);
         }
@@ -53,18 +80,19 @@ pub(super) fn begins_constraint(tokens: &Tokens<'_>) -> bool {
             || tokens.peek_words("LIMIT", "PARTITION"))
 }
 
-/// `[CONSTRAINT name] {PRIMARY KEY | UNIQUE | ASSUMEUNIQUE} (columns)`.
-pub(super) fn constraint(tokens: &mut Tokens<'_>) -> Result<Key, DdlError> {
+/// `[CONSTRAINT name] {PRIMARY KEY | UNIQUE | ASSUMEUNIQUE} (columns)`. `None`: one that is passed over.
+pub(super) fn constraint(tokens: &mut Tokens<'_>) -> Result<Option<Key>, DdlError> {
     let at = tokens.at();
     let name =
         if tokens.accept_word("CONSTRAINT") { Some(tokens.name("a constraint's name")?) } else { None };
     if ["FOREIGN", "CHECK", "LIMIT"].iter().any(|word| tokens.peek_word(word)) {
-        return Err(tokens.unsupported(&format!("the constraint {}", tokens.found())));
+        columns::pass_constraint(tokens, &[]);
+        return Ok(None);
     }
     let Some(kind) = columns::key_kind(tokens)? else {
         return Err(tokens.expected("PRIMARY KEY, UNIQUE or ASSUMEUNIQUE"));
     };
-    Ok(Key { kind, name, columns: column_names(tokens)?, at })
+    Ok(Some(Key { kind, name, columns: column_names(tokens)?, at }))
 }
 
 /// `TTL n [unit] ON COLUMN c [BATCH_SIZE n] [MAX_FREQUENCY n]`, after `USING`.
@@ -101,21 +129,4 @@ fn positive(tokens: &mut Tokens<'_>) -> Result<u32, DdlError> {
         Ok(number) if number > 0 => Ok(number),
         _ => Err(error),
     }
-}
-
-/// What follows `CREATE [UNIQUE | ASSUMEUNIQUE] INDEX`.
-pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> Result<Statement, DdlError> {
-    let name = tokens.name("an index's name")?;
-    tokens.expect_word("ON")?;
-    let table = tokens.name("a table's or a view's name")?;
-    let columns = tokens.bracketed(|tokens| {
-        if matches!(tokens.peek_second(), Token::LParen) {
-            return Err(tokens.unsupported("an index on an expression"));
-        }
-        tokens.name("a column's name")
-    })?;
-    if tokens.peek_word("WHERE") {
-        return Err(tokens.unsupported("an index on a part of the rows (WHERE)"));
-    }
-    Ok(Statement::CreateIndex(CreateIndex { name, table, columns, unique }))
 }

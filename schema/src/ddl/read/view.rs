@@ -1,27 +1,44 @@
-//! `CREATE VIEW`: one table or stream, grouped.
+//! `CREATE VIEW`: one table or stream, grouped; or any other query, which is kept as text.
 
 use sqlparser::tokenizer::Token;
 
 use super::{
     super::{
         DdlError,
-        statement::{CreateView, Expr, ExprKind, Item, Name, Statement},
+        statement::{CreateQueryView, CreateView, Expr, ExprKind, Item, Name, Statement},
         tokens::Tokens,
     },
     column_names,
     expression::expression,
 };
 
-/// `name [(columns)] AS SELECT items FROM source [WHERE …] [GROUP BY groups]`.
-pub(super) fn create_view(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+/// `name [(columns)] AS query`. `is_virtual`: it is not to be stored even if it could be.
+pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<Statement, DdlError> {
     let name = tokens.name("a view's name")?;
     let column_names = if *tokens.peek() == Token::LParen { column_names(tokens)? } else { Vec::new() };
     tokens.expect_word("AS")?;
+    if !tokens.peek_word("SELECT") && !tokens.peek_word("WITH") && *tokens.peek() != Token::LParen {
+        return Err(tokens.expected("SELECT"));
+    }
+    let (mark, start) = (tokens.mark(), tokens.start_byte());
+    let reason = match (!is_virtual).then(|| stored_view(tokens, name.clone(), column_names.clone())) {
+        Some(Ok(view)) => return Ok(Statement::CreateView(view)),
+        Some(Err(reason)) => Some(reason),
+        None => None,
+    };
+    tokens.rewind(mark);
+    tokens.skip_statement();
+    let sql = tokens.text_from(start).to_owned();
+    Ok(Statement::CreateQueryView(CreateQueryView { name, column_names, sql, reason }))
+}
+
+/// `SELECT items FROM source [WHERE …] [GROUP BY groups]`.
+fn stored_view(tokens: &mut Tokens<'_>, name: Name, column_names: Vec<Name>) -> Result<CreateView, DdlError> {
+    let start = tokens.start_byte();
     tokens.expect_word("SELECT")?;
     if tokens.peek_word("DISTINCT") {
-        return Err(
-            tokens.unsupported("SELECT DISTINCT in a view (GROUP BY without an aggregate says the same)")
-        );
+        return Err(tokens
+            .unsupported("SELECT DISTINCT in a stored view (GROUP BY without an aggregate says the same)"));
     }
     let items = comma_separated(tokens, item)?;
     tokens.expect_word("FROM")?;
@@ -36,10 +53,11 @@ pub(super) fn create_view(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
         tokens.expect_word("BY")?;
         groups = comma_separated(tokens, expression)?;
     }
-    if ["HAVING", "ORDER", "LIMIT"].iter().any(|word| tokens.peek_word(word)) {
-        return Err(tokens.unsupported(&format!("{} in a view", tokens.found())));
+    if !matches!(tokens.peek(), Token::SemiColon | Token::EOF) {
+        return Err(tokens.unsupported(&format!("{} in a stored view", tokens.found())));
     }
-    Ok(Statement::CreateView(CreateView { name, column_names, items, source, source_alias, filter, groups }))
+    let sql = tokens.text_from(start).to_owned();
+    Ok(CreateView { name, column_names, items, source, source_alias, filter, groups, sql })
 }
 
 fn comma_separated<T>(
@@ -55,14 +73,15 @@ fn comma_separated<T>(
 
 fn source_alias(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
     const JOINS: [&str; 6] = ["JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS"];
-    if *tokens.peek() == Token::Comma || JOINS.iter().any(|word| tokens.peek_word(word)) {
-        return Err(tokens.unsupported("a view over more than one table"));
-    }
+    const CLAUSES: [&str; 6] = ["WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "UNION"];
     let has_alias = tokens.accept_word("AS")
-        || (matches!(tokens.peek(), Token::Word(_))
-            && !tokens.peek_word("WHERE")
-            && !tokens.peek_word("GROUP"));
-    if has_alias { tokens.name("an alias").map(Some) } else { Ok(None) }
+        || matches!(tokens.peek(), Token::Word(_))
+            && !JOINS.iter().chain(&CLAUSES).any(|word| tokens.peek_word(word));
+    let alias = has_alias.then(|| tokens.name("an alias")).transpose()?;
+    if *tokens.peek() == Token::Comma || JOINS.iter().any(|word| tokens.peek_word(word)) {
+        return Err(tokens.unsupported("a stored view over more than one table"));
+    }
+    Ok(alias)
 }
 
 /// An expression and its alias.

@@ -84,6 +84,11 @@ fn write_call(
     match function {
         Function::Abs => out.write_str("ABS(")?,
         Function::Coalesce => out.write_str("COALESCE(")?,
+        Function::Upper => out.write_str("UPPER(")?,
+        Function::Lower => out.write_str("LOWER(")?,
+        Function::Concat => out.write_str("CONCAT(")?,
+        Function::Substring => out.write_str("SUBSTRING(")?,
+        Function::DateAdd(unit) => write!(out, "DATEADD({}, ", unit_word(unit))?,
         Function::Decode => out.write_str("DECODE(")?,
         Function::Truncate(unit) => write!(out, "TRUNCATE({}, ", unit_word(unit))?,
         Function::TimeWindow { unit, count, .. } => {

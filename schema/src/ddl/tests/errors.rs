@@ -9,7 +9,7 @@ fn errors_of_syntax() {
     check_error(
         "CREATE TABEL t (a INTEGER)",
         expect![
-            "line 1, column 8: expected TABLE, STREAM, VIEW, INDEX, TOPIC, PROCEDURE or PACK, found `TABEL`"
+            "line 1, column 8: expected TABLE, STREAM, VIEW, INDEX, TOPIC, PROCEDURE, TASK, ROLE or PACK, found `TABEL`"
         ],
     );
     check_error(
@@ -25,16 +25,8 @@ fn errors_of_syntax() {
         ],
     );
     check_error(
-        "CREATE TABLE t (a GEOGRAPHY)",
-        expect!["line 1, column 19: the type `GEOGRAPHY` is not supported"],
-    );
-    check_error(
         "CREATE TABLE t (a VARCHAR(0))",
         expect!["line 1, column 27: expected a length from 1 to 1048576, found `0`"],
-    );
-    check_error(
-        "CREATE TABLE t (a DECIMAL(10, 2))",
-        expect!["line 1, column 27: DECIMAL(10, 2) is not supported; every DECIMAL is DECIMAL(38, 12)"],
     );
     check_error(
         "CREATE TABLE t (a INTEGER DEFAULT now)",
@@ -43,14 +35,6 @@ fn errors_of_syntax() {
     check_error(
         "CREATE TABLE t (a TINYINT DEFAULT 200)",
         expect!["line 1, column 35: 200 is out of range for TINYINT"],
-    );
-    check_error(
-        "CREATE TABLE t (a INTEGER REFERENCES u)",
-        expect!["line 1, column 27: `REFERENCES` is not supported"],
-    );
-    check_error(
-        "CREATE TABLE t (a INTEGER, FOREIGN KEY (a) REFERENCES u (b))",
-        expect!["line 1, column 28: the constraint `FOREIGN` is not supported"],
     );
     check_error(
         "CREATE TABLE t (a INTEGER) CREATE TABLE u (a INTEGER)",
@@ -71,7 +55,10 @@ fn errors_of_syntax() {
         expect!["line 1, column 40: expected SECONDS, MINUTES, HOURS, DAYS or ON, found `FORTNIGHTS`"],
     );
     check_error("ALTER TABLE t ADD COLUMN b INTEGER", expect!["line 1, column 13: there is no table T"]);
-    check_error("CREATE ROLE admin WITH ALL", expect!["line 1, column 8: CREATE `ROLE` is not supported"]);
+    check_error(
+        "CREATE ROLE admin WITH",
+        expect!["line 1, column 23: expected a permission, found the end of the text"],
+    );
     check_error(
         "CREATE TABLE",
         expect!["line 1, column 13: expected a table's name, found the end of the text"],
@@ -121,14 +108,6 @@ fn errors_of_tables() {
         expect!["line 1, column 122: there is an index or a key I already"],
     );
     check(
-        "CREATE UNIQUE INDEX i ON t (ABS(b))",
-        expect!["line 1, column 112: an index on an expression is not supported"],
-    );
-    check(
-        "CREATE UNIQUE INDEX i ON t (b) WHERE a > 5",
-        expect!["line 1, column 115: an index on a part of the rows (WHERE) is not supported"],
-    );
-    check(
         "CREATE TABLE u (a VARCHAR) USING TTL 5 ON COLUMN a",
         expect![
             "line 1, column 133: the TTL column A is VARCHAR(2048); expected TIMESTAMP or an integer type"
@@ -153,25 +132,25 @@ fn errors_of_views() {
     check(
         "COUNT(*), a FROM s GROUP BY a",
         expect![
-            "line 2, column 25: a view selects all it groups by, in the order of GROUP BY, and then its aggregates"
+            "line 2, column 25: a stored view selects all it groups by, in the order of GROUP BY, and then its aggregates"
         ],
     );
     check(
         "a FROM s GROUP BY a, b",
         expect![
-            "line 2, column 46: a view selects all it groups by, in the order of GROUP BY, and then its aggregates"
+            "line 2, column 46: a stored view selects all it groups by, in the order of GROUP BY, and then its aggregates"
         ],
     );
     check(
         "a FROM s",
         expect![
-            "line 2, column 25: a view selects all it groups by, in the order of GROUP BY, and then its aggregates"
+            "line 2, column 25: a stored view selects all it groups by, in the order of GROUP BY, and then its aggregates"
         ],
     );
     check(
         "a + 1 FROM s GROUP BY a",
         expect![
-            "line 2, column 27: a view selects all it groups by, in the order of GROUP BY, and then its aggregates"
+            "line 2, column 27: a stored view selects all it groups by, in the order of GROUP BY, and then its aggregates"
         ],
     );
     check(
@@ -188,11 +167,11 @@ fn errors_of_views() {
     );
     check(
         "a FROM s, u GROUP BY a",
-        expect!["line 2, column 33: a view over more than one table is not supported"],
+        expect!["line 2, column 33: a stored view over more than one table is not supported"],
     );
     check(
         "a FROM s GROUP BY a HAVING a > 1",
-        expect!["line 2, column 45: `HAVING` in a view is not supported"],
+        expect!["line 2, column 45: `HAVING` in a stored view is not supported"],
     );
     check_error(
         &format!("{S}CREATE VIEW v (x, y) AS SELECT a FROM s GROUP BY a"),
@@ -206,11 +185,13 @@ fn errors_of_expressions() {
         |text: &str, expect: Expect| check_error(&format!("{S}CREATE VIEW v AS SELECT {text}"), expect);
     check(
         "a, SUM(a) + 1 FROM s GROUP BY a",
-        expect!["line 2, column 28: an aggregate stands by itself in a view, not within an expression"],
+        expect![
+            "line 2, column 28: an aggregate stands by itself in a stored view, not within an expression"
+        ],
     );
     check(
         "a, AVG(a) FROM s GROUP BY a",
-        expect!["line 2, column 28: the function `AVG` in a view is not supported"],
+        expect!["line 2, column 28: the function `AVG` in a stored view or a unique index is not supported"],
     );
     check(
         "a, COUNT(NULL) FROM s GROUP BY a",
@@ -238,11 +219,14 @@ fn errors_of_expressions() {
             "line 2, column 44: 'soon' can't be read as TIMESTAMP, expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]"
         ],
     );
-    check("a, MAX(a || b) FROM s GROUP BY a", expect!["line 2, column 34: `||` in a view is not supported"]);
+    check(
+        "a, MAX(a || b) FROM s GROUP BY a",
+        expect!["line 2, column 32: expected VARCHAR, found column A, which is INTEGER"],
+    );
     check("a FROM s WHERE a GROUP BY a", expect!["line 2, column 40: expected a condition, found a value"]);
     check(
         "a FROM s WHERE a IN (SELECT a FROM s) GROUP BY a",
-        expect!["line 2, column 45: a query within a view is not supported"],
+        expect!["line 2, column 45: a query within a stored view or a unique index is not supported"],
     );
     let many = |count: usize, of: &str| format!("a, SUM({}) FROM s GROUP BY a", vec!["a"; count].join(of));
     check(&many(200, " + "), expect!["line 2, column 630: the expression has more than 300 parts"]);
@@ -271,10 +255,6 @@ fn errors_of_streams_topics_and_procedures() {
     check(
         "CREATE PROCEDURE p PARTITION ON TABLE s COLUMN b",
         expect!["line 2, column 48: S is partitioned on A"],
-    );
-    check(
-        "CREATE PROCEDURE p PARTITION ON TABLE s COLUMN a AND ON TABLE s COLUMN a",
-        expect!["line 2, column 50: a procedure of two partitions (AND ON TABLE) is not supported"],
     );
     check(
         "CREATE DIRECTED PROCEDURE p PARTITION ON TABLE s COLUMN a",

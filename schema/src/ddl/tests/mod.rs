@@ -2,6 +2,7 @@
 
 mod errors;
 mod random;
+mod scripts;
 
 use expect_test::{Expect, expect};
 
@@ -328,22 +329,16 @@ fn what_is_not_done_as_the_text_says_is_told() {
             "load classes lib/*.jar\n  file -inlinebatch ENDE\n{TILL}\nPARTITION TABLE till ON COLUMN nr\nENDE
              UPSERT INTO till VALUES (1, ';'); INSERT INTO till
              VALUES (2, 0);\nupsert into till values (3, 0);\nexec Fill 7;\necho It's filled;
-             SHOW TABLES\nSET DR = ACTIVE; SELECT * FROM till; CREATE INDEX i ON till (ABS(cents)); CREATE TASK t ON SCHEDULE EVERY 1 SECONDS PROCEDURE p;\nFILE more.sql; DROP TABLE till IF EXISTS; {TILL}"
+             SHOW TABLES\nSET DR = ACTIVE; SELECT * FROM till; CREATE INDEX i ON till (ABS(cents)); CREATE TASK t ON SCHEDULE EVERY 1 SECONDS PROCEDURE p;\nFILE more.sql; DROP TASK t; DROP TABLE till IF EXISTS; {TILL}"
         ),
         TILL,
         expect![[r#"
-            line 1, column 1: LOAD is passed over: procedures are written in Rust and built into the server
-            line 2, column 3: FILE is passed over: a schema is read as one batch anyway
-            line 6, column 14: UPSERT is passed over, with 1 more up to line 8: rows are written once the server runs, by `tollgate load` or SQL
-            line 6, column 48: INSERT is passed over: rows are written once the server runs, by `tollgate load` or SQL
-            line 9, column 1: EXEC is passed over: procedures are called once the server runs
+            line 1, column 1: LOAD is passed over: procedures are written in SQL, or in Rust and built into the server
             line 10, column 1: ECHO is passed over: it would only print something
             line 11, column 14: SHOW is passed over: it would only print something
             line 12, column 1: SET is passed over: the server has no such setting: its configuration is a file (`tollgate init`)
             line 12, column 18: SELECT is passed over: it would only print something
-            line 12, column 38: CREATE INDEX on an expression, or with WHERE, is passed over: the answers are the same, queries read more rows for them
-            line 12, column 75: CREATE TASK is passed over: nothing runs by itself: have a client call the procedure
-            line 13, column 1: FILE is passed over: the file is not read: what it declares belongs into the schema's text
+            line 13, column 1: FILE is passed over: the file that it names was not found beside this one
         "#]],
     );
     let procedure =

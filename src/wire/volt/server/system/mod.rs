@@ -274,6 +274,11 @@ impl Known {
                 Ok(Selector::Topo | Selector::PartitionCount) => None,
                 _ => Some(Permission::Monitor),
             },
+            Known::SystemCatalog
+                if matches!(catalog::Selector::read(params), Ok(catalog::Selector::Schema)) =>
+            {
+                Some(Permission::SqlRead)
+            }
             Known::Slow(slow) if matches!(slow(), Slow::AdHoc) => Some(Permission::SqlRead),
             Known::Slow(_) | Known::Pause(_) => Some(Permission::Operate),
             Known::Ping

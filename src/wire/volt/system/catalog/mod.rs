@@ -5,7 +5,10 @@ mod procedures;
 mod tables;
 mod types;
 
-use tollgate_schema::catalog::{Catalog, TopicSource};
+use tollgate_schema::{
+    catalog::{Catalog, TopicSource},
+    ddl,
+};
 
 use super::{
     SystemError,
@@ -31,9 +34,11 @@ pub enum Selector {
     Tasks,
     Topics,
     Config,
+    /// Not VoltDB's: the DDL of all that clients may know.
+    Schema,
 }
 
-const NAMES: [(&str, Selector); 14] = [
+const NAMES: [(&str, Selector); 15] = [
     ("TABLES", Selector::Tables),
     ("COLUMNS", Selector::Columns),
     ("INDEXINFO", Selector::IndexInfo),
@@ -48,6 +53,7 @@ const NAMES: [(&str, Selector); 14] = [
     ("TASKS", Selector::Tasks),
     ("TOPICS", Selector::Topics),
     ("CONFIG", Selector::Config),
+    ("SCHEMA", Selector::Schema),
 ];
 
 impl Selector {
@@ -94,7 +100,13 @@ pub fn answer(
                 r.put_str(name).put_str(value).put_str(description);
             })
         }
-        // There are no Java classes, users, roles, tasks or functions of users: tables without rows.
+        Selector::Schema => {
+            ResultTables::new().with(&[("DDL", STRING)], ddl::public_statements(catalog), |r, text| {
+                r.put_str(&text);
+            })
+        }
+        // There are no Java classes and no functions of users, and users and roles are not for everybody to
+        // know.
         Selector::Functions => nothing(&[
             ("FUNCTION_TYPE", STRING),
             ("FUNCTION_NAME", STRING),
@@ -106,19 +118,30 @@ pub fn answer(
         }
         Selector::Roles => nothing(&[("ROLE", STRING), ("PERMISSIONS", STRING)]),
         Selector::Users => nothing(&[("USER", STRING), ("ROLES", STRING)]),
-        Selector::Tasks => nothing(&[
-            ("TASK_NAME", STRING),
-            ("SCHEDULER_CLASS", STRING),
-            ("SCHEDULER_PARAMETERS", STRING),
-            ("ACTIONS_CLASS", STRING),
-            ("ACTIONS_PARAMETERS", STRING),
-            ("SCHEDULE_CLASS", STRING),
-            ("SCHEDULE_PARAMETERS", STRING),
-            ("ON_ERROR", STRING),
-            ("RUN_LOCATION", STRING),
-            ("USER", STRING),
-            ("ENABLED", STRING),
-        ]),
+        Selector::Tasks => ResultTables::new().with(
+            &[
+                ("TASK_NAME", STRING),
+                ("SCHEDULER_CLASS", STRING),
+                ("SCHEDULER_PARAMETERS", STRING),
+                ("ACTIONS_CLASS", STRING),
+                ("ACTIONS_PARAMETERS", STRING),
+                ("SCHEDULE_CLASS", STRING),
+                ("SCHEDULE_PARAMETERS", STRING),
+                ("ON_ERROR", STRING),
+                ("RUN_LOCATION", STRING),
+                ("USER", STRING),
+                ("ENABLED", STRING),
+            ],
+            &catalog.tasks,
+            |r, task| {
+                r.put_str(&task.name).put_null().put_null().put_null().put_str(&task.procedure);
+                r.put_null()
+                    .put_str(&task.schedule.to_string())
+                    .put_str(task.on_error.word())
+                    .put_str(task.scope.word());
+                r.put_null().put_str(if task.is_enabled { "true" } else { "false" });
+            },
+        ),
     }
 }
 

@@ -224,6 +224,7 @@ mod tests {
             partition_column: Some(0),
             primary_key: Some(KeyDef { name: "PK".into(), columns: vec![0] }),
             uniques: vec![],
+            expression_indexes: Vec::new(),
             indexes: vec![tollgate_schema::catalog::IndexDef {
                 name: "BY_NAME".into(),
                 columns: vec![1, 0],

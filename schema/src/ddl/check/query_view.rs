@@ -1,0 +1,130 @@
+//! Views that are not stored. Whether their queries are right, the planner of SQL says.
+
+use sqlparser::tokenizer::Token;
+
+use super::{
+    super::{
+        DdlError, DdlWarning,
+        statement::{CreateQueryView, CreateView},
+        tokens::{is_word, words_of},
+    },
+    Builder,
+};
+use crate::catalog::{Catalog, INTERNAL_PREFIX, QueryView, TableDef};
+
+/// What a `CREATE VIEW` makes.
+pub(in super::super) enum AnyView {
+    Stored(Box<TableDef>),
+    /// With the reason why it is not stored.
+    Query(CreateQueryView),
+}
+
+impl CreateQueryView {
+    /// Whoever wrote a view expects it to be stored, unless he said VIRTUAL.
+    pub(in super::super) fn warning(&self) -> Option<DdlWarning> {
+        let (name, reason) = (&self.name.text, &self.reason.as_ref()?.message);
+        let message = format!("the view {name} is not stored, but computed whenever it is read: {reason}");
+        Some(DdlWarning { at: self.name.at, message })
+    }
+}
+
+impl Builder {
+    /// A stored view if it can be one.
+    pub(in super::super) fn any_view(&self, create: &CreateView) -> Result<AnyView, DdlError> {
+        Ok(match self.view(create)? {
+            Ok(view) => AnyView::Stored(Box::new(view)),
+            Err(reason) => AnyView::Query(CreateQueryView {
+                name: create.name.clone(),
+                column_names: create.column_names.clone(),
+                sql: create.sql.clone(),
+                reason: Some(reason),
+            }),
+        })
+    }
+
+    pub(in super::super) fn query_view(&self, create: &CreateQueryView) -> Result<QueryView, DdlError> {
+        let error = |message: String| Err(DdlError::at(create.name.at, message));
+        let sources = sources_of(&create.sql);
+        let is_stream =
+            |name: &String| self.catalog.find(name).is_some_and(|id| self.catalog.table(id).is_stream());
+        if let Some(reason) = create.reason.as_ref().filter(|_| sources.iter().any(is_stream)) {
+            // A stream forgets its rows, and only a stored view goes on counting them.
+            return Err(reason.clone());
+        }
+        if create.name.text.starts_with(INTERNAL_PREFIX) {
+            return error(format!("names that begin with {INTERNAL_PREFIX} are the server's own"));
+        }
+        if sources.iter().any(|name| name.starts_with(INTERNAL_PREFIX)) {
+            return error("the server's own tables have no views".to_string());
+        }
+        let columns: Vec<String> = create.column_names.iter().map(|name| name.text.clone()).collect();
+        if let Some((_, name)) = columns.iter().enumerate().find(|(at, name)| columns[..*at].contains(name)) {
+            return error(format!("the view has a column {name} already"));
+        }
+        Ok(QueryView { name: create.name.text.clone(), columns, sql: create.sql.clone() })
+    }
+
+    pub(super) fn create_query_view(&mut self, create: &CreateQueryView) -> Result<(), DdlError> {
+        let view = self.query_view(create)?;
+        self.refuse_known_table(&create.name)?;
+        let readers = readers_of(&self.catalog, &view.name);
+        if sources_of(&view.sql).iter().any(|source| *source == view.name || readers.contains(source)) {
+            return Err(DdlError::at(create.name.at, format!("the view {} would read itself", view.name)));
+        }
+        self.warnings.extend(create.warning());
+        self.catalog.query_views.push(view);
+        Ok(())
+    }
+}
+
+/// The names of the views that are not stored and read that table or view, themselves or through others.
+pub(super) fn readers_of(catalog: &Catalog, name: &str) -> Vec<String> {
+    // Few views have the name in their text at all, and those are quickly found.
+    let reads = |view: &QueryView, name: &String| {
+        view.sql.to_ascii_uppercase().contains(name) && sources_of(&view.sql).contains(name)
+    };
+    let (mut readers, mut open) = (Vec::new(), vec![name.to_ascii_uppercase()]);
+    while let Some(name) = open.pop() {
+        for view in catalog.query_views.iter().filter(|view| reads(view, &name)) {
+            if !readers.contains(&view.name) {
+                readers.push(view.name.clone());
+                open.push(view.name.clone());
+            }
+        }
+    }
+    readers
+}
+
+/// The names in the FROM clauses of a query, in upper case.
+fn sources_of(sql: &str) -> Vec<String> {
+    const ENDS: [&str; 9] =
+        ["WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "WINDOW", "UNION", "INTERSECT", "EXCEPT"];
+    #[derive(Clone, Copy, PartialEq)]
+    enum Clause {
+        /// In brackets without a SELECT, where FROM belongs to a function.
+        None,
+        Select,
+        From,
+    }
+    let (mut sources, mut outer, mut clause, mut is_source) = (Vec::new(), Vec::new(), Clause::None, false);
+    for token in words_of(sql) {
+        let was_source = std::mem::take(&mut is_source);
+        match &token {
+            Token::LParen => {
+                outer.push(clause);
+                (clause, is_source) = (if was_source { Clause::From } else { Clause::None }, was_source);
+            }
+            Token::RParen => clause = outer.pop().unwrap_or(Clause::None),
+            _ if is_word(&token, "SELECT") => clause = Clause::Select,
+            _ if clause == Clause::None => {}
+            _ if is_word(&token, "FROM") || is_word(&token, "JOIN") => {
+                (clause, is_source) = (Clause::From, true)
+            }
+            _ if ENDS.iter().any(|word| is_word(&token, word)) => clause = Clause::Select,
+            Token::Comma => is_source = clause == Clause::From,
+            Token::Word(word) if was_source => sources.push(word.value.to_ascii_uppercase()),
+            _ => {}
+        }
+    }
+    sources
+}

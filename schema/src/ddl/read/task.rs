@@ -1,0 +1,119 @@
+//! `CREATE TASK`, `ALTER TASK` and `CREATE ROLE`.
+
+use sqlparser::tokenizer::Token;
+
+use super::{
+    super::{
+        DdlError,
+        statement::{AlterTask, CreateRole, CreateTask, Statement},
+        tokens::Tokens,
+    },
+    columns,
+};
+use crate::task::{Cron, ErrorAction, Schedule, TaskScope};
+
+/// `name ON SCHEDULE schedule PROCEDURE p [WITH (…)] [clauses]`, after `CREATE TASK`.
+pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+    let name = tokens.name("a task's name")?;
+    tokens.expect_word("ON")?;
+    tokens.expect_word("SCHEDULE")?;
+    let schedule = schedule(tokens)?;
+    tokens.expect_word("PROCEDURE")?;
+    let procedure = tokens.dotted_name("the name of a procedure that is no system procedure")?;
+    let mut task = CreateTask {
+        name,
+        schedule,
+        procedure,
+        parameters: Vec::new(),
+        on_error: ErrorAction::Stop,
+        scope: TaskScope::Database,
+        user: None,
+        is_enabled: true,
+    };
+    loop {
+        if tokens.accept_word("WITH") {
+            task.parameters = tokens.bracketed(columns::literal)?;
+        } else if let Some(action) = on_error(tokens)? {
+            task.on_error = action;
+        } else if tokens.accept_word("RUN") {
+            tokens.expect_word("ON")?;
+            let scope = TaskScope::ALL.into_iter().find(|scope| tokens.accept_word(scope.word()));
+            task.scope = scope.ok_or_else(|| tokens.expected("DATABASE, HOSTS or PARTITIONS"))?;
+        } else if tokens.accept_word("AS") {
+            tokens.expect_word("USER")?;
+            task.user = Some(tokens.name_as_written("a user's name")?.text);
+        } else if let Some(is_enabled) = switch(tokens) {
+            task.is_enabled = is_enabled;
+        } else {
+            return Ok(Statement::CreateTask(task));
+        }
+    }
+}
+
+/// `name [ENABLE | DISABLE] [[ALTER] ON ERROR action]`, after `ALTER TASK`.
+pub(super) fn alter_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+    let name = tokens.name("a task's name")?;
+    let is_enabled = switch(tokens);
+    tokens.accept_word("ALTER");
+    let on_error = on_error(tokens)?;
+    if is_enabled.is_none() && on_error.is_none() {
+        return Err(tokens.expected("ENABLE, DISABLE or ALTER ON ERROR"));
+    }
+    Ok(Statement::AlterTask(AlterTask { name, is_enabled, on_error }))
+}
+
+fn switch(tokens: &mut Tokens<'_>) -> Option<bool> {
+    let found = [("ENABLE", true), ("DISABLE", false)].into_iter().find(|(word, _)| tokens.accept_word(word));
+    found.map(|(_, is_enabled)| is_enabled)
+}
+
+fn on_error(tokens: &mut Tokens<'_>) -> Result<Option<ErrorAction>, DdlError> {
+    if !tokens.accept_word("ON") {
+        return Ok(None);
+    }
+    tokens.expect_word("ERROR")?;
+    let action = ErrorAction::ALL.into_iter().find(|action| tokens.accept_word(action.word()));
+    action.map(Some).ok_or_else(|| tokens.expected("LOG, IGNORE or STOP"))
+}
+
+fn schedule(tokens: &mut Tokens<'_>) -> Result<Schedule, DdlError> {
+    if tokens.accept_word("DELAY") {
+        return interval_ms(tokens).map(|ms| Schedule::Delay { ms });
+    }
+    if tokens.accept_word("EVERY") {
+        return interval_ms(tokens).map(|ms| Schedule::Every { ms });
+    }
+    if !tokens.accept_word("CRON") {
+        return Err(tokens.expected("DELAY, EVERY or CRON"));
+    }
+    let (at, start) = (tokens.at(), tokens.start_byte());
+    while !tokens.peek_word("PROCEDURE") && !matches!(tokens.peek(), Token::SemiColon | Token::EOF) {
+        tokens.skip();
+    }
+    let cron = Cron::parse(tokens.text_from(start).trim_matches('\''));
+    cron.map(Schedule::Cron).map_err(|reason| DdlError::at(at, reason))
+}
+
+fn interval_ms(tokens: &mut Tokens<'_>) -> Result<i64, DdlError> {
+    const MS_MAX: u64 = 100 * 366 * 86_400_000;
+    let (at, count) = (tokens.at(), tokens.number("a number")?);
+    let is_next = |unit: &str| tokens.peek_word(unit) || tokens.peek_word(unit.trim_end_matches('S'));
+    let Some((_, unit_ms)) = Schedule::UNITS.into_iter().find(|(unit, _)| is_next(unit)) else {
+        return Err(tokens.expected("MILLISECONDS, SECONDS, MINUTES, HOURS or DAYS"));
+    };
+    tokens.skip();
+    let ms = count.checked_mul(unit_ms as u64).filter(|ms| (1..=MS_MAX).contains(ms));
+    ms.map(|ms| ms as i64).ok_or_else(|| DdlError::at(at, "expected a time from 1 millisecond to 100 years"))
+}
+
+/// `name [WITH permission, …]`, after `CREATE ROLE`.
+pub(super) fn create_role(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+    let (name, mut permissions) = (tokens.name_as_written("a role's name")?, Vec::new());
+    if tokens.accept_word("WITH") {
+        permissions.push(tokens.name("a permission")?);
+        while tokens.accept(&Token::Comma) {
+            permissions.push(tokens.name("a permission")?);
+        }
+    }
+    Ok(Statement::CreateRole(CreateRole { name, permissions }))
+}

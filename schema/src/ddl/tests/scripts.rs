@@ -1,0 +1,261 @@
+//! DDL as applications of VoltDB have it: views that are not stored, indexes on expressions, tasks, roles,
+//! files that name each other, and the way from one schema to another.
+
+use super::{check, check_error};
+use crate::{catalog::Catalog, ddl::*, store::Store, value::Value};
+use expect_test::{Expect, expect};
+
+const SHOPS: &str = "CREATE TABLE shops (id INTEGER NOT NULL PRIMARY KEY, city VARCHAR(9), since TIMESTAMP);
+PARTITION TABLE shops ON COLUMN id; CREATE TABLE cities (name VARCHAR(9), land VARCHAR(9));\n";
+
+/// The warnings of a text behind [`SHOPS`], and what it adds to their canonical form.
+#[track_caller]
+fn check_more(text: &str, expect: Expect) {
+    let mut catalog = Catalog::default();
+    let warnings = extend(&mut catalog, &format!("{SHOPS}{text}")).unwrap_or_else(|error| panic!("{error}"));
+    let (base, rendered) = (render(&parse(SHOPS).unwrap()), render(&catalog));
+    let lines = rendered.lines().filter(|line| !base.contains(line)).map(String::from);
+    let lines: Vec<String> = warnings.iter().map(ToString::to_string).chain(lines).collect();
+    expect.assert_eq(&(lines.join("\n") + "\n"));
+    assert_eq!(parse(&rendered).unwrap(), catalog);
+    assert_eq!(difference(&catalog, &rendered), Ok(None));
+}
+
+#[test]
+fn views_that_cannot_be_stored_keep_their_query() {
+    let views = "CREATE VIEW lands (land, n) AS SELECT land, COUNT(*) FROM shops s JOIN cities ON s.city = name GROUP BY land;
+CREATE INDEX by_n ON lands (n); CREATE VIEW large AS SELECT land, MAX(n) FROM lands GROUP BY land;
+CREATE VIEW halves AS SELECT city, COUNT(*) / 2 FROM shops GROUP BY city;
+CREATE VIRTUAL VIEW years AS SELECT EXTRACT(YEAR FROM since) FROM (SELECT since FROM cities, shops) x;";
+    check_more(
+        views,
+        expect![[r#"
+        line 3, column 13: the view LANDS is not stored, but computed whenever it is read: a stored view over more than one table is not supported
+        line 4, column 14: the index BY_N is passed over: LANDS is not stored
+        line 4, column 45: the view LARGE is not stored, but computed whenever it is read: a stored view over a view is not supported
+        line 5, column 13: the view HALVES is not stored, but computed whenever it is read: an aggregate stands by itself in a stored view, not within an expression
+        CREATE VIRTUAL VIEW LANDS (LAND, N) AS SELECT land, COUNT(*) FROM shops s JOIN cities ON s.city = name GROUP BY land;
+        CREATE VIRTUAL VIEW LARGE AS SELECT land, MAX(n) FROM lands GROUP BY land;
+        CREATE VIRTUAL VIEW HALVES AS SELECT city, COUNT(*) / 2 FROM shops GROUP BY city;
+        CREATE VIRTUAL VIEW YEARS AS SELECT EXTRACT(YEAR FROM since) FROM (SELECT since FROM cities, shops) x;
+    "#]],
+    );
+    let mut catalog = parse(&format!("{SHOPS}{views}")).unwrap();
+    let mut refusal = |text: &str| change(&mut catalog, text).unwrap_err().message;
+    assert_eq!(refusal("DROP TABLE cities"), "the view LANDS depends on CITIES: drop it first, or CASCADE");
+    assert_eq!(refusal("CREATE TABLE large (a FLOAT)"), "there is a view LARGE already");
+    assert_eq!(
+        refusal("CREATE VIRTUAL VIEW a AS SELECT 1 FROM b; CREATE VIRTUAL VIEW b AS SELECT 1 FROM a"),
+        "the view B would read itself"
+    );
+    assert_eq!(
+        refusal("CREATE VIEW a AS SELECT 1 FROM shops, tollgate_runs"),
+        "the server's own tables have no views"
+    );
+    change(&mut catalog, "DROP TABLE cities CASCADE").unwrap();
+    assert_eq!(catalog.query_views.iter().map(|view| &view.name[..]).collect::<Vec<_>>(), ["HALVES"]);
+
+    // A view changes sides when its file says something else.
+    let [stored, unstored] = ["COUNT(*)", "AVG(id)"]
+        .map(|what| parse(&format!("{SHOPS}CREATE VIEW v AS SELECT {what} FROM shops")).unwrap());
+    let after = declare(&stored, &unstored, &declarations(&stored)).unwrap();
+    assert_eq!((after.find("v"), &after.query_views), (None, &unstored.query_views));
+    let back = declare(&after, &stored, &declarations(&unstored)).unwrap();
+    assert_eq!((back.find("v"), back.query_views.len()), (Some(3), 0));
+}
+
+#[test]
+fn stored_views_compute_with_texts_and_times() {
+    let view = "CREATE VIEW v AS SELECT UPPER(city) || SUBSTRING(LOWER(city) FROM 0 FOR 3) word,
+        MAX(DATEADD(MONTH, id, since)) FROM shops GROUP BY word";
+    check_more(
+        view,
+        expect![[r#"
+        CREATE VIEW V (WORD, C2) AS SELECT CONCAT(UPPER(CITY), SUBSTRING(LOWER(CITY), 0, 3)), MAX(DATEADD(MONTH, ID, SINCE)) FROM SHOPS GROUP BY CONCAT(UPPER(CITY), SUBSTRING(LOWER(CITY), 0, 3));
+    "#]],
+    );
+    let catalog = std::sync::Arc::new(parse(&format!("{SHOPS}{view}")).unwrap());
+    let mut store = Store::new(catalog.clone());
+    let time = |text| Value::Timestamp(crate::value::timestamp::parse_timestamp(text).unwrap());
+    crate::dynamic::insert(
+        &mut store,
+        0,
+        &[Value::Integer(1), "Übach".into(), time("2024-01-31 05:00:00")],
+        0,
+    )
+    .unwrap();
+    let rows: Vec<_> =
+        store.scan(2).map(|row| crate::record::decode_row(catalog.table(2), row.row())).collect();
+    assert_eq!(rows, [["ÜBACHüb".into(), time("2024-02-29 05:00:00")]]);
+}
+
+#[test]
+fn indexes_on_expressions_and_of_some_rows() {
+    check_more(
+        "CREATE INDEX z ON shops (city DESC, truncate(day, since)); create index y on shops ( field(city,'a') );
+CREATE INDEX x ON shops (since ASC); CREATE INDEX w ON shops (since) WHERE NOT MIGRATING AND id>-1;
+CREATE UNIQUE INDEX v ON shops (LOWER(city), id); CREATE ASSUMEUNIQUE INDEX u ON shops (city) WHERE since IS NULL;
+DROP INDEX w",
+        expect![[r#"
+            CREATE INDEX Z ON SHOPS (CITY DESC, TRUNCATE(DAY, SINCE));
+            CREATE INDEX X ON SHOPS (SINCE);
+            CREATE ASSUMEUNIQUE INDEX U ON SHOPS (CITY) WHERE SINCE IS NULL;
+            CREATE UNIQUE INDEX V ON SHOPS (LOWER(CITY), ID);
+            CREATE INDEX Y ON SHOPS (FIELD(CITY, 'a'));
+        "#]],
+    );
+    check_error(
+        &format!("{SHOPS}CREATE INDEX i ON shops (ABS(size))"),
+        expect!["line 3, column 30: SHOPS has no column SIZE"],
+    );
+    check_error(
+        &format!("{SHOPS}CREATE UNIQUE INDEX i ON shops (id, FIELD(city, 'a'))"),
+        expect![
+            "line 3, column 37: the function `FIELD` in a stored view or a unique index is not supported"
+        ],
+    );
+    check_error(
+        &format!("{SHOPS}CREATE INDEX i ON shops (LOWER(city)); ALTER TABLE shops DROP city"),
+        expect!["line 3, column 52: the index I depends on it: SHOPS has no column CITY"],
+    );
+}
+
+#[test]
+fn tasks_roles_and_procedures() {
+    check_more(
+        "CREATE PROCEDURE Age AS BEGIN SELECT TIME_WINDOW(DAY, 1, since, END) FROM shops WHERE id = ?; SELECT 1; END;
+PARTITION PROCEDURE age ON TABLE shops COLUMN id; CREATE COMPOUND PROCEDURE FROM CLASS a.Tour;
+CREATE TASK often ON SCHEDULE EVERY 120 SECONDS PROCEDURE Age WITH (-1, 'it''s', NULL, 2.5);
+CREATE TASK nightly ON SCHEDULE CRON 0 */30 1-3 ? * mon,Fri PROCEDURE shops.delete ON ERROR IGNORE RUN ON HOSTS AS USER ann;
+CREATE TASK gone ON SCHEDULE DELAY 1 MILLISECOND PROCEDURE Tour RUN ON PARTITIONS; DROP PROCEDURE Tour CASCADE;
+ALTER TASK often DISABLE ALTER ON ERROR LOG; CREATE ROLE Clerk WITH adhoc, SQLREAD, sql; CREATE ROLE nobody;
+CREATE ROLE gone; DROP ROLE GONE; DROP TASK IF EXISTS gone;",
+        expect![[r#"
+            CREATE PROCEDURE Age PARTITION ON TABLE SHOPS COLUMN ID PARAMETER 0 AS BEGIN SELECT TIME_WINDOW(DAY, 1, since, END) FROM shops WHERE id = ?; SELECT 1; END;
+            CREATE ROLE clerk WITH SQL, SQLREAD;
+            CREATE ROLE nobody;
+            CREATE TASK OFTEN ON SCHEDULE EVERY 2 MINUTES PROCEDURE Age WITH (-1, 'it''s', NULL, 2.500000000000) ON ERROR LOG RUN ON DATABASE DISABLE;
+            CREATE TASK NIGHTLY ON SCHEDULE CRON '0 */30 1-3 ? * MON,FRI' PROCEDURE shops.delete ON ERROR IGNORE RUN ON HOSTS AS USER ann ENABLE;
+        "#]],
+    );
+    check_error(
+        "CREATE TASK t ON SCHEDULE EVERY 0 DAYS PROCEDURE p",
+        expect!["line 1, column 33: expected a time from 1 millisecond to 100 years"],
+    );
+    check_error(
+        "CREATE TASK t ON SCHEDULE CRON 0 0 24 * * * PROCEDURE p",
+        expect![
+            "line 1, column 32: the hour of CRON is `24`; expected *, or values from 0 to 23 such as 1,3-5 or */2"
+        ],
+    );
+    check_error(
+        "CREATE PROCEDURE p; CREATE TASK t ON SCHEDULE DELAY 1 DAY PROCEDURE p; DROP PROCEDURE p",
+        expect!["line 1, column 87: the task T depends on p: drop it first, or CASCADE"],
+    );
+    check(
+        "CREATE ROLE a",
+        expect![[r#"
+        CREATE ROLE a;
+    "#]],
+    );
+}
+
+#[test]
+fn what_cannot_be_had_is_named_and_the_rest_is_taken() {
+    check_more(
+        "DROP FUNCTION tax IF EXISTS; CREATE FUNCTION tax FROM METHOD a.B.tax; DR TABLE shops;
+CREATE PROCEDURE Taxed AS SELECT tax(id) FROM shops; PARTITION PROCEDURE Taxed ON TABLE shops COLUMN id;
+CREATE TASK a ON SCHEDULE EVERY 1 DAYS PROCEDURE Taxed; CREATE TASK b FROM CLASS a.B; ALTER TASK b ENABLE;
+CREATE TABLE stalls MIGRATE TO TARGET far (spot GEOGRAPHY_POINT, rent DECIMAL(6, 2) CHECK (rent > 0) NOT NULL,
+  at TIMESTAMP, FOREIGN KEY (rent) REFERENCES shops (id), LIMIT PARTITION ROWS 5) USING TTL 1 ON COLUMN at;
+ALTER TABLE stalls ALTER USING TTL 2 ON COLUMN at; CREATE VIEW north AS SELECT MAX(LATITUDE(spot)) FROM stalls;
+CREATE TABLE tills EXPORT TO TOPIC sums ON insert, update_new WITH KEY (a) (a INTEGER);
+CREATE PROCEDURE a.Old AS ### x = 'it; ### LANGUAGE GROOVY;
+CREATE PROCEDURE PARTITION ON TABLE shops COLUMN id AND ON TABLE shops COLUMN id PARAMETER 1 FROM CLASS Move;",
+        expect![[r#"
+            line 3, column 30: CREATE FUNCTION TAX is passed over: no SQL can call it
+            line 3, column 71: DR TABLE SHOPS is passed over: every node of a cluster has all rows, and no other database gets them
+            line 4, column 18: the procedure Taxed, which needs TAX, is passed over: that function is a Java method
+            line 5, column 13: the task A is passed over: so is its procedure
+            line 5, column 57: CREATE TASK B is passed over: its schedule or its work is a Java class; write both as ON SCHEDULE … PROCEDURE …
+            line 6, column 21: MIGRATE TO FAR is passed over, and with it the TTL: the rows of STALLS stay until they are deleted
+            line 6, column 49: `GEOGRAPHY_POINT` is kept as a text (VARCHAR): there are no functions of geography
+            line 6, column 79: DECIMAL(6, 2) is DECIMAL(38, 12), as every DECIMAL is
+            line 6, column 85: the constraint `CHECK` is passed over: no row is checked by it
+            line 7, column 17: the constraint `FOREIGN` is passed over: no row is checked by it
+            line 7, column 59: the constraint `LIMIT` is passed over: no row is checked by it
+            line 8, column 13: the TTL of STALLS is passed over: its rows would be deleted without having migrated
+            line 8, column 64: the view NORTH, which needs LATITUDE, is passed over: there are no functions of geography
+            line 9, column 20: EXPORT TO SUMS is passed over: changes of TILLS do not leave; write them into a stream, too
+            line 10, column 1: the procedure a.Old in Groovy is passed over: procedures are written in SQL, or in Rust and built into the server
+            line 11, column 18: a procedure of two partitions (AND ON TABLE) runs over all of them
+            CREATE TABLE STALLS (SPOT VARCHAR(128 BYTES), RENT DECIMAL NOT NULL, AT TIMESTAMP);
+            CREATE TABLE TILLS (A INTEGER);
+            CREATE PROCEDURE Move FROM CLASS Move;
+        "#]],
+    );
+}
+
+#[test]
+fn files_name_each_other() {
+    let read = |main: &str| {
+        let mut find = |_: &str, name: &str| {
+            let text = match name {
+                "tables" => "\nCREATE TABLE t (a DECIMAL(4, 2));\nFILE rows\nCREATE TABLE u (a FLOAT)",
+                "rows" => "-- rows\n  INSERT INTO t VALUES (1);",
+                "circle" => "file circle",
+                _ => return None,
+            };
+            Some((name.to_string(), text.to_string()))
+        };
+        Source::with_files("main", main, &mut find)
+    };
+    let source = read("file tables; CREATE INDEX i ON u (a);\nfile lost\nexec P 1;").unwrap();
+    let mut catalog = Catalog::default();
+    let warnings = source.extend(&mut catalog).unwrap();
+    let places: Vec<_> = warnings.iter().map(|(file, warning)| (*file, warning.at.line)).collect();
+    assert_eq!((places, catalog.table(1).indexes.len()), (vec![("tables", 2), ("main", 2)], 1));
+    let rows: Vec<_> = source.row_statements().iter().map(|row| (source.place(row.at), row.word())).collect();
+    let at = |line, column| Position { line, column };
+    assert_eq!(rows, [(("rows", at(2, 3)), "INSERT".into()), (("main", at(3, 1)), "EXEC".into())]);
+    let wrong = read("\nfile rows; DROP TABLE x").unwrap();
+    let (file, error) = wrong.extend(&mut Catalog::default()).unwrap_err();
+    assert_eq!(format!("{file}: {error}"), "main: line 2, column 23: there is no table X");
+    assert!(read("file circle").unwrap_err().1.message.contains("16 deep"));
+}
+
+#[test]
+fn a_migration_leads_from_each_schema_to_each_other() {
+    let table = |columns: &str, more: &str| {
+        format!("CREATE TABLE t (k INTEGER NOT NULL, {columns}; PARTITION TABLE t ON COLUMN k; {more}")
+    };
+    let schemas = [
+        String::new(),
+        table("a VARCHAR(5) PERSONAL, PRIMARY KEY (k))", "CREATE VIEW v AS SELECT a, COUNT(*) FROM t GROUP BY a;
+            CREATE PROCEDURE p AS SELECT 1; CREATE TASK k ON SCHEDULE EVERY 1 DAYS PROCEDURE p; CREATE INDEX i ON t (a);"),
+        table("at TIMESTAMP DEFAULT NOW, a VARCHAR(9) DEFAULT 'x', PRIMARY KEY (k, at), UNIQUE (k, a)) USING TTL 5 ON COLUMN at",
+            "CREATE VIEW v AS SELECT AVG(k) FROM t; CREATE VIEW w AS SELECT * FROM v; CREATE INDEX i ON t (LOWER(a));
+            CREATE PROCEDURE p AS SELECT 2; CREATE TASK k ON SCHEDULE EVERY 1 DAYS PROCEDURE p; CREATE ROLE r;"),
+        table("b FLOAT)", "CREATE STREAM s EXPORT TO TOPIC out (a INTEGER); CREATE VIEW v AS SELECT COUNT(*) FROM s;"),
+        table("b FLOAT)", "CREATE STREAM s (a BIGINT); CREATE VIEW v AS SELECT COUNT(*) FROM s; CREATE TOPIC USING STREAM s"),
+    ];
+    let schemas = schemas.map(|text| parse(&text).unwrap_or_else(|error| panic!("{error}: {text}")));
+    let said = |catalog: &Catalog| {
+        let mut all = public_statements(catalog);
+        all.iter_mut().for_each(|text| *text = text.replace(" ADDED 1", ""));
+        all.sort();
+        all
+    };
+    for (from, to) in schemas.iter().flat_map(|from| schemas.iter().map(move |to| (from, to))) {
+        let (mut reached, text) = (from.clone(), migration(from, to, true).statements.join("\n"));
+        change(&mut reached, &text)
+            .unwrap_or_else(|error| panic!("{error} in\n{text}\nfrom\n{}", render(from)));
+        assert_eq!(said(&reached), said(to), "{text}");
+        assert_eq!(migration(&reached, to, true), Migration::default());
+    }
+    let Migration { statements, kept } = migration(&schemas[1], &schemas[3], false);
+    assert_eq!(kept[..3], ["task K", "procedure p", "index I"]);
+    assert!(kept.contains(&"column T.A".to_string()), "{kept:?}");
+    let drops: Vec<_> = statements.iter().filter(|statement| statement.contains("DROP")).collect();
+    assert_eq!(drops, ["DROP VIEW V CASCADE;"], "without leave only what is counted again goes");
+}

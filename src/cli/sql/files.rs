@@ -1,0 +1,59 @@
+//! A result as CSV or Parquet, in the forms that `tollgate load` reads back.
+
+use super::super::output::{OutputError, grouped, print_line, shown, value_text};
+use crate::{
+    format::columnar::{ColumnarFormat, ColumnarWriter, Field},
+    tools::client::ResultTable,
+};
+use anyhow::{Context, Result};
+use std::{
+    fs::File,
+    io::{self, BufWriter, IsTerminal, Write},
+    path::Path,
+};
+use tollgate_schema::{codec::code, value::Value};
+
+fn csv(table: &ResultTable) -> Result<Vec<u8>> {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    writer.write_record(table.columns.iter().map(|(name, _)| name))?;
+    for row in &table.rows {
+        let text = |value: &Value| if *value == Value::Null { String::new() } else { value_text(value) };
+        writer.write_record(row.iter().map(text))?;
+    }
+    Ok(writer.into_inner()?)
+}
+
+fn parquet(table: &ResultTable, out: impl Write + Send) -> Result<()> {
+    let field = |(name, of): &(String, i8)| -> Result<Field> {
+        let column_type = code::to_type(*of).with_context(|| format!("{name} is {}", code::name(*of)))?;
+        Ok(Field::new(name.to_lowercase(), column_type))
+    };
+    let fields = table.columns.iter().map(field).collect::<Result<Vec<_>>>()?;
+    let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, out)?;
+    table.rows.iter().try_for_each(|row| writer.push_values(row))?;
+    Ok(writer.finish().map(drop)?)
+}
+
+/// A terminal gets it with what could steer the terminal escaped; a pipe gets it as it is.
+pub(super) fn print_csv(table: &ResultTable) -> Result<()> {
+    let bytes = csv(table)?;
+    if io::stdout().is_terminal() {
+        return print_line(String::from_utf8_lossy(&bytes).trim_end_matches('\n'));
+    }
+    Ok(io::stdout().write_all(&bytes).map_err(OutputError)?)
+}
+
+pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
+    let write = || -> Result<()> {
+        let mut file = BufWriter::new(File::create(path)?);
+        match path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("parquet")) {
+            true => parquet(table, &mut file)?,
+            false => file.write_all(&csv(table)?)?,
+        }
+        Ok(file.flush()?)
+    };
+    write().with_context(|| format!("{} could not be written", path.display()))?;
+    let (rows, name) = (table.rows.len(), path.display().to_string());
+    eprintln!("{} row{} written to {}", grouped(rows as u64), if rows == 1 { "" } else { "s" }, shown(&name));
+    Ok(())
+}

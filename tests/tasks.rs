@@ -1,0 +1,84 @@
+//! Tasks (`CREATE TASK`) run by themselves: on their beat through restarts, and at whichever node leads.
+
+use crate::support::{Server, Settings, cluster::Cluster, wait};
+use std::time::Duration;
+use tollgate_schema::value::Value;
+
+/// The rows of the last result.
+fn sql(server: &Server, text: &str) -> Vec<Vec<Value>> {
+    let mut answer = server.connect().call("@AdHoc", &[text.into()]).unwrap();
+    assert!(answer.is_success(), "{text}: {}", answer.status_text);
+    answer.tables.pop().map(|table| table.rows).unwrap_or_default()
+}
+
+fn count(server: &Server, table: &str) -> i64 {
+    sql(server, &format!("SELECT COUNT(*) FROM {table}"))[0][0].as_integer().unwrap()
+}
+
+fn wait_for_rows(server: &Server, table: &str, rows: i64) {
+    wait::until(|| (count(server, table) >= rows).then_some(()))
+        .unwrap_or_else(|| panic!("{}", server.log()));
+}
+
+fn states(server: &Server) -> Vec<String> {
+    let tasks = server.connect().call("@SystemCatalog", &["TASKS".into()]).unwrap().into_first_table();
+    let state = |row: &Vec<Value>| format!("{} {}", row[0], tasks.text(row, "ENABLED").unwrap());
+    tasks.rows.iter().map(state).collect()
+}
+
+#[test]
+fn tasks_run_stop_and_outlast_restarts() {
+    let mut server = Server::start();
+    sql(
+        &server,
+        "CREATE TABLE ticks (n INTEGER); CREATE TABLE beats (n INTEGER); CREATE TABLE once (n INTEGER PRIMARY KEY);
+         CREATE TASK beat ON SCHEDULE EVERY 2 SECONDS PROCEDURE beats.insert WITH (1);
+         CREATE TASK tick ON SCHEDULE DELAY 5 MILLISECONDS PROCEDURE ticks.insert WITH ('7');
+         CREATE TASK stops ON SCHEDULE EVERY 5 MILLISECONDS PROCEDURE once.insert WITH (1);
+         CREATE TASK logs ON SCHEDULE EVERY 50 MILLISECONDS PROCEDURE once.insert WITH ('x') ON ERROR LOG",
+    );
+    wait_for_rows(&server, "ticks", 3);
+    let expected = ["BEAT true", "TICK true", "STOPS false", "LOGS true"];
+    wait::until(|| {
+        (states(&server) == expected && server.log().contains("task LOGS has failed")).then_some(())
+    })
+    .unwrap();
+    for (text, reason) in [
+        ("PROCEDURE tick.insert", "did you mean TICKS.insert"),
+        ("PROCEDURE ticks.insert RUN ON PARTITIONS", "needs a DIRECTED procedure"),
+    ] {
+        let text = format!("CREATE TASK wrong ON SCHEDULE EVERY 1 DAYS {text}");
+        let refusal = server.connect().call("@AdHoc", &[text.as_str().into()]).unwrap().status_text;
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+
+    // A server that never lives for two seconds runs that task all the same.
+    sql(&server, "ALTER TASK tick DISABLE");
+    let beats = count(&server, "beats");
+    let has_beaten = wait::until(|| {
+        server.kill();
+        server.restart();
+        wait::pause(Duration::from_millis(100));
+        (count(&server, "beats") > beats).then_some(())
+    });
+    has_beaten.expect("the time that the schedule counts from is kept");
+    let ticks = count(&server, "ticks");
+    assert_eq!(states(&server), ["BEAT true", "TICK false", "STOPS false", "LOGS true"]);
+    sql(&server, "DELETE FROM once; INSERT INTO beats VALUES (2)");
+    sql(&server, "ALTER TASK stops ENABLE");
+    wait_for_rows(&server, "once", 1);
+    assert_eq!(count(&server, "ticks"), ticks);
+}
+
+#[test]
+fn the_next_leader_goes_on_with_the_tasks() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    let ddl = "CREATE TABLE ticks (n INTEGER); CREATE TASK tick ON SCHEDULE CRON * * * * * * PROCEDURE ticks.insert WITH (1)";
+    sql(&cluster.nodes[leader], ddl);
+    wait_for_rows(&cluster.nodes[leader], "ticks", 1);
+    cluster.nodes[leader].kill();
+    cluster.wait_for_successor(leader);
+    let other = &cluster.nodes[(leader + 1) % 3];
+    wait_for_rows(other, "ticks", count(other, "ticks") + 1);
+}
