@@ -1,18 +1,18 @@
 //! Tollgate: an in-memory, transactional risk store whose procedures are compiled in.
 //!
-//! What decides is in crates of its own, without IO: `tollgate_schema` (what data is), `tollgate_procedures`
-//! (what may change it), `tollgate_cluster` (the replicated log) and `tollgate_engine` (partitions). Here is
-//! the server around them, in reading order:
+//! What decides is in crates of its own, without IO: `tollgate_schema` (what data is), `tollgate_sql` (SQL),
+//! `tollgate_procedures` (what may change data), `tollgate_cluster` (the replicated log) and
+//! `tollgate_engine` (partitions). Here is the server around them, in reading order:
 //! - [`server`] starts and stops everything; [`config`] says how, [`limits`] how much;
 //! - [`os`]: clock, memory, threads; `ports`: who comes in; `tls`: certificates; `outgoing`: requests to
 //!   other services; `traces`: spans of sampled calls;
 //! - [`node`]: the threads around the engine; [`peers`]: the other nodes; `calls`: how calls get there;
 //! - [`security`]: users, logins, permissions, the audit trail;
-//! - [`format`]: rows as messages, messages as parameters; `schema_registry`: their schemas; [`sql`]: ad
-//!   hoc queries; `export`: streams that leave for a Kafka cluster; [`backup`]: a running node's files
+//! - [`format`]: rows as messages, messages as parameters; `schema_registry`: their schemas;
+//!   `export`: streams that leave for a Kafka cluster; [`backup`]: a running node's files
 //!   copied elsewhere, and back;
-//! - `status`: the node as front ends hold it, and how it is; `rules`: deployments, timers and back-tests;
-//!   [`wire`]: the front ends;
+//! - `status`: the node as front ends hold it, and how it is; `sql`: statements, for any front end;
+//!   `rules`: deployments, timers and back-tests; [`wire`]: the front ends;
 //! - [`tools`]: the other end of the ports: a client, simulators, the replay of real taps; [`cli`]: the
 //!   command line;
 //! - [`prelude`]: what a crate with procedures of its own needs; [`testing`]: those, without a server.
@@ -34,7 +34,7 @@ mod rules;
 mod schema_registry;
 pub mod security;
 pub mod server;
-pub mod sql;
+mod sql;
 mod status;
 mod tls;
 pub mod tools;

@@ -198,23 +198,23 @@ pub const QUERY_MAX_MS: u64 = 10_000;
 /// How long `@Quiesce` waits for the log.
 pub const QUIESCE_MAX_MS: u64 = 30_000;
 
-/// Statements in one ad hoc text.
-pub const QUERY_STATEMENTS_MAX: usize = 1_000;
+/// About how much a query over frozen views may hold to sort, group, join and answer.
+pub const QUERY_BYTES_MAX: usize = 512 << 20;
 
-/// Rows that the statements of one ad hoc transaction change: other calls wait meanwhile, a tenth of a second
-/// for plain tables, three for those with indexes and views.
-pub const STATEMENT_ROWS_MAX: usize = 100_000;
+/// The same for one that runs in the partitions. One that needs more begins again on frozen views.
+pub const LOOKUP_BYTES_MAX: usize = 8 << 20;
 
-/// Those rows as they were and as they will be, in all partitions together: they are held in memory, and go
-/// into one record of the log.
-pub const STATEMENT_BYTES_MAX: usize = 32 << 20;
+/// Frozen views are shared by queries that allow it for this long.
+pub const VIEW_AGE_MAX_MS: u64 = 1_000;
 
-/// Rows that an ad hoc transaction may have to look at again, because others changed pages since it looked
-/// for its own: fewer are looked at once more before it begins.
+/// Rows that ad hoc SQL looks at in the partitions without a thought, a millisecond or two. A query that
+/// needs more begins again on frozen views; a change whose rows are on more pages that others have written
+/// looks for them once more before it begins.
 pub const STATEMENT_LOOKS_MAX: usize = 20_000;
 
-/// Values for the `?` of an ad hoc statement.
-pub const QUERY_PARAMETERS_MAX: usize = 1025;
+/// Rows that an ad hoc change with a query in it looks at inside its transaction: other calls wait meanwhile,
+/// up to a fifth of a second.
+pub const TRANSACTION_LOOKS_MAX: usize = 2_000_000;
 
 /// Rows that `@AdHoc` or a stream read answers with.
 pub const RESULT_ROWS_MAX: usize = 100_000;

@@ -28,6 +28,16 @@ impl Interrupt {
     }
 }
 
+/// Where long work that holds the tables looks whether its transaction has to end.
+#[derive(Clone, Copy)]
+pub(crate) struct Checkpoint<'a>(pub(crate) &'a Interrupt, pub(crate) u64);
+
+impl Checkpoint<'_> {
+    pub(crate) fn pass(self) {
+        self.0.check(self.1);
+    }
+}
+
 #[cold]
 fn interrupt() -> ! {
     std::panic::resume_unwind(Box::new(Interrupted))

@@ -9,6 +9,7 @@
 //! - [`registry`]: the one explicit list of schemas and procedures.
 //! - [`testing`]: procedures run without a server, for their tests.
 //! - [`defaults`]: `T.insert`, `T.update`, `T.upsert`, `T.delete` and `T.select` of each table.
+//! - [`sql`]: procedures that the DDL gives as SQL.
 //! - [`loaders`]: VoltDB's bulk loading procedures.
 //! - [`tasks`]: transactions that are planned while the server runs; [`schema_change`]: the one that changes
 //!   what tables there are;
@@ -33,6 +34,7 @@ pub mod results;
 pub mod rights;
 pub mod rules;
 pub mod schema_change;
+pub mod sql;
 pub mod tasks;
 pub mod testing;
 pub mod transaction;

@@ -12,6 +12,7 @@ use crate::{
     procedure::Procedure,
     rights::Permission,
     rules::{self, CompiledCatalog, Finding, Policies, Policy},
+    sql,
     tasks::{self, Tasks},
     transaction::RULES_MAX,
 };
@@ -48,6 +49,9 @@ pub enum RegistryError {
     Pack { pack: String, found: Vec<Finding> },
     #[error("{procedures} needs {table} as it was compiled with it: {reason}")]
     Needed { procedures: String, table: String, reason: String },
+    /// A procedure or a view that is written in SQL would break.
+    #[error("{0}")]
+    Sql(String),
     #[error("the tables have changed too often since the server started: restart it")]
     TooManyProcedures,
 }
@@ -87,7 +91,9 @@ enum Origin {
     Table,
     /// A pack of rules has it.
     Pack,
-    /// A table or a pack had it, and was dropped or changed.
+    /// The DDL has it as SQL.
+    Sql,
+    /// A table, a pack or the DDL had it, and it was dropped or changed.
     Former,
 }
 
@@ -248,7 +254,20 @@ impl Registry {
                 self.asked.insert(name, policy);
             }
         }
+        // A later schema may have the tables that an earlier one's SQL lacked.
+        for procedure in self.sql_procedures(|name| self.find(name).is_some()) {
+            self.push(procedure, Origin::Sql);
+        }
         Ok(self)
+    }
+
+    /// The procedures that the catalogue has as SQL and that can run. Code of the same name comes first.
+    fn sql_procedures(&self, is_taken: impl Fn(&str) -> bool) -> Vec<Arc<Procedure>> {
+        let declarations = self.catalog.procedures.iter().filter(|declared| !is_taken(&declared.name));
+        declarations
+            .filter_map(|declared| sql::procedure(declared, &self.catalog)?.ok())
+            .map(Arc::new)
+            .collect()
     }
 
     /// Adds a pack of rules: the tables of its `schema.sql`, and a procedure for each policy.
@@ -284,7 +303,7 @@ impl Registry {
             Origin::Schema(schema) => self.tables_of(schema),
             // What is decided is kept in the server's own tables.
             Origin::Pack => self.tables_of(0),
-            Origin::Table | Origin::Former => Vec::new(),
+            Origin::Table | Origin::Sql | Origin::Former => Vec::new(),
         };
         let reads_tables = procedure.reads_tables.iter().filter_map(|table| self.catalog.find(table));
         let reads_tables = reads_tables.collect();
@@ -331,6 +350,13 @@ impl Registry {
         let all = self.procedures.iter().map(|registered| &registered.procedure);
         let readers = all.filter_map(|procedure| Some((procedure.name.clone(), procedure.event_reader?)));
         let mut of_data = next.procedures_of_data(&data, readers.collect());
+        let is_compiled =
+            |name: &str| self.find(name).is_some_and(|id| matches!(self.get(id).origin, Origin::Schema(_)));
+        let of_sql = next.sql_procedures(|name| {
+            is_compiled(name) || of_data.keys().any(|known| known.eq_ignore_ascii_case(name))
+        });
+        of_data
+            .extend(of_sql.into_iter().map(|procedure| (procedure.name.clone(), (procedure, Origin::Sql))));
         for registered in &self.procedures {
             let known = &registered.procedure;
             let goes_on = |now: &Procedure| {
@@ -340,14 +366,14 @@ impl Registry {
             };
             match registered.origin {
                 Origin::Schema(_) => next.push(known.clone(), registered.origin),
-                Origin::Table | Origin::Pack
+                Origin::Table | Origin::Pack | Origin::Sql
                     if of_data.get(&known.name).is_some_and(|(now, _)| goes_on(now)) =>
                 {
                     let (procedure, origin) = of_data.remove(&known.name).expect("it was just seen");
                     next.push(procedure, origin);
                 }
                 // Calls that are under way may still name it.
-                Origin::Table | Origin::Pack => {
+                Origin::Table | Origin::Pack | Origin::Sql => {
                     next.push(Arc::new(defaults::of_former_table(known)), Origin::Former);
                 }
                 Origin::Former => next.push(known.clone(), Origin::Former),
@@ -402,7 +428,9 @@ impl Registry {
 
     /// Whether every compiled procedure and every pack can go on over the tables of that catalogue.
     pub fn check(&self, catalog: &CompiledCatalog) -> Result<(), RegistryError> {
-        if self.procedures.len() + 5 * catalog.tables.len() > usize::from(ProcedureId::MAX) {
+        if self.procedures.len() + 5 * catalog.tables.len() + catalog.procedures.len()
+            > usize::from(ProcedureId::MAX)
+        {
             return Err(RegistryError::TooManyProcedures);
         }
         for (schema, Schema { tables }) in self.schemas.iter().enumerate() {
@@ -425,6 +453,21 @@ impl Registry {
             }
         }
         self.check_packs(catalog)
+    }
+
+    /// Whether what is written in SQL goes on after a change that somebody asks for. What the files of a
+    /// schema break is told by [`Registry::warnings`] instead, so that the server starts.
+    pub(crate) fn check_sql(&self, before: &Catalog, after: &Catalog) -> Result<(), RegistryError> {
+        let is_new = |declared: &&ProcedureDecl| {
+            declared.sql.is_some() && before.procedures.iter().all(|known| known.name != declared.name)
+        };
+        let is_taken = |declared: &&ProcedureDecl| {
+            self.find(&declared.name).is_some_and(|id| self.get(id).origin != Origin::Sql)
+        };
+        if let Some(declared) = after.procedures.iter().filter(is_new).find(is_taken) {
+            return Err(RegistryError::DuplicateProcedure(declared.name.clone()));
+        }
+        sql::broken_by_change(before, after).map_or(Ok(()), |reason| Err(RegistryError::Sql(reason)))
     }
 
     fn check_packs(&self, catalog: &CompiledCatalog) -> Result<(), RegistryError> {
@@ -487,11 +530,8 @@ impl Registry {
         let is_it = |declared: &&ProcedureDecl| declared.name.eq_ignore_ascii_case(name);
         let declared = self.catalog.procedures.iter().find(is_it).filter(|_| self.find(name).is_none())?;
         let name = &declared.name;
-        Some(match (&declared.sql, &declared.class) {
-            (Some(_), _) => format!(
-                "procedure {name} is declared as SQL, which this server does not run: write it in Rust, or send its \
-                 SQL by @AdHoc"
-            ),
+        Some(match (sql::procedure(declared, &self.catalog), &declared.class) {
+            (Some(compiled), _) => format!("the SQL of procedure {name} can't run: {}", compiled.err()?),
             (None, Some(class)) => format!(
                 "procedure {name} is declared from class {class}, and the server was built without a procedure {name}: \
                  write it in Rust, and register it with its schema"
@@ -506,7 +546,13 @@ impl Registry {
     /// What the schemas say and the server does not do as they say it: for its log.
     pub fn warnings(&self) -> Vec<String> {
         let missing = self.catalog.procedures.iter().filter_map(|declared| self.missing(&declared.name));
-        self.warnings.iter().cloned().chain(missing).chain(self.pack_warnings.iter().cloned()).collect()
+        self.warnings
+            .iter()
+            .cloned()
+            .chain(missing)
+            .chain(sql::view_warnings(&self.catalog))
+            .chain(self.pack_warnings.iter().cloned())
+            .collect()
     }
 
     #[inline]
@@ -627,12 +673,12 @@ mod tests {
     fn what_the_schema_says_and_the_server_does_not_do_is_told() {
         let registry = transit::registry();
         assert_eq!(registry.warnings(), Vec::<String>::new());
-        let ddl = "CREATE TABLE t (a VARCHAR(300000)); CREATE PROCEDURE Count AS SELECT COUNT(*) FROM t;
+        let ddl = "CREATE TABLE t (a VARCHAR(300000)); CREATE PROCEDURE Count AS SELECT COUNT(b) FROM t;
             CREATE PROCEDURE FROM CLASS com.example.Judge; CREATE PROCEDURE Named;";
         let registry = registry.schema("test", ddl, []).unwrap();
         expect![[r#"
             schema test, line 1, column 27: VARCHAR(300000) holds 300000 bytes, not characters: write VARCHAR(300000 BYTES), or at most 262144 characters
-            procedure Count is declared as SQL, which this server does not run: write it in Rust, or send its SQL by @AdHoc
+            the SQL of procedure Count can't run: line 1, column 14: T has no column b
             procedure Judge is declared from class com.example.Judge, and the server was built without a procedure Judge: write it in Rust, and register it with its schema
             procedure Named is declared, and the server was built without it: write it in Rust, and register it with its schema"#]].assert_eq(&registry.warnings().join("\n"));
         assert_eq!(registry.missing("COUNT").as_ref(), registry.warnings().get(1));

@@ -134,6 +134,9 @@ impl SchemaChange {
         let after = CompiledCatalog::from(Arc::new(after));
         registry.check(&after)?;
         check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;
+        if declared.is_none() {
+            registry.check_sql(&before, &after)?;
+        }
         paths::check(&before, &after)?;
         let rules = NewRules::new(&before, &after);
         if rules.ddl.len() > ddl::DDL_BYTES_MAX {

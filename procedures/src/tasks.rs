@@ -1,5 +1,5 @@
-//! Transactions that are planned while the server runs, and so are nobody's procedures: changes by ad hoc
-//! SQL. Whoever has planned one leaves it here and calls one of two procedures of the server's own with its
+//! Transactions that are planned while the server runs, and so are nobody's procedures: ad hoc SQL.
+//! Whoever has planned one leaves it here and calls one of the procedures of the server's own with its
 //! number: so it comes in by the same door as other calls, and is as durable before its reply. Never knows:
 //! what a task does.
 
@@ -32,6 +32,20 @@ own_call! {
     /// The same for a task that is short by itself, and is not to be undone when the machine is busy: a
     /// change of the schema.
     RunShortTaskEverywhere("@RunShortTaskEverywhere") -> Vec<i64> {
+        number: i64,
+    }
+}
+
+own_call! {
+    /// Runs a task that only reads, in the partition that the caller names.
+    ReadTaskInPartition("@ReadTaskInPartition") -> Vec<i64> {
+        number: i64,
+    }
+}
+
+own_call! {
+    /// The same in all partitions.
+    ReadTaskEverywhere("@ReadTaskEverywhere") -> Vec<i64> {
         number: i64,
     }
 }
@@ -102,7 +116,7 @@ impl Drop for Ticket<'_> {
 }
 
 /// The procedures for the tasks left there.
-pub(crate) fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 3] {
+pub(crate) fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
     let (here, everywhere, short) = (tasks.clone(), tasks.clone(), tasks.clone());
     let run_here =
         move |tx: &mut Tx<'_>, call: RunTaskInPartition| here.run(call.number, &mut [tx.store_mut()]);
@@ -110,7 +124,14 @@ pub(crate) fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 3] {
         move |tx: &mut MultiTx<'_>, call: RunTaskEverywhere| everywhere.run(call.number, tx.stores());
     let run_short =
         move |tx: &mut MultiTx<'_>, call: RunShortTaskEverywhere| short.run(call.number, tx.stores());
+    let (here, everywhere) = (tasks.clone(), tasks.clone());
+    let read_here =
+        move |tx: &mut Tx<'_>, call: ReadTaskInPartition| here.run(call.number, &mut [tx.store_mut()]);
+    let read_everywhere =
+        move |tx: &mut MultiTx<'_>, call: ReadTaskEverywhere| everywhere.run(call.number, tx.stores());
     [
+        Procedure::own(read_here).read_only().bounded(),
+        Procedure::own_everywhere(read_everywhere).read_only().bounded(),
         Procedure::own(run_here),
         Procedure::own_everywhere(run_everywhere),
         Procedure::own_everywhere(run_short).bounded(),

@@ -2,7 +2,7 @@
 
 use crate::{
     abort::Abort,
-    interrupt::{Interrupt, NEVER},
+    interrupt::{Checkpoint, Interrupt, NEVER},
     rules::Policy,
 };
 use tollgate_schema::{
@@ -108,6 +108,10 @@ impl<'a> Tx<'a> {
         z ^ (z >> 31)
     }
 
+    pub(crate) fn checkpoint(&self) -> Checkpoint<'a> {
+        Checkpoint(self.interrupt, self.number)
+    }
+
     /// Says what was decided.
     pub fn decided(&mut self, decision: impl Into<Decision>) {
         self.decision = decision.into();
@@ -183,6 +187,10 @@ impl<'a> MultiTx<'a> {
     /// The ring that says which partition a key belongs to.
     pub fn ring(&self) -> &'a Ring {
         self.ring
+    }
+
+    pub(crate) fn checkpoint(&self) -> Checkpoint<'a> {
+        Checkpoint(self.interrupt, self.number)
     }
 
     /// The tables of all partitions.

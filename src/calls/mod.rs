@@ -1,7 +1,7 @@
 //! How calls reach the executors: [`router`] finds a client's call its partitions; [`own`] is how the server
 //! calls its own procedures; [`single`] a client's call, for a front end that waits for its reply;
 //! [`stream_read`] hands a stream's rows to readers; [`schema_change`] changes what tables there are;
-//! [`latency`] counts how long calls took.
+//! [`latency`] counts how long calls took; [`slots`] admits slow work that runs beside them.
 //!
 //! It never knows: a protocol's bytes.
 
@@ -10,6 +10,7 @@ pub(crate) mod own;
 pub(crate) mod router;
 pub(crate) mod schema_change;
 pub(crate) mod single;
+pub(crate) mod slots;
 pub(crate) mod stream_read;
 
 use router::Refusal;

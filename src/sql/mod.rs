@@ -1,136 +1,253 @@
-//! Ad hoc SQL over one table at a time: `SELECT`, `INSERT … VALUES`, `UPSERT … VALUES`, `UPDATE`, `DELETE`
-//! and `TRUNCATE TABLE`; DDL is recognised and handed on. A text becomes plans ([`plan`]); a plan of a query
-//! is fed rows and gives a result ([`Execution`]), a plan of a change says what becomes of a row
-//! ([`ChangePlan`]). Pure: knows nothing of partitions, of where rows come from, of time, of the wire.
+//! SQL as every front end asks for it: a text is planned, checked against what its caller may do, and run
+//! where that disturbs calls least. The language itself is [`tollgate_sql`]. It never knows a protocol's
+//! bytes.
 //!
-//! In reading order: [`split`], a text to statements; [`bind`], their expressions checked against a table and
-//! turned into [`expr`]; [`select`], [`insert`] and [`change`], plans; [`eval`] and [`aggregate`], what they
-//! compute; [`execute`]; [`merge`], views of which each partition has a part.
-//!
-//! Not here, and refused by name: joins, subqueries, set operations, functions other than aggregates.
+//! Queries that stand next to each other in a text see one moment (`read`); changes that stand next to each
+//! other are one transaction (`write`). Between such groups others may come: when a later group fails, the
+//! refusal says how many statements are done.
 
-mod aggregate;
-mod bind;
-mod change;
-mod error;
-mod eval;
-mod execute;
-mod expr;
-mod insert;
-mod like;
-mod merge;
-mod select;
-mod split;
-#[cfg(test)]
-mod tests;
+mod access;
+mod read;
+mod refusal;
+mod watch;
+mod write;
 
-pub use change::ChangePlan;
-pub use error::SqlError;
-pub use eval::{Row, StoredRow};
-pub use execute::{Execution, Progress, QueryResult};
-pub use insert::{InsertCell, InsertPlan};
-pub use merge::ViewMerge;
-pub use select::SelectPlan;
+pub(crate) use refusal::{Reason, Refusal};
+pub(crate) use watch::Cancellation;
 
-use sqlparser::{
-    ast::Statement,
-    dialect::GenericDialect,
-    parser::{Parser, ParserError},
-    tokenizer::Token,
+use crate::{calls::schema_change::SchemaRefusal, limits, os::clock, security::Caller, status::node::Shared};
+use std::{sync::Arc, time::Duration};
+use tollgate_procedures::{rights::Permission, schema_change::SchemaChangeError};
+use tollgate_schema::{catalog::Catalog, ddl};
+use tollgate_sql::{
+    Column, Conventions, Datum, ErrorKind, Extension, Plans, Reach, ResultSet, Script, Setting, SqlError,
+    SqlType, Statement, Verb, Write,
 };
-use tollgate_schema::{catalog::Catalog, value::Value};
+use watch::Watch;
 
-/// A text is at most this long.
-pub const SQL_BYTES_MAX: usize = 1 << 20;
-
-/// A result takes at most about this many bytes, below what one response can carry.
-pub const RESULT_BYTES_MAX: usize = 40 << 20;
-
-/// What a statement asks for.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Plan {
-    Select(Box<SelectPlan>),
-    Write(WritePlan),
-    /// The whole text, which is DDL: [`tollgate_schema::ddl::difference`] judges it.
-    Ddl(String),
+/// A text of statements, and how it is to be run.
+#[derive(Clone)]
+pub(crate) struct Request {
+    pub(crate) text: String,
+    /// The values of its `?`, or of `$1`, `$2`, ….
+    pub(crate) values: Vec<Datum>,
+    /// The types of the first of those, where the client has said them.
+    pub(crate) types: Vec<SqlType>,
+    pub(crate) conventions: Conventions,
+    pub(crate) extension: Option<Arc<dyn Extension>>,
+    /// How long each group of statements may read; never longer than [`limits::QUERY_MAX_MS`].
+    pub(crate) longest: Duration,
+    /// Whether a query that walks over tables may see them as they were up to [`limits::VIEW_AGE_MAX_MS`]
+    /// ago, in views that it shares with others. What was written by SQL is always seen.
+    pub(crate) may_be_stale: bool,
+    /// A query with more rows is refused.
+    pub(crate) rows_max: usize,
+    pub(crate) cancellation: Cancellation,
 }
 
-/// What a statement that writes asks for.
-#[derive(Clone, Debug, PartialEq)]
-pub enum WritePlan {
-    Insert(InsertPlan),
-    Change(ChangePlan),
+impl Request {
+    /// With VoltDB's conventions and limits, and without parameters.
+    pub(crate) fn new(text: impl Into<String>) -> Request {
+        Request {
+            text: text.into(),
+            values: Vec::new(),
+            types: Vec::new(),
+            conventions: Conventions::VoltDb,
+            extension: None,
+            longest: Duration::from_millis(limits::QUERY_MAX_MS),
+            may_be_stale: false,
+            rows_max: limits::RESULT_ROWS_MAX,
+            cancellation: Cancellation::default(),
+        }
+    }
+
+    /// Its parameters are open.
+    fn setting<'a>(&'a self, catalog: &'a Catalog, masks_personal: bool) -> Setting<'a> {
+        let (conventions, extension) = (self.conventions, self.extension.as_deref());
+        Setting { masks_personal, conventions, extension, types: &self.types, ..Setting::new(catalog) }
+    }
 }
 
-/// What a text is given besides its catalog.
-#[derive(Clone, Copy)]
-struct Given<'a> {
-    /// The values of its `?`, in order.
-    params: &'a [Value],
-    /// What NOW is in its conditions.
+/// What one statement answers; a text of DDL has one answer.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Answer {
+    /// `age`: how old the rows were that the query saw, when it began.
+    Rows {
+        rows: ResultSet,
+        age: Duration,
+    },
+    Change {
+        verb: Verb,
+        rows: u64,
+    },
+    SchemaChange,
+}
+
+/// What a text takes and gives, without running it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Description {
+    pub(crate) parameters: Vec<SqlType>,
+    /// Of its last statement, if that is a query.
+    pub(crate) columns: Option<Vec<Column>>,
+    /// The answers of its statements that begin with EXPLAIN.
+    pub(crate) explanations: Vec<ResultSet>,
+}
+
+/// Statements that are done together.
+enum Group {
+    Read(Vec<read::Plans>),
+    Write(Vec<Write>),
+}
+
+/// Runs a text, and answers for each of its statements. None of them is done unless the caller may do all.
+pub(crate) async fn run(
+    shared: &Arc<Shared>,
+    caller: &Caller,
+    request: Request,
+) -> Result<Vec<Answer>, Refusal> {
+    caller.require(Permission::SqlRead, "ask by SQL")?;
+    let (request, catalog) = (Arc::new(request), shared.router.registry().catalog().clone());
+    let planning = (request.clone(), catalog.clone(), shared.clone(), access::masks_personal(caller));
+    let planned = shared.plan_slots.clone().run(move || {
+        let (request, catalog, shared, masks_personal) = planning;
+        groups(&request, &catalog, &shared, masks_personal)
+    });
+    let Some(groups) = planned.await?? else {
+        caller.require(Permission::Admin, "change the schema")?;
+        caller.begin_change(request.text.clone()).around(change_schema(shared, &request.text)).await?;
+        return Ok(vec![Answer::SchemaChange]);
+    };
+    for group in &groups {
+        match group {
+            Group::Read(queries) => {
+                queries.iter().try_for_each(|plans| access::check_query(caller, &catalog, &plans.indexed))?
+            }
+            Group::Write(writes) => {
+                writes.iter().try_for_each(|write| access::check_write(caller, &catalog, write))?
+            }
+        }
+    }
+    let (mut answers, mut has_written) = (Vec::new(), false);
+    for group in groups {
+        let job = Job {
+            shared: shared.clone(),
+            catalog: catalog.clone(),
+            watch: Watch::new(&request),
+            now_us: clock::wall_us(),
+        };
+        let writes = matches!(group, Group::Write(_));
+        let outcome = match group {
+            Group::Read(queries) => {
+                queries.iter().for_each(|plans| access::note_reads(caller, &catalog, plans.indexed.tables()));
+                read::run(job, queries, request.clone()).await
+            }
+            Group::Write(writes) => match access::note_writes(caller, &catalog, &writes) {
+                Some(subject) => caller.begin_change(subject).around(write::run(job, writes)).await,
+                None => write::run(job, writes).await,
+            },
+        };
+        answers.extend(outcome.map_err(|reason| Refusal { reason, done: answers.len(), has_written })?);
+        has_written |= writes;
+    }
+    Ok(answers)
+}
+
+/// Plans a text with open parameters; its `values` are not looked at. A text of DDL takes and gives nothing.
+pub(crate) async fn describe(
+    shared: &Arc<Shared>,
+    caller: &Caller,
+    request: Request,
+) -> Result<Description, Refusal> {
+    caller.require(Permission::SqlRead, "ask by SQL")?;
+    let (catalog, masks_personal) =
+        (shared.router.registry().catalog().clone(), access::masks_personal(caller));
+    let described = shared.plan_slots.clone().run(move || {
+        let Some(script) = Script::parse(&request.text)? else { return Ok(Description::default()) };
+        let Plans { statements, parameters } =
+            tollgate_sql::plan(&script, &request.setting(&catalog, masks_personal))?;
+        let query = |statement| if let Statement::Query(query) = statement { Some(query) } else { None };
+        let queries: Vec<_> = statements.into_iter().map(query).collect();
+        Ok::<_, SqlError>(Description {
+            parameters: parameters.into_iter().map(|parameter| parameter.sql_type).collect(),
+            columns: queries.last().and_then(Option::as_ref).map(|query| query.columns().to_vec()),
+            explanations: queries.iter().flatten().filter_map(|query| query.explanation().cloned()).collect(),
+        })
+    });
+    Ok(described.await??)
+}
+
+/// Plans a text, and puts neighbours of a kind together. `None`: it is DDL.
+fn groups(
+    request: &Request,
+    catalog: &Catalog,
+    shared: &Shared,
+    masks_personal: bool,
+) -> Result<Option<Vec<Group>>, SqlError> {
+    let Some(script) = Script::parse(&request.text)? else { return Ok(None) };
+    let setting = Setting { values: Some(&request.values), ..request.setting(catalog, masks_personal) };
+    let statements = tollgate_sql::plan(&script, &setting)?.statements;
+    let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.reach(shared.router.ring()) != Reach::None);
+    let mut without_indexes = match statements.iter().any(reads_tables) {
+        true => {
+            tollgate_sql::plan(&script, &Setting { has_indexes: false, ..setting })?.statements.into_iter()
+        }
+        false => Vec::new().into_iter(),
+    };
+    let mut groups = Vec::new();
+    for statement in statements {
+        let walking =
+            if let Some(Statement::Query(query)) = without_indexes.next() { Some(query) } else { None };
+        match (statement, groups.last_mut()) {
+            (Statement::Query(indexed), Some(Group::Read(queries))) => {
+                queries.push(read::Plans { indexed, walking })
+            }
+            (Statement::Write(write), Some(Group::Write(writes))) => writes.push(write),
+            (Statement::Query(indexed), _) => {
+                groups.push(Group::Read(vec![read::Plans { indexed, walking }]))
+            }
+            (Statement::Write(write), _) => groups.push(Group::Write(vec![write])),
+        }
+    }
+    Ok(Some(groups))
+}
+
+/// What a group of statements runs with.
+#[derive(Clone)]
+struct Job {
+    shared: Arc<Shared>,
+    /// What it was planned for.
+    catalog: Arc<Catalog>,
+    watch: Watch,
+    /// What NOW is. Rows may be looked for before their transaction begins, so it is not that one's own time.
     now_us: i64,
 }
 
-/// Plans each statement of `text`. `params` are the values of its `?`, in order; `now_us` is the time of the
-/// transactions that it will be.
-pub fn plan(text: &str, params: &[Value], catalog: &Catalog, now_us: i64) -> Result<Vec<Plan>, SqlError> {
-    let script = split::split(text)?;
-    if script.is_ddl {
-        return Ok(vec![Plan::Ddl(text.to_owned())]);
-    }
-    if script.placeholders != params.len() {
-        return Err(SqlError::anywhere(format!(
-            "the statement has {} parameters, {} values were given",
-            script.placeholders,
-            params.len()
-        )));
-    }
-    let given = Given { params, now_us };
-    script.statements.into_iter().map(|statement| plan_one(statement, given, catalog)).collect()
-}
-
-/// Whether every statement of a text is a query, by its first word. A text that can't be read changes
-/// nothing, either.
-pub fn only_reads(text: &str) -> bool {
-    split::split(text).map_or(true, |script| {
-        !script.is_ddl
-            && script.statements.iter().all(|statement| split::is_word(&statement.tokens[0].token, "SELECT"))
-    })
-}
-
-fn plan_one(statement: split::Piece, given: Given<'_>, catalog: &Catalog) -> Result<Plan, SqlError> {
-    let position = statement.position;
-    let mut parser = Parser::new(&GenericDialect {})
-        .with_recursion_limit(split::NESTING_MAX)
-        .with_tokens_with_locations(statement.tokens);
-    let parsed = parser.parse_statement().map_err(parse_error)?;
-    let next = parser.peek_token();
-    if next.token != Token::EOF {
-        return Err(SqlError::at_span(next.span, format!("unexpected {}", next.token)));
-    }
-    match &parsed {
-        Statement::Query(query) => Ok(Plan::Select(Box::new(select::plan(query, given, catalog)?))),
-        Statement::Insert(insert) => {
-            let plan = insert::plan(insert, statement.is_upsert, given, catalog)?;
-            Ok(Plan::Write(WritePlan::Insert(plan)))
+impl Job {
+    /// Whether what was planned can go on with rows under that catalogue.
+    fn check_catalog(&self, present: &Arc<Catalog>) -> Result<(), SqlError> {
+        if Arc::ptr_eq(&self.catalog, present) || self.catalog == *present {
+            return Ok(());
         }
-        Statement::Update { .. } => changes(change::plan_update(&parsed, given, catalog)),
-        Statement::Delete(delete) => changes(change::plan_delete(delete, given, catalog)),
-        Statement::Truncate { .. } => changes(change::plan_truncate(&parsed, given, catalog)),
-        _ => Err(SqlError::at(position, "expected SELECT, INSERT, UPSERT, UPDATE, DELETE, TRUNCATE or DDL")),
+        Err(SqlError::new(ErrorKind::Conflict, "the schema was changed meanwhile; please try again"))
     }
 }
 
-fn changes(plan: Result<ChangePlan, SqlError>) -> Result<Plan, SqlError> {
-    Ok(Plan::Write(WritePlan::Change(plan?)))
-}
-
-/// The parser tells the place at the end of its message.
-fn parse_error(error: ParserError) -> SqlError {
-    match error {
-        ParserError::TokenizerError(message) | ParserError::ParserError(message) => {
-            SqlError::from_parser(&message)
+/// DDL that says what is there already succeeds: scripts that create their tables first can be run.
+async fn change_schema(shared: &Shared, text: &str) -> Result<(), Reason> {
+    let difference = ddl::difference(shared.router.registry().catalog(), text);
+    let Some(difference) = difference.map_err(|error| Reason::Schema(error.to_string()))? else {
+        return Ok(shared.schema_changes.confirm().await?);
+    };
+    match shared.schema_changes.by_ddl(text).await {
+        Ok(warnings) => {
+            warnings.iter().for_each(|warning| tracing::warn!("a change of the schema, {warning}"));
+            Ok(())
         }
-        ParserError::RecursionLimitExceeded => SqlError::anywhere("the statement is nested too deeply"),
+        // Why it is not the one that is there already helps who runs a script again.
+        Err(SchemaRefusal::Change(SchemaChangeError::Ddl(error))) if error.message.contains(" already") => {
+            Err(Reason::Schema(format!("{error}: {difference}")))
+        }
+        Err(SchemaRefusal::Call(error)) if error.is_temporary() => Err(error.into()),
+        Err(error) => Err(Reason::Schema(error.to_string())),
     }
 }

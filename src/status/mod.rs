@@ -10,4 +10,5 @@ pub(crate) mod connections;
 pub(crate) mod node;
 pub(crate) mod node_status;
 pub(crate) mod service;
+pub(crate) mod shared_views;
 pub(crate) mod storage;

@@ -1,10 +1,10 @@
 //! The node as its front ends hold it: what calls go through, and what is known of it. Threads, and rooms
 //! below, get only the parts that they use.
 
-use super::connections::Connections;
+use super::{connections::Connections, shared_views::SharedViews};
 use crate::{
     backup::continuous::BackupStatus,
-    calls::{latency::Latency, router::CallRouter, schema_change::SchemaChanges},
+    calls::{latency::Latency, router::CallRouter, schema_change::SchemaChanges, slots::Slots},
     config::Config,
     export::{SourceNode, facts::ExportFacts},
     node::{
@@ -69,6 +69,11 @@ pub struct Shared {
     pub watchdog: Arc<Watchdog>,
     pub short_procedures: Arc<ShortProcedures>,
     pub schema_changes: Arc<SchemaChanges>,
+    /// Admits queries over tables, and other slow work.
+    pub(crate) slots: Arc<Slots>,
+    /// Admits the planning of SQL, which does not wait for those.
+    pub(crate) plan_slots: Arc<Slots>,
+    pub(crate) views: Arc<SharedViews>,
     /// What the node's threads publish.
     pub board: Arc<StatusBoard>,
     /// Known once the ports are bound.
@@ -132,6 +137,9 @@ impl Shared {
             schemas,
             watchdog,
             short_procedures,
+            slots: Slots::new(),
+            plan_slots: Slots::new(),
+            views: Arc::default(),
             addresses: OnceLock::new(),
             snapshot_requests,
         })

@@ -5,10 +5,11 @@ use super::{Source, nothing_found, root, sources};
 use std::fs;
 
 /// A crate's directory, its name, and the crates of this workspace it may use.
-const CRATES: [(&str, &str, &[&str]); 8] = [
+const CRATES: [(&str, &str, &[&str]); 9] = [
     ("schema", "tollgate-schema", &[]),
     ("schema/macros", "tollgate-schema-macros", &["tollgate-schema"]),
-    ("procedures", "tollgate-procedures", &["tollgate-schema", "tollgate-schema-macros"]),
+    ("sql", "tollgate-sql", &["tollgate-schema"]),
+    ("procedures", "tollgate-procedures", &["tollgate-schema", "tollgate-schema-macros", "tollgate-sql"]),
     ("cluster", "tollgate-cluster", &[]),
     ("engine", "tollgate-engine", &["tollgate-cluster", "tollgate-procedures", "tollgate-schema"]),
     (
@@ -20,6 +21,7 @@ const CRATES: [(&str, &str, &[&str]); 8] = [
             "tollgate-procedures",
             "tollgate-schema",
             "tollgate-schema-macros",
+            "tollgate-sql",
         ],
     ),
     ("bench", "bench", &["tollgate-cluster", "tollgate-engine", "tollgate-procedures", "tollgate-schema"]),
@@ -43,10 +45,10 @@ const ROOMS: [&str; 23] = [
     "calls",
     "security",
     "schema_registry",
-    "sql",
     "backup",
     "export",
     "status",
+    "sql",
     "rules",
     "wire",
     "server",
@@ -127,8 +129,14 @@ fn every_crate_is_known_here_and_has_the_license_of_the_whole() {
 
 /// What decides: the same inputs give the same results, on any machine, in any year.
 fn decides(source: &Source) -> bool {
-    let directories =
-        ["schema/src/", "procedures/src/", "cluster/src/replica/", "cluster/src/consensus/", "engine/src/"];
+    let directories = [
+        "schema/src/",
+        "sql/src/",
+        "procedures/src/",
+        "cluster/src/replica/",
+        "cluster/src/consensus/",
+        "engine/src/",
+    ];
     let files = [
         "src/export/lake/layout.rs",
         "src/export/lake/progress.rs",

@@ -31,7 +31,7 @@ const DAY_US: i64 = 86_400 * SECOND_US;
 
 impl DatePart {
     /// A DECIMAL for seconds, else an INTEGER.
-    pub(crate) fn of(self, time_us: i64) -> Value {
+    pub fn of(self, time_us: i64) -> Value {
         let date = date_of(time_us);
         let in_day = time_us.rem_euclid(DAY_US);
         let weekday = days_since(time_us, TimeUnit::Week);

@@ -7,7 +7,6 @@ use tollgate::{
     backup::manifest::{self, Manifest},
     cli::rows_of_csv,
     config::Config,
-    sql::{self, ChangePlan, Plan, Progress, SelectPlan, StoredRow, WritePlan},
     tools::{
         client::declared::Declared,
         replay::{places::Places, survey::Survey, tap},
@@ -18,10 +17,11 @@ use tollgate_schema::{
     catalog::Catalog,
     codec::ParamReader,
     ddl,
-    store::Store,
+    store::Frozen,
     types::Type,
     value::{Value, convert},
 };
+use tollgate_sql::{ChangeSize, Environment, Partitions, Script, Setting, SqlError, Statement, plan};
 
 pub(super) const VALUE: Decoder = Decoder {
     name: "value_text",
@@ -159,6 +159,9 @@ pub(super) const SQL: Decoder = Decoder {
             "UPDATE cards SET balance = balance + 1, name = NULL WHERE card_id = 1",
             "DELETE FROM cards WHERE balance < 5 ORDER BY card_id LIMIT 3",
             "TRUNCATE TABLE cards",
+            "SELECT c.name, RANK() OVER (ORDER BY balance) FROM cards c LEFT JOIN stations s ON s.name = c.name",
+            "WITH t AS (SELECT card_id FROM cards) SELECT * FROM t WHERE card_id IN (SELECT 1 UNION SELECT 2)",
+            "INSERT INTO cards (card_id, name) SELECT card_id + 9, SUBSTRING(name, 2) || 'x' FROM cards",
             "CREATE TABLE t (a INTEGER);",
         ];
         texts.map(|text| text.as_bytes().to_vec()).to_vec()
@@ -206,57 +209,32 @@ pub(super) const SQL: Decoder = Decoder {
     held_times: 4096,
 };
 
-fn metro() -> &'static (Arc<Catalog>, Store) {
-    static METRO: OnceLock<(Arc<Catalog>, Store)> = OnceLock::new();
-    METRO.get_or_init(|| {
-        let catalog = Arc::new(ddl::parse(store::METRO).expect("metro's own schema"));
-        let store = store::filled(&catalog);
-        (catalog, store)
-    })
-}
-
+/// Plans a text, and runs it for a while on a few of the metro's rows.
 fn sql_text(bytes: &[u8]) -> String {
-    let (catalog, store) = metro();
-    let plans = match sql::plan(&text(bytes), &[], catalog, 0) {
-        Ok(plans) => plans,
+    static METRO: OnceLock<(Arc<Catalog>, Frozen)> = OnceLock::new();
+    let (catalog, rows) = METRO.get_or_init(|| {
+        let catalog = Arc::new(ddl::parse(store::METRO).expect("metro's own schema"));
+        (catalog.clone(), store::filled(&catalog).freeze())
+    });
+    let text = text(bytes);
+    let script = match Script::parse(&text) {
+        Ok(Some(script)) => script,
+        Ok(None) => return said(ddl::difference(catalog, &text)),
         Err(error) => return error.to_string(),
     };
-    for plan in plans {
-        let said = match plan {
-            Plan::Select(select) => run(&select, catalog, store),
-            Plan::Write(WritePlan::Insert(insert)) => {
-                insert.values(0).for_each(drop);
-                ACCEPTED.to_string()
-            }
-            Plan::Write(WritePlan::Change(change)) => changed(&change, catalog, store),
-            Plan::Ddl(text) => {
-                ddl::difference(catalog, &text).map_or_else(|e| e.to_string(), |_| ACCEPTED.into())
-            }
-        };
-        if said != ACCEPTED {
-            return said;
+    let watch = &mut || Err(SqlError::value("that is enough"));
+    let environment =
+        &mut Environment { parameters: &[], now_us: 0, ring: None, memory_bytes: 1 << 20, watch };
+    let setting = Setting { values: Some(&[]), ..Setting::new(catalog) };
+    let mut run = |statement| match statement {
+        Statement::Query(query) => query.answer(Partitions::Frozen(&[rows]), environment, 1_000).map(drop),
+        Statement::Write(write) => {
+            write.run(&mut [&mut store::filled(catalog)], environment, &mut ChangeSize::default()).map(drop)
         }
-    }
-    ACCEPTED.to_string()
-}
-
-fn run(plan: &SelectPlan, catalog: &Catalog, store: &Store) -> String {
-    let mut execution = plan.execute();
-    for row in store.scan(plan.table()) {
-        match execution.feed(&StoredRow { table: catalog.table(plan.table()), row: row.row() }) {
-            Ok(Progress::More) => {}
-            Ok(Progress::Enough) => break,
-            Err(error) => return error.to_string(),
-        }
-    }
-    said(execution.finish())
-}
-
-fn changed(plan: &ChangePlan, catalog: &Catalog, store: &Store) -> String {
-    let table = catalog.table(plan.table());
-    let rows = store.scan(plan.table());
-    let changed = rows.map(|row| plan.change(&StoredRow { table, row: row.row() }, 0).map(drop));
-    said(changed.collect::<Result<Vec<()>, _>>())
+    };
+    let plans =
+        plan(&script, &setting).and_then(|_| plan(&script, &Setting { has_indexes: false, ..setting }));
+    said(plans.and_then(|plans| plans.statements.into_iter().try_for_each(&mut run)))
 }
 
 pub(super) const CONFIG: Decoder = Decoder {

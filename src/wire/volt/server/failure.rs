@@ -1,7 +1,7 @@
 //! How a call that was not done is told to VoltDB's clients: a status that all of them know, and a text.
 
 use crate::{
-    calls::{CallError, router::Refusal},
+    calls::{CallError, router::Refusal, slots::SlotError},
     security::Denial,
     wire::volt::system::SystemError,
 };
@@ -54,6 +54,18 @@ impl From<Denial> for SystemError {
     /// VoltDB refuses a user with this status, too.
     fn from(denial: Denial) -> SystemError {
         SystemError { status: Status::UnexpectedFailure, text: denial.to_string() }
+    }
+}
+
+impl From<SlotError> for SystemError {
+    fn from(error: SlotError) -> SystemError {
+        match error {
+            SlotError::Busy => SystemError { status: Status::ServerUnavailable, text: error.to_string() },
+            SlotError::Panic(text) => SystemError {
+                status: Status::UnexpectedFailure,
+                text: format!("VOLTDB ERROR: UNEXPECTED FAILURE\n  {text}"),
+            },
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! What callers of system procedures share, over the Volt port and over HTTP, and the task that looks after
 //! it.
 
-use super::{facts, slots::Slots, subscribers::Subscribers};
+use super::{facts, subscribers::Subscribers};
 use crate::{
     os::{clock, process},
     status::{call_stats::Calls, node::Shared},
@@ -17,7 +17,6 @@ use tollgate_schema::catalog::Catalog;
 pub(crate) struct Front {
     pub(crate) shared: Arc<Shared>,
     pub(super) subscribers: Subscribers,
-    pub(super) slots: Arc<Slots>,
     pub(super) hostname: String,
     /// What clients can call, over these tables.
     procedures: Mutex<(Arc<Catalog>, Arc<Vec<ProcedureInfo>>)>,
@@ -39,7 +38,6 @@ impl Front {
         Arc::new(Front {
             shared,
             subscribers: Subscribers::default(),
-            slots: Slots::new(),
             hostname: process::hostname(),
             procedures,
             counted: Mutex::default(),

@@ -1,6 +1,6 @@
 //! System procedures, whose names begin with `@`: answered by the front end, from what the node publishes and
 //! from frozen views, never by an executor's turn. What is quick is answered at once, so that `@Ping` waits
-//! for nothing; what waits or computes has a task of its own and a slot among [`Slots`].
+//! for nothing; what waits or computes has a task of its own and a slot.
 //!
 //! In reading order: [`front`], what all connections share; [`subscribers`], who is told of changes;
 //! [`facts`] and [`stats`], what is gathered; [`operations`], what operators ask for; [`ad_hoc`], SQL. The
@@ -12,7 +12,6 @@ mod ad_hoc;
 mod facts;
 mod front;
 mod operations;
-mod slots;
 mod stats;
 mod subscribers;
 
@@ -23,7 +22,6 @@ use crate::{
     calls::router::NAME_CHARS_SHOWN,
     os::clock,
     security::{Caller, Denial},
-    sql,
     status::connections::ConnectionFacts,
     wire::volt::{
         invocation::Invocation,
@@ -83,7 +81,8 @@ pub(crate) fn changes_nothing(name: &str, first: Option<&Value>) -> bool {
     let known = NAMES.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
     match known.map(|(_, procedure)| procedure) {
         Some(Known::Slow(slow)) => match (slow(), first) {
-            (Slow::AdHoc, Some(Value::Varchar(text))) => sql::only_reads(text),
+            (Slow::AdHoc, Some(Value::Varchar(text))) => tollgate_sql::only_reads(text),
+            (Slow::Explain(_), _) => true,
             _ => false,
         },
         Some(Known::Pause(_)) => false,
@@ -107,6 +106,7 @@ enum Answer {
 enum Slow {
     Statistics(statistics::Request),
     AdHoc,
+    Explain(ad_hoc::Subject),
     ConfirmPause(bool),
     Quiesce,
     SnapshotSave,
@@ -223,14 +223,18 @@ impl Slow {
         match self {
             Slow::Statistics(request) => {
                 let front = front.clone();
-                let slots = front.slots.clone();
-                slots
+                let slots = front.shared.slots.clone();
+                Ok(slots
                     .run(move || {
                         let cluster = facts::cluster(&front, local);
                         let stats = stats::gather(&front, request);
                         statistics::answer(request, &cluster, front.shared.router.ring(), &stats)
                     })
-                    .await
+                    .await?)
+            }
+            Slow::Explain(subject) => {
+                let call = Invocation::read(frame).expect("it was read before");
+                ad_hoc::explain(front, caller, subject, call.params).await
             }
             Slow::AdHoc => {
                 let call = Invocation::read(frame).expect("it was read before");
@@ -279,7 +283,9 @@ impl Known {
             {
                 Some(Permission::SqlRead)
             }
-            Known::Slow(slow) if matches!(slow(), Slow::AdHoc) => Some(Permission::SqlRead),
+            Known::Slow(slow) if matches!(slow(), Slow::AdHoc | Slow::Explain(_)) => {
+                Some(Permission::SqlRead)
+            }
             Known::Slow(_) | Known::Pause(_) => Some(Permission::Operate),
             Known::Ping
             | Known::Subscribe
@@ -296,10 +302,7 @@ impl Known {
     }
 }
 
-const COMPILED_IN: &str =
-    "schemas and procedures are compiled into the server: build it with yours and restart it";
-const NO_PLANS: &str =
-    "queries read one table from end to end, or one partition of it: there are no plans to explain";
+const COMPILED_IN: &str = "there are no Java classes here: write procedures in SQL, by CREATE PROCEDURE … AS, or build the server with yours";
 const BY_SIGNAL: &str = "end the server by SIGTERM; it makes everything durable first";
 const BY_ITSELF: &str = "snapshots are the server's own: it loads the newest when it starts";
 
@@ -316,9 +319,9 @@ const NAMES: [(&str, Known); 26] = [
     ("@SnapshotSave", Known::Slow(|| Slow::SnapshotSave)),
     ("@Pause", Known::Pause(true)),
     ("@Resume", Known::Pause(false)),
-    ("@Explain", Known::Refused(NO_PLANS)),
-    ("@ExplainProc", Known::Refused(NO_PLANS)),
-    ("@ExplainView", Known::Refused(NO_PLANS)),
+    ("@Explain", Known::Slow(|| Slow::Explain(ad_hoc::Subject::Statements))),
+    ("@ExplainProc", Known::Slow(|| Slow::Explain(ad_hoc::Subject::Procedure))),
+    ("@ExplainView", Known::Slow(|| Slow::Explain(ad_hoc::Subject::View))),
     ("@UpdateClasses", Known::Refused(COMPILED_IN)),
     ("@UpdateApplicationCatalog", Known::Refused(COMPILED_IN)),
     ("@UpdateSettings", Known::Refused("settings are read from the configuration file at the start")),

@@ -32,7 +32,8 @@ pub(super) async fn confirm_pause(shared: &Shared, pause: bool) -> Result<Result
 pub(super) async fn quiesce(front: &Arc<Front>) -> Result<ResultTables, SystemError> {
     let shared = front.shared.clone();
     let longest = Duration::from_millis(limits::QUIESCE_MAX_MS);
-    let frozen = front.slots.clone().run(move || shared.executors.freeze_all(longest).map(drop)).await?;
+    let frozen =
+        front.shared.slots.clone().run(move || shared.executors.freeze_all(longest).map(drop)).await?;
     frozen.map_err(|error| unavailable(&error)).map(|()| ResultTables::status_ok())
 }
 
@@ -40,7 +41,7 @@ pub(super) async fn quiesce(front: &Arc<Front>) -> Result<ResultTables, SystemEr
 /// directory.
 pub(super) async fn snapshot_save(front: &Arc<Front>) -> Result<ResultTables, SystemError> {
     let shared = front.shared.clone();
-    let taken = front.slots.clone().run(move || shared.take_snapshot()).await?;
+    let taken = front.shared.slots.clone().run(move || shared.take_snapshot()).await?;
     let saved = snapshot_save::Saved { error: taken.map_err(|error| unavailable(&error))?.err() };
     Ok(snapshot_save::answer(front.shared.host_id, &front.hostname, &saved))
 }

@@ -1,0 +1,164 @@
+//! Conversions of a datum to another type, and arithmetic. Between the types of columns they are those of
+//! [`tollgate_schema::value`], so that a view and a query compute the same. It never knows rows.
+
+use crate::{Datum, ErrorKind, Interval, SqlError, SqlType, error::Result, functions::time};
+use tollgate_schema::{
+    timestamp::{MICROS_PER_DAY, parse_moment},
+    types::Type,
+    value::{self, ArithmeticError, ArithmeticOp, convert},
+};
+
+/// The datum as that type, as CAST gives it: a fraction is cut off, a text is read.
+pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
+    Ok(match (datum, to) {
+        (datum @ Datum::Null, _)
+        | (datum, SqlType::Unknown)
+        | (datum @ Datum::Boolean(_), SqlType::Boolean)
+        | (datum @ Datum::Integer(_), SqlType::BigInt)
+        | (datum @ Datum::Timestamp(_), SqlType::Timestamp)
+        | (datum @ Datum::Interval(_), SqlType::Interval)
+        | (datum @ Datum::Text(_), SqlType::Text) => datum,
+        (Datum::Integer(number), SqlType::Float) => Datum::Float(number as f64),
+        (Datum::Integer(number), SqlType::Boolean) => Datum::Boolean(number != 0),
+        (Datum::Float(number), _) if to.is_integer() => converted(&Datum::Float(number.trunc()), to)?,
+        (Datum::Decimal(number), _) if to.is_integer() => converted(&Datum::Decimal(number.truncate(0)), to)?,
+        (Datum::Text(text), SqlType::Boolean) => Datum::Boolean(truth_of(&text)?),
+        (Datum::Text(text), SqlType::Interval) => Datum::Interval(time::interval_of(&text)?),
+        (Datum::Text(text), SqlType::Timestamp) => match moment_of(text.trim()) {
+            Some(micros) => Datum::Timestamp(micros),
+            None => converted(&Datum::Text(text), to)?,
+        },
+        (Datum::Text(text), SqlType::Binary) if text.starts_with("\\x") => {
+            converted(&Datum::text(&text[2..]), to)?
+        }
+        (Datum::Text(text), SqlType::Array(_)) => cast(array_of(&text)?, to)?,
+        (Datum::Array(elements), SqlType::Array(element)) => {
+            Datum::Array(elements.iter().map(|datum| cast(datum.clone(), *element)).collect::<Result<_>>()?)
+        }
+        (datum, SqlType::Date) => {
+            let micros = cast(datum, SqlType::Timestamp)?.integer();
+            time::moment(micros.checked_sub(micros.rem_euclid(MICROS_PER_DAY)))?
+        }
+        (datum @ (Datum::Boolean(_) | Datum::Interval(_) | Datum::Array(_)), SqlType::Text) => {
+            Datum::text(datum.to_string())
+        }
+        (datum @ (Datum::Interval(_) | Datum::Array(_)), _)
+        | (datum, SqlType::Boolean | SqlType::Interval | SqlType::Array(_)) => {
+            let message = format!("{} does not convert to {to}", SqlType::of(&datum));
+            return Err(SqlError::new(ErrorKind::Type, message));
+        }
+        (datum, _) => converted(&datum, to)?,
+    })
+}
+
+fn converted(datum: &Datum, to: SqlType) -> Result<Datum> {
+    Ok(Datum::from(&convert(&datum.to_value(), to.column_type())?))
+}
+
+/// PostgreSQL's clients write an offset from UTC without its minutes.
+fn moment_of(text: &str) -> Option<i64> {
+    let has_hours = text.len() > 13 && matches!(text.as_bytes()[text.len() - 3], b'+' | b'-');
+    parse_moment(text).or_else(|| parse_moment(&format!("{text}:00")).filter(|_| has_hours))
+}
+
+fn truth_of(text: &str) -> Result<bool> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "t" | "true" | "yes" | "on" | "1" => Ok(true),
+        "f" | "false" | "no" | "off" | "0" => Ok(false),
+        _ => Err(SqlError::value(format!("'{text:.40}' can't be read as BOOLEAN"))),
+    }
+}
+
+/// The texts of `{a,"b c",NULL}`.
+fn array_of(text: &str) -> Result<Datum> {
+    let inside = text.trim().strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
+    let inside =
+        inside.ok_or_else(|| SqlError::value(format!("'{text:.40}' is no array; write '{{1,2}}'")))?;
+    let (mut elements, mut element) = (Vec::new(), String::new());
+    let (mut is_quoted, mut was_quoted) = (false, false);
+    let mut letters = inside.chars().chain((!inside.trim().is_empty()).then_some(','));
+    while let Some(letter) = letters.next() {
+        match letter {
+            '\\' => element.extend(letters.next()),
+            '"' => (is_quoted, was_quoted) = (!is_quoted, true),
+            ',' if !is_quoted => {
+                let text = if was_quoted { &element } else { element.trim() };
+                let is_null = !was_quoted && text.eq_ignore_ascii_case("NULL");
+                elements.push(if is_null { Datum::Null } else { Datum::text(text) });
+                (element, was_quoted) = (String::new(), false);
+            }
+            _ if letter.is_whitespace() && !is_quoted && (element.is_empty() || was_quoted) => {}
+            _ => element.push(letter),
+        }
+    }
+    Ok(Datum::Array(elements.into()))
+}
+
+/// Integers give a BIGINT, a DECIMAL makes the result DECIMAL, a FLOAT makes it FLOAT. The planner has seen
+/// to it that the types go together.
+#[inline]
+pub(crate) fn arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum> {
+    if let (Datum::Integer(left), Datum::Integer(right)) = (left, right) {
+        let result = match op {
+            ArithmeticOp::Add => left.checked_add(*right),
+            ArithmeticOp::Subtract => left.checked_sub(*right),
+            ArithmeticOp::Multiply => left.checked_mul(*right),
+            ArithmeticOp::Divide => left.checked_div(*right),
+            ArithmeticOp::Remainder => left.checked_rem(*right),
+        };
+        // The smallest BIGINT is NULL's.
+        if let Some(result) = result.filter(|result| *result != i64::MIN) {
+            return Ok(Datum::Integer(result));
+        }
+    }
+    any_arithmetic(op, left, right)
+}
+
+fn any_arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum> {
+    let too_large = || SqlError::from(ArithmeticError::TooLarge(Type::Timestamp));
+    let sign = if op == ArithmeticOp::Subtract { -1.0 } else { 1.0 };
+    let signed = |interval: Interval| scale(interval, sign).ok_or_else(too_large);
+    Ok(match (left, right) {
+        (Datum::Null, _) | (_, Datum::Null) => Datum::Null,
+        (Datum::Timestamp(left), Datum::Timestamp(right)) => {
+            Datum::Interval(Interval { months: 0, micros: left.checked_sub(*right).ok_or_else(too_large)? })
+        }
+        (Datum::Timestamp(micros), Datum::Interval(interval))
+        | (Datum::Interval(interval), Datum::Timestamp(micros)) => time::add(*micros, signed(*interval)?)?,
+        (Datum::Interval(left), Datum::Interval(right)) => {
+            let right = signed(*right)?;
+            let months = left.months.checked_add(right.months).ok_or_else(too_large)?;
+            Datum::Interval(Interval {
+                months,
+                micros: left.micros.checked_add(right.micros).ok_or_else(too_large)?,
+            })
+        }
+        (Datum::Interval(interval), number) | (number, Datum::Interval(interval)) => {
+            let factor = match op {
+                ArithmeticOp::Divide if number.float() == 0.0 => {
+                    return Err(ArithmeticError::DividedByZero.into());
+                }
+                ArithmeticOp::Divide => 1.0 / number.float(),
+                _ => number.float(),
+            };
+            Datum::Interval(scale(*interval, factor).ok_or_else(too_large)?)
+        }
+        (
+            Datum::Integer(_) | Datum::Float(_) | Datum::Decimal(_),
+            Datum::Integer(_) | Datum::Float(_) | Datum::Decimal(_),
+        ) => Datum::from(&value::arithmetic(op, &left.to_value(), &right.to_value())?),
+        _ => return Err(SqlError::new(ErrorKind::Type, "can't compute with these values")),
+    })
+}
+
+/// A part of a month is a part of 30 days.
+pub(crate) fn scale(interval: Interval, factor: f64) -> Option<Interval> {
+    if factor.fract() == 0.0 && factor.abs() < 1e18 {
+        let months = i64::from(interval.months).checked_mul(factor as i64)?.try_into().ok()?;
+        return Some(Interval { months, micros: interval.micros.checked_mul(factor as i64)? });
+    }
+    let months = f64::from(interval.months) * factor;
+    let micros = (interval.micros as f64 * factor + months.fract() * 30.0 * MICROS_PER_DAY as f64).round();
+    (months.abs() < 2e9 && micros.abs() < 9e18)
+        .then_some(Interval { months: months as i32, micros: micros as i64 })
+}

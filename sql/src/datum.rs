@@ -1,0 +1,288 @@
+//! A value while a statement computes with it. It knows more types than a column can have (truth values,
+//! intervals, arrays) and one width of integers, and it is cheap to copy. It never knows rows.
+
+use smol_str::SmolStr;
+use std::{
+    cmp::Ordering,
+    fmt,
+    hash::{Hash, Hasher},
+    sync::Arc,
+};
+use tollgate_schema::{
+    timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND},
+    value::{Decimal, Value},
+};
+
+/// A value or NULL.
+///
+/// Data of one [`SqlType`](crate::SqlType) have a total order, in which NULL is first and equals itself: that
+/// is how groups are told apart. The planner converts data of different types before they are compared.
+#[derive(Clone, Debug, Default)]
+pub enum Datum {
+    #[default]
+    Null,
+    Boolean(bool),
+    /// An integer of any width.
+    Integer(i64),
+    Float(f64),
+    Decimal(Decimal),
+    /// Microseconds since 1970-01-01 UTC. A DATE is its midnight.
+    Timestamp(i64),
+    Interval(Interval),
+    Text(SmolStr),
+    Binary(Arc<[u8]>),
+    /// An array has one dimension.
+    Array(Arc<[Datum]>),
+}
+
+/// A length of time. Months are kept apart, because their length depends on where they are added.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Interval {
+    pub months: i32,
+    pub micros: i64,
+}
+
+impl Interval {
+    /// The length in microseconds, with months of 30 days.
+    pub fn length_us(self) -> i128 {
+        i128::from(self.months) * 30 * i128::from(MICROS_PER_DAY) + i128::from(self.micros)
+    }
+}
+
+impl Datum {
+    pub fn text(text: impl AsRef<str>) -> Datum {
+        Datum::Text(SmolStr::new(text))
+    }
+
+    #[inline]
+    pub fn is_null(&self) -> bool {
+        matches!(self, Datum::Null)
+    }
+
+    /// The number of an integer, or the microseconds of a timestamp; 0 of anything else.
+    #[inline]
+    pub fn integer(&self) -> i64 {
+        match self {
+            Datum::Integer(number) | Datum::Timestamp(number) => *number,
+            _ => 0,
+        }
+    }
+
+    /// The nearest double of a number; 0 of anything else.
+    pub fn float(&self) -> f64 {
+        match self {
+            Datum::Float(number) => *number,
+            Datum::Decimal(number) => number.to_f64(),
+            other => other.integer() as f64,
+        }
+    }
+
+    /// The text; empty of anything else.
+    pub fn as_str(&self) -> &str {
+        if let Datum::Text(text) = self { text } else { "" }
+    }
+
+    /// The elements of an array; none of anything else.
+    pub fn elements(&self) -> &[Datum] {
+        if let Datum::Array(elements) = self { elements } else { &[] }
+    }
+
+    /// The nearest value that a column can have: a truth value is 0 or 1, intervals and arrays are their
+    /// texts.
+    pub fn to_value(&self) -> Value {
+        match self {
+            Datum::Null => Value::Null,
+            Datum::Boolean(truth) => Value::TinyInt((*truth).into()),
+            Datum::Integer(number) => Value::BigInt(*number),
+            Datum::Float(number) => Value::Float(*number),
+            Datum::Decimal(number) => Value::Decimal(*number),
+            Datum::Timestamp(micros) => Value::Timestamp(*micros),
+            Datum::Text(text) => Value::Varchar(text.to_string()),
+            Datum::Binary(bytes) => Value::Varbinary(bytes.to_vec()),
+            Datum::Interval(_) | Datum::Array(_) => Value::Varchar(self.to_string()),
+        }
+    }
+
+    /// About how many bytes it takes in memory.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        size_of::<Datum>()
+            + match self {
+                Datum::Text(text) if text.is_heap_allocated() => text.len(),
+                Datum::Binary(bytes) => bytes.len(),
+                Datum::Array(elements) => bytes_of(elements),
+                _ => 0,
+            }
+    }
+
+    fn rank(&self) -> u8 {
+        match self {
+            Datum::Null => 0,
+            Datum::Boolean(_) => 1,
+            Datum::Integer(_) => 2,
+            Datum::Float(_) => 3,
+            Datum::Decimal(_) => 4,
+            Datum::Timestamp(_) => 5,
+            Datum::Interval(_) => 6,
+            Datum::Text(_) => 7,
+            Datum::Binary(_) => 8,
+            Datum::Array(_) => 9,
+        }
+    }
+
+    fn compare(&self, other: &Datum) -> Ordering {
+        match (self, other) {
+            (Datum::Boolean(a), Datum::Boolean(b)) => a.cmp(b),
+            // Zeros are equal, and NaN is above all.
+            (Datum::Float(a), Datum::Float(b)) => a.partial_cmp(b).unwrap_or(a.is_nan().cmp(&b.is_nan())),
+            (Datum::Decimal(a), Datum::Decimal(b)) => a.cmp(b),
+            (Datum::Interval(a), Datum::Interval(b)) => a.length_us().cmp(&b.length_us()),
+            (Datum::Text(a), Datum::Text(b)) => a.cmp(b),
+            (Datum::Binary(a), Datum::Binary(b)) => a.cmp(b),
+            (Datum::Array(a), Datum::Array(b)) => a.cmp(b),
+            _ => self.rank().cmp(&other.rank()),
+        }
+    }
+}
+
+/// About how many bytes a row takes in memory.
+pub(crate) fn bytes_of(row: &[Datum]) -> usize {
+    row.iter().map(Datum::bytes).sum()
+}
+
+impl Ord for Datum {
+    #[inline]
+    fn cmp(&self, other: &Datum) -> Ordering {
+        match (self, other) {
+            (Datum::Integer(a), Datum::Integer(b)) | (Datum::Timestamp(a), Datum::Timestamp(b)) => a.cmp(b),
+            _ => self.compare(other),
+        }
+    }
+}
+
+impl PartialOrd for Datum {
+    fn partial_cmp(&self, other: &Datum) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Datum {
+    #[inline]
+    fn eq(&self, other: &Datum) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Datum {}
+
+impl Hash for Datum {
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        match self {
+            Datum::Null => state.write_u8(0x9E),
+            Datum::Boolean(truth) => truth.hash(state),
+            Datum::Integer(number) | Datum::Timestamp(number) => number.hash(state),
+            Datum::Float(number) if number.is_nan() => state.write_u8(1),
+            // The low bits of most doubles are zeros.
+            Datum::Float(number) => (number + 0.0).to_bits().swap_bytes().hash(state),
+            Datum::Decimal(number) => number.hash(state),
+            Datum::Interval(interval) => interval.length_us().hash(state),
+            Datum::Text(text) => text.hash(state),
+            Datum::Binary(bytes) => bytes.hash(state),
+            Datum::Array(elements) => elements.hash(state),
+        }
+    }
+}
+
+impl From<&Value> for Datum {
+    fn from(value: &Value) -> Datum {
+        match value {
+            Value::Float(number) => Datum::Float(*number),
+            Value::Decimal(number) => Datum::Decimal(*number),
+            Value::Varchar(text) => Datum::text(text),
+            Value::Varbinary(bytes) => Datum::Binary(bytes.as_slice().into()),
+            Value::Timestamp(micros) => Datum::Timestamp(*micros),
+            other => other.as_integer().map_or(Datum::Null, Datum::Integer),
+        }
+    }
+}
+
+impl From<i64> for Datum {
+    fn from(number: i64) -> Datum {
+        Datum::Integer(number)
+    }
+}
+
+impl From<bool> for Datum {
+    fn from(truth: bool) -> Datum {
+        Datum::Boolean(truth)
+    }
+}
+
+impl From<&str> for Datum {
+    fn from(text: &str) -> Datum {
+        Datum::text(text)
+    }
+}
+
+impl From<String> for Datum {
+    fn from(text: String) -> Datum {
+        Datum::text(text)
+    }
+}
+
+/// `None` is NULL.
+impl<T: Into<Datum>> From<Option<T>> for Datum {
+    fn from(value: Option<T>) -> Datum {
+        value.map_or(Datum::Null, Into::into)
+    }
+}
+
+impl fmt::Display for Datum {
+    /// What a column can have prints as VoltDB prints it, the rest as PostgreSQL does.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Datum::Boolean(truth) => truth.fmt(f),
+            Datum::Text(text) => f.write_str(text),
+            Datum::Interval(interval) => interval.fmt(f),
+            Datum::Array(elements) => {
+                let elements: Vec<String> = elements.iter().map(element_text).collect();
+                write!(f, "{{{}}}", elements.join(","))
+            }
+            other => other.to_value().fmt(f),
+        }
+    }
+}
+
+/// An element is quoted where it could be taken for something else.
+fn element_text(element: &Datum) -> String {
+    let text = element.to_string();
+    let is_plain = |letter: char| !letter.is_whitespace() && !"{},\"\\".contains(letter);
+    if element.is_null()
+        || !text.is_empty() && !text.eq_ignore_ascii_case("NULL") && text.chars().all(is_plain)
+    {
+        return text;
+    }
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+impl fmt::Display for Interval {
+    /// `1 year 2 mons 3 days 04:05:06.5`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (years, months) = (i64::from(self.months / 12), i64::from(self.months % 12));
+        let counts = [(years, "year"), (months, "mon"), (self.micros / MICROS_PER_DAY, "day")];
+        let counts = counts.into_iter().filter(|(count, _)| *count != 0);
+        let mut parts: Vec<String> = counts
+            .map(|(count, unit)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" }))
+            .collect();
+        let rest = self.micros % MICROS_PER_DAY;
+        if rest != 0 || parts.is_empty() {
+            let (sign, seconds) = (if rest < 0 { "-" } else { "" }, rest.abs() / MICROS_PER_SECOND);
+            let fraction = format!(".{:06}", rest.abs() % MICROS_PER_SECOND);
+            let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
+            let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+            parts.push(format!("{sign}{hours:02}:{minutes:02}:{:02}{fraction}", seconds % 60));
+        }
+        f.write_str(&parts.join(" "))
+    }
+}

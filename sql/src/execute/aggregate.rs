@@ -1,0 +1,285 @@
+//! GROUP BY, and what aggregates make of a group's values. It never knows where the rows come from.
+
+use super::{Context, Flow, Reservation, Sink, pass, row_set::RowSet, sort};
+use crate::{
+    Datum, SqlError,
+    cast::arithmetic,
+    datum::bytes_of,
+    error::Result,
+    expression::{Expr, Slot},
+    plan::{Aggregate, AggregateKind, Node},
+};
+use rustc_hash::FxHashSet;
+use tollgate_schema::{types::VALUE_BYTES_MAX, value::ArithmeticOp};
+
+/// So many groups are given in the order of their keys, which does not depend on how the rows lie. More are
+/// not worth sorting unasked.
+const SORTED_GROUPS_MAX: usize = 10_000;
+
+/// What an aggregate has made of the values of one group so far.
+#[derive(Clone, Default)]
+pub(super) struct Accumulator {
+    count: i64,
+    state: State,
+}
+
+#[derive(Clone, Default)]
+enum State {
+    #[default]
+    Empty,
+    /// Only the whole sum has to fit a BIGINT, whatever the order of the rows.
+    Integers(i128),
+    /// The sum, the least or the greatest.
+    Datum(Datum),
+    /// Welford's: the mean, and the sum of the squares of the distances from it.
+    Moments(f64, f64),
+    /// Of each row the keys of the order, then the arguments.
+    Rows(Vec<Datum>),
+}
+
+impl Accumulator {
+    /// Takes a value in, of an aggregate that needs no more of a row. Answers the bytes that it keeps.
+    #[inline]
+    fn add_value(&mut self, kind: AggregateKind, value: &Datum) -> Result<usize> {
+        self.count += 1;
+        match (kind, &mut self.state, value) {
+            (AggregateKind::Count, ..) => {}
+            (_, State::Integers(sum), _) => *sum += i128::from(value.integer()),
+            (AggregateKind::Min, State::Datum(least), _) if value < least => *least = value.clone(),
+            (AggregateKind::Max, State::Datum(greatest), _) if value > greatest => *greatest = value.clone(),
+            (AggregateKind::Min | AggregateKind::Max, State::Datum(_), _) => {}
+            (_, State::Datum(sum), _) => *sum = arithmetic(ArithmeticOp::Add, sum, value)?,
+            (_, State::Moments(mean, squares), _) => {
+                let distance = value.float() - *mean;
+                *mean += distance / self.count as f64;
+                *squares += distance * (value.float() - *mean);
+            }
+            (AggregateKind::Variance { .. }, state, _) => *state = State::Moments(value.float(), 0.0),
+            (AggregateKind::Sum | AggregateKind::Average, state, Datum::Integer(number)) => {
+                *state = State::Integers((*number).into());
+            }
+            (_, state, _) => {
+                *state = State::Datum(value.clone());
+                return Ok(value.bytes());
+            }
+        }
+        Ok(0)
+    }
+
+    /// Takes in what [`Aggregate::read`] gave for a row. Answers the bytes that it keeps.
+    pub(super) fn add(&mut self, aggregate: &Aggregate, row: &[Datum]) -> Result<usize> {
+        if !aggregate.keeps_rows() {
+            return self.add_value(aggregate.kind, row.get(aggregate.order.len()).unwrap_or(&Datum::Null));
+        }
+        match &mut self.state {
+            State::Rows(cells) => cells.extend_from_slice(row),
+            state => *state = State::Rows(row.to_vec()),
+        }
+        Ok(bytes_of(row))
+    }
+
+    pub(super) fn result(&self, aggregate: &Aggregate) -> Result<Datum> {
+        let is_average = aggregate.kind == AggregateKind::Average;
+        match (&self.state, aggregate.kind) {
+            (_, AggregateKind::Count) => Ok(self.count.into()),
+            (State::Integers(sum), _) => {
+                let result = i64::try_from(if is_average { sum / i128::from(self.count) } else { *sum });
+                let result = result.ok().filter(|result| *result != i64::MIN);
+                result.map(Datum::Integer).ok_or_else(|| SqlError::value("a sum is too large for BIGINT"))
+            }
+            (State::Datum(sum), _) if is_average => arithmetic(ArithmeticOp::Divide, sum, &self.count.into()),
+            (State::Datum(datum), _) => Ok(datum.clone()),
+            (State::Moments(_, squares), AggregateKind::Variance { is_sample, is_root })
+                if self.count > i64::from(is_sample) =>
+            {
+                let variance = squares / (self.count - i64::from(is_sample)) as f64;
+                Ok(Datum::Float(if is_root { variance.sqrt() } else { variance }))
+            }
+            (State::Rows(cells), _) => aggregate.of_rows(cells),
+            _ => Ok(Datum::Null),
+        }
+    }
+}
+
+impl Aggregate {
+    fn keeps_rows(&self) -> bool {
+        matches!(self.kind, AggregateKind::Percentile { .. } | AggregateKind::Array | AggregateKind::Text)
+    }
+
+    /// Appends what it needs of the row in the slots. False: the row does not count.
+    pub(super) fn read(&self, context: &mut Context<'_>, row: &mut Vec<Datum>) -> Result<bool> {
+        if !context.all_hold(self.filter.as_slice())? {
+            return Ok(false);
+        }
+        let value = row.len() + self.order.len();
+        context.compute(self.order.iter().map(|key| &key.expr).chain(&self.arguments), row)?;
+        Ok(self.kind == AggregateKind::Array || !row.get(value).is_some_and(Datum::is_null))
+    }
+
+    /// How many data [`Aggregate::read`] appends.
+    pub(super) fn width(&self) -> usize {
+        self.order.len() + self.arguments.len()
+    }
+
+    fn of_rows(&self, cells: &[Datum]) -> Result<Datum> {
+        let order = sort::order(cells, self.width(), |a, b| sort::compare(&self.order, a, b));
+        let rows: Vec<&[Datum]> =
+            order.iter().map(|number| &cells[*number as usize * self.width() + self.order.len()..]).collect();
+        match self.kind {
+            AggregateKind::Percentile { interpolates } => {
+                let fraction = Some(rows[0][1].float()).filter(|fraction| (0.0..=1.0).contains(fraction));
+                let fraction =
+                    fraction.ok_or_else(|| SqlError::value("a percentile is a fraction from 0 to 1"))?;
+                if !interpolates {
+                    return Ok(
+                        rows[((fraction * rows.len() as f64).ceil() as usize).saturating_sub(1)][0].clone()
+                    );
+                }
+                let place = fraction * (rows.len() - 1) as f64;
+                let (below, above) =
+                    (rows[place.floor() as usize][0].float(), rows[place.ceil() as usize][0].float());
+                Ok(Datum::Float(below + (above - below) * place.fract()))
+            }
+            AggregateKind::Text => {
+                let mut text = rows[0][0].as_str().to_string();
+                for row in &rows[1..] {
+                    text.extend([row[1].as_str(), row[0].as_str()]);
+                    if text.len() > VALUE_BYTES_MAX as usize {
+                        return Err(SqlError::value(format!(
+                            "STRING_AGG would be longer than {VALUE_BYTES_MAX} bytes"
+                        )));
+                    }
+                }
+                Ok(text.into())
+            }
+            _ => Ok(Datum::Array(rows.iter().map(|row| row[0].clone()).collect())),
+        }
+    }
+}
+
+/// The values that an aggregate with DISTINCT has had in each group.
+struct KnownValues {
+    /// Most are numbers of cards and the like, and take a quarter of the memory here.
+    integers: FxHashSet<(u32, i64)>,
+    others: RowSet,
+}
+
+impl KnownValues {
+    /// The bytes that it has grown by: 0 if the value was known.
+    fn insert(&mut self, group: usize, value: &Datum) -> usize {
+        match value {
+            Datum::Integer(number) => usize::from(self.integers.insert((group as u32, *number))) * 24,
+            _ => self.others.insert(&[Datum::Integer(group as i64), value.clone()]).1,
+        }
+    }
+}
+
+/// The groups of the rows so far.
+struct Groups<'p> {
+    keys: RowSet,
+    aggregates: &'p [(Slot, Aggregate)],
+    /// Those of the first group, then those of the second one, and so on.
+    accumulators: Vec<Accumulator>,
+    /// One for each aggregate, from when the first one with DISTINCT asks.
+    known: Vec<KnownValues>,
+    row: Vec<Datum>,
+}
+
+impl Groups<'_> {
+    /// Takes the row in the slots in. Answers the bytes that it keeps.
+    #[inline]
+    fn add(&mut self, keys: &[(Slot, Expr)], context: &mut Context<'_>) -> Result<usize> {
+        let (group, mut bytes) = match keys {
+            [] => (0, 0),
+            [(_, Expr::Slot(slot))] => self.keys.insert(std::slice::from_ref(&context.slots[*slot])),
+            _ => {
+                self.row.clear();
+                context.compute(keys.iter().map(|(_, key)| key), &mut self.row)?;
+                self.keys.insert(&self.row)
+            }
+        };
+        let count = self.aggregates.len();
+        if bytes > 0 {
+            self.accumulators.resize_with((group + 1) * count, Accumulator::default);
+            bytes += count * size_of::<Accumulator>();
+        }
+        for (number, (_, aggregate)) in self.aggregates.iter().enumerate() {
+            let accumulator = &mut self.accumulators[group * count + number];
+            let is_plain = aggregate.filter.is_none() && !aggregate.is_distinct && !aggregate.keeps_rows();
+            match aggregate.arguments[..] {
+                [] if is_plain => accumulator.count += 1,
+                [Expr::Slot(slot)] if is_plain && context.slots[slot].is_null() => {}
+                [Expr::Slot(slot)] if is_plain => {
+                    bytes += accumulator.add_value(aggregate.kind, &context.slots[slot])?
+                }
+                _ => bytes += self.add_to(group, number, context)?,
+            }
+        }
+        Ok(bytes)
+    }
+
+    fn add_to(&mut self, group: usize, number: usize, context: &mut Context<'_>) -> Result<usize> {
+        let (count, aggregate) = (self.aggregates.len(), &self.aggregates[number].1);
+        self.row.clear();
+        if !aggregate.read(context, &mut self.row)? {
+            return Ok(0);
+        }
+        let mut bytes = 0;
+        if aggregate.is_distinct {
+            self.known.resize_with(count, || KnownValues {
+                integers: FxHashSet::default(),
+                others: RowSet::new(2),
+            });
+            bytes = self.known[number].insert(group, &self.row[aggregate.order.len()]);
+            if bytes == 0 {
+                return Ok(0);
+            }
+        }
+        Ok(bytes + self.accumulators[group * count + number].add(aggregate, &self.row)?)
+    }
+}
+
+/// Without keys there is one group, even of no rows.
+pub(super) fn group(
+    input: &Node,
+    keys: &[(Slot, Expr)],
+    aggregates: &[(Slot, Aggregate)],
+    context: &mut Context<'_>,
+    sink: Sink<'_>,
+) -> Result<Flow> {
+    let accumulators = vec![Accumulator::default(); if keys.is_empty() { aggregates.len() } else { 0 }];
+    let mut groups = Groups {
+        keys: RowSet::new(keys.len()),
+        aggregates,
+        accumulators,
+        known: Vec::new(),
+        row: Vec::new(),
+    };
+    let mut reservation = Reservation::default();
+    input.run(context, &mut |context| match groups.add(keys, context)? {
+        0 => Ok(Flow::More),
+        bytes => context.reserve(&mut reservation, bytes).map(|()| Flow::More),
+    })?;
+    let mut order: Vec<usize> = (0..groups.keys.len().max(keys.is_empty().into())).collect();
+    if order.len() <= SORTED_GROUPS_MAX {
+        order.sort_unstable_by_key(|group| groups.keys.row(*group));
+    }
+    let mut emit = |context: &mut Context<'_>| {
+        for &group in &order {
+            for ((slot, _), key) in keys.iter().zip(groups.keys.row(group)) {
+                context.slots[*slot] = key.clone();
+            }
+            for ((slot, aggregate), accumulator) in
+                aggregates.iter().zip(&groups.accumulators[group * aggregates.len()..])
+            {
+                context.slots[*slot] = accumulator.result(aggregate)?;
+            }
+            context.spend(1)?;
+            pass!(sink(context));
+        }
+        Ok(Flow::More)
+    };
+    let flow = emit(context);
+    context.release(&mut reservation);
+    flow
+}

@@ -1,0 +1,333 @@
+//! Runs a plan. Each node puts a row into its slots and calls the sink that it was given, so a row is copied
+//! only by nodes that have to keep it: those that sort, group or hash. It never knows a clock: how long a
+//! statement may run is decided by whoever is told of its work.
+
+mod aggregate;
+mod evaluate;
+mod row_set;
+pub(crate) mod scan;
+mod sets;
+pub(crate) mod sort;
+mod window;
+
+pub(crate) use evaluate::constant;
+
+use crate::{
+    Datum, ErrorKind, SqlError,
+    error::Result,
+    expression::{Expr, Slot},
+    plan::{JoinKind, Node},
+};
+use row_set::RowSet;
+use std::rc::Rc;
+use tollgate_schema::{
+    catalog::Catalog,
+    ring::Ring,
+    store::{Frozen, Store},
+};
+
+/// The partitions that a statement sees: one of them, or all in the order of their numbers.
+#[derive(Clone, Copy)]
+pub enum Partitions<'a> {
+    /// Inside a transaction, with indexes.
+    Stores(&'a [&'a mut Store]),
+    /// Outside of any, without.
+    Frozen(&'a [&'a Frozen]),
+}
+
+impl<'a> Partitions<'a> {
+    fn len(self) -> usize {
+        match self {
+            Partitions::Stores(stores) => stores.len(),
+            Partitions::Frozen(views) => views.len(),
+        }
+    }
+
+    fn catalog(self) -> &'a Catalog {
+        match self {
+            Partitions::Stores(stores) => stores[0].catalog(),
+            Partitions::Frozen(views) => views[0].catalog(),
+        }
+    }
+}
+
+/// What a statement is given to run, besides the rows.
+pub struct Environment<'a> {
+    /// The values of the parameters that were open when it was planned, each of its type.
+    pub parameters: &'a [Datum],
+    /// What NOW is, in microseconds since 1970.
+    pub now_us: i64,
+    /// Says where a key is, if the statement sees several partitions.
+    pub ring: Option<&'a Ring>,
+    /// About how many bytes it may hold to sort, group and join.
+    pub memory_bytes: usize,
+    /// Is called after about [`WORK_PER_WATCH`] rows, and may end the statement with an error.
+    pub watch: &'a mut dyn FnMut() -> Result<()>,
+}
+
+/// So many rows are looked at between two calls of [`Environment::watch`]; long texts count as several.
+pub const WORK_PER_WATCH: usize = 1_024;
+
+/// Whether a sink wants more rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Flow {
+    More,
+    Enough,
+}
+
+/// Takes the row that is in the slots.
+pub(crate) type Sink<'s> = &'s mut dyn FnMut(&mut Context<'_>) -> Result<Flow>;
+
+/// Returns from a loop over rows once the sink has had enough.
+macro_rules! pass {
+    ($flow:expr) => {
+        if $flow? == $crate::execute::Flow::Enough {
+            return Ok($crate::execute::Flow::Enough);
+        }
+    };
+}
+use pass;
+
+/// How many slots and caches a statement has.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Frame {
+    pub(crate) slots: usize,
+    pub(crate) caches: usize,
+}
+
+/// A running statement.
+pub(crate) struct Context<'a> {
+    pub(crate) slots: Vec<Datum>,
+    caches: Vec<Cache>,
+    partitions: Partitions<'a>,
+    ring: Option<&'a Ring>,
+    now_us: i64,
+    watch: &'a mut dyn FnMut() -> Result<()>,
+    work_left: usize,
+    bytes: usize,
+    bytes_max: usize,
+    /// The rounds of all recursions so far.
+    rounds: i64,
+}
+
+/// What a node or a subquery keeps from one run to the next.
+#[derive(Default)]
+enum Cache {
+    #[default]
+    Empty,
+    /// The answer of a subquery, with what its outer slots held.
+    Datum(Vec<Datum>, Datum),
+    Set(Vec<Datum>, RowSet),
+    Table(Rc<sets::HashTable>),
+    Round(Rc<Vec<Datum>>),
+}
+
+/// The bytes that a node holds. It gives them back when it ends, but not after an error, which ends all.
+#[derive(Default)]
+struct Reservation(usize);
+
+impl<'a> Context<'a> {
+    pub(crate) fn new(
+        frame: Frame,
+        partitions: Partitions<'a>,
+        environment: &'a mut Environment<'_>,
+    ) -> Context<'a> {
+        let mut slots = Vec::with_capacity(frame.slots);
+        slots.extend_from_slice(environment.parameters);
+        slots.resize_with(frame.slots, Datum::default);
+        Context {
+            slots,
+            caches: (0..frame.caches).map(|_| Cache::Empty).collect(),
+            partitions,
+            ring: environment.ring,
+            now_us: environment.now_us,
+            bytes_max: environment.memory_bytes,
+            watch: environment.watch,
+            work_left: WORK_PER_WATCH,
+            bytes: 0,
+            rounds: 0,
+        }
+    }
+
+    /// Counts work, in rows.
+    #[inline]
+    fn spend(&mut self, work: usize) -> Result<()> {
+        if let Some(left) = self.work_left.checked_sub(work) {
+            self.work_left = left;
+            return Ok(());
+        }
+        self.work_left = WORK_PER_WATCH;
+        (self.watch)()
+    }
+
+    /// Counts memory that is held until the statement ends.
+    #[inline]
+    pub(crate) fn hold(&mut self, bytes: usize) -> Result<()> {
+        self.bytes += bytes;
+        if self.bytes > self.bytes_max {
+            let message = format!(
+                "the statement needs more than {} MiB to sort, group, join and answer: narrow it by WHERE or LIMIT",
+                self.bytes_max >> 20
+            );
+            return Err(SqlError::new(ErrorKind::Limit, message));
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn reserve(&mut self, reservation: &mut Reservation, bytes: usize) -> Result<()> {
+        reservation.0 += bytes;
+        self.hold(bytes)
+    }
+
+    fn release(&mut self, reservation: &mut Reservation) {
+        self.bytes -= std::mem::take(&mut reservation.0);
+    }
+
+    /// Appends what the slots hold.
+    #[inline]
+    fn save(&self, slots: &[Slot], row: &mut Vec<Datum>) {
+        row.extend(slots.iter().map(|slot| self.slots[*slot].clone()));
+    }
+
+    /// Puts a row into the slots, which counts as work.
+    #[inline]
+    fn restore(&mut self, slots: &[Slot], row: &[Datum]) -> Result<()> {
+        slots.iter().zip(row).for_each(|(slot, datum)| self.slots[*slot] = datum.clone());
+        self.spend(1)
+    }
+
+    /// Appends the values of the expressions.
+    #[inline]
+    pub(crate) fn compute<'e>(
+        &mut self,
+        exprs: impl IntoIterator<Item = &'e Expr>,
+        row: &mut Vec<Datum>,
+    ) -> Result<()> {
+        for expr in exprs {
+            row.push(expr.value(self)?);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn all_hold(&mut self, conditions: &[Expr]) -> Result<bool> {
+        for condition in conditions {
+            if condition.truth(self)? != Some(true) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Node {
+    /// Gives its rows to the sink. Answers `Enough` if the sink did.
+    pub(crate) fn run(&self, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
+        match self {
+            Node::Values { rows, slots } => values(rows, slots, context, sink),
+            Node::Rows { table, slots } => emit(table.rows.iter(), slots, context, sink),
+            Node::Function { function, arguments, slots } => {
+                let mut values = Vec::new();
+                context.compute(arguments, &mut values)?;
+                if values.iter().any(Datum::is_null) {
+                    return Ok(Flow::More);
+                }
+                let rows = (function.code)(&values)?.zip(1..).map(|(mut row, number)| {
+                    row.push(Datum::Integer(number));
+                    row
+                });
+                emit(rows, slots, context, sink)
+            }
+            Node::Scan(scan) => scan.visit(context, |context, _| sink(context)),
+            Node::Filter { input, conditions } => input.run(context, &mut |context| {
+                if context.all_hold(conditions)? { sink(context) } else { Ok(Flow::More) }
+            }),
+            Node::Project { input, computed } => input.run(context, &mut |context| {
+                for (slot, expr) in computed {
+                    context.slots[*slot] = expr.value(context)?;
+                }
+                sink(context)
+            }),
+            Node::Join { kind: JoinKind::Inner, left, right, .. } => {
+                left.run(context, &mut |context| right.run(context, sink))
+            }
+            Node::Join { kind, left, right, nulled, .. } => {
+                left.run(context, &mut |context| partners(*kind, right, nulled, context, sink))
+            }
+            Node::HashLookup { input, keys, probes, carried, cache } => {
+                sets::HashTable::of(input, keys, carried, *cache, context)?
+                    .look_up(probes, carried, context, sink)
+            }
+            Node::Group { input, keys, aggregates } => {
+                aggregate::group(input, keys, aggregates, context, sink)
+            }
+            Node::Window { input, window, carried } => window.run(input, carried, context, sink),
+            Node::Distinct { input, keys } => sets::distinct(input, keys, context, sink),
+            Node::Sort { input, keys, offset, limit, carried } => {
+                let range = sort::range(offset, limit, context)?;
+                sort::run(input, keys, range, carried, context, sink)
+            }
+            Node::Union { inputs } => {
+                for input in inputs {
+                    pass!(input.run(context, sink));
+                }
+                Ok(Flow::More)
+            }
+            Node::Intersection { inputs, is_except, is_all, slots } => {
+                sets::intersection(inputs, (*is_except, *is_all), slots, context, sink)
+            }
+            Node::Recursion { inputs, is_all, slots, round } => {
+                sets::recursion(inputs, *is_all, slots, *round, context, sink)
+            }
+            Node::LastRound { slots, round } => {
+                let Cache::Round(cells) = &context.caches[round.cache] else { return Ok(Flow::More) };
+                emit(cells.clone().chunks(slots.len()), slots, context, sink)
+            }
+        }
+    }
+}
+
+fn values(rows: &[Vec<Expr>], slots: &[Slot], context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
+    for row in rows {
+        for (slot, expr) in slots.iter().zip(row) {
+            context.slots[*slot] = expr.value(context)?;
+        }
+        context.spend(1)?;
+        pass!(sink(context));
+    }
+    Ok(Flow::More)
+}
+
+fn emit(
+    rows: impl Iterator<Item = impl AsRef<[Datum]>>,
+    slots: &[Slot],
+    context: &mut Context<'_>,
+    sink: Sink<'_>,
+) -> Result<Flow> {
+    for row in rows {
+        context.restore(slots, row.as_ref())?;
+        pass!(sink(context));
+    }
+    Ok(Flow::More)
+}
+
+/// What an outer join makes of one row of its left side.
+fn partners(
+    kind: JoinKind,
+    right: &Node,
+    nulled: &[Slot],
+    context: &mut Context<'_>,
+    sink: Sink<'_>,
+) -> Result<Flow> {
+    let mut has_partner = false;
+    let flow = right.run(context, &mut |context| {
+        has_partner = true;
+        if kind == JoinKind::Anti { Ok(Flow::Enough) } else { sink(context) }
+    })?;
+    if has_partner {
+        return Ok(if kind == JoinKind::Anti { Flow::More } else { flow });
+    }
+    nulled.iter().for_each(|slot| context.slots[*slot] = Datum::Null);
+    sink(context)
+}

@@ -1,0 +1,353 @@
+//! Gets rows out of partitions and their columns into slots: by key, by index, or by a walk over all. It is
+//! the only part of the executor that knows how rows are kept, and never knows what becomes of them.
+
+use super::{Context, Flow, Partitions, pass, row_set::RowSet};
+use crate::{
+    Datum, SqlError,
+    cast::arithmetic,
+    error::Result,
+    plan::{Load, Path, Placement, Scan},
+};
+use std::ops::{Bound, Range};
+use tollgate_schema::{
+    catalog::{Aggregate, Organisation, TableKind},
+    ring::Ring,
+    row::{self, RowRef},
+    store::{RowCow, RowId, Store, key},
+    types::Type,
+    value::{ArithmeticOp, Decimal, NULL_DECIMAL, NULL_FLOAT},
+};
+
+/// A row as it is stored.
+#[derive(Clone, Copy)]
+pub(crate) struct StoredRow<'r> {
+    /// The position of its partition among those that the statement sees.
+    pub(crate) partition: usize,
+    pub(crate) row: RowRef<'r>,
+    /// Known if it was found by its primary key.
+    pub(crate) id: Option<RowId>,
+}
+
+/// Takes the rows that are found.
+trait Visitor: FnMut(&mut Context<'_>, StoredRow<'_>) -> Result<Flow> {}
+
+impl<F: FnMut(&mut Context<'_>, StoredRow<'_>) -> Result<Flow>> Visitor for F {}
+
+impl Load {
+    #[inline(always)]
+    pub(crate) fn read(&self, row: RowRef<'_>) -> Datum {
+        let offset = match self.place {
+            row::Slot::Fixed { offset } => offset as usize,
+            row::Slot::Tail { ordinal } => {
+                return tail_datum(row.tail_value(ordinal as usize), self.column_type);
+            }
+        };
+        // The smallest number of each width is its NULL.
+        let integer = |width: usize| {
+            Some(row.integer(offset, width)).filter(|number| *number != i64::MIN >> (64 - 8 * width))
+        };
+        let datum = match self.column_type {
+            Type::TinyInt => integer(1).map(Datum::Integer),
+            Type::SmallInt => integer(2).map(Datum::Integer),
+            Type::Integer => integer(4).map(Datum::Integer),
+            Type::Timestamp => integer(8).map(Datum::Timestamp),
+            Type::Float => {
+                let number = f64::from_bits(row.integer(offset, 8) as u64);
+                (number > NULL_FLOAT || number.is_nan()).then_some(Datum::Float(number))
+            }
+            Type::Decimal => {
+                let number = i128::from_le_bytes(*row.fixed[offset..].first_chunk().expect("16 bytes"));
+                (number != NULL_DECIMAL).then_some(Datum::Decimal(Decimal(number)))
+            }
+            _ => integer(8).map(Datum::Integer),
+        };
+        datum.unwrap_or_default()
+    }
+}
+
+fn tail_datum(bytes: Option<&[u8]>, column_type: Type) -> Datum {
+    match (bytes, column_type) {
+        (None, _) => Datum::Null,
+        (Some(bytes), Type::Varbinary { .. }) => Datum::Binary(bytes.into()),
+        (Some(bytes), _) => Datum::text(String::from_utf8_lossy(bytes)),
+    }
+}
+
+/// The partition that a value of a partitioning column belongs to. `None`: no row can have it.
+pub(crate) fn partition_of(key: &Datum, ring: &Ring) -> Option<u16> {
+    match key {
+        Datum::Integer(number) => Some(ring.partition_of_int(*number)),
+        Datum::Text(text) => Some(ring.partition_of_bytes(text.as_bytes())),
+        Datum::Binary(bytes) => Some(ring.partition_of_bytes(bytes)),
+        _ => None,
+    }
+}
+
+/// Whether a column of that integer type can hold the number.
+#[inline]
+pub(crate) fn fits(number: i64, column_type: Type) -> bool {
+    column_type.fixed_width().is_some_and(|width| number.unsigned_abs() < 1 << (8 * width - 1))
+}
+
+/// Appends a value to a key. False: no row has it in a column of that type.
+#[inline]
+fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> bool {
+    let mut push_fixed = |bytes: &[u8]| {
+        key.extend_from_slice(bytes);
+        let start = key.len() - bytes.len();
+        key::encode_fixed(bytes, column_type, &mut key[start..]);
+    };
+    match (datum, column_type) {
+        (Datum::Float(number), Type::Float) if *number > NULL_FLOAT => push_fixed(&number.to_le_bytes()),
+        (Datum::Decimal(number), Type::Decimal) => push_fixed(&number.0.to_le_bytes()),
+        (Datum::Timestamp(micros), Type::Timestamp) => key::push_integer(*micros, column_type, key),
+        (Datum::Integer(number), _) if column_type.is_integer() && fits(*number, column_type) => {
+            key::push_integer(*number, column_type, key);
+        }
+        (Datum::Text(text), Type::Varchar { .. }) => key::push_text(Some(text.as_bytes()), key),
+        (Datum::Binary(bytes), Type::Varbinary { .. }) => key::push_text(Some(bytes), key),
+        _ => return false,
+    }
+    true
+}
+
+impl Scan {
+    /// Shows each row that passes the conditions, with its columns in their slots. The rows of a view whose
+    /// parts were put together are not stored anywhere.
+    #[inline]
+    pub(crate) fn visit(
+        &self,
+        context: &mut Context<'_>,
+        mut visit: impl FnMut(&mut Context<'_>, Option<StoredRow<'_>>) -> Result<Flow>,
+    ) -> Result<Flow> {
+        let partitions = self.partitions(context)?;
+        if matches!(self.placement, Placement::Parts) && partitions.len() > 1 {
+            for row in self.merge_parts(partitions, context)? {
+                if self.test(context, |load| row[load.slot - self.first].clone())? {
+                    pass!(visit(context, None));
+                }
+            }
+            return Ok(Flow::More);
+        }
+        self.find(partitions, context, &mut |context: &mut Context<'_>, stored: StoredRow<'_>| {
+            if self.passes(stored.row, context)? { visit(context, Some(stored)) } else { Ok(Flow::More) }
+        })
+    }
+
+    /// Whether a row passes the conditions. If so, its columns are in their slots.
+    #[inline(always)]
+    pub(crate) fn passes(&self, row: RowRef<'_>, context: &mut Context<'_>) -> Result<bool> {
+        self.test(
+            context,
+            #[inline(always)]
+            |load| load.read(row),
+        )
+    }
+
+    #[inline(always)]
+    fn test(&self, context: &mut Context<'_>, read: impl Fn(&Load) -> Datum) -> Result<bool> {
+        context.spend(1)?;
+        self.load(&self.early, context, &read);
+        let passes = context.all_hold(&self.conditions)?;
+        if passes {
+            self.load(&self.late, context, &read);
+        }
+        Ok(passes)
+    }
+
+    /// Conditions, groups and orders see no more of a personal column than the caller may, so they tell him
+    /// nothing.
+    #[inline(always)]
+    fn load(&self, loads: &[Load], context: &mut Context<'_>, read: &impl Fn(&Load) -> Datum) {
+        for load in loads {
+            context.slots[load.slot] = read(load);
+        }
+        if let Some(mask) = &self.mask {
+            for load in loads {
+                let datum = &mut context.slots[load.slot];
+                *datum = Datum::from(&mask.value(load.slot - self.first, datum.to_value()));
+            }
+        }
+    }
+
+    /// The positions of the partitions that may have rows.
+    #[inline]
+    fn partitions(&self, context: &mut Context<'_>) -> Result<Range<usize>> {
+        let count = context.partitions.len();
+        Ok(match (&self.placement, context.ring) {
+            (Placement::Key(key), Some(ring)) if count > 1 => partition_of(&key.value(context)?, ring)
+                .map_or(0..0, |home| home.into()..usize::from(home) + 1),
+            (Placement::Replicated, _) => 0..1,
+            _ => 0..count,
+        })
+    }
+
+    #[inline]
+    fn find(
+        &self,
+        partitions: Range<usize>,
+        context: &mut Context<'_>,
+        visit: &mut impl Visitor,
+    ) -> Result<Flow> {
+        if self.access.path == Path::Walk {
+            for partition in partitions {
+                pass!(self.walk(partition, context, visit));
+            }
+            return Ok(Flow::More);
+        }
+        let Some(list) = self.access.list else {
+            return self.look_up(&Datum::Null, partitions, context, visit);
+        };
+        let mut values = self.access.keys[list].0.value(context)?.elements().to_vec();
+        values.sort_unstable();
+        values.dedup();
+        for value in &values {
+            pass!(self.look_up(value, partitions.clone(), context, visit));
+        }
+        Ok(Flow::More)
+    }
+
+    #[inline]
+    fn walk(&self, partition: usize, context: &mut Context<'_>, visit: &mut impl Visitor) -> Result<Flow> {
+        let rows = match context.partitions {
+            Partitions::Stores(stores) => stores[partition].scan(self.table),
+            Partitions::Frozen(views) => views[partition].scan(self.table),
+        };
+        for row in rows {
+            pass!(visit(context, StoredRow { partition, row: row.row(), id: None }));
+        }
+        Ok(Flow::More)
+    }
+
+    /// `listed` stands for the key that is a list.
+    #[inline]
+    fn look_up(
+        &self,
+        listed: &Datum,
+        partitions: Range<usize>,
+        context: &mut Context<'_>,
+        visit: &mut impl Visitor,
+    ) -> Result<Flow> {
+        let Partitions::Stores(stores) = context.partitions else {
+            return Err(SqlError::unsupported("running a plan with indexes on frozen views"));
+        };
+        context.spend(1)?;
+        let mut key = Vec::with_capacity(32);
+        for (position, (expr, column_type)) in self.access.keys.iter().enumerate() {
+            let value =
+                if self.access.list == Some(position) { listed.clone() } else { expr.value(context)? };
+            if !push_key(&value, *column_type, &mut key) {
+                return Ok(Flow::More);
+            }
+        }
+        for partition in partitions {
+            let store: &Store = stores[partition];
+            if self.access.path != Path::PrimaryKey {
+                for row in self.rows_of(store, &key, context)? {
+                    pass!(visit(context, StoredRow { partition, row: row.row(), id: None }));
+                }
+            } else if let Some(id) = store.find(self.table, &key) {
+                pass!(visit(context, StoredRow { partition, row: store.row(self.table, id), id: Some(id) }));
+            }
+        }
+        Ok(Flow::More)
+    }
+
+    /// The rows of a group, of a history's key or of the beginning of an index. A bound that the column's
+    /// type can't hold is left to the conditions.
+    fn rows_of<'s>(
+        &self,
+        store: &'s Store,
+        key: &[u8],
+        context: &mut Context<'_>,
+    ) -> Result<Box<dyn Iterator<Item = RowCow<'s>> + 's>> {
+        let mut bound = |bound: &Option<(crate::expression::Expr, Type)>| {
+            bound
+                .as_ref()
+                .map(|(expr, column_type)| expr.value(context).map(|value| (value, *column_type)))
+                .transpose()
+        };
+        let (from, to) = (bound(&self.access.from)?, bound(&self.access.to)?);
+        Ok(match (self.access.path, &store.catalog().table(self.table).kind) {
+            (Path::Index(index), _) => {
+                let [from, to] = [from, to].map(|bound| {
+                    let mut key = key.to_vec();
+                    bound.inspect(|(value, column_type)| _ = push_key(value, *column_type, &mut key));
+                    key
+                });
+                let [lower, upper] = [&from, &to]
+                    .map(|key| if key.is_empty() { Bound::Unbounded } else { Bound::Included(&key[..]) });
+                if from > to && !from.starts_with(&to) {
+                    return Ok(Box::new(std::iter::empty()));
+                }
+                Box::new(store.index_range(self.table, index, lower, upper).map(RowCow::Stored))
+            }
+            (_, TableKind::Table(Organisation::History { time, .. })) => {
+                let (time, from) = (self.columns[*time], from.map_or(Datum::Null, |(value, _)| value));
+                let rows = store
+                    .history_bytes(self.table, key)
+                    .up_to(to.map_or(i64::MAX, |(value, _)| value.integer()));
+                Box::new(rows.take_while(move |row| time.read(*row) >= from).map(RowCow::Stored))
+            }
+            _ => Box::new(store.view_find(self.table, key).into_iter()),
+        })
+    }
+
+    /// The rows of a view that does not group by the partitioning column, of whose groups each partition has
+    /// a part.
+    fn merge_parts(&self, partitions: Range<usize>, context: &mut Context<'_>) -> Result<Vec<Vec<Datum>>> {
+        let catalog = context.partitions.catalog();
+        let table = catalog.table(self.table);
+        let TableKind::View(view) = &table.kind else { unreachable!("only a view is in parts") };
+        let source = catalog.table(view.source);
+        let (groups, read) = (view.groups.len(), self.early.iter().chain(&self.late));
+        for aggregate in
+            read.filter_map(|load| view.aggregates.get((load.slot - self.first).checked_sub(groups)?))
+        {
+            // Keys of different partitions differ, so they may be counted apart.
+            if matches!(aggregate, Aggregate::CountDistinct(column) if source.partition_column != Some(*column))
+            {
+                return Err(SqlError::value(format!(
+                    "{} counts different values in each partition, which cannot be added up: let it group by the \
+                     partitioning column of {}",
+                    table.name, source.name
+                )));
+            }
+        }
+        let (mut keys, mut rows) = (RowSet::new(groups), Vec::<Vec<Datum>>::new());
+        self.find(partitions, context, &mut |context: &mut Context<'_>, stored: StoredRow<'_>| {
+            let part: Vec<Datum> = self.columns.iter().map(|load| load.read(stored.row)).collect();
+            let (number, bytes) = keys.insert(&part[..groups]);
+            match rows.get_mut(number) {
+                Some(whole) => {
+                    for ((whole, part), aggregate) in
+                        whole[groups..].iter_mut().zip(&part[groups..]).zip(&view.aggregates)
+                    {
+                        *whole = together(*aggregate, whole, part)?;
+                    }
+                }
+                None => {
+                    // A lookup has few parts, and may be repeated for each row of a join.
+                    context.hold(if self.access.path == Path::Walk {
+                        bytes + crate::datum::bytes_of(&part)
+                    } else {
+                        0
+                    })?;
+                    rows.push(part);
+                }
+            }
+            context.spend(1).map(|()| Flow::More)
+        })?;
+        rows.sort_unstable();
+        Ok(rows)
+    }
+}
+
+fn together(aggregate: Aggregate, a: &Datum, b: &Datum) -> Result<Datum> {
+    Ok(match aggregate {
+        _ if a.is_null() || b.is_null() => a.max(b).clone(),
+        Aggregate::Min(_) => a.min(b).clone(),
+        Aggregate::Max(_) => a.max(b).clone(),
+        _ => arithmetic(ArithmeticOp::Add, a, b)?,
+    })
+}

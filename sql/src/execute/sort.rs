@@ -1,0 +1,111 @@
+//! ORDER BY, OFFSET and LIMIT. Rows that are equal stay in the order in which they came, and with a limit
+//! only about as many are kept as are asked for. It never knows where the rows come from.
+
+use super::{Context, Flow, Reservation, Sink, emit};
+use crate::{
+    Datum, SqlError,
+    datum::bytes_of,
+    error::Result,
+    expression::{Expr, Slot},
+    plan::{Node, SortKey},
+};
+use std::{cmp::Ordering, ops::Range};
+
+/// Rows beyond the limit are gathered until there are this many more, and then dropped together.
+const SURPLUS_ROWS_MIN: usize = 256;
+
+/// The order of two rows that begin with the values of the keys.
+#[inline]
+pub(crate) fn compare(keys: &[SortKey], left: &[Datum], right: &[Datum]) -> Ordering {
+    for (key, (left, right)) in keys.iter().zip(left.iter().zip(right)) {
+        let is_reversed =
+            if left.is_null() || right.is_null() { !key.has_nulls_first } else { key.is_descending };
+        match left.cmp(right) {
+            Ordering::Equal => {}
+            order => return if is_reversed { order.reverse() } else { order },
+        }
+    }
+    Ordering::Equal
+}
+
+/// A number of rows; `None` for NULL.
+pub(crate) fn count(expr: &Expr, context: &mut Context<'_>) -> Result<Option<usize>> {
+    let count = Some(expr.value(context)?).filter(|count| !count.is_null());
+    let count = count.map(|count| usize::try_from(count.integer()));
+    count.transpose().map_err(|_| SqlError::value("LIMIT and OFFSET take a number of rows, from 0"))
+}
+
+/// The positions of the rows that are wanted.
+pub(super) fn range(offset: &Expr, limit: &Expr, context: &mut Context<'_>) -> Result<Range<usize>> {
+    let offset = count(offset, context)?.unwrap_or(0);
+    Ok(offset..offset.saturating_add(count(limit, context)?.unwrap_or(usize::MAX)))
+}
+
+/// The numbers of rows that lie one behind the other, in their order.
+pub(super) fn order(
+    cells: &[Datum],
+    width: usize,
+    compare: impl Fn(&[Datum], &[Datum]) -> Ordering,
+) -> Vec<u32> {
+    let mut numbers: Vec<u32> = (0..(cells.len() / width) as u32).collect();
+    numbers.sort_by(|a, b| compare(&cells[*a as usize * width..], &cells[*b as usize * width..]));
+    numbers
+}
+
+pub(super) fn run(
+    input: &Node,
+    keys: &[SortKey],
+    range: Range<usize>,
+    carried: &[Slot],
+    context: &mut Context<'_>,
+    sink: Sink<'_>,
+) -> Result<Flow> {
+    if range.is_empty() {
+        return Ok(Flow::More);
+    }
+    if keys.is_empty() {
+        return limit(input, range, context, sink);
+    }
+    let width = keys.len() + carried.len();
+    let most = range.end.saturating_add(range.end.max(SURPLUS_ROWS_MIN)).saturating_mul(width);
+    let (mut cells, mut reservation) = (Vec::new(), Reservation::default());
+    // Where the last row of those that were wanted begins, once others were dropped.
+    let mut last = None;
+    input.run(context, &mut |context| {
+        let start = cells.len();
+        context.compute(keys.iter().map(|key| &key.expr), &mut cells)?;
+        if last.is_some_and(|last| compare(keys, &cells[start..], &cells[last..]).is_ge()) {
+            cells.truncate(start);
+            return Ok(Flow::More);
+        }
+        context.save(carried, &mut cells);
+        context.reserve(&mut reservation, bytes_of(&cells[start..]))?;
+        if cells.len() >= most {
+            let best = order(&cells, width, |a, b| compare(keys, a, b)).into_iter().take(range.end);
+            cells = best.flat_map(|number| &cells[number as usize * width..][..width]).cloned().collect();
+            last = Some(cells.len() - width);
+            context.release(&mut reservation);
+            context.reserve(&mut reservation, bytes_of(&cells))?;
+        }
+        Ok(Flow::More)
+    })?;
+    let wanted =
+        order(&cells, width, |a, b| compare(keys, a, b)).into_iter().take(range.end).skip(range.start);
+    let flow =
+        emit(wanted.map(|number| &cells[number as usize * width + keys.len()..]), carried, context, sink);
+    context.release(&mut reservation);
+    flow
+}
+
+/// The input is told that it is enough when the limit is reached; whoever asked is not.
+fn limit(input: &Node, range: Range<usize>, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
+    let (mut rows, mut flow) = (0, Flow::More);
+    input.run(context, &mut |context| {
+        rows += 1;
+        if rows > range.start {
+            flow = sink(context)?;
+        }
+        Ok(if rows == range.end { Flow::Enough } else { flow })
+    })?;
+    Ok(flow)
+}

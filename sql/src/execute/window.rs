@@ -1,0 +1,183 @@
+//! Window functions. All rows are kept and sorted; then each gets its value from those of its partition. It
+//! never knows where the rows come from.
+
+use super::{Context, Flow, Reservation, Sink, aggregate::Accumulator, pass, row_set::RowSet, sort};
+use crate::{
+    Datum, SqlError,
+    cast::arithmetic,
+    datum::bytes_of,
+    error::Result,
+    expression::Slot,
+    plan::{Aggregate, FrameBound, Node, Window, WindowFunction},
+};
+use std::ops::Range;
+use tollgate_schema::value::ArithmeticOp;
+
+/// The rows of one partition, in order. Each has the keys of the order, the arguments, and the carried slots.
+/// The arguments of an aggregate begin with whether the row counts.
+struct Partition<'p> {
+    window: &'p Window,
+    rows: Vec<&'p [Datum]>,
+    /// The rows that are equal to the present one in the order, and how many such runs came before.
+    peers: Range<usize>,
+    runs: usize,
+    /// What the aggregate has made of these rows.
+    accumulator: (Range<usize>, Accumulator),
+}
+
+impl Window {
+    pub(super) fn run(
+        &self,
+        input: &Node,
+        carried: &[Slot],
+        context: &mut Context<'_>,
+        sink: Sink<'_>,
+    ) -> Result<Flow> {
+        let arguments = match &self.function {
+            WindowFunction::Aggregate(aggregate) => 1 + aggregate.width(),
+            _ => self.arguments.len(),
+        };
+        let (start_of_carried, mut reservation) = (self.order.len() + arguments, Reservation::default());
+        let width = start_of_carried + carried.len();
+        let (mut keys, mut key, mut cells) = (RowSet::new(self.partition.len()), Vec::new(), Vec::new());
+        // Of each row the number of its partition, and its own.
+        let mut numbers: Vec<(u32, u32)> = Vec::new();
+        input.run(context, &mut |context| {
+            key.clear();
+            context.compute(&self.partition, &mut key)?;
+            let ((partition, bytes), start) = (keys.insert(&key), cells.len());
+            numbers.push((partition as u32, numbers.len() as u32));
+            context.compute(self.order.iter().map(|key| &key.expr).chain(&self.arguments), &mut cells)?;
+            if let WindowFunction::Aggregate(aggregate) = &self.function {
+                cells.push(Datum::Null);
+                cells[start + self.order.len()] = aggregate.read(context, &mut cells)?.into();
+                cells.resize(start + start_of_carried, Datum::Null);
+            }
+            context.save(carried, &mut cells);
+            context.reserve(&mut reservation, bytes + bytes_of(&cells[start..]) + 8).map(|()| Flow::More)
+        })?;
+        numbers.sort_unstable();
+        let mut emit = |context: &mut Context<'_>| {
+            for numbers in numbers.chunk_by(|a, b| a.0 == b.0) {
+                let mut rows: Vec<_> =
+                    numbers.iter().map(|(_, row)| &cells[*row as usize * width..][..width]).collect();
+                rows.sort_by(|a, b| sort::compare(&self.order, a, b));
+                let mut partition =
+                    Partition { window: self, rows, peers: 0..0, runs: 0, accumulator: Default::default() };
+                for at in 0..numbers.len() {
+                    context.slots[self.slot] = partition.value(at, context)?;
+                    context.restore(carried, &partition.rows[at][start_of_carried..])?;
+                    pass!(sink(context));
+                }
+            }
+            Ok(Flow::More)
+        };
+        let flow = emit(context);
+        context.release(&mut reservation);
+        flow
+    }
+}
+
+impl<'p> Partition<'p> {
+    fn arguments(&self, at: usize) -> &'p [Datum] {
+        &self.rows[at][self.window.order.len()..]
+    }
+
+    /// The value of the row at that position; rows are asked for in order.
+    fn value(&mut self, at: usize, context: &mut Context<'_>) -> Result<Datum> {
+        let (window, count) = (self.window, self.rows.len());
+        if at == self.peers.end {
+            let is_peer = |row: &&&[Datum]| sort::compare(&window.order, row, self.rows[at]).is_eq();
+            self.peers = at..at + self.rows[at..].iter().take_while(is_peer).count();
+            self.runs += 1;
+        }
+        let arguments = &self.arguments(at)[..window.arguments.len()];
+        let first_argument =
+            |at: Option<usize>| at.filter(|at| *at < count).map(|at| self.arguments(at)[0].clone());
+        Ok(match &window.function {
+            WindowFunction::RowNumber => Datum::Integer(at as i64 + 1),
+            WindowFunction::Rank => Datum::Integer(self.peers.start as i64 + 1),
+            WindowFunction::DenseRank => Datum::Integer(self.runs as i64),
+            WindowFunction::PercentRank => Datum::Float(self.peers.start as f64 / (count - 1).max(1) as f64),
+            WindowFunction::CumeDist => Datum::Float(self.peers.end as f64 / count as f64),
+            WindowFunction::Ntile => tile(at, count, arguments[0].integer())?,
+            WindowFunction::Lag | WindowFunction::Lead => {
+                let distance = arguments.get(1).map_or(1, Datum::integer) as isize;
+                let distance = if let WindowFunction::Lag = window.function {
+                    distance.saturating_neg()
+                } else {
+                    distance
+                };
+                first_argument(at.checked_add_signed(distance))
+                    .or(arguments.get(2).cloned())
+                    .unwrap_or_default()
+            }
+            WindowFunction::FirstValue => first_argument(self.frame(at)?.next()).unwrap_or_default(),
+            WindowFunction::LastValue => first_argument(self.frame(at)?.next_back()).unwrap_or_default(),
+            WindowFunction::Aggregate(aggregate) => self.aggregate(aggregate, self.frame(at)?, context)?,
+        })
+    }
+
+    /// A frame that only grows costs one step for each row; one that slides is added up anew.
+    fn aggregate(
+        &mut self,
+        aggregate: &Aggregate,
+        frame: Range<usize>,
+        context: &mut Context<'_>,
+    ) -> Result<Datum> {
+        if frame.start != self.accumulator.0.start || frame.end < self.accumulator.0.end {
+            self.accumulator = (frame.start..frame.start, Accumulator::default());
+        }
+        for at in self.accumulator.0.end..frame.end {
+            if let [Datum::Boolean(true), row @ ..] = self.arguments(at) {
+                self.accumulator.1.add(aggregate, &row[..aggregate.width()])?;
+            }
+            context.spend(1)?;
+        }
+        self.accumulator.0.end = frame.end;
+        let result = self.accumulator.1.result(aggregate)?;
+        context.spend(result.elements().len() + result.as_str().len() / 64).map(|()| result)
+    }
+
+    fn frame(&self, at: usize) -> Result<Range<usize>> {
+        let start = self.bound(at, false)?;
+        Ok(start..self.bound(at, true)?.max(start))
+    }
+
+    /// The position of the first row of the frame, or of the one behind it.
+    fn bound(&self, at: usize, is_end: bool) -> Result<usize> {
+        let (window, count, behind) = (self.window, self.rows.len(), usize::from(is_end));
+        let (distance, is_before) = match &window.bounds[behind] {
+            FrameBound::Unbounded => return Ok(if is_end { count } else { 0 }),
+            FrameBound::Current if window.counts_rows => return Ok(at + behind),
+            FrameBound::Current => return Ok(if is_end { self.peers.end } else { self.peers.start }),
+            FrameBound::Preceding(distance) => (distance, true),
+            FrameBound::Following(distance) => (distance, false),
+        };
+        if window.counts_rows {
+            let distance = distance.integer() as isize;
+            return Ok((at + behind)
+                .saturating_add_signed(if is_before { -distance } else { distance })
+                .min(count));
+        }
+        let op = if is_before == window.order[0].is_descending {
+            ArithmeticOp::Add
+        } else {
+            ArithmeticOp::Subtract
+        };
+        let edge = [arithmetic(op, &self.rows[at][0], distance)?];
+        Ok(self.rows.partition_point(|row| {
+            let order = sort::compare(&window.order, row, &edge);
+            if is_end { order.is_le() } else { order.is_lt() }
+        }))
+    }
+}
+
+/// Which of so many tiles a row is in. The first ones take one row more if the rows do not come out even.
+fn tile(at: usize, count: usize, tiles: i64) -> Result<Datum> {
+    let tiles = usize::try_from(tiles).ok().filter(|tiles| *tiles > 0);
+    let tiles = tiles.ok_or_else(|| SqlError::value("NTILE takes a number from 1"))?;
+    let (size, larger) = (count / tiles, count % tiles);
+    let tile = if at < larger * (size + 1) { at / (size + 1) } else { (at - larger) / size };
+    Ok(Datum::Integer(tile as i64 + 1))
+}

@@ -1,0 +1,74 @@
+//! Functions of arrays, whose elements count from 1, and the built-in functions that give rows.
+
+use super::{Entry, text::join};
+use crate::{
+    Column, Datum, Interval, RowIterator, SqlError, SqlType, TableFunction, cast::arithmetic, error::Result,
+};
+use tollgate_schema::value::ArithmeticOp;
+
+pub(super) const ENTRIES: &[Entry] = &[
+    ("_element", "array, bigint -> element", |a| {
+        let place = usize::try_from(a[1].integer() - 1).ok();
+        Ok(place.and_then(|place| a[0].elements().get(place)).cloned().unwrap_or_default())
+    }),
+    ("cardinality", "array -> integer", |a| Ok((a[0].elements().len() as i64).into())),
+    ("array_length array_upper", "array, bigint -> integer", |a| Ok(bound(a, a[0].elements().len() as i64))),
+    ("array_lower", "array, bigint -> integer", |a| Ok(bound(a, 1))),
+    ("array_position", "array, element -> integer", |a| {
+        Ok(a[0].elements().iter().position(|element| *element == a[1]).map(|place| place as i64 + 1).into())
+    }),
+    ("array_to_string", "array, text -> text", |a| join(a[0].elements(), a[1].as_str())),
+    ("string_to_array", "text, text -> text[]", |a| {
+        let parts = a[0].as_str().split(a[1].as_str()).filter(|_| !a[0].as_str().is_empty());
+        Ok(Datum::Array(parts.map(Datum::text).collect()))
+    }),
+];
+
+/// An empty array has no bounds, and none has a second dimension.
+fn bound(arguments: &[Datum], bound: i64) -> Datum {
+    (arguments[1].integer() == 1 && !arguments[0].elements().is_empty()).then_some(bound).into()
+}
+
+/// The built-in function of that name that gives rows, for arguments of these types.
+pub(crate) fn table_function(name: &str, arguments: &[SqlType]) -> Option<TableFunction> {
+    let column = |sql_type| vec![Column::new(name, sql_type)];
+    Some(match (name, arguments) {
+        ("unnest", [array]) => {
+            let element =
+                array.element().filter(|element| *element != SqlType::Unknown).unwrap_or(SqlType::Text);
+            TableFunction::new(name, vec![element.array()], column(element), |arguments| {
+                let array = arguments[0].clone();
+                Ok(Box::new(
+                    (0..array.elements().len()).map(move |place| vec![array.elements()[place].clone()]),
+                ))
+            })
+        }
+        ("generate_subscripts", [array @ SqlType::Array(_), _]) => {
+            TableFunction::new(name, vec![*array, SqlType::BigInt], column(SqlType::Integer), |arguments| {
+                series(&[Datum::Integer(1), Datum::Integer(arguments[0].elements().len() as i64)])
+            })
+        }
+        ("generate_series", [from, _, step]) if from.is_moment() || *step == SqlType::Interval => {
+            let parameters = vec![SqlType::Timestamp, SqlType::Timestamp, SqlType::Interval];
+            TableFunction::new(name, parameters, column(SqlType::Timestamp), series)
+        }
+        ("generate_series", [_, _] | [_, _, _]) => {
+            TableFunction::new(name, vec![SqlType::BigInt; arguments.len()], column(SqlType::BigInt), series)
+        }
+        _ => return None,
+    })
+}
+
+/// From the first argument to the second one, in steps of the third.
+fn series(arguments: &[Datum]) -> Result<RowIterator> {
+    let (last, step) = (arguments[1].clone(), arguments.get(2).cloned().unwrap_or(Datum::Integer(1)));
+    let zero =
+        if let Datum::Interval(_) = step { Datum::Interval(Interval::default()) } else { Datum::Integer(0) };
+    let direction = step.cmp(&zero);
+    if direction.is_eq() {
+        return Err(SqlError::value("the step of a series can't be zero"));
+    }
+    let next = move |datum: &Datum| arithmetic(ArithmeticOp::Add, datum, &step).ok();
+    let series = std::iter::successors(Some(arguments[0].clone()), next);
+    Ok(Box::new(series.take_while(move |datum| datum.cmp(&last) != direction).map(|datum| vec![datum])))
+}

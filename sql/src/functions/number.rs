@@ -1,0 +1,121 @@
+//! Functions of numbers and of their bits. They use `libm`, whose results are the same on every machine.
+
+use super::Entry;
+use crate::{Datum, SqlError, cast::arithmetic, error::Result};
+use std::f64::consts::PI;
+use tollgate_schema::{
+    types::Type,
+    value::{ArithmeticError, ArithmeticOp, Decimal, NULL_FLOAT},
+};
+
+pub(super) const ENTRIES: &[Entry] = &[
+    ("abs", "number -> same", |a| if a[0].float() < 0.0 { negate(&a[0]) } else { Ok(a[0].clone()) }),
+    ("sign", "number -> integer", |a| {
+        Ok((i64::from(a[0].float() > 0.0) - i64::from(a[0].float() < 0.0)).into())
+    }),
+    ("ceiling ceil", "number -> same", |a| round(&a[0], 0, Rounding::Up)),
+    ("floor", "number -> same", |a| round(&a[0], 0, Rounding::Down)),
+    ("round", "number, bigint? -> same", |a| {
+        round(&a[0], a.get(1).map_or(0, Datum::integer), Rounding::Nearest)
+    }),
+    ("trunc", "number, bigint? -> same", |a| {
+        round(&a[0], a.get(1).map_or(0, Datum::integer), Rounding::ToZero)
+    }),
+    ("mod", "bigint, bigint -> bigint", |a| arithmetic(ArithmeticOp::Remainder, &a[0], &a[1])),
+    ("mod", "decimal, decimal -> decimal", |a| arithmetic(ArithmeticOp::Remainder, &a[0], &a[1])),
+    ("mod", "float, float -> float", |a| arithmetic(ArithmeticOp::Remainder, &a[0], &a[1])),
+    ("pi", "-> float", |_| float(PI)),
+    ("exp", "float -> float", |a| float(libm::exp(a[0].float()))),
+    ("ln log", "float -> float", |a| float(libm::log(a[0].float()))),
+    ("log", "float, float -> float", |a| float(libm::log(a[1].float()) / libm::log(a[0].float()))),
+    ("log10", "float -> float", |a| float(libm::log10(a[0].float()))),
+    ("power pow", "float, float -> float", |a| float(libm::pow(a[0].float(), a[1].float()))),
+    ("sqrt", "float -> float", |a| float(a[0].float().sqrt())),
+    ("sin", "float -> float", |a| float(libm::sin(a[0].float()))),
+    ("cos", "float -> float", |a| float(libm::cos(a[0].float()))),
+    ("tan", "float -> float", |a| float(libm::tan(a[0].float()))),
+    ("cot", "float -> float", |a| float(1.0 / libm::tan(a[0].float()))),
+    ("sec", "float -> float", |a| float(1.0 / libm::cos(a[0].float()))),
+    ("csc", "float -> float", |a| float(1.0 / libm::sin(a[0].float()))),
+    ("asin", "float -> float", |a| float(libm::asin(a[0].float()))),
+    ("acos", "float -> float", |a| float(libm::acos(a[0].float()))),
+    ("atan", "float -> float", |a| float(libm::atan(a[0].float()))),
+    ("atan2", "float, float -> float", |a| float(libm::atan2(a[0].float(), a[1].float()))),
+    ("degrees", "float -> float", |a| float(a[0].float().to_degrees())),
+    ("radians", "float -> float", |a| float(a[0].float().to_radians())),
+    ("bitand", "bigint, bigint -> bigint", |a| bits(a[0].integer() & a[1].integer())),
+    ("bitor", "bigint, bigint -> bigint", |a| bits(a[0].integer() | a[1].integer())),
+    ("bitxor", "bigint, bigint -> bigint", |a| bits(a[0].integer() ^ a[1].integer())),
+    ("bitnot", "bigint -> bigint", |a| bits(!a[0].integer())),
+    ("bit_shift_left", "bigint, bigint -> bigint", |a| shift(a, u64::checked_shl)),
+    ("bit_shift_right", "bigint, bigint -> bigint", |a| shift(a, u64::checked_shr)),
+];
+
+fn negate(number: &Datum) -> Result<Datum> {
+    arithmetic(ArithmeticOp::Subtract, &Datum::Integer(0), number)
+}
+
+fn float(number: f64) -> Result<Datum> {
+    if number.is_finite() && number > NULL_FLOAT {
+        return Ok(Datum::Float(number));
+    }
+    Err(SqlError::value(format!("the result of a function is {number:e}, which is no FLOAT")))
+}
+
+/// The smallest BIGINT is NULL's.
+fn bits(number: i64) -> Result<Datum> {
+    if number == i64::MIN { Err(ArithmeticError::TooLarge(Type::BigInt).into()) } else { Ok(number.into()) }
+}
+
+/// Zeros come in from either side.
+fn shift(arguments: &[Datum], by: fn(u64, u32) -> Option<u64>) -> Result<Datum> {
+    let places = u32::try_from(arguments[1].integer().min(64))
+        .map_err(|_| SqlError::value("bits are shifted by a number from 0"))?;
+    bits(by(arguments[0].integer() as u64, places).unwrap_or(0) as i64)
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Rounding {
+    Down,
+    Up,
+    ToZero,
+    /// A half goes away from zero.
+    Nearest,
+    /// A half goes to the even neighbour.
+    Even,
+}
+
+/// Rounds to so many places behind the point, or before it if they are negative.
+pub(super) fn round(number: &Datum, places: i64, rounding: Rounding) -> Result<Datum> {
+    let places = places.clamp(-26, 300) as i32;
+    let exact = |unscaled: i128, digits: i32| {
+        let step = 10_i128.pow(digits.max(0) as u32);
+        let (below, rest) = (unscaled.div_euclid(step), unscaled.rem_euclid(step));
+        let is_up = match rounding {
+            Rounding::Down => false,
+            Rounding::Up => rest > 0,
+            Rounding::ToZero => rest > 0 && unscaled < 0,
+            Rounding::Nearest => rest > step - rest || rest == step - rest && unscaled > 0,
+            Rounding::Even => rest > step - rest || rest == step - rest && below % 2 != 0,
+        };
+        (below + i128::from(is_up)) * step
+    };
+    match number {
+        Datum::Integer(number) => bits(exact(i128::from(*number), -places).try_into().unwrap_or(i64::MIN)),
+        Datum::Decimal(number) => Decimal::from_unscaled(exact(number.0, 12 - places))
+            .map(Datum::Decimal)
+            .ok_or_else(|| ArithmeticError::TooLarge(Type::Decimal).into()),
+        other => {
+            let factor = libm::pow(10.0, places.into());
+            let scaled = other.float() * factor;
+            let whole = match rounding {
+                Rounding::Down => scaled.floor(),
+                Rounding::Up => scaled.ceil(),
+                Rounding::ToZero => scaled.trunc(),
+                Rounding::Nearest => scaled.round(),
+                Rounding::Even => scaled.round_ties_even(),
+            };
+            float(if scaled.is_finite() { whole / factor } else { other.float() })
+        }
+    }
+}

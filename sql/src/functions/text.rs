@@ -1,0 +1,188 @@
+//! Functions of texts. Positions count characters, from 1; no result is longer than a column can hold.
+
+use super::{
+    Entry,
+    number::{Rounding, round},
+};
+use crate::{Datum, SqlError, error::Result};
+use tollgate_schema::types::VALUE_BYTES_MAX;
+
+pub(super) const ENTRIES: &[Entry] = &[
+    ("char_length character_length length", "text -> bigint", |a| Ok(length(a[0].as_str()).into())),
+    ("octet_length", "text -> bigint", |a| Ok((a[0].as_str().len() as i64).into())),
+    ("octet_length length", "varbinary -> bigint", |a| {
+        Ok(if let Datum::Binary(bytes) = &a[0] { (bytes.len() as i64).into() } else { Datum::Null })
+    }),
+    ("lower lcase", "text -> text", |a| text(&a[0].as_str().to_lowercase())),
+    ("upper ucase", "text -> text", |a| text(&a[0].as_str().to_uppercase())),
+    ("concat", "printable... -> text", |a| join(a, "")),
+    ("_concat_values", "printable... => text", |a| join(a, "")),
+    ("concat_ws", "text, printable... => text", |a| {
+        if a[0].is_null() { Ok(Datum::Null) } else { join(&a[1..], a[0].as_str()) }
+    }),
+    ("substring substr", "text, bigint, bigint? -> text", |a| {
+        text(substring(a[0].as_str(), a[1].integer(), a.get(2).map(count).transpose()?))
+    }),
+    ("left", "text, bigint -> text", |a| text(substring(a[0].as_str(), 1, Some(count(&a[1])?)))),
+    ("right", "text, bigint -> text", |a| {
+        text(substring(a[0].as_str(), length(a[0].as_str()) - count(&a[1])? + 1, None))
+    }),
+    ("overlay", "text, text, bigint, bigint? -> text", overlay),
+    ("position", "text, text -> bigint", |a| Ok(position(a[1].as_str(), a[0].as_str()))),
+    ("strpos", "text, text -> bigint", |a| Ok(position(a[0].as_str(), a[1].as_str()))),
+    ("starts_with", "text, text -> boolean", |a| Ok(a[0].as_str().starts_with(a[1].as_str()).into())),
+    ("replace", "text, text, text -> text", |a| replace(a[0].as_str(), a[1].as_str(), a[2].as_str())),
+    ("repeat", "text, bigint -> text", |a| repeat(a[0].as_str(), count(&a[1])?)),
+    ("space", "bigint -> text", |a| repeat(" ", count(&a[0])?)),
+    ("reverse", "text -> text", |a| text(&a[0].as_str().chars().rev().collect::<String>())),
+    ("_trim_both", "text, text -> text", |a| {
+        text(a[0].as_str().trim_start_matches(a[1].as_str()).trim_end_matches(a[1].as_str()))
+    }),
+    ("_trim_leading", "text, text -> text", |a| text(a[0].as_str().trim_start_matches(a[1].as_str()))),
+    ("_trim_trailing", "text, text -> text", |a| text(a[0].as_str().trim_end_matches(a[1].as_str()))),
+    ("btrim", "text, text? -> text", |a| text(a[0].as_str().trim_matches(among(a)))),
+    ("ltrim", "text, text? -> text", |a| text(a[0].as_str().trim_start_matches(among(a)))),
+    ("rtrim", "text, text? -> text", |a| text(a[0].as_str().trim_end_matches(among(a)))),
+    ("lpad", "text, bigint, text? -> text", |a| pad(a).and_then(|(kept, fill)| text(&(fill + kept)))),
+    ("rpad", "text, bigint, text? -> text", |a| {
+        pad(a).and_then(|(kept, fill)| text(&(kept.to_string() + &fill)))
+    }),
+    ("split_part", "text, text, bigint -> text", |a| {
+        let place =
+            usize::try_from(a[2].integer() - 1).map_err(|_| SqlError::value("parts are counted from 1"))?;
+        text(a[0].as_str().split(a[1].as_str()).nth(place).unwrap_or(""))
+    }),
+    ("ascii", "text -> bigint", |a| {
+        Ok(a[0].as_str().chars().next().map_or(0, |c| u32::from(c).into()).into())
+    }),
+    ("char chr", "bigint -> text", |a| {
+        let letter = u32::try_from(a[0].integer()).ok().and_then(char::from_u32);
+        text(&letter.ok_or_else(|| SqlError::value(format!("{} is no character", a[0])))?.to_string())
+    }),
+    ("hex", "bigint -> text", |a| text(&format!("{:X}", a[0].integer()))),
+    ("hex", "varbinary -> text", |a| text(&a[0].to_string())),
+    ("bin", "bigint -> text", |a| text(&format!("{:b}", a[0].integer()))),
+    ("format_currency", "decimal, bigint -> text", format_currency),
+    ("str", "decimal, bigint?, bigint? -> text", str),
+    ("inet_aton", "text -> bigint", |a| {
+        let address = a[0].as_str().parse::<core::net::Ipv4Addr>();
+        let address =
+            address.map_err(|_| SqlError::value(format!("'{:.40}' is no IPv4 address", a[0].as_str())))?;
+        Ok(i64::from(address.to_bits()).into())
+    }),
+    ("inet_ntoa", "bigint -> text", |a| {
+        text(&core::net::Ipv4Addr::from_bits(a[0].integer() as u32).to_string())
+    }),
+];
+
+pub(super) fn check_length(bytes: usize) -> Result<()> {
+    if bytes > VALUE_BYTES_MAX as usize {
+        return Err(SqlError::value(format!("a text would be longer than {VALUE_BYTES_MAX} bytes")));
+    }
+    Ok(())
+}
+
+pub(super) fn text(text: &str) -> Result<Datum> {
+    check_length(text.len()).map(|()| Datum::text(text))
+}
+
+fn length(text: &str) -> i64 {
+    text.chars().count() as i64
+}
+
+/// A number of characters or repetitions.
+fn count(datum: &Datum) -> Result<i64> {
+    match datum.integer() {
+        count @ 0.. => Ok(count.min(1 << 40)),
+        count => Err(SqlError::value(format!("a length is a number from 0, not {count}"))),
+    }
+}
+
+/// NULLs are left out.
+pub(super) fn join(parts: &[Datum], separator: &str) -> Result<Datum> {
+    let mut joined = String::new();
+    for (number, part) in parts.iter().filter(|part| !part.is_null()).enumerate() {
+        joined += if number > 0 { separator } else { "" };
+        joined += &part.to_string();
+        check_length(joined.len())?;
+    }
+    text(&joined)
+}
+
+/// Positions before the first character count for the length.
+fn substring(text: &str, from: i64, length: Option<i64>) -> &str {
+    let byte_at = |position: i64| {
+        let place = usize::try_from(position.saturating_sub(1)).unwrap_or(0);
+        text.char_indices().nth(place).map_or(text.len(), |(byte, _)| byte)
+    };
+    &text[byte_at(from)..length.map_or(text.len(), |length| byte_at(from.saturating_add(length)))]
+}
+
+fn overlay(arguments: &[Datum]) -> Result<Datum> {
+    let (whole, new, from) = (arguments[0].as_str(), arguments[1].as_str(), count(&arguments[2])?);
+    if from == 0 {
+        return Err(SqlError::value("characters are counted from 1"));
+    }
+    let replaced = arguments.get(3).map_or(Ok(length(new)), count)?;
+    text(&[substring(whole, 1, Some(from - 1)), new, substring(whole, from + replaced, None)].concat())
+}
+
+/// 0: it is not there.
+fn position(text: &str, part: &str) -> Datum {
+    text.find(part).map_or(0, |byte| length(&text[..byte]) + 1).into()
+}
+
+fn replace(whole: &str, old: &str, new: &str) -> Result<Datum> {
+    if old.is_empty() {
+        return text(whole);
+    }
+    check_length(whole.matches(old).count() * new.len())?;
+    text(&whole.replace(old, new))
+}
+
+fn repeat(part: &str, times: i64) -> Result<Datum> {
+    check_length(part.len().saturating_mul(times as usize))?;
+    text(&part.repeat(if part.is_empty() { 0 } else { times as usize }))
+}
+
+/// The characters that are trimmed: blanks, unless the second argument has others.
+fn among(arguments: &[Datum]) -> impl Fn(char) -> bool {
+    let mut letters: Vec<char> = arguments.get(1).map_or(" ", Datum::as_str).chars().collect();
+    letters.sort_unstable();
+    move |letter| letters.binary_search(&letter).is_ok()
+}
+
+/// What stays of a text that is to have a length, and what fills it up.
+fn pad(arguments: &[Datum]) -> Result<(&str, String)> {
+    let wanted = count(&arguments[1])?;
+    check_length(wanted as usize)?;
+    let kept = substring(arguments[0].as_str(), 1, Some(wanted));
+    let fill = arguments.get(2).map_or(" ", Datum::as_str).chars().cycle();
+    Ok((kept, fill.take((wanted - length(kept)) as usize).collect()))
+}
+
+/// The sign, the digits before the point, and the point with so many digits.
+fn digits(number: &Datum, places: i64, rounding: Rounding) -> Result<(&'static str, String, String)> {
+    let printed = round(number, places, rounding)?.to_string();
+    let (whole, fraction) = printed.trim_start_matches('-').split_once('.').unwrap_or_default();
+    let fraction =
+        if places > 0 { format!(".{fraction:.*}", places.min(12) as usize) } else { String::new() };
+    Ok((if printed.starts_with('-') { "-" } else { "" }, whole.to_string(), fraction))
+}
+
+/// `-1,234.50`. VoltDB rounds a half to the even digit here.
+fn format_currency(arguments: &[Datum]) -> Result<Datum> {
+    let (sign, mut whole, fraction) = digits(&arguments[0], arguments[1].integer(), Rounding::Even)?;
+    for place in (1..whole.len()).rev().skip(2).step_by(3) {
+        whole.insert(place, ',');
+    }
+    text(&format!("{sign}{whole}{fraction}"))
+}
+
+/// A number that does not fit its length, which is 10 unless told, is stars.
+fn str(arguments: &[Datum]) -> Result<Datum> {
+    let (sign, whole, fraction) =
+        digits(&arguments[0], arguments.get(2).map_or(0, Datum::integer), Rounding::Nearest)?;
+    let (printed, most) = (format!("{sign}{whole}{fraction}"), arguments.get(1).map_or(Ok(10), count)?);
+    if length(&printed) > most { repeat("*", most) } else { text(&printed) }
+}

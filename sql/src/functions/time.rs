@@ -1,0 +1,308 @@
+//! Functions of moments and intervals. The calendar is that of UTC, unless a zone is named. Nothing here
+//! reads a clock: NOW is the transaction's time.
+
+use super::{Entry, text::text};
+use crate::{Datum, Interval, SqlError, cast::scale, error::Result};
+use tollgate_schema::{
+    catalog::TimeUnit,
+    expression::{
+        DatePart,
+        time_window::{time_window, truncate},
+    },
+    timestamp::{Date, MICROS_PER_DAY, MICROS_PER_SECOND, date_of},
+    types::Type,
+    value::{ArithmeticError, Decimal},
+};
+
+pub(super) const ENTRIES: &[Entry] = &[
+    ("truncate date_trunc", "unit, timestamp -> timestamp", |a| {
+        moment(Some(truncate(unit(&a[0])?, valid(&a[1])?)))
+    }),
+    ("time_window", "unit, bigint, timestamp, unit? -> timestamp", |a| {
+        let count = u32::try_from(a[1].integer()).ok().filter(|count| *count > 0);
+        let count = count.ok_or_else(|| SqlError::value("a window has a number of units from 1"))?;
+        let is_end = a.get(3).is_some_and(|word| word_of(word).0 == "end");
+        moment(Some(time_window(unit(&a[0])?, count, valid(&a[2])?, is_end)))
+    }),
+    ("date_bin", "interval, timestamp, timestamp -> timestamp", |a| {
+        let step = i64::try_from(interval(&a[0]).length_us()).ok().filter(|step| *step > 0);
+        let step = step.ok_or_else(|| SqlError::value("the step of DATE_BIN has to be longer than zero"))?;
+        moment(valid(&a[1])?.checked_sub((a[1].integer() - valid(&a[2])?).rem_euclid(step)))
+    }),
+    ("dateadd", "unit, bigint, timestamp -> timestamp", |a| {
+        add(a[2].integer(), scale(one(unit(&a[0])?), a[1].float()).ok_or_else(too_large)?)
+    }),
+    ("datediff", "unit, timestamp, timestamp -> bigint", |a| {
+        let (unit, from, to) = (unit(&a[0])?, valid(&a[1])?, valid(&a[2])?);
+        let (from, to, Interval { months, micros }) = (truncate(unit, from), truncate(unit, to), one(unit));
+        Ok(if months > 0 {
+            (month_of(to) - month_of(from)) / i64::from(months)
+        } else {
+            (to - from) / micros
+        }
+        .into())
+    }),
+    ("since_epoch", "unit, timestamp -> bigint", |a| Ok((a[1].integer() / fixed_us(&a[0])?).into())),
+    ("to_timestamp", "unit, bigint -> timestamp", |a| moment(a[1].integer().checked_mul(fixed_us(&a[0])?))),
+    ("to_timestamp from_unixtime", "bigint -> timestamp", |a| {
+        moment(a[0].integer().checked_mul(MICROS_PER_SECOND))
+    }),
+    ("to_timestamp", "float -> timestamp", |a| {
+        moment(
+            Some((a[0].float() * 1e6).round())
+                .filter(|micros| micros.abs() < 9e18)
+                .map(|micros| micros as i64),
+        )
+    }),
+    ("_extract_integer", "unit, timestamp -> integer", |a| extract(&a[0], &a[1])),
+    ("_extract_decimal", "unit, timestamp -> decimal", |a| extract(&a[0], &a[1])),
+    ("_extract_integer", "unit, interval -> bigint", |a| extract_of_interval(&a[0], interval(&a[1]))),
+    ("_extract_decimal", "unit, interval -> decimal", |a| extract_of_interval(&a[0], interval(&a[1]))),
+    ("year", "timestamp -> integer", |a| part(DatePart::Year, &a[0])),
+    ("quarter", "timestamp -> integer", |a| part(DatePart::Quarter, &a[0])),
+    ("month", "timestamp -> integer", |a| part(DatePart::Month, &a[0])),
+    ("week weekofyear", "timestamp -> integer", |a| part(DatePart::Week, &a[0])),
+    ("day dayofmonth", "timestamp -> integer", |a| part(DatePart::Day, &a[0])),
+    ("dayofweek", "timestamp -> integer", |a| part(DatePart::DayOfWeek, &a[0])),
+    ("dayofyear", "timestamp -> integer", |a| part(DatePart::DayOfYear, &a[0])),
+    ("weekday", "timestamp -> integer", |a| part(DatePart::Weekday, &a[0])),
+    ("hour", "timestamp -> integer", |a| part(DatePart::Hour, &a[0])),
+    ("minute", "timestamp -> integer", |a| part(DatePart::Minute, &a[0])),
+    ("second", "timestamp -> decimal", |a| part(DatePart::Second, &a[0])),
+    ("min_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(FIRST_US))),
+    ("max_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(LAST_US))),
+    ("is_valid_timestamp", "timestamp -> boolean", |a| Ok(valid(&a[0]).is_ok().into())),
+    ("timezone", "text, timestamp -> timestamp", |a| in_zone(&a[1], a[0].as_str())),
+    ("format_timestamp", "timestamp, text -> text", |a| text(&in_zone(&a[0], a[1].as_str())?.to_string())),
+    ("to_char", "timestamp, text -> text", to_char),
+];
+
+/// VoltDB computes with the years from 1583 to 9999.
+const FIRST_US: i64 = -12_212_553_600_000_000;
+const LAST_US: i64 = 253_402_300_799_999_999;
+
+/// The words that stand for a unit or a part of a moment: their names between blanks, and what they are.
+type Word = (&'static str, Option<TimeUnit>, Option<DatePart>);
+
+pub(crate) const UNITS: &[Word] = &[
+    ("year years y", Some(TimeUnit::Year), Some(DatePart::Year)),
+    ("quarter quarters", Some(TimeUnit::Quarter), Some(DatePart::Quarter)),
+    ("month months mon mons", Some(TimeUnit::Month), Some(DatePart::Month)),
+    ("week weeks w week_of_year", Some(TimeUnit::Week), Some(DatePart::Week)),
+    ("day days d day_of_month", Some(TimeUnit::Day), Some(DatePart::Day)),
+    ("hour hours h hr hrs", Some(TimeUnit::Hour), Some(DatePart::Hour)),
+    ("minute minutes m min mins", Some(TimeUnit::Minute), Some(DatePart::Minute)),
+    ("second seconds s sec secs", Some(TimeUnit::Second), Some(DatePart::Second)),
+    ("millisecond milliseconds millis ms", Some(TimeUnit::Millisecond), None),
+    ("microsecond microseconds micros us", Some(TimeUnit::Microsecond), None),
+    ("day_of_week dayofweek", None, Some(DatePart::DayOfWeek)),
+    ("day_of_year dayofyear doy", None, Some(DatePart::DayOfYear)),
+    ("weekday", None, Some(DatePart::Weekday)),
+    ("dow", None, None),
+    ("isodow", None, None),
+    ("epoch", None, None),
+    ("start", None, None),
+    ("end", None, None),
+];
+
+/// The position of a word in [`UNITS`].
+pub(crate) fn find_unit(word: &str) -> Result<usize> {
+    let found = UNITS.iter().position(|known| known.0.split(' ').any(|name| name.eq_ignore_ascii_case(word)));
+    found
+        .ok_or_else(|| SqlError::syntax(format!("{word:.40} is no unit of time such as SECOND, HOUR or DAY")))
+}
+
+/// Whether EXTRACT gives a fraction for the word at that position.
+pub(crate) fn has_fraction(position: usize) -> bool {
+    UNITS[position].0 == "epoch" || UNITS[position].2 == Some(DatePart::Second)
+}
+
+fn word_of(position: &Datum) -> &'static Word {
+    &UNITS[position.integer() as usize]
+}
+
+fn misplaced(position: &Datum) -> SqlError {
+    let name = word_of(position).0.split(' ').next().unwrap_or_default();
+    SqlError::value(format!("{} can't stand here", name.to_uppercase()))
+}
+
+fn unit(position: &Datum) -> Result<TimeUnit> {
+    word_of(position).1.ok_or_else(|| misplaced(position))
+}
+
+/// The length of a unit that is always as long.
+fn fixed_us(position: &Datum) -> Result<i64> {
+    Some(one(unit(position)?).micros).filter(|micros| *micros > 0).ok_or_else(|| misplaced(position))
+}
+
+fn one(unit: TimeUnit) -> Interval {
+    let (months, micros) = match unit {
+        TimeUnit::Microsecond => (0, 1),
+        TimeUnit::Millisecond => (0, 1_000),
+        TimeUnit::Second => (0, MICROS_PER_SECOND),
+        TimeUnit::Minute => (0, 60 * MICROS_PER_SECOND),
+        TimeUnit::Hour => (0, 3_600 * MICROS_PER_SECOND),
+        TimeUnit::Day => (0, MICROS_PER_DAY),
+        TimeUnit::Week => (0, 7 * MICROS_PER_DAY),
+        TimeUnit::Month => (1, 0),
+        TimeUnit::Quarter => (3, 0),
+        TimeUnit::Year => (12, 0),
+    };
+    Interval { months, micros }
+}
+
+fn interval(datum: &Datum) -> Interval {
+    if let Datum::Interval(interval) = datum { *interval } else { Interval::default() }
+}
+
+fn too_large() -> SqlError {
+    ArithmeticError::TooLarge(Type::Timestamp).into()
+}
+
+/// `None` is a computation that overflowed.
+pub(crate) fn moment(micros: Option<i64>) -> Result<Datum> {
+    micros.filter(|micros| *micros != i64::MIN).map(Datum::Timestamp).ok_or_else(too_large)
+}
+
+fn valid(moment: &Datum) -> Result<i64> {
+    let micros = Some(moment.integer()).filter(|micros| (FIRST_US..=LAST_US).contains(micros));
+    micros.ok_or_else(|| SqlError::value("a timestamp is outside of the years from 1583 to 9999"))
+}
+
+/// Months since the year 0.
+fn month_of(micros: i64) -> i64 {
+    let date = date_of(micros);
+    i64::from(date.year) * 12 + i64::from(date.month) - 1
+}
+
+/// A day that the new month lacks becomes its last one.
+pub(crate) fn add(mut micros: i64, interval: Interval) -> Result<Datum> {
+    if interval.months != 0 {
+        let month = month_of(valid(&Datum::Timestamp(micros))?) + i64::from(interval.months);
+        let (year, month) = (month.div_euclid(12) as i32, month.rem_euclid(12) as u32 + 1);
+        let mut days = (1..=date_of(micros).day).rev().map(|day| Date { year, month, day });
+        let date = days.find(|date| date.exists()).ok_or_else(too_large)?;
+        let midnight = date.to_days().checked_mul(MICROS_PER_DAY).ok_or_else(too_large)?;
+        micros = midnight.saturating_add(micros.rem_euclid(MICROS_PER_DAY));
+    }
+    let sum = moment(micros.checked_add(interval.micros))?;
+    valid(&sum).map(|_| sum)
+}
+
+fn part(part: DatePart, moment: &Datum) -> Result<Datum> {
+    Ok(Datum::from(&part.of(valid(moment)?)))
+}
+
+fn seconds(micros: i128) -> Datum {
+    Datum::Decimal(Decimal(micros * 1_000_000))
+}
+
+fn extract(word: &Datum, moment: &Datum) -> Result<Datum> {
+    match word_of(word) {
+        (_, _, Some(of)) => part(*of, moment),
+        ("dow", ..) => Ok((part(DatePart::DayOfWeek, moment)?.integer() - 1).into()),
+        ("isodow", ..) => Ok((part(DatePart::Weekday, moment)?.integer() + 1).into()),
+        ("epoch", ..) => Ok(seconds(moment.integer().into())),
+        _ => Err(misplaced(word)),
+    }
+}
+
+fn extract_of_interval(word: &Datum, interval: Interval) -> Result<Datum> {
+    let Interval { months, micros } = interval;
+    Ok(match word_of(word) {
+        ("epoch", ..) => seconds(interval.length_us()),
+        (_, Some(TimeUnit::Year), _) => i64::from(months / 12).into(),
+        (_, Some(TimeUnit::Month), _) => i64::from(months % 12).into(),
+        (_, Some(TimeUnit::Day), _) => (micros / MICROS_PER_DAY).into(),
+        (_, Some(TimeUnit::Hour), _) => (micros / MICROS_PER_SECOND / 3_600 % 24).into(),
+        (_, Some(TimeUnit::Minute), _) => (micros / MICROS_PER_SECOND / 60 % 60).into(),
+        (_, Some(TimeUnit::Second), _) => seconds((micros % (60 * MICROS_PER_SECOND)).into()),
+        _ => return Err(misplaced(word)),
+    })
+}
+
+/// What clocks show at that moment in a zone, which has a name such as `Europe/Vienna` or is like `+02:00`.
+fn in_zone(at: &Datum, zone: &str) -> Result<Datum> {
+    let unknown = || SqlError::value(format!("'{zone:.40}' is no time zone such as Europe/Vienna or +02:00"));
+    let micros = valid(at)?;
+    if zone.starts_with(['+', '-']) {
+        return moment(Some(
+            micros + clock_us(zone).filter(|us| us.abs() < MICROS_PER_DAY).ok_or_else(unknown)?,
+        ));
+    }
+    let zone = jiff::tz::TimeZoneDatabase::bundled().get(zone).map_err(|_| unknown())?;
+    let offset = zone.to_offset(jiff::Timestamp::from_microsecond(micros).map_err(|_| too_large())?);
+    moment(Some(micros + i64::from(offset.seconds()) * MICROS_PER_SECOND))
+}
+
+/// The microseconds of `[-]hh:mm[:ss.f]`.
+fn clock_us(text: &str) -> Option<i64> {
+    let parts = text.trim_start_matches(['+', '-']).split(':').map(|part| part.parse::<f64>().ok());
+    let (hours, minutes, seconds) = match parts.collect::<Option<Vec<f64>>>()?[..] {
+        [hours, minutes] => (hours, minutes, 0.0),
+        [hours, minutes, seconds] => (hours, minutes, seconds),
+        _ => return None,
+    };
+    let micros = (((hours * 60.0 + minutes) * 60.0 + seconds) * 1e6).round();
+    (micros.abs() < 9e18).then_some(if text.starts_with('-') { -micros } else { micros } as i64)
+}
+
+/// Reads `1 hour 30 minutes`, `5m` or `2 days 04:05:06`. A number without a unit is seconds.
+pub(crate) fn interval_of(text: &str) -> Result<Interval> {
+    let read = || {
+        let (mut sum, mut words) = (Interval::default(), text.split_whitespace().peekable());
+        words.peek()?;
+        while let Some(word) = words.next() {
+            let part = if word.contains(':') {
+                Interval { months: 0, micros: clock_us(word)? }
+            } else {
+                let (count, name) = word.split_at(word.find(char::is_alphabetic).unwrap_or(word.len()));
+                let name = if name.is_empty() { words.next().unwrap_or("second") } else { name };
+                scale(one(UNITS[find_unit(name).ok()?].1?), count.parse().ok()?)?
+            };
+            sum = Interval {
+                months: sum.months.checked_add(part.months)?,
+                micros: sum.micros.checked_add(part.micros)?,
+            };
+        }
+        Some(sum)
+    };
+    read().ok_or_else(|| SqlError::value(format!("'{text:.40}' is no INTERVAL such as '1 hour 30 minutes'")))
+}
+
+/// The patterns of PostgreSQL's TO_CHAR that are digits; what stands in double quotes stays as it is.
+fn to_char(arguments: &[Datum]) -> Result<Datum> {
+    let printed = Datum::Timestamp(valid(&arguments[0])?).to_string();
+    let patterns = [
+        ("YYYY", 0..4),
+        ("YY", 2..4),
+        ("MM", 5..7),
+        ("DD", 8..10),
+        ("HH24", 11..13),
+        ("MI", 14..16),
+        ("SS", 17..19),
+        ("MS", 20..23),
+        ("US", 20..26),
+    ];
+    let (mut rest, mut written, mut is_quoted) = (arguments[1].as_str(), String::new(), false);
+    while let Some(letter) = rest.chars().next() {
+        let begins =
+            |name: &str| rest.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name));
+        let taken = match patterns.iter().find(|(name, _)| !is_quoted && begins(name)) {
+            Some((name, digits)) => {
+                written += &printed[digits.clone()];
+                name.len()
+            }
+            None if !is_quoted && letter.is_alphabetic() && letter != 'T' => {
+                return Err(SqlError::value("TO_CHAR knows YYYY, YY, MM, DD, HH24, MI, SS, MS and US"));
+            }
+            None => {
+                is_quoted ^= letter == '"';
+                written.extend((letter != '"').then_some(letter));
+                letter.len_utf8()
+            }
+        };
+        rest = &rest[taken..];
+    }
+    text(&written)
+}

@@ -1,0 +1,430 @@
+//! Operators, and the forms that SQL writes in words of their own, such as CASE, CAST and BETWEEN. Most of
+//! them become a few kinds of expressions, or calls. It never knows what a name means.
+
+use super::{
+    Planner, Relation, Typed,
+    expression::{common_type, start_of},
+    settled, size_of_node, type_error,
+};
+use crate::{
+    Datum, Interval, SqlError, SqlType,
+    error::Result,
+    expression::{Expr, SubqueryUse},
+};
+use sqlparser::ast::{self, BinaryOperator as Op, Expr as E};
+use tollgate_schema::{catalog::CompareOp, timestamp::MICROS_PER_DAY, value::ArithmeticOp};
+
+impl<'a> Planner<'a> {
+    /// What is true or false.
+    pub(super) fn operator(&mut self, expr: &'a E) -> Result<Typed> {
+        let truth = match expr {
+            E::UnaryOp { op: ast::UnaryOperator::Not, expr } => self.condition(expr)?.negated_if(true),
+            E::IsNull(of) | E::IsUnknown(of) => Expr::IsNull(Box::new(self.expr(of)?.expr)),
+            E::IsNotNull(of) | E::IsNotUnknown(of) => {
+                Expr::IsNull(Box::new(self.expr(of)?.expr)).negated_if(true)
+            }
+            E::IsTrue(of) | E::IsFalse(of) | E::IsNotTrue(of) | E::IsNotFalse(of) => {
+                let wanted = Expr::Literal(matches!(expr, E::IsTrue(_) | E::IsNotTrue(_)).into());
+                Expr::Identical(Box::new([self.condition(of)?, wanted]))
+                    .negated_if(matches!(expr, E::IsNotTrue(_) | E::IsNotFalse(_)))
+            }
+            E::Between { expr, negated, low, high } => self.between(expr, low, high)?.negated_if(*negated),
+            E::InList { expr, list, negated } => self.in_list(expr, list)?.negated_if(*negated),
+            E::InSubquery { expr, subquery, negated } => {
+                self.in_subquery(expr, subquery)?.negated_if(*negated)
+            }
+            E::AnyOp { left, compare_op, right, .. } => self.any(left, comparison(compare_op)?, right)?,
+            E::AllOp { left, compare_op, right } => {
+                self.any(left, opposite(comparison(compare_op)?), right)?.negated_if(true)
+            }
+            E::Exists { subquery, negated } => {
+                let node = self.query(subquery)?.node;
+                Expr::Subquery(SubqueryUse::Exists, self.subquery(node, None)).negated_if(*negated)
+            }
+            E::Like { negated, any: false, expr: text, pattern, escape_char }
+            | E::ILike { negated, any: false, expr: text, pattern, escape_char } => {
+                let name = if matches!(expr, E::Like { .. }) { "_like" } else { "_ilike" };
+                let arguments = self.exprs([&**text, pattern])?;
+                self.like(name, arguments, escape_char.as_ref())?.negated_if(*negated)
+            }
+            _ => return self.form(expr),
+        };
+        Ok(Typed::truth(truth))
+    }
+
+    /// What has a value of any type.
+    fn form(&mut self, expr: &'a E) -> Result<Typed> {
+        match expr {
+            E::UnaryOp { op: op @ (ast::UnaryOperator::Minus | ast::UnaryOperator::Plus), expr } => {
+                let (sign, of) = (if *op == ast::UnaryOperator::Minus { -1 } else { 1 }, self.expr(expr)?);
+                self.arithmetic(ArithmeticOp::Multiply, of, Typed::literal(sign))
+            }
+            E::Cast {
+                kind: ast::CastKind::Cast | ast::CastKind::DoubleColon,
+                expr,
+                data_type,
+                format: None,
+            } => {
+                let of = self.expr(expr)?;
+                self.cast(of, data_type)
+            }
+            E::TypedString(text) => {
+                let of = self.literal(&text.value.value)?;
+                self.cast(of, &text.data_type)
+            }
+            E::Interval(ast::Interval { value, leading_field, last_field: None, .. }) => {
+                let mut text = self.expr(value)?;
+                if let Some(unit) = leading_field {
+                    text = self.apply("concat", vec![text, Typed::literal(format!(" {unit}"))])?;
+                }
+                Ok(Typed::new(self.convert(text, SqlType::Interval)?, SqlType::Interval))
+            }
+            E::Case { operand, conditions, else_result, .. } => {
+                self.case(operand.as_deref(), conditions, else_result.as_deref())
+            }
+            E::Subquery(query) => self.subquery_value(SubqueryUse::Value, query),
+            E::Array(array) => {
+                let elements = self.exprs(&array.elem)?;
+                match self.unify(elements, "put together")? {
+                    (_, SqlType::Array(_)) => Err(SqlError::unsupported("an array of arrays")),
+                    (elements, element) => Ok(Typed::new(Expr::Array(elements), element.array())),
+                }
+            }
+            E::CompoundFieldAccess { root, access_chain } => self.element(root, access_chain),
+            _ => self.worded_call(expr),
+        }
+    }
+
+    pub(super) fn binary(&mut self, expr: &'a E) -> Result<Typed> {
+        let E::BinaryOp { left, op, right } = expr else { unreachable!("it is asked of binary operators") };
+        if matches!(op, Op::And | Op::Or | Op::StringConcat) {
+            let operands = chain(expr, op).into_iter();
+            if *op == Op::StringConcat {
+                return self.exprs(operands).and_then(|parts| self.apply("concat", parts));
+            }
+            let conditions = operands.map(|operand| self.condition(operand)).collect::<Result<_>>()?;
+            return Ok(Typed::truth(if *op == Op::And {
+                Expr::And(conditions)
+            } else {
+                Expr::Or(conditions)
+            }));
+        }
+        if let (E::Tuple(left), E::Tuple(right), Ok(op)) = (&**left, &**right, comparison(op)) {
+            let (left, right) = (self.exprs(left)?, self.exprs(right)?);
+            return self.compare_rows(op, left, right).map(Typed::truth);
+        }
+        let (left_value, right_value) = (self.expr(left)?, self.expr(right)?);
+        let symbol = match op {
+            Op::PGCustomBinaryOperator(parts) => parts.last().cloned().unwrap_or_default(),
+            other => other.to_string(),
+        };
+        self.by_symbol(&symbol, left_value, right_value).map_err(|error| error.at(start_of(right)))
+    }
+
+    fn by_symbol(&mut self, symbol: &str, left: Typed, right: Typed) -> Result<Typed> {
+        if let Some(op) = comparison_of(symbol) {
+            return Ok(Typed::truth(Expr::Compare(op, self.pair(left, right)?)));
+        }
+        let (plain, is_negated) = (symbol.trim_start_matches('!'), symbol.starts_with('!'));
+        let name = match plain {
+            "+" => return self.arithmetic(ArithmeticOp::Add, left, right),
+            "-" => return self.arithmetic(ArithmeticOp::Subtract, left, right),
+            "*" => return self.arithmetic(ArithmeticOp::Multiply, left, right),
+            "/" => return self.arithmetic(ArithmeticOp::Divide, left, right),
+            "%" => return self.arithmetic(ArithmeticOp::Remainder, left, right),
+            "~" | "~*" => {
+                let flags = Typed::literal(if plain == "~" { "" } else { "i" });
+                return Ok(Typed::truth(
+                    self.apply("regexp_like", vec![left, right, flags])?.expr.negated_if(is_negated),
+                ));
+            }
+            "~~" | "~~*" => {
+                let name = if plain == "~~" { "_like" } else { "_ilike" };
+                return Ok(Typed::truth(self.like(name, vec![left, right], None)?.negated_if(is_negated)));
+            }
+            "distinct" | "identical" => {
+                return Ok(Typed::truth(
+                    Expr::Identical(self.pair(left, right)?).negated_if(plain == "distinct"),
+                ));
+            }
+            "^@" => "starts_with",
+            "^" => "power",
+            "&" => "bitand",
+            "|" => "bitor",
+            "<<" => "bit_shift_left",
+            ">>" => "bit_shift_right",
+            _ => return Err(SqlError::unsupported(format_args!("the operator {symbol}"))),
+        };
+        self.apply(name, vec![left, right])
+    }
+
+    /// Two values that are to be compared.
+    pub(super) fn pair(&mut self, left: Typed, right: Typed) -> Result<Box<[Expr; 2]>> {
+        for (column, other) in [(&left, &right), (&right, &left)] {
+            let mut fields = self.scopes.last().into_iter().flat_map(|scope| &scope.fields);
+            if other.sql_type == SqlType::Unknown
+                && let Some(field) = fields.find(|field| column.expr == Expr::Slot(field.slot))
+            {
+                self.name_parameter(other, &field.name.clone());
+            }
+        }
+        let (both, _) = self.unify(vec![left, right], "compare")?;
+        Ok(both.into_boxed_slice().try_into().expect("there are two"))
+    }
+
+    /// `(a, b) < (c, d)` is `a < c OR a = c AND b < d`.
+    fn compare_rows(&mut self, op: CompareOp, left: Vec<Typed>, right: Vec<Typed>) -> Result<Expr> {
+        if left.len() != right.len() {
+            return Err(SqlError::syntax(format!(
+                "can't compare {} values with {}",
+                left.len(),
+                right.len()
+            )));
+        }
+        self.grow(
+            left.len().saturating_mul(
+                left.iter().chain(&right).map(|typed| super::size_of_expr(&typed.expr)).sum(),
+            ),
+        )?;
+        let pairs = left
+            .into_iter()
+            .zip(right)
+            .map(|(left, right)| self.pair(left, right))
+            .collect::<Result<Vec<_>>>()?;
+        let equal =
+            |count: usize| pairs[..count].iter().map(|pair| Expr::Compare(CompareOp::Equal, pair.clone()));
+        let strict = match op {
+            CompareOp::Less | CompareOp::LessOrEqual => CompareOp::Less,
+            CompareOp::Greater | CompareOp::GreaterOrEqual => CompareOp::Greater,
+            _ => return Ok(Expr::And(equal(pairs.len()).collect()).negated_if(op == CompareOp::NotEqual)),
+        };
+        let decided_at = |(at, pair): (usize, &[Expr; 2])| {
+            let last = Expr::Compare(if at + 1 == pairs.len() { op } else { strict }, Box::new(pair.clone()));
+            Expr::And(equal(at).chain([last]).collect())
+        };
+        Ok(Expr::Or(pairs.iter().map(|pair| &**pair).enumerate().map(decided_at).collect()))
+    }
+
+    fn arithmetic(&mut self, op: ArithmeticOp, left: Typed, right: Typed) -> Result<Typed> {
+        use ArithmeticOp::{Add, Divide, Multiply, Subtract};
+        use SqlType::{BigInt, Date, Interval as Length, Timestamp, Unknown};
+        let guess = |own: &Typed, other: SqlType| match (own.sql_type, other) {
+            (Unknown, Length) if matches!(op, Add | Subtract) => Timestamp,
+            (Unknown, Length) => SqlType::Float,
+            (Unknown, Date | Timestamp) => match &own.expr {
+                Expr::Literal(text) if crate::cast(text.clone(), Timestamp).is_ok() => Timestamp,
+                _ => Length,
+            },
+            (Unknown, _) if other.is_number() => other.max(BigInt),
+            (Unknown, _) => BigInt,
+            (known, _) => known,
+        };
+        let types = (guess(&left, right.sql_type), guess(&right, left.sql_type));
+        let mut sides = Box::new([self.convert(left, types.0)?, self.convert(right, types.1)?]);
+        let result = match (types.0, op, types.1) {
+            (left, _, right) if left.is_number() && right.is_number() => left.max(right).max(BigInt),
+            (Date, Add | Subtract, days) if days.is_integer() => {
+                let day = Expr::Literal(Datum::Interval(Interval { months: 0, micros: MICROS_PER_DAY }));
+                sides[1] =
+                    Expr::Arithmetic(Multiply, Box::new([day, std::mem::replace(&mut sides[1], Expr::NULL)]));
+                Date
+            }
+            (Date | Timestamp, Add | Subtract, Length) | (Length, Add, Date | Timestamp) => Timestamp,
+            (Date | Timestamp, Subtract, Date | Timestamp) | (Length, Add | Subtract, Length) => Length,
+            (Length, Multiply | Divide, number) | (number, Multiply, Length) if number.is_number() => Length,
+            (left, _, right) if left.is_moment() || right.is_moment() => {
+                return Err(type_error(format!(
+                    "can't compute with {left} and {right}: use DATEADD, SINCE_EPOCH or an INTERVAL"
+                )));
+            }
+            (left, _, right) => return Err(type_error(format!("can't compute with {left} and {right}"))),
+        };
+        Ok(Typed::new(Expr::Arithmetic(op, sides), result))
+    }
+
+    fn between(&mut self, value: &'a E, low: &'a E, high: &'a E) -> Result<Expr> {
+        let (value, low, high) = (self.expr(value)?, self.expr(low)?, self.expr(high)?);
+        let again = self.copy(&value)?;
+        let from = Expr::Compare(CompareOp::GreaterOrEqual, self.pair(value, low)?);
+        Ok(Expr::And(vec![from, Expr::Compare(CompareOp::LessOrEqual, self.pair(again, high)?)]))
+    }
+
+    fn in_list(&mut self, value: &'a E, list: &'a [E]) -> Result<Expr> {
+        if let E::Tuple(values) = value {
+            let equal = |row: &'a E| {
+                let E::Tuple(row) = row else { return Err(SqlError::syntax("expected a list of rows")) };
+                let (left, right) = (self.exprs(values)?, self.exprs(row)?);
+                self.compare_rows(CompareOp::Equal, left, right)
+            };
+            return list.iter().map(equal).collect::<Result<_>>().map(Expr::Or);
+        }
+        let all = self.exprs(std::iter::once(value).chain(list))?;
+        let (mut list, _) = self.unify(all, "compare")?;
+        let value = list.remove(0);
+        let literal = |expr: &Expr| if let Expr::Literal(datum) = expr { Some(datum.clone()) } else { None };
+        Ok(match list.iter().map(literal).collect::<Option<Vec<Datum>>>() {
+            _ if list.len() == 1 => Expr::compare(CompareOp::Equal, value, list.remove(0)),
+            Some(mut literals) => {
+                literals.sort_unstable();
+                Expr::In(Box::new(value), literals.into())
+            }
+            None => Expr::Any(CompareOp::Equal, Box::new([value, Expr::Array(list)])),
+        })
+    }
+
+    fn in_subquery(&mut self, value: &'a E, query: &'a ast::Query) -> Result<Expr> {
+        let E::Tuple(values) = value else {
+            let (value, (node, column)) = (self.expr(value)?, self.column_query(query)?);
+            let [value, column] = *self.pair(value, column)?;
+            return Ok(Expr::InSubquery(Box::new(value), self.subquery(node, Some(column))));
+        };
+        // A row is in it if one equals it. Else that is unknown if one would but for NULLs.
+        let (values, Relation { node, fields }) = (self.exprs(values)?, self.query(query)?);
+        let equal =
+            self.compare_rows(CompareOp::Equal, values, fields.iter().map(super::Field::typed).collect())?;
+        self.grow(size_of_node(&node) + super::size_of_expr(&equal))?;
+        let maybe = Expr::Coalesce(vec![equal.clone(), Expr::Literal(true.into())]);
+        let [surely, maybe] = [equal.conjuncts(), vec![maybe]].map(|conditions| {
+            Expr::Subquery(SubqueryUse::Exists, self.subquery(node.clone().filter(conditions), None))
+        });
+        Ok(Expr::Case(vec![
+            surely,
+            Expr::Literal(true.into()),
+            maybe,
+            Expr::NULL,
+            Expr::Literal(false.into()),
+        ]))
+    }
+
+    fn any(&mut self, value: &'a E, op: CompareOp, array: &'a E) -> Result<Expr> {
+        let array = match array {
+            E::Subquery(query) if op == CompareOp::Equal => return self.in_subquery(value, query),
+            E::Subquery(query) => self.subquery_value(SubqueryUse::Array, query)?,
+            _ => self.expr(array)?,
+        };
+        let value = self.expr(value)?;
+        let element =
+            array.sql_type.element().or((array.sql_type == SqlType::Unknown).then_some(SqlType::Unknown));
+        let element =
+            element.ok_or_else(|| type_error(format!("expected an array, found {}", array.sql_type)))?;
+        let common = settled(common_type([value.sql_type, element].into_iter(), "compare")?);
+        Ok(Expr::Any(op, Box::new([self.convert(value, common)?, self.convert(array, common.array())?])))
+    }
+
+    fn like(&mut self, name: &str, mut arguments: Vec<Typed>, escape: Option<&ast::Value>) -> Result<Expr> {
+        arguments.push(match escape {
+            Some(escape) => self.literal(escape)?,
+            None => Typed::literal(if self.is_postgresql() { "\\" } else { "" }),
+        });
+        Ok(self.apply(name, arguments)?.expr)
+    }
+
+    fn case(
+        &mut self,
+        operand: Option<&'a E>,
+        branches: &'a [ast::CaseWhen],
+        otherwise: Option<&'a E>,
+    ) -> Result<Typed> {
+        let operand = operand.map(|operand| self.expr(operand)).transpose()?;
+        let (mut conditions, mut values) = (Vec::new(), Vec::new());
+        for ast::CaseWhen { condition, result } in branches {
+            conditions.push(match &operand {
+                Some(operand) => {
+                    let (left, right) = (self.copy(operand)?, self.expr(condition)?);
+                    Expr::Compare(CompareOp::Equal, self.pair(left, right)?)
+                }
+                None => self.condition(condition)?,
+            });
+            values.push(self.expr(result)?);
+        }
+        values.extend(self.exprs(otherwise)?);
+        self.choice(conditions, values)
+    }
+
+    /// The value of the first condition that holds. If none does, it is the value that is left over, or NULL.
+    pub(super) fn choice(&mut self, conditions: Vec<Expr>, mut values: Vec<Typed>) -> Result<Typed> {
+        values.resize(conditions.len() + 1, Typed::literal(Datum::Null));
+        let (values, sql_type) = self.unify(values, "choose between")?;
+        let mut values = values.into_iter();
+        let mut parts: Vec<Expr> =
+            conditions.into_iter().zip(&mut values).flat_map(<[Expr; 2]>::from).collect();
+        parts.extend(values);
+        Ok(Typed::new(Expr::Case(parts), sql_type))
+    }
+
+    fn cast(&mut self, mut of: Typed, to: &ast::DataType) -> Result<Typed> {
+        let written = to.to_string().to_ascii_lowercase().replace("pg_catalog.", "").replace('"', "");
+        let (name, rest) = written.split_once('(').unwrap_or((&written, ")"));
+        let (sizes, rest) = rest.split_once(')').unwrap_or_default();
+        let name = format!("{name}{rest}");
+        if let Some(function) =
+            self.setting.extension.and_then(|extension| extension.cast(of.sql_type, &name))
+        {
+            return self.invoke(function, vec![of]);
+        }
+        let to = SqlType::named(&name).ok_or_else(|| type_error(format!("there is no type {name}")))?;
+        let from = of.sql_type;
+        of = Typed::new(self.convert(of, to)?, to);
+        match (from, to, sizes.split_once(',').and_then(|(_, places)| places.trim().parse::<i64>().ok())) {
+            (_, SqlType::Decimal, Some(places)) => self.apply("round", vec![of, Typed::literal(places)]),
+            (SqlType::Date, SqlType::Text, _) => self.apply("left", vec![of, Typed::literal(10)]),
+            _ => Ok(of),
+        }
+    }
+
+    /// `array[n]`, where the array may be `table.column`.
+    fn element(&mut self, root: &'a E, chain: &'a [ast::AccessExpr]) -> Result<Typed> {
+        use ast::{AccessExpr, Subscript};
+        let (array, index) = match (root, chain) {
+            (_, [AccessExpr::Subscript(Subscript::Index { index })]) => (self.expr(root)?, index),
+            (
+                E::Identifier(table),
+                [AccessExpr::Dot(E::Identifier(name)), AccessExpr::Subscript(Subscript::Index { index })],
+            ) => (self.name(Some(table), name)?, index),
+            _ => return Err(SqlError::unsupported("this way into a value")),
+        };
+        let index = self.expr(index)?;
+        self.apply("_element", vec![array, index])
+    }
+}
+
+/// The operands of `a op b op c …`. The tree is as deep as the chain is long, so this does not recurse.
+fn chain<'e>(mut expr: &'e E, op: &Op) -> Vec<&'e E> {
+    let mut operands = Vec::new();
+    while let E::BinaryOp { left, op: next, right } = expr
+        && next == op
+    {
+        operands.push(&**right);
+        expr = left;
+    }
+    operands.push(expr);
+    operands.reverse();
+    operands
+}
+
+fn comparison_of(symbol: &str) -> Option<CompareOp> {
+    Some(match symbol {
+        "=" => CompareOp::Equal,
+        "<>" => CompareOp::NotEqual,
+        "<" => CompareOp::Less,
+        "<=" => CompareOp::LessOrEqual,
+        ">" => CompareOp::Greater,
+        ">=" => CompareOp::GreaterOrEqual,
+        _ => return None,
+    })
+}
+
+fn comparison(op: &Op) -> Result<CompareOp> {
+    comparison_of(&op.to_string()).ok_or_else(|| SqlError::unsupported(format_args!("{op} with ANY or ALL")))
+}
+
+fn opposite(op: CompareOp) -> CompareOp {
+    match op {
+        CompareOp::Equal => CompareOp::NotEqual,
+        CompareOp::Less => CompareOp::GreaterOrEqual,
+        CompareOp::LessOrEqual => CompareOp::Greater,
+        CompareOp::Greater => CompareOp::LessOrEqual,
+        CompareOp::GreaterOrEqual => CompareOp::Less,
+        _ => CompareOp::Equal,
+    }
+}

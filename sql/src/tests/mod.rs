@@ -1,0 +1,215 @@
+//! The text scripts in `sql/scripts`: statements, each with its answer below it. Every statement runs on one
+//! partition and on four, and every query with indexes and on frozen views; all must answer the same.
+//! `UPDATE_EXPECT=1` writes the answers into the scripts, where they are then read with care.
+//!
+//! A statement ends with the line that ends with a semicolon. The lines of its answer begin with `>`.
+//! `-- with VALUES` gives the next statement parameters, `-- as PostgreSQL` lets the rest of the script have
+//! those conventions, and `-- masked` lets it see no personal values.
+
+mod bounds;
+
+use crate::*;
+use std::{fmt::Write as _, path::Path, sync::Arc};
+use tollgate_schema::{
+    catalog::Catalog,
+    ddl,
+    ring::Ring,
+    store::{Frozen, Scope, Store},
+};
+
+/// 2024-05-06 07:08:09.
+const NOW_US: i64 = 1_714_979_289_000_000;
+
+pub(crate) fn environment<'a>(
+    ring: &'a Ring,
+    watch: &'a mut dyn FnMut() -> Result<(), SqlError>,
+) -> Environment<'a> {
+    Environment { parameters: &[], now_us: NOW_US, ring: Some(ring), memory_bytes: 4 << 20, watch }
+}
+
+struct Database {
+    catalog: Arc<Catalog>,
+    ring: Arc<Ring>,
+    stores: Vec<Store>,
+    conventions: Conventions,
+    masks_personal: bool,
+}
+
+impl Database {
+    fn new(schema: &str, partitions: u16) -> Database {
+        let (catalog, ring) = (Arc::new(ddl::parse(schema).unwrap()), Arc::new(Ring::new(partitions)));
+        let mut stores: Vec<Store> = (0..partitions).map(|_| Store::new(catalog.clone())).collect();
+        stores.iter_mut().zip(0..).for_each(|(store, partition)| store.set_home(ring.clone(), partition));
+        Database { catalog, ring, stores, conventions: Conventions::VoltDb, masks_personal: false }
+    }
+
+    /// The lines of the answer. Rows are sorted unless the text orders them.
+    fn run(&mut self, text: &str, values: &[Datum]) -> Result<Vec<String>, SqlError> {
+        let script = Script::parse(text)?.ok_or_else(|| SqlError::value("DDL"))?;
+        let catalog = self.catalog.clone();
+        let (conventions, masks_personal) = (self.conventions, self.masks_personal);
+        let setting = Setting { conventions, masks_personal, values: Some(values), ..Setting::new(&catalog) };
+        let without_indexes = plan(&script, &Setting { has_indexes: false, ..setting })?.statements;
+        let mut lines = Vec::new();
+        for pair in plan(&script, &setting)?.statements.into_iter().zip(without_indexes) {
+            match pair {
+                (Statement::Query(query), Statement::Query(walking)) => {
+                    let show = |answer| shown(answer, is_ordered(text) || query.explanation().is_some());
+                    let answer = self.ask(&query, false).map(show);
+                    assert!(
+                        query.explanation().is_some() || answer == self.ask(&walking, true).map(show),
+                        "{text}"
+                    );
+                    lines.extend(answer?);
+                }
+                (Statement::Write(write), _) => {
+                    lines.push(format!("{} {}", write.verb(), self.write(write)?))
+                }
+                _ => unreachable!("it is the same statement"),
+            }
+        }
+        Ok(lines)
+    }
+
+    /// Sees only the partitions that the query says it needs.
+    fn ask(&mut self, query: &Query, is_frozen: bool) -> Result<ResultSet, SqlError> {
+        let needed = match query.reach(&self.ring) {
+            Reach::None => 0..0,
+            Reach::Any => self.stores.len() - 1..self.stores.len(),
+            Reach::One(partition) => partition.into()..usize::from(partition) + 1,
+            Reach::All => 0..self.stores.len(),
+        };
+        let stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
+        let views: Vec<Frozen> = stores.iter().map(|store| store.freeze()).collect();
+        let views: Vec<&Frozen> = views.iter().collect();
+        let partitions = if is_frozen { Partitions::Frozen(&views) } else { Partitions::Stores(&stores) };
+        query.answer(partitions, &mut environment(&self.ring, &mut impatience()), 1_000)
+    }
+
+    fn write(&mut self, write: Write) -> Result<u64, SqlError> {
+        let mut transaction = Transaction::new(vec![write], &self.catalog, &self.ring);
+        let (needed, scope) = match transaction.home() {
+            Some(partition) => (partition.into()..usize::from(partition) + 1, Scope::One),
+            None => (0..self.stores.len(), Scope::All),
+        };
+        let mut stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
+        let marks: Vec<_> = stores.iter().map(|store| store.mark()).collect();
+        stores.iter_mut().for_each(|store| store.guard(scope));
+        let counts = transaction.run(&mut stores, &mut environment(&self.ring, &mut impatience()));
+        for (store, mark) in stores.iter_mut().zip(marks) {
+            assert_eq!(store.unguard(), None, "each row is where it belongs");
+            if counts.is_err() {
+                store.rollback_to(mark);
+            }
+        }
+        Ok(counts?[0])
+    }
+}
+
+/// Ends a statement after about 200,000 rows.
+fn impatience() -> impl FnMut() -> Result<(), SqlError> {
+    let mut calls = 0;
+    move || {
+        calls += 1;
+        if calls < 200 { Ok(()) } else { Err(SqlError::new(ErrorKind::Cancellation, "it was ended")) }
+    }
+}
+
+/// Whether an ORDER BY stands outside of all parentheses.
+fn is_ordered(text: &str) -> bool {
+    text.match_indices("ORDER BY")
+        .any(|(at, _)| text[..at].matches('(').count() == text[..at].matches(')').count())
+}
+
+fn shown(ResultSet { columns, rows }: ResultSet, is_ordered: bool) -> Vec<String> {
+    let mut rows = rows;
+    if !is_ordered {
+        rows.sort();
+    }
+    let heads: Vec<String> =
+        columns.iter().map(|column| format!("{} {}", column.name, column.sql_type)).collect();
+    let line = |row: Vec<Datum>| {
+        for (datum, column) in row.iter().zip(&columns) {
+            let as_declared = cast(datum.clone(), column.sql_type);
+            assert_eq!(as_declared.as_ref(), Ok(datum), "a value of {} is of its type", column.name);
+        }
+        row.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | ")
+    };
+    std::iter::once(heads.join(" | ")).chain(rows.into_iter().map(line)).collect()
+}
+
+/// The script with the answers that its statements have now. What stands before the line `-- end of schema`
+/// is DDL.
+fn answered(script: &str) -> String {
+    let (schema, statements) = script.split_once("-- end of schema\n").unwrap_or(("", script));
+    let mut databases = [1, 4].map(|partitions| Database::new(schema, partitions));
+    let (mut written, mut text, mut values) =
+        (script[..script.len() - statements.len()].to_string(), String::new(), Vec::new());
+    for line in statements.lines().filter(|line| !line.starts_with('>')) {
+        writeln!(written, "{line}").unwrap();
+        match line.strip_prefix("-- ") {
+            Some("as PostgreSQL") => {
+                databases.iter_mut().for_each(|database| database.conventions = Conventions::PostgreSql)
+            }
+            Some("masked") => databases.iter_mut().for_each(|database| database.masks_personal = true),
+            Some(comment) if comment.starts_with("with ") => values = literals(&comment["with ".len()..]),
+            None if !line.is_empty() => writeln!(text, "{line}").unwrap(),
+            _ => {}
+        }
+        if text.ends_with(";\n") {
+            let [one, four] = databases.each_mut().map(|database| database.run(&text, &values));
+            assert_eq!(one, four, "{text}");
+            for line in one.unwrap_or_else(|error| vec![format!("error: {error}")]) {
+                writeln!(written, "{}", format!("> {line}").trim_end()).unwrap();
+            }
+            (text, values) = (String::new(), Vec::new());
+        }
+    }
+    written
+}
+
+fn literals(text: &str) -> Vec<Datum> {
+    let (script, catalog) = (Script::parse(&format!("SELECT {text}")).unwrap().unwrap(), Catalog::default());
+    let Statement::Query(query) = plan(&script, &Setting::new(&catalog)).unwrap().statements.remove(0) else {
+        panic!("{text}")
+    };
+    query
+        .answer(Partitions::Frozen(&[]), &mut environment(&Ring::new(1), &mut || Ok(())), 1)
+        .unwrap()
+        .rows
+        .remove(0)
+}
+
+#[test]
+fn the_scripts_have_their_answers() {
+    let paths = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts")).unwrap();
+    let paths: Vec<_> = paths.map(|entry| entry.unwrap().path()).collect();
+    assert!(paths.len() >= 5, "the scripts are there");
+    for path in paths {
+        expect_test::expect_file![&path].assert_eq(&answered(&std::fs::read_to_string(&path).unwrap()));
+    }
+}
+
+#[test]
+fn open_parameters_take_their_types_and_names_from_where_they_stand() {
+    let catalog =
+        ddl::parse("CREATE TABLE t (id INTEGER, at TIMESTAMP, name VARCHAR(5), worth DECIMAL)").unwrap();
+    let check = |text: &str, expected: &str| {
+        let parameters =
+            plan(&Script::parse(text).unwrap().unwrap(), &Setting::new(&catalog)).unwrap().parameters;
+        let shown = |parameter: &Parameter| {
+            format!("{} {}", parameter.column.as_deref().unwrap_or("-"), parameter.sql_type)
+        };
+        assert_eq!(parameters.iter().map(shown).collect::<Vec<_>>().join(", "), expected, "{text}");
+    };
+    check(
+        "SELECT ? FROM t WHERE ? = id AND at > DATEADD(HOUR, ?, ?) LIMIT ?",
+        "- VARCHAR, ID INTEGER, - BIGINT, - TIMESTAMP, rows BIGINT",
+    );
+    check("UPDATE t SET worth = worth - ?, name = ? WHERE id IN ?", "- DECIMAL, NAME VARCHAR, - INTEGER[]");
+    check("INSERT INTO t (at, id) VALUES ($2, $1); DELETE FROM t WHERE id = $1", "ID INTEGER, AT TIMESTAMP");
+    check(
+        "INSERT INTO t (id, worth) SELECT ?, CAST(? AS FLOAT) FROM t WHERE name LIKE ?",
+        "- INTEGER, - FLOAT, - VARCHAR",
+    );
+}

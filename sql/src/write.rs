@@ -1,0 +1,402 @@
+//! A planned statement that writes. It finds all of its rows first and changes them afterwards, so it never
+//! sees what it has written itself. It never knows how a transaction is undone: after an error, its caller
+//! has to.
+
+use crate::{
+    Datum, Environment, ErrorKind, Partitions, Reach, SqlError,
+    error::Result,
+    execute::{
+        Context, Flow, Frame,
+        scan::{StoredRow, fits},
+        sort,
+    },
+    expression::Expr,
+    limits::{CHANGED_BYTES_MAX, CHANGED_ROWS_MAX},
+    plan::{Node, Placement, Scan, SortKey, visit_scans, visit_scans_in},
+};
+use smallvec::SmallVec;
+use std::{collections::BTreeSet, fmt};
+use tollgate_schema::{
+    catalog::{Catalog, TableDef, TableId},
+    dynamic::{self, DynamicError, RowChange},
+    record::{decode_row, encode_row},
+    ring::Ring,
+    row::{self, RowBuf, RowRef},
+    store::{RowId, Store},
+    types::Type,
+    value::Value,
+};
+
+/// A statement that writes, ready to run any number of times.
+#[derive(Debug)]
+pub struct Write {
+    pub(crate) table: TableId,
+    pub(crate) verb: Verb,
+    pub(crate) action: Action,
+    pub(crate) frame: Frame,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verb {
+    Insert,
+    Upsert,
+    Update,
+    Delete,
+    Truncate,
+}
+
+impl fmt::Display for Verb {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_uppercase())
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum Action {
+    Insert(Insert),
+    Change(Box<Change>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Insert {
+    pub(crate) source: Node,
+    /// One for each column that clients know, of a row of the source.
+    pub(crate) cells: Vec<Expr>,
+    /// The columns that an UPSERT does not name: a row that is there keeps what it has in them.
+    pub(crate) kept: Vec<usize>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Change {
+    pub(crate) scan: Scan,
+    /// Columns and their new values. Without any, the rows are deleted.
+    pub(crate) assignments: Vec<(usize, Expr)>,
+    pub(crate) order: Vec<SortKey>,
+    pub(crate) limit: Expr,
+}
+
+/// A row that is to be changed.
+pub(crate) struct FoundRow {
+    /// The position of its partition among those that the statement sees.
+    pub(crate) partition: usize,
+    id: Option<RowId>,
+    /// What it is ordered by.
+    order: Vec<Datum>,
+    change: RowChange,
+}
+
+impl FoundRow {
+    pub(crate) fn bytes(&self) -> usize {
+        let of = |row: &RowBuf| row.fixed.len() + row.tail.len();
+        of(&self.change.old) + self.change.new.as_ref().map_or(0, of)
+    }
+}
+
+/// How much the statements of one transaction have changed so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ChangeSize {
+    pub(crate) rows: usize,
+    pub(crate) bytes: usize,
+}
+
+/// Rows beyond a LIMIT that are gathered before the worst of them are dropped.
+const SURPLUS_ROWS: usize = 1_000;
+
+impl Write {
+    /// The table that it writes.
+    pub fn table(&self) -> TableId {
+        self.table
+    }
+
+    pub fn verb(&self) -> Verb {
+        self.verb
+    }
+
+    /// Shows the scans that it reads by: those of its query, or its own and those of its subqueries.
+    pub(crate) fn visit_scans<'w>(&'w self, visit: &mut dyn FnMut(&'w Scan)) {
+        match &self.action {
+            Action::Insert(insert) => visit_scans(&insert.source, visit),
+            Action::Change(change) => {
+                visit(&change.scan);
+                change.expressions().for_each(|expr| visit_scans_in(expr, visit));
+            }
+        }
+    }
+
+    /// The tables, streams and stored views that it reads; UPDATE and DELETE read their own.
+    pub fn tables(&self) -> BTreeSet<TableId> {
+        let mut tables = BTreeSet::new();
+        self.visit_scans(&mut |scan| _ = tables.insert(scan.table));
+        tables
+    }
+
+    pub fn reach(&self, catalog: &Catalog, ring: &Ring) -> Reach {
+        let mut reach = match (&self.action, catalog.table(self.table).partition_column) {
+            _ if catalog.is_replicated(self.table) => Reach::All,
+            (Action::Insert(insert), Some(column)) => insert.reach(column, ring),
+            _ => Reach::Any,
+        };
+        self.visit_scans(&mut |scan| reach = reach.and(Reach::of_scan(scan, ring)));
+        reach
+    }
+
+    /// Carries it out in one partition, or in all of them in the order of their numbers, and answers how many
+    /// rows it changed. The stores have the catalogue that it was planned for.
+    #[inline]
+    pub fn run(
+        &self,
+        stores: &mut [&mut Store],
+        environment: &mut Environment<'_>,
+        size: &mut ChangeSize,
+    ) -> Result<u64> {
+        match &self.action {
+            Action::Insert(insert) => self.insert(insert, stores, environment, size),
+            Action::Change(change) => {
+                let rows = self.find(change, stores, environment)?;
+                self.apply(rows, stores, size)
+            }
+        }
+    }
+
+    fn insert(
+        &self,
+        insert: &Insert,
+        stores: &mut [&mut Store],
+        environment: &mut Environment<'_>,
+        size: &mut ChangeSize,
+    ) -> Result<u64> {
+        let (ring, now_us) = (environment.ring.filter(|_| stores.len() > 1), environment.now_us);
+        let (catalog, mut values) = (stores[0].catalog(), Vec::with_capacity(insert.cells.len()));
+        let (table, is_replicated) = (catalog.table(self.table), catalog.is_replicated(self.table));
+        let copies = if is_replicated { stores.len() } else { 1 };
+        let mut homes = SmallVec::<[usize; 4]>::new();
+        insert.source.run(
+            &mut Context::new(self.frame, Partitions::Stores(stores), environment),
+            &mut |context| {
+                let (start, mut bytes) = (values.len(), table.layout.fixed_width);
+                for cell in &insert.cells {
+                    let datum = cell.value(context)?;
+                    bytes += datum.bytes() - size_of::<Datum>();
+                    values.push(datum.to_value());
+                }
+                homes.push(match (table.partition_column, ring) {
+                    (Some(column), Some(ring)) => home_of(&values[start + column], table, column, ring)?,
+                    _ => 0,
+                });
+                (size.rows, size.bytes) = (size.rows + 1, size.bytes + bytes * copies);
+                self.check(*size, table).map(|()| Flow::More)
+            },
+        )?;
+        for (number, (row, home)) in values.chunks(insert.cells.len()).zip(&homes).enumerate() {
+            for store in &mut stores[*home..][..copies] {
+                let written = match self.verb {
+                    Verb::Upsert => dynamic::upsert(store, self.table, row, &insert.kept, now_us),
+                    _ => dynamic::insert(store, self.table, row, now_us),
+                };
+                written.map_err(|error| match refusal(error, store.catalog()) {
+                    error if homes.len() > 1 => {
+                        SqlError { message: format!("row {}: {}", number + 1, error.message), ..error }
+                    }
+                    error => error,
+                })?;
+            }
+        }
+        Ok(homes.len() as u64)
+    }
+
+    /// The rows to change, within the LIMIT.
+    fn find(
+        &self,
+        change: &Change,
+        stores: &[&mut Store],
+        environment: &mut Environment<'_>,
+    ) -> Result<Vec<FoundRow>> {
+        let table = stores[0].catalog().table(self.table);
+        let context = &mut Context::new(self.frame, Partitions::Stores(stores), environment);
+        let limit = sort::count(&change.limit, context)?.unwrap_or(usize::MAX);
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        change.scan.visit(context, |context, stored| {
+            if change.order.is_empty() && rows.len() >= limit {
+                return Ok(Flow::Enough);
+            }
+            let row = change.of_row(stored.expect("a table's rows are stored"), table, context)?;
+            bytes += row.bytes();
+            rows.push(row);
+            if rows.len() > limit.saturating_add(SURPLUS_ROWS) {
+                change.keep_first(&mut rows, limit);
+                bytes = rows.iter().map(FoundRow::bytes).sum();
+            }
+            self.check(ChangeSize { rows: rows.len().min(limit), bytes }, table).map(|()| Flow::More)
+        })?;
+        change.keep_first(&mut rows, limit);
+        Ok(rows)
+    }
+
+    /// Changes rows that were found in these stores as they are now.
+    pub(crate) fn apply(
+        &self,
+        rows: Vec<FoundRow>,
+        stores: &mut [&mut Store],
+        size: &mut ChangeSize,
+    ) -> Result<u64> {
+        let Action::Change(change) = &self.action else { unreachable!("an INSERT finds no rows") };
+        let is_replicated = matches!(change.scan.placement, Placement::Replicated);
+        let (count, table) = (rows.len(), stores[0].catalog().table(self.table));
+        size.rows += count;
+        size.bytes +=
+            rows.iter().map(FoundRow::bytes).sum::<usize>() * if is_replicated { stores.len() } else { 1 };
+        self.check(*size, table)?;
+        let is_of_key = |column: &usize| table.primary_key.iter().any(|key| key.columns.contains(column));
+        // One row that keeps its key is changed where it was found.
+        if let [FoundRow { partition, id: Some(id), change: RowChange { new: Some(new), .. }, .. }] =
+            &rows[..]
+            && !is_replicated
+            && !change.assignments.iter().any(|(column, _)| is_of_key(column))
+        {
+            let store = &mut stores[*partition];
+            return store
+                .update(self.table, *id, new.as_ref())
+                .map(|()| 1)
+                .map_err(|error| refusal(error.into(), store.catalog()));
+        }
+        let mut changes: Vec<Vec<RowChange>> = stores.iter().map(|_| Vec::new()).collect();
+        rows.into_iter().for_each(|row| changes[row.partition].push(row.change));
+        for (partition, store) in stores.iter_mut().enumerate() {
+            let changes = &changes[if is_replicated { 0 } else { partition }];
+            if !changes.is_empty() {
+                dynamic::change_rows(store, self.table, changes)
+                    .map_err(|error| refusal(error.into(), store.catalog()))?;
+            }
+        }
+        Ok(count as u64)
+    }
+
+    /// Refuses what is more than a transaction may change, and says what to do instead.
+    #[inline]
+    pub(crate) fn check(&self, ChangeSize { rows, bytes }: ChangeSize, table: &TableDef) -> Result<()> {
+        if rows <= CHANGED_ROWS_MAX && bytes <= CHANGED_BYTES_MAX {
+            return Ok(());
+        }
+        // Of rows about as large as these, half of what would fit.
+        let most = (rows * (CHANGED_BYTES_MAX / 2) / bytes.max(1)).clamp(1, CHANGED_ROWS_MAX);
+        let advice = match (self.verb, &self.action) {
+            (Verb::Delete, Action::Change(change)) if change.order.is_empty() => {
+                format!("narrow it by WHERE, or end it with LIMIT {most} and repeat it until it changes none")
+            }
+            (Verb::Truncate, _) => {
+                format!("repeat DELETE FROM {} LIMIT {most} until it changes none", table.name)
+            }
+            _ => "narrow it by WHERE, and do it part by part".to_string(),
+        };
+        let megabytes = CHANGED_BYTES_MAX >> 20;
+        let message = format!(
+            "a transaction changes {CHANGED_ROWS_MAX} rows at most, and {megabytes} MiB of them; here are more: {advice}"
+        );
+        Err(SqlError::new(ErrorKind::Limit, message))
+    }
+}
+
+impl Insert {
+    /// Where the rows go, as far as that is written out. `column` is the partitioning column.
+    fn reach(&self, column: usize, ring: &Ring) -> Reach {
+        let (Node::Values { rows, slots }, Expr::Slot(slot)) = (&self.source, &self.cells[column]) else {
+            return Reach::of_key(&self.cells[column], ring);
+        };
+        let Some(position) = slots.iter().position(|other| other == slot) else { return Reach::All };
+        rows.iter().map(|row| Reach::of_key(&row[position], ring)).fold(Reach::Any, Reach::and)
+    }
+}
+
+impl Change {
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        let own =
+            self.assignments.iter().map(|(_, value)| value).chain(self.order.iter().map(|key| &key.expr));
+        own.chain([&self.limit]).chain(self.scan.expressions())
+    }
+
+    /// What becomes of the row whose columns are in the slots.
+    pub(crate) fn of_row(
+        &self,
+        stored: StoredRow<'_>,
+        table: &TableDef,
+        context: &mut Context<'_>,
+    ) -> Result<FoundRow> {
+        let mut order = Vec::new();
+        context.compute(self.order.iter().map(|key| &key.expr), &mut order)?;
+        let new =
+            (!self.assignments.is_empty()).then(|| self.updated(stored.row, table, context)).transpose()?;
+        Ok(FoundRow {
+            partition: stored.partition,
+            id: stored.id,
+            order,
+            change: RowChange { old: stored.row.to_buf(), new },
+        })
+    }
+
+    /// Integers and timestamps are put into a copy of the row; for anything else it is encoded anew.
+    fn updated(&self, old: RowRef<'_>, table: &TableDef, context: &mut Context<'_>) -> Result<RowBuf> {
+        let (mut new, mut others) = (old.to_buf(), Vec::new());
+        for (column, value) in &self.assignments {
+            let load = &self.scan.columns[*column];
+            match (value.value(context)?, load.place, load.column_type) {
+                (
+                    Datum::Integer(number),
+                    row::Slot::Fixed { offset },
+                    column_type @ (Type::TinyInt | Type::SmallInt | Type::Integer | Type::BigInt),
+                )
+                | (Datum::Timestamp(number), row::Slot::Fixed { offset }, column_type @ Type::Timestamp)
+                    if fits(number, column_type) =>
+                {
+                    let width = column_type.fixed_width().expect("it fits");
+                    new.fixed[offset as usize..][..width].copy_from_slice(&number.to_le_bytes()[..width]);
+                }
+                (datum, ..) => others.push((*column, datum.to_value())),
+            }
+        }
+        if !others.is_empty() {
+            let mut values = decode_row(table, std::mem::take(&mut new).as_ref());
+            others.into_iter().for_each(|(column, value)| values[column] = value);
+            let encoded = encode_row(table, &values, 0, &mut new.fixed, &mut new.tail);
+            encoded.map_err(|error| SqlError::new(ErrorKind::Constraint, error.to_string()))?;
+        }
+        let assigned = self.assignments.iter().map(|(column, _)| *column);
+        for column in assigned.filter(|column| table.partition_column == Some(*column)) {
+            if self.scan.columns[column].read(old) != self.scan.columns[column].read(new.as_ref()) {
+                let message = format!(
+                    "{}.{} is the partitioning column, and can't be changed: delete the row, then insert it anew",
+                    table.name, table.columns[column].name
+                );
+                return Err(SqlError::new(ErrorKind::Constraint, message));
+            }
+        }
+        Ok(new)
+    }
+
+    /// Keeps so many rows, the first ones in the order.
+    pub(crate) fn keep_first(&self, rows: &mut Vec<FoundRow>, count: usize) {
+        if rows.len() > count {
+            rows.sort_by(|a, b| sort::compare(&self.order, &a.order, &b.order));
+            rows.truncate(count);
+        }
+    }
+}
+
+/// The partition of a row whose partitioning column is to have that value.
+fn home_of(key: &Value, table: &TableDef, column: usize, ring: &Ring) -> Result<usize> {
+    let column = &table.columns[column];
+    let refused = |reason: String| {
+        SqlError::new(ErrorKind::Constraint, format!("{}.{}{reason}", table.name, column.name))
+    };
+    let key = tollgate_schema::value::convert(key, column.column_type)
+        .map_err(|error| refused(format!(": {error}")))?;
+    ring.partition_of_value(&key).map(usize::from).ok_or_else(|| refused(" must not be NULL".to_string()))
+}
+
+#[cold]
+fn refusal(error: DynamicError, catalog: &Catalog) -> SqlError {
+    let message = match error {
+        DynamicError::Write(error) => error.message(catalog),
+        other => other.to_string(),
+    };
+    SqlError::new(ErrorKind::Constraint, message)
+}

@@ -1,0 +1,165 @@
+//! Queries. Those that keys and indexes lead to their rows run in the partitions, like any call, and freeze
+//! nothing. All others, and those that turn out to be long, run on frozen views, on a thread with low
+//! priority. It never knows who asks.
+
+use super::{Answer, Job, Reason, Request, watch::budget};
+use crate::{
+    calls::{own, slots::beside_calls},
+    limits,
+    status::shared_views::Views,
+};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
+use tollgate_procedures::{
+    Abort,
+    tasks::{ReadTaskEverywhere, ReadTaskInPartition, Task},
+};
+use tollgate_schema::store::{Frozen, Store};
+use tollgate_sql::{Environment, ErrorKind, Partitions, Query, Reach, ResultSet, SqlError};
+
+/// One query, planned both ways.
+pub(super) struct Plans {
+    pub(super) indexed: Query,
+    /// `None`: no query of its text reads a table.
+    pub(super) walking: Option<Query>,
+}
+
+impl Plans {
+    /// The plan that runs on frozen views. EXPLAIN tells of the one that would be tried first.
+    fn without_indexes(&self) -> &Query {
+        let is_lookup_explained = self.indexed.explanation().is_some() && !self.indexed.walks();
+        self.walking.as_ref().filter(|_| !is_lookup_explained).unwrap_or(&self.indexed)
+    }
+}
+
+/// Answers each query; all see one moment.
+pub(super) async fn run(job: Job, queries: Vec<Plans>, request: Arc<Request>) -> Result<Vec<Answer>, Reason> {
+    let is_run = |plans: &&Plans| plans.indexed.explanation().is_none();
+    let reach = queries
+        .iter()
+        .filter(is_run)
+        .map(|plans| plans.indexed.reach(job.shared.router.ring()))
+        .fold(Reach::None, Reach::and);
+    let walks = queries.iter().any(|plans| plans.indexed.walks());
+    let queries: Arc<[Plans]> = queries.into();
+    if reach != Reach::None && !walks {
+        match look_up(&job, &queries, reach, request.rows_max).await? {
+            Err(error) if error.kind == ErrorKind::Limit => {}
+            outcome => return Ok(answers(outcome?, Duration::ZERO)),
+        }
+    }
+    // What reads no table does not wait for those that read all of one.
+    let slots = if reach == Reach::None { &job.shared.plan_slots } else { &job.shared.slots }.clone();
+    let work = move || {
+        let (views, age) = freeze(&job, reach, request.may_be_stale)?;
+        let views: Vec<&Frozen> = views.iter().map(|view| &view.rows).collect();
+        views.iter().try_for_each(|view| job.check_catalog(view.catalog()))?;
+        let walk = || {
+            let chosen = queries.iter().map(Plans::without_indexes);
+            answer_all(
+                chosen,
+                Partitions::Frozen(&views),
+                &job,
+                (&mut || job.watch.check(), limits::QUERY_BYTES_MAX),
+                request.rows_max,
+            )
+        };
+        Ok(answers(beside_calls(walk)??, age))
+    };
+    slots.run(work).await?
+}
+
+fn answers(results: Vec<ResultSet>, age: Duration) -> Vec<Answer> {
+    results.into_iter().map(|rows| Answer::Rows { rows, age }).collect()
+}
+
+/// The answers of several queries share the memory.
+fn answer_all<'q>(
+    queries: impl Iterator<Item = &'q Query>,
+    partitions: Partitions<'_>,
+    job: &Job,
+    (watch, memory_bytes): (&mut dyn FnMut() -> Result<(), SqlError>, usize),
+    rows_max: usize,
+) -> Result<Vec<ResultSet>, SqlError> {
+    let ring = Some(job.shared.router.ring());
+    let mut environment = Environment { parameters: &[], now_us: job.now_us, ring, memory_bytes, watch };
+    let answer = |query: &Query| {
+        let answer = query.answer(partitions, &mut environment, rows_max)?;
+        let bytes: usize = answer.rows.iter().flatten().map(tollgate_sql::Datum::bytes).sum();
+        environment.memory_bytes = environment.memory_bytes.saturating_sub(bytes);
+        Ok(answer)
+    };
+    queries.map(answer).collect()
+}
+
+/// Views of the partitions that are needed, and their age.
+fn freeze(job: &Job, reach: Reach, may_be_stale: bool) -> Result<(Views, Duration), Reason> {
+    let (executors, left) = (&job.shared.executors, job.watch.left());
+    let fresh = |views| (Arc::new(views), Duration::ZERO);
+    let views = match reach {
+        Reach::None => Ok(fresh(Vec::new())),
+        Reach::Any => executors.freeze_one(0, left).map(|view| fresh(vec![view])),
+        Reach::One(partition) => executors.freeze_one(partition, left).map(|view| fresh(vec![view])),
+        Reach::All if may_be_stale => job.shared.views.recent(&job.catalog, || executors.freeze_all(left)),
+        Reach::All => executors.freeze_all(left).map(fresh),
+    };
+    views.or_else(|error| {
+        // Who waited for a partition for as long as he wanted to is told just that.
+        job.watch.check()?;
+        Err(Reason::Unavailable(format!("{error:#}")))
+    })
+}
+
+type Outcome = Result<Vec<ResultSet>, SqlError>;
+
+/// Queries as a transaction that only reads.
+struct Lookup {
+    job: Job,
+    queries: Arc<[Plans]>,
+    rows_max: usize,
+    outcome: Arc<Mutex<Outcome>>,
+}
+
+impl Task for Lookup {
+    fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
+        let queries = self.queries.iter().map(|plans| &plans.indexed);
+        *self.outcome.lock() = self.job.check_catalog(stores[0].catalog()).and_then(|()| {
+            let watch = &mut budget(limits::STATEMENT_LOOKS_MAX);
+            answer_all(
+                queries,
+                Partitions::Stores(stores),
+                &self.job,
+                (watch, limits::LOOKUP_BYTES_MAX),
+                self.rows_max,
+            )
+        });
+        Ok(Vec::new())
+    }
+}
+
+/// What the queries saw is given out once the call is answered, for only then is it known to be committed.
+async fn look_up(
+    job: &Job,
+    queries: &Arc<[Plans]>,
+    reach: Reach,
+    rows_max: usize,
+) -> Result<Outcome, Reason> {
+    let (router, outcome) = (&job.shared.router, Arc::new(Mutex::new(Ok(Vec::new()))));
+    let registry = router.registry().clone();
+    let ticket = registry.tasks().put(Lookup {
+        job: job.clone(),
+        queries: queries.clone(),
+        rows_max,
+        outcome: outcome.clone(),
+    });
+    let number = ticket.number();
+    let call = async {
+        match reach {
+            Reach::All => own::call(router, None, ReadTaskEverywhere { number }).await,
+            Reach::One(partition) => own::call(router, Some(partition), ReadTaskInPartition { number }).await,
+            Reach::None | Reach::Any => own::call(router, Some(0), ReadTaskInPartition { number }).await,
+        }
+    };
+    tokio::time::timeout(job.watch.left(), call).await.map_err(|_| job.watch.timeout())??;
+    Ok(std::mem::replace(&mut outcome.lock(), Ok(Vec::new())))
+}

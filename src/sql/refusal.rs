@@ -1,0 +1,67 @@
+//! Why a text of SQL has no answer. It never knows how a front end words that.
+
+use crate::{
+    calls::{CallError, slots::SlotError},
+    security::Denial,
+};
+use std::fmt;
+use tollgate_sql::SqlError;
+
+/// A statement has failed. It has changed nothing, unless a call says that its outcome is unknown.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) reason: Reason,
+    /// How many statements before it are done.
+    pub(crate) done: usize,
+    /// Whether one of those has written: then the text must not be sent again as a whole.
+    pub(crate) has_written: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Reason {
+    #[error(transparent)]
+    Statement(#[from] SqlError),
+    #[error("{0}")]
+    Denial(Denial),
+    /// DDL is refused.
+    #[error("{0}")]
+    Schema(String),
+    /// Its transaction was not taken or not committed.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// Too much else waits, or the work has panicked.
+    #[error(transparent)]
+    Slot(#[from] SlotError),
+    /// No view of the rows could be had; another node may give one, or this one later.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<Denial> for Reason {
+    fn from(denial: Denial) -> Reason {
+        Reason::Denial(denial)
+    }
+}
+
+impl<R: Into<Reason>> From<R> for Refusal {
+    fn from(reason: R) -> Refusal {
+        Refusal { reason: reason.into(), done: 0, has_written: false }
+    }
+}
+
+impl Refusal {
+    /// What goes behind the reason: which statements are done, if any are.
+    pub(crate) fn progress(&self) -> String {
+        match self.done {
+            0 => String::new(),
+            1 => " (the statement before this one is done)".to_string(),
+            done => format!(" (the {done} statements before this one are done)"),
+        }
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.reason, self.progress())
+    }
+}

@@ -1,0 +1,108 @@
+//! INSERT, UPSERT, UPDATE, DELETE and TRUNCATE: statements that stand next to each other are one transaction,
+//! which comes through the router like any call, so that it is durable before the reply. Rows that no key
+//! leads to are looked for before it begins, on a thread of its own: partitions are not held up by a walk
+//! over a table. It never knows who asks.
+
+use super::{Answer, Job, Reason, watch::budget};
+use crate::{
+    calls::{CallError, own},
+    limits,
+};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tollgate_engine::failure::FailureKind;
+use tollgate_procedures::{
+    Abort,
+    tasks::{RunTaskEverywhere, RunTaskInPartition, Task},
+};
+use tollgate_schema::store::Store;
+use tollgate_sql::{Environment, ErrorKind, SqlError, Transaction, Write};
+
+/// Times that rows are looked for: each time only at what changed during the time before, so that it is less
+/// and less.
+const LOOKS_MAX: usize = 12;
+
+/// Carries out all statements in one transaction, and answers for each.
+pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<Answer>, Reason> {
+    let shared = job.shared.clone();
+    let verbs: Vec<_> = writes.iter().map(Write::verb).collect();
+    let transaction = Transaction::new(writes, &job.catalog, shared.router.ring());
+    let (home, error) = (transaction.home(), Arc::new(Mutex::new(None)));
+    let mut task = WriteTask { job, transaction, error: error.clone() };
+    if task.transaction.wants_views() {
+        task = shared.slots.clone().run(move || task.search().map(|()| task)).await??;
+    }
+    let registry = shared.router.registry().clone();
+    let ticket = registry.tasks().put(task);
+    let number = ticket.number();
+    let counts = match home {
+        Some(_) => own::call(&shared.router, home, RunTaskInPartition { number }).await,
+        None => own::call(&shared.router, None, RunTaskEverywhere { number }).await,
+    };
+    shared.views.forget();
+    match (counts, error.lock().take()) {
+        (Err(CallError::Failed(failure)), Some(error)) if failure.kind == FailureKind::Constraint => {
+            Err(error.into())
+        }
+        (counts, _) => Ok(verbs
+            .into_iter()
+            .zip(counts?)
+            .map(|(verb, rows)| Answer::Change { verb, rows: rows as u64 })
+            .collect()),
+    }
+}
+
+struct WriteTask {
+    job: Job,
+    transaction: Transaction,
+    /// Why it was rolled back, of which the call's failure has only the text.
+    error: Arc<Mutex<Option<SqlError>>>,
+}
+
+impl Job {
+    fn environment<'a>(&'a self, watch: &'a mut dyn FnMut() -> Result<(), SqlError>) -> Environment<'a> {
+        let ring = Some(self.shared.router.ring());
+        Environment {
+            parameters: &[],
+            now_us: self.now_us,
+            ring,
+            memory_bytes: limits::QUERY_BYTES_MAX,
+            watch,
+        }
+    }
+}
+
+impl WriteTask {
+    fn search(&mut self) -> Result<(), Reason> {
+        let (job, executors) = (&self.job, &self.job.shared.executors);
+        for _ in 0..LOOKS_MAX {
+            let views = match self.transaction.home() {
+                Some(partition) => executors.freeze_one(partition, job.watch.left()).map(|view| vec![view]),
+                None => executors.freeze_all(job.watch.left()),
+            };
+            let views = views.map_err(|error| Reason::Unavailable(format!("{error:#}")))?;
+            views.iter().try_for_each(|view| job.check_catalog(view.rows.catalog()))?;
+            let views = views.into_iter().map(|view| view.rows).collect();
+            if self.transaction.look(views, &mut job.environment(&mut || job.watch.check()))?
+                <= limits::STATEMENT_LOOKS_MAX
+            {
+                return Ok(());
+            }
+        }
+        let message =
+            "the rows change faster than they can be looked at: name their primary key, or try again later";
+        Err(SqlError::new(ErrorKind::Conflict, message).into())
+    }
+}
+
+impl Task for WriteTask {
+    fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
+        let watch = &mut budget(limits::TRANSACTION_LOOKS_MAX);
+        let counts = self
+            .job
+            .check_catalog(stores[0].catalog())
+            .and_then(|()| self.transaction.run(stores, &mut self.job.environment(watch)));
+        let counts = counts.inspect_err(|error| *self.error.lock() = Some(error.clone()))?;
+        Ok(counts.into_iter().map(|rows| rows as i64).collect())
+    }
+}

@@ -1,0 +1,192 @@
+//! `@AdHoc(sql [, values of its ?])`, `@Explain`, `@ExplainProc` and `@ExplainView`: their parameters, and
+//! the answers and refusals of [`crate::sql`] as VoltDB's clients know them. A text of several statements is
+//! answered with a table for each. It never knows how SQL is run.
+
+use super::front::Front;
+use crate::{
+    security::Caller,
+    sql::{self, Answer, Reason, Refusal, Request},
+    wire::volt::system::{ResultTables, SystemError},
+};
+use std::time::Duration;
+use tollgate_engine::failure::{Failure, FailureKind};
+use tollgate_procedures::sql::datum_of;
+use tollgate_schema::codec::{ParamReader, TableHeader, frame::FRAME_BYTES_MAX, status::Status};
+use tollgate_sql::{Datum, ErrorKind, ResultSet, SqlError, SqlType, limits::PARAMETERS_MAX};
+
+/// What a response has besides its tables.
+const HEAD_BYTES_MAX: usize = 1024;
+
+/// `params`: the call's parameter set; `timeout_ms`: how long reading may take, if the caller says so.
+pub(super) async fn answer(
+    front: &Front,
+    caller: &Caller,
+    params: &[u8],
+    timeout_ms: Option<i32>,
+) -> Result<ResultTables, SystemError> {
+    let mut request = read_params(params)?;
+    if let Some(ms) = timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|&ms| ms > 0) {
+        request.longest = Duration::from_millis(ms);
+    }
+    let answers = sql::run(&front.shared, caller, request).await?;
+    let rows = |answer: &Answer| if let Answer::Rows { rows, .. } = answer { rows.rows.len() } else { 0 };
+    // The net thread does not stand still for a long answer.
+    if answers.iter().map(rows).sum::<usize>() > 100 {
+        return tokio::task::spawn_blocking(move || tables(answers))
+            .await
+            .map_err(crate::calls::slots::SlotError::from)?;
+    }
+    tables(answers)
+}
+
+/// What is explained.
+#[derive(Clone, Copy)]
+pub(super) enum Subject {
+    Statements,
+    Procedure,
+    View,
+}
+
+/// A table of the plan's lines for each statement.
+pub(super) async fn explain(
+    front: &Front,
+    caller: &Caller,
+    subject: Subject,
+    params: &[u8],
+) -> Result<ResultTables, SystemError> {
+    let given = read_params(params)?.text;
+    let text = match subject {
+        Subject::Statements => given,
+        Subject::View => format!("SELECT * FROM \"{}\"", given.replace('"', "\"\"")),
+        Subject::Procedure => {
+            let registry = front.shared.router.registry();
+            let declared = registry
+                .catalog()
+                .procedures
+                .iter()
+                .find(|declared| declared.name.eq_ignore_ascii_case(&given));
+            let text = declared.and_then(|declared| declared.sql.clone());
+            text.ok_or_else(|| {
+                SystemError::graceful(format!("there is no procedure {given:.80} that is written in SQL"))
+            })?
+        }
+    };
+    let statements = front.shared.plan_slots.clone().run(move || {
+        tollgate_sql::statements(&text)
+            .map(|all| all.iter().map(|statement| format!("EXPLAIN {statement};\n")).collect::<String>())
+    });
+    let description =
+        sql::describe(&front.shared, caller, Request::new(statements.await?.map_err(Refusal::from)?)).await?;
+    tables(
+        description.explanations.into_iter().map(|rows| Answer::Rows { rows, age: Duration::ZERO }).collect(),
+    )
+}
+
+fn tables(answers: Vec<Answer>) -> Result<ResultTables, SystemError> {
+    let mut tables = ResultTables::new();
+    for answer in answers {
+        tables = match answer {
+            Answer::Rows { rows, .. } => with_rows(tables, &rows),
+            Answer::Change { rows, .. } => tables.and(ResultTables::modified(rows as i64)),
+            Answer::SchemaChange => tables.and(ResultTables::status_ok()),
+        };
+        if tables.tables().bytes.len() > FRAME_BYTES_MAX - HEAD_BYTES_MAX {
+            let text = "the results together are longer than 50 MiB: narrow them by WHERE or LIMIT (all statements are done)";
+            return Err(Refusal::from(SqlError::new(ErrorKind::Limit, text)).into());
+        }
+    }
+    Ok(tables)
+}
+
+/// It stops at the row that no response can carry.
+fn with_rows(tables: ResultTables, ResultSet { columns, rows }: &ResultSet) -> ResultTables {
+    let header = TableHeader::new(columns.iter().map(|column| (column.name.as_str(), column.column_type())));
+    tables.with_header(&header, |table| {
+        for row in rows {
+            if table
+                .row(|cells| columns.iter().zip(row).for_each(|(column, datum)| column.put(datum, cells)))
+                .len()
+                > FRAME_BYTES_MAX
+            {
+                return;
+            }
+        }
+    })
+}
+
+/// The text, and the values of its `?`.
+fn read_params(params: &[u8]) -> Result<Request, SystemError> {
+    let malformed = |error| SystemError::graceful(format!("@AdHoc: {error}"));
+    let mut reader = ParamReader::new(params).map_err(malformed)?;
+    let count = reader.total().saturating_sub(1);
+    if count > PARAMETERS_MAX {
+        return Err(SystemError::graceful(format!(
+            "@AdHoc: {count} values were given, {PARAMETERS_MAX} are allowed"
+        )));
+    }
+    let text = reader.next_param().map_err(malformed)?.and_then(|param| param.as_str());
+    let text = text.ok_or_else(|| SystemError::graceful("@AdHoc takes a statement of SQL as text"))?;
+    let mut values: Vec<Datum> = Vec::with_capacity(count);
+    while let Some(param) = reader.next_param().map_err(malformed)? {
+        let refused =
+            |reason| SystemError::graceful(format!("@AdHoc: parameter {}: {reason}", values.len() + 1));
+        values.push(datum_of(&param, SqlType::Unknown).map_err(refused)?);
+    }
+    reader.finish().map_err(malformed)?;
+    Ok(Request { values, ..Request::new(text) })
+}
+
+impl From<Refusal> for SystemError {
+    fn from(refusal: Refusal) -> SystemError {
+        let progress = refusal.progress();
+        let SystemError { status, text } = match refusal.reason {
+            Reason::Statement(error) if error.kind == ErrorKind::Constraint && error.position.is_none() => {
+                Failure::new(FailureKind::Constraint, error.message).into()
+            }
+            Reason::Statement(error) => SystemError::graceful(format!("VOLTDB ERROR: SQL ERROR\n  {error}")),
+            Reason::Schema(reason) => {
+                SystemError::graceful(format!("[Ad Hoc DDL Input:1]: DDL Error: \"{reason}\""))
+            }
+            Reason::Unavailable(text) => SystemError { status: Status::ServerUnavailable, text },
+            Reason::Denial(denial) => denial.into(),
+            Reason::Call(error) => error.into(),
+            Reason::Slot(error) => error.into(),
+        };
+        // Clients send a call again that was "not applied", and a part of this one is.
+        let status = if status == Status::ServerUnavailable && refusal.has_written {
+            Status::GracefulFailure
+        } else {
+            status
+        };
+        SystemError { status, text: text + &progress }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tollgate_schema::codec::ParamWriter;
+
+    #[test]
+    fn values_follow_the_text() {
+        let params = |fill: &dyn Fn(&mut ParamWriter<'_>)| {
+            let mut out = Vec::new();
+            let mut writer = ParamWriter::new(&mut out);
+            fill(&mut writer);
+            writer.finish();
+            read_params(&out).map(|request| (request.text, request.values))
+        };
+        let read =
+            params(&|p| _ = p.put_str("SELECT ?").put_i32(7).put_null().put_str("\\N").put_i64_array(&[1]));
+        let values =
+            vec![Datum::Integer(7), Datum::Null, Datum::Null, Datum::Array([Datum::Integer(1)].into())];
+        assert_eq!(read, Ok(("SELECT ?".to_string(), values)));
+        assert!(params(&|_| ()).is_err());
+        assert!(params(&|p| _ = p.put_i32(1)).unwrap_err().text.contains("as text"));
+        let many = params(&|p| {
+            p.put_str("SELECT ?");
+            (0..=PARAMETERS_MAX).for_each(|_| _ = p.put_i8(1));
+        });
+        assert!(many.unwrap_err().text.contains("1026 values"));
+    }
+}
