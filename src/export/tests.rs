@@ -65,7 +65,11 @@ impl Server {
              segment_bytes = 4194304\n[[export]]\nname = \"e\"\nstreams = [\"told\"]\n{export}",
             directory.join("data")
         );
-        let node = Node::start(Config::parse(&text).unwrap(), registry()).unwrap();
+        let mut config = Config::parse(&text).unwrap();
+        // A real broker refuses a batch behind one that failed. The mock looks at no sequence number outside
+        // transactions, so it gets one request at a time.
+        config.export[0].properties.insert("max.in.flight".to_string(), "1".to_string());
+        let node = Node::start(config, registry()).unwrap();
         let connection = Connection::open(&node.volt_address.into()).unwrap();
         Server { node, connection, told: 0 }
     }
