@@ -52,3 +52,10 @@ pub(super) fn arrived(broker: &KafkaBroker, topic: &str, isolation: &str) -> Vec
     }
     arrived
 }
+
+/// What is committed in a topic, once that is so many messages or more. A broker answers a commit before it
+/// has marked it in each partition, and a consumer sees only what is marked.
+pub(super) fn committed(broker: &KafkaBroker, topic: &str, messages: usize) -> Vec<Arrived> {
+    let read = || arrived(broker, topic, "read_committed");
+    wait::until(|| Some(read()).filter(|all| all.len() >= messages)).unwrap_or_else(read)
+}

@@ -10,7 +10,7 @@ use crate::support::{
     cluster::{Cluster, failovers},
     http, line, stream, wait,
 };
-use arrived::{Arrived, arrived};
+use arrived::{Arrived, arrived, committed};
 use load::Load;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::Value as Json;
@@ -111,6 +111,10 @@ fn under_fire(mode: &str, rounds: u64) -> Option<(KafkaBroker, Server)> {
     Some((broker, server))
 }
 
+fn check_committed(server: &Server, broker: &KafkaBroker) {
+    check(server, &committed(broker, TOPIC, stream::rows(server, STREAM).len()));
+}
+
 /// The rows of each partition are those of the stream, in order.
 fn check(server: &Server, arrived: &[Arrived]) {
     let rows = stream::rows(server, STREAM);
@@ -134,8 +138,7 @@ fn check(server: &Server, arrived: &[Arrived]) {
 #[test]
 fn exactly_once_is_once_whoever_is_killed() {
     let Some((broker, mut server)) = under_fire("exactly_once", ROUNDS) else { return };
-    let arrived = arrived(&broker, TOPIC, "read_committed");
-    check(&server, &arrived);
+    check_committed(&server, &broker);
     let progress = broker.consumer(&[]);
     let metadata = rdkafka::consumer::Consumer::fetch_metadata(
         &progress,
@@ -196,7 +199,7 @@ fn a_target_that_forgot_is_refused_until_it_is_said_to_be_meant() {
     load.finish();
     server.restart();
     wait_until_even(&server, stream::rows(&server, STREAM).len() as u64);
-    check(&server, &arrived(&broker, TOPIC, "read_committed"));
+    check_committed(&server, &broker);
 }
 
 /// Two of the rows are more than the topic takes, though not more than the library sends.
@@ -222,7 +225,7 @@ fn what_is_refused(mode: &str) {
     wait_until_even(&server, rows);
     let dead: u64 = lanes(&server).iter().map(|lane| number(lane, "dead_letters")).sum();
     assert_eq!(dead, 2, "{:#?}", lanes(&server));
-    let arrived = arrived(&broker, "fraud", "read_committed");
+    let arrived = committed(&broker, "fraud", (rows - dead) as usize);
     let cards: std::collections::BTreeSet<i64> = arrived
         .iter()
         .map(|message| {
@@ -258,7 +261,7 @@ fn whoever_is_fenced_stops() {
     };
     (1..=CARDS).for_each(&mut recharge);
     wait_until_even(&server, CARDS as u64);
-    let cluster = arrived(&broker, TOPIC, "read_committed")[0].cluster.clone();
+    let cluster = committed(&broker, TOPIC, 1)[0].cluster.clone();
     // Somebody else is made the exporter of partition 1.
     let mut config = rdkafka::ClientConfig::new();
     config.set("bootstrap.servers", broker.address.to_string());
@@ -296,5 +299,5 @@ fn exactly_once_is_once_whichever_node_leads() {
     let leader = cluster.leader();
     let server = &cluster.nodes[leader];
     wait_until_even(server, stream::rows(server, STREAM).len() as u64);
-    check(server, &arrived(&broker, TOPIC, "read_committed"));
+    check_committed(server, &broker);
 }

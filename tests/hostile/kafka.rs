@@ -359,6 +359,7 @@ fn kafka_refusals_are_told_before_the_connection_ends() {
 #[test]
 fn kafka_guessing_on_many_connections() {
     const GUESSES: usize = 40;
+    let _turn = super::Turn::take();
     let server = with_logins();
     // One after another, each on a connection that is there already.
     let mut clients: Vec<KafkaClient> = (0..5).map(|_| before_login(&server)).collect();

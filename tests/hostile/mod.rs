@@ -11,9 +11,34 @@ mod raw;
 
 use crate::support::{Server, Settings, http};
 use honest::Honest;
+use parking_lot::{Condvar, Mutex};
+
+/// A flood takes what processors it can get, and some tests here look at the clock. So only two of them run
+/// at a time, however many tests do.
+struct Turn;
+
+static TURNS_LEFT: Mutex<usize> = Mutex::new(2);
+static TURN_IS_OVER: Condvar = Condvar::new();
+
+impl Turn {
+    fn take() -> Turn {
+        let mut left = TURNS_LEFT.lock();
+        TURN_IS_OVER.wait_while(&mut left, |left| *left == 0);
+        *left -= 1;
+        Turn
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        *TURNS_LEFT.lock() += 1;
+        TURN_IS_OVER.notify_one();
+    }
+}
 
 /// A server, and an ordinary caller that is at work during `attack`.
 fn under_attack(attack: impl FnOnce(&Server)) {
+    let _turn = Turn::take();
     // What the node asks for ahead of its growth would be taken for the attack's.
     let server = Server::with(&Settings { more: "[memory]\nahead_bytes = 0\n", ..Settings::default() });
     crate::support::line::load(&server);
