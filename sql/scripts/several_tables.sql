@@ -227,3 +227,15 @@ EXPLAIN DELETE FROM taps WHERE cents < 100;
 > EXECUTION_PLAN VARCHAR
 > DELETE TAPS
 >   Look up in TAPS by index BY_CENTS, in a range, in every partition, and test conditions
+-- A list may begin with a subquery.
+SELECT station FROM stations WHERE station IN ((SELECT MIN(station) FROM stations) + 10, 30);
+> STATION SMALLINT
+> 20
+> 30
+SELECT station FROM stations WHERE station NOT IN ((SELECT MIN(station) FROM stations), 30);
+> STATION SMALLINT
+> 20
+SELECT station FROM stations WHERE station IN ((SELECT 10) UNION (SELECT 20));
+> STATION SMALLINT
+> 10
+> 20

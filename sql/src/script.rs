@@ -156,7 +156,7 @@ fn syntax(tokens: &[TokenWithSpan]) -> Result<Syntax> {
         return Err(SqlError::new(ErrorKind::Limit, message).at(token.span));
     }
     let is_explanation = tokens.len() > 1 && is_among(&tokens[0].token, &["EXPLAIN"]);
-    let mut tokens = rewrite(&tokens[usize::from(is_explanation)..]);
+    let mut tokens = rewrite(&enclose_first_items(&tokens[usize::from(is_explanation)..]));
     let TokenWithSpan { token: first, span } = &mut tokens[0];
     let (span, is_upsert) = (*span, is_among(first, &["UPSERT"]));
     let verbs = ["SELECT", "WITH", "VALUES", "INSERT", "UPDATE", "DELETE", "TRUNCATE"];
@@ -177,6 +177,42 @@ fn syntax(tokens: &[TokenWithSpan]) -> Result<Syntax> {
         return Err(SqlError::syntax(format!("unexpected {}", next.token)).at(next.span));
     }
     Ok(Syntax { tree, span, is_upsert, is_explanation })
+}
+
+/// The parser takes `IN ((SELECT …), 2)` for a query that goes on wrongly, so such a first item of a list is
+/// put into a CASE.
+fn enclose_first_items(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+    let token = |at: usize| tokens.get(at).map_or(&Token::EOF, |token| &token.token);
+    let (mut open, mut enclosed) = (Vec::new(), vec![false; tokens.len()]);
+    for at in 0..tokens.len() {
+        if *token(at) == Token::LParen {
+            open.push(at);
+        } else if *token(at) == Token::RParen
+            && let Some(first @ 2..) = open.pop()
+            && is_among(token(first - 2), &["IN"])
+            && *token(first - 1) == Token::LParen
+            && is_among(token(first + 1), &["SELECT", "WITH"])
+            && *token(at + 1) != Token::RParen
+            && !is_among(
+                token(at + 1),
+                &["UNION", "INTERSECT", "EXCEPT", "ORDER", "LIMIT", "OFFSET", "FETCH"],
+            )
+        {
+            (enclosed[first], enclosed[at]) = (true, true);
+        }
+    }
+    let mut all = Vec::with_capacity(tokens.len());
+    for (token, is_enclosed) in tokens.iter().zip(enclosed) {
+        let word = |word| TokenWithSpan { token: Token::make_keyword(word), span: token.span };
+        match (is_enclosed, &token.token) {
+            (false, _) => all.push(token.clone()),
+            (true, Token::LParen) => {
+                all.extend([word("CASE"), word("WHEN"), word("TRUE"), word("THEN"), token.clone()])
+            }
+            (true, _) => all.extend([token.clone(), word("END")]),
+        }
+    }
+    all
 }
 
 /// Says `IN ?`, `IS DISTINCT FROM`, `STARTS WITH` and `VARCHAR(n BYTES)` in the parser's words.

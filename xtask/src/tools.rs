@@ -24,7 +24,7 @@ const PROGRAMS: [Program; 10] = [
     Program { probe: &["sh", "-c", "make --version && c++ --version"], package: "build-essential" },
     Program { probe: &["pkg-config", "--version"], package: "pkg-config" },
     Program { probe: &["pkg-config", "--exists", "openssl"], package: "libssl-dev" },
-    Program { probe: &["python3", "-c", "import venv, ensurepip"], package: "python3-venv" },
+    Program { probe: &["python3", "-c", "import venv, ensurepip, sqlite3"], package: "python3-venv" },
     Program { probe: &["javac", "-version"], package: "default-jdk-headless" },
     Program { probe: &["mvn", "--version"], package: "maven" },
     Program { probe: &["curl", "--version"], package: "curl" },

@@ -7,6 +7,7 @@
 //! those conventions, and `-- masked` lets it see no personal values.
 
 mod bounds;
+mod model;
 
 use crate::*;
 use std::{fmt::Write as _, path::Path, sync::Arc};

@@ -1,0 +1,261 @@
+//! Random queries and changes, each of which has one right answer: whatever is limited is ordered by all of
+//! its columns first. It never knows that answer.
+
+use super::{
+    generator::{Generator, Kind, Term, either},
+    tables::{Column, Table},
+};
+
+impl Generator {
+    /// A whole query, and whether its rows have an order.
+    pub(super) fn question(&mut self) -> (String, bool) {
+        self.begin_statement();
+        let with = if self.reads_left > 1 && self.one_in(6) { self.with() } else { String::new() };
+        let kinds = self.kinds();
+        let query = self.set_operation(&[], &kinds);
+        let is_ordered = self.one_in(3);
+        let end = if is_ordered { self.order(kinds.len()) } else { String::new() };
+        let limit = if is_ordered && self.one_in(2) { self.limit() } else { String::new() };
+        (format!("{with}{query}{end}{limit}"), is_ordered)
+    }
+
+    fn kinds(&mut self) -> Vec<Kind> {
+        (0..=self.below(3)).map(|_| self.kind()).collect()
+    }
+
+    fn with(&mut self) -> String {
+        let (word, kinds, query) = if self.one_in(4) {
+            let (first, all) = (self.select(&[], &[Kind::Integer]), self.pick(&["", " ALL"]));
+            let query = format!("{first} UNION{all} SELECT c0 + 2 FROM w WHERE c0 BETWEEN 0 AND 3");
+            ("WITH RECURSIVE", vec![Kind::Integer], query)
+        } else {
+            let kinds = self.kinds();
+            let query = self.query(&[], &kinds);
+            ("WITH", kinds, query)
+        };
+        self.named_queries.push(Table::of_query("w".to_string(), &kinds));
+        self.reads_left = self.reads_left.clamp(1, 2);
+        format!("{word} w AS ({query}) ")
+    }
+
+    fn order(&mut self, columns: usize) -> String {
+        let first = self.below(columns);
+        let keys = (0..columns).map(|at| format!("{}{}", (first + at) % columns + 1, self.direction()));
+        format!(" ORDER BY {}", keys.collect::<Vec<_>>().join(", "))
+    }
+
+    fn limit(&mut self) -> String {
+        format!(" LIMIT {}{}", self.below(5), self.pick(&["", "", " OFFSET 1", " OFFSET 3"]))
+    }
+
+    /// A query in another one. Its columns are `c0`, `c1` and so on.
+    pub(super) fn query(&mut self, outer: &[Term], kinds: &[Kind]) -> String {
+        let query = self.set_operation(outer, kinds);
+        if self.one_in(8) { format!("{query}{}{}", self.order(kinds.len()), self.limit()) } else { query }
+    }
+
+    /// One value in one row at most.
+    pub(super) fn scalar_query(&mut self, outer: &[Term], kind: Kind) -> String {
+        if self.one_in(3) {
+            return format!("{}{} LIMIT 1", self.select(outer, &[kind]), self.order(1));
+        }
+        let (source, own, _) = self.source(outer);
+        format!("SELECT {} FROM {source}", self.aggregate(&own, kind, ""))
+    }
+
+    fn set_operation(&mut self, outer: &[Term], kinds: &[Kind]) -> String {
+        if self.reads_left < 2 || !self.one_in(6) {
+            return self.select(outer, kinds);
+        }
+        self.reads_left -= 1;
+        let left = self.select(outer, kinds);
+        self.reads_left += 1;
+        let right = self.select(outer, kinds);
+        let operator =
+            self.pick(&["UNION", "UNION ALL", "INTERSECT", "EXCEPT", "INTERSECT ALL", "EXCEPT ALL"]);
+        let ours = format!("{left} {operator} {right}");
+        let Some(plain) = operator.strip_suffix(" ALL").filter(|plain| *plain != "UNION") else {
+            return ours;
+        };
+        // SQLite lacks these two. Equal rows that are numbered are a set.
+        let names = Table::of_query(String::new(), kinds).column_names();
+        let numbered = |query| format!("SELECT *, ROW_NUMBER() OVER (PARTITION BY {names}) FROM ({query})");
+        either(&ours, &format!("SELECT {names} FROM ({} {plain} {})", numbered(left), numbered(right)))
+    }
+
+    fn select(&mut self, outer: &[Term], kinds: &[Kind]) -> String {
+        let (source, mut own, mut scope) = self.source(outer);
+        let mut groups = String::new();
+        if self.one_in(4) {
+            (groups, own) = self.groups(&own, kinds);
+            scope = own.clone();
+        }
+        let (has_windows, mut columns) = (self.one_in(6), Vec::new());
+        for (at, &kind) in kinds.iter().enumerate() {
+            let value = match self.below(10) {
+                _ if has_windows && (at == 0 || self.one_in(3)) => self.window(&own, kind, at == 0),
+                0 if kind == Kind::Integer => {
+                    let condition = self.condition(&scope, 1);
+                    format!("CASE WHEN {condition} THEN 1 WHEN NOT ({condition}) THEN 0 END")
+                }
+                _ => self.value(&scope, kind, 2),
+            };
+            columns.push(format!("{value} AS c{at}"));
+        }
+        // Without an aggregate among its columns, a query without GROUP BY would have no groups.
+        if groups.starts_with(" HAVING") {
+            columns[0] = format!("{} AS c0", own[0].text);
+        }
+        let distinct = if self.one_in(8) { "DISTINCT " } else { "" };
+        format!("SELECT {distinct}{} FROM {source}{groups}", columns.join(", "))
+    }
+
+    /// GROUP BY and HAVING, and what can be named behind them; first an aggregate for each of the kinds.
+    fn groups(&mut self, own: &[Term], kinds: &[Kind]) -> (String, Vec<Term>) {
+        let aggregate = |&kind: &Kind| Term { text: self.aggregate(own, kind, ""), kind, is_column: false };
+        let mut terms: Vec<Term> = kinds.iter().map(aggregate).collect();
+        let mut keys = Vec::new();
+        for _ in 0..self.below(3) {
+            let mut key = self.pick(own);
+            if key.kind == Kind::Integer && self.one_in(4) {
+                (key.text, key.is_column) = (format!("({} % 2)", key.text), false);
+            }
+            keys.push(key.text.clone());
+            terms.push(key);
+        }
+        let having = self.one_in(3).then(|| self.condition(&terms, 1));
+        let text = match (keys.join(", "), having) {
+            (keys, having) if keys.is_empty() => format!(" HAVING {}", having.as_deref().unwrap_or("1 = 1")),
+            (keys, Some(having)) => format!(" GROUP BY {keys} HAVING {having}"),
+            (keys, None) => format!(" GROUP BY {keys}"),
+        };
+        (text, terms)
+    }
+
+    /// What follows FROM, with WHERE; its own terms; and those together with the columns of outer queries.
+    fn source(&mut self, outer: &[Term]) -> (String, Vec<Term>, Vec<Term>) {
+        let outer: Vec<Term> = outer.iter().filter(|term| term.is_column).cloned().collect();
+        let (mut text, mut own) = self.joins(&outer);
+        let scope = [&own[..], &outer].concat();
+        let mut conditions = self.conditions(&own, &scope);
+        if !outer.is_empty() && !self.one_in(4) {
+            conditions.push(self.plain_condition(&own, &outer));
+        }
+        if self.reads_left > 0 && self.one_in(8) {
+            let (other, terms) = self.relation(&outer);
+            text = format!("{text}, {other}");
+            conditions.push(self.plain_condition(&terms, &own));
+            own.extend(terms);
+        }
+        let scope = [&own[..], &outer].concat();
+        (text + &where_clause(&conditions), own, scope)
+    }
+
+    fn conditions(&mut self, own: &[Term], scope: &[Term]) -> Vec<String> {
+        let count = self.pick(&[0, 0, 1, 1, 1, 2]);
+        let one = |_| if self.one_in(2) { self.plain_condition(own, &[]) } else { self.condition(scope, 2) };
+        (0..count).map(one).collect()
+    }
+
+    fn joins(&mut self, outer: &[Term]) -> (String, Vec<Term>) {
+        let (mut text, mut own) = self.relation(outer);
+        while self.reads_left > 0 && self.one_in(2) {
+            let (right, terms) = match self.reads_left > 1 && self.one_in(6) {
+                true => {
+                    let ((one, left), (other, right)) = (self.relation(outer), self.relation(outer));
+                    let (kind, on) = (self.pick(&["JOIN", "LEFT JOIN"]), self.plain_condition(&right, &left));
+                    (format!("({one} {kind} {other} ON {on})"), [left, right].concat())
+                }
+                false => self.relation(outer),
+            };
+            let mut on = vec![self.plain_condition(&terms, &own)];
+            own.extend(terms);
+            if self.one_in(3) {
+                on.extend(self.conditions(&own, &own));
+            }
+            text += &match self.pick(&["", "", "", " LEFT", " LEFT", " LEFT", " RIGHT", " FULL", " CROSS"]) {
+                " CROSS" => format!(" CROSS JOIN {right}"),
+                kind => format!("{kind} JOIN {right} ON {}", on.join(" AND ")),
+            };
+        }
+        (text, own)
+    }
+
+    fn relation(&mut self, outer: &[Term]) -> (String, Vec<Term>) {
+        let table = if self.reads_left > 1 && self.one_in(5) {
+            let (kinds, outer) = (self.kinds(), if self.one_in(3) { outer } else { &[] });
+            Table::of_query(format!("({})", self.query(outer, &kinds)), &kinds)
+        } else {
+            self.reads_left = self.reads_left.saturating_sub(1);
+            let number = self.pick(&[0, 0, 0, 1, 1, 1, 2, 2, 2, 3, 4]);
+            let named = self.named_queries.first().cloned().filter(|_| !self.one_in(3));
+            named.unwrap_or_else(|| self.tables[number].clone())
+        };
+        let alias = self.alias();
+        (format!("{} {alias}", table.name), table.terms(&alias))
+    }
+
+    /// A change of a table that has so many rows, which keeps it at about eight.
+    pub(super) fn change(&mut self, table: &Table, rows: usize) -> String {
+        self.begin_statement();
+        self.reads_left = self.reads_left.min(3);
+        let (name, own) = (&table.name, table.terms(&table.name));
+        // SQLite lets subqueries see the rows that their statement has changed, so it changes a copy.
+        let target = either(name, &format!("next.{name} AS {name}"));
+        let goal = 4 + self.below(8);
+        match self.below(3) {
+            0 if rows > 3 => {
+                let column = self.pick(&table.columns[table.key_columns.max(1)..]);
+                let mut set = self.assignment(&column, &own);
+                let other = self.pick(&table.columns[2..]);
+                if other.name != column.name {
+                    set = format!("{set}, {}", self.assignment(&other, &own));
+                }
+                format!("UPDATE {target} SET {set}{}", where_clause(&self.conditions(&own, &own)))
+            }
+            _ if rows > goal => {
+                let conditions = [self.conditions(&own, &own), vec![self.condition(&own, 1)]].concat();
+                format!("DELETE FROM {target}{}", where_clause(&conditions))
+            }
+            1 => {
+                let kinds: Vec<Kind> = table.columns.iter().map(|column| column.kind).collect();
+                let query = self.query(&[], &kinds);
+                let value = |(at, column)| storable(column, &format!("c{at}"));
+                let values: Vec<String> = table.columns.iter().enumerate().map(value).collect();
+                let (values, order, most) = (values.join(", "), self.order(kinds.len()), 1 + self.below(3));
+                format!("INSERT INTO {target} SELECT {values} FROM ({query}) q{order} LIMIT {most}")
+            }
+            _ => {
+                let is_upsert = table.key_columns > 0 && !self.one_in(3);
+                let verb = if is_upsert { either("UPSERT", "REPLACE") } else { "INSERT".to_string() };
+                format!("{verb} INTO {target} VALUES {}", self.list(4, |this| this.row(table)))
+            }
+        }
+    }
+
+    fn assignment(&mut self, column: &Column, own: &[Term]) -> String {
+        format!("{} = {}", column.name, storable(column, &self.value(own, column.kind, 2)))
+    }
+
+    fn row(&mut self, table: &Table) -> String {
+        let value = |column: &Column| match self.one_in(if column.is_nullable { 4 } else { 200 }) {
+            true => "NULL".to_string(),
+            false => self.literal(column.kind),
+        };
+        format!("({})", table.columns.iter().map(value).collect::<Vec<_>>().join(", "))
+    }
+}
+
+fn where_clause(conditions: &[String]) -> String {
+    if conditions.is_empty() { String::new() } else { format!(" WHERE {}", conditions.join(" AND ")) }
+}
+
+/// SQLite's columns take anything, so a value is made to fit the narrowest of ours.
+fn storable(column: &Column, value: &str) -> String {
+    match column.kind {
+        Kind::Integer => format!("{value} % 8"),
+        Kind::Fraction => format!("CASE WHEN ABS({value}) < 8 THEN {value} END"),
+        Kind::Text => format!("SUBSTRING({value}, 1, 3)"),
+        Kind::Time => value.to_string(),
+    }
+}
