@@ -152,10 +152,9 @@ impl Generator {
     /// `over`: the window, or nothing.
     pub(super) fn aggregate(&mut self, scope: &[Term], kind: Kind, over: &str) -> String {
         let distinct = if over.is_empty() && self.one_in(4) { "DISTINCT " } else { "" };
-        let filter = match self.one_in(6) {
-            true => format!(" FILTER (WHERE {})", self.plain_condition(scope, &[])),
-            false => String::new(),
-        };
+        let condition = if self.one_in(6) { self.plain_condition(scope, &[]) } else { String::new() };
+        let filter =
+            if condition.is_empty() { String::new() } else { format!(" FILTER (WHERE {condition})") };
         let (value, any) = (self.local_value(scope, kind), self.pick(scope).text);
         let call = |name: &str, argument: &str| format!("{name}({distinct}{argument}){filter}{over}");
         match (self.below(7), kind) {
@@ -166,6 +165,11 @@ impl Generator {
                 &format!("({} / {})", call("SUM", &value), call("COUNT", &value)),
             ),
             (..5, Kind::Integer | Kind::Fraction) => call("SUM", &value),
+            // SQLite 3.40 loses track of FILTER when rows leave the frame of these two.
+            _ if !over.is_empty() && !condition.is_empty() => {
+                let name = self.pick(&["MIN", "MAX"]);
+                either(&call(name, &value), &format!("{name}(CASE WHEN {condition} THEN {value} END){over}"))
+            }
             _ => call(self.pick(&["MIN", "MAX"]), &value),
         }
     }

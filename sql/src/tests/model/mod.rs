@@ -48,6 +48,8 @@ enum Answer {
     Rows(Vec<Vec<Cell>>),
     /// A key is there already, or NULL is where it may not be.
     Violation,
+    /// The statement needs more than the tests' database allows one.
+    Excess,
     Error(String),
 }
 
@@ -68,6 +70,7 @@ impl Answer {
         match rows {
             Ok(rows) => Answer::Rows(rows.iter().map(|row| row.iter().map(cell).collect()).collect()),
             Err(error) if error.kind == ErrorKind::Constraint => Answer::Violation,
+            Err(error) if matches!(error.kind, ErrorKind::Limit | ErrorKind::Cancellation) => Answer::Excess,
             Err(error) => Answer::Error(error.to_string()),
         }
     }
@@ -97,6 +100,7 @@ impl Pair<'_> {
         for &has_indexes in ways {
             match comparable(Answer::of(self.run_ours(&ours, has_indexes))) {
                 answer if answer == expected => {}
+                Answer::Excess => return Ok(Answer::Excess),
                 answer => {
                     return Err(format!(
                         "{ours};\n  with indexes: {has_indexes}\n  ours:   {answer:?}\n  SQLite: {expected:?}"
@@ -124,6 +128,7 @@ impl Pair<'_> {
 struct Tally {
     queries: usize,
     queries_with_rows: usize,
+    excesses: usize,
     changes: usize,
     /// Each with the rows that it takes to see it again.
     differences: Vec<(String, String)>,
@@ -147,7 +152,10 @@ fn run(seed: u64, sqlite: &mut Sqlite, tally: &mut Tally) {
             let (text, is_ordered) = generator.question();
             tally.queries += 1;
             let answer = pair.compare(&text, is_ordered, &[true, false]);
-            answer.map(|answer| tally.queries_with_rows += usize::from(answer != Answer::Rows(Vec::new())))
+            answer.map(|answer| match answer {
+                Answer::Rows(rows) => tally.queries_with_rows += usize::from(!rows.is_empty()),
+                _ => tally.excesses += 1,
+            })
         };
         let Err(difference) = outcome else { continue };
         let tables = ["ta", "tb", "tc"].map(|name| pair.ours.run(&format!("SELECT * FROM {name}"), &[]));
@@ -173,8 +181,10 @@ fn random_statements_are_answered_as_sqlite_answers() {
             std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(seed, &mut sqlite, &mut tally)));
         ran.unwrap_or_else(|_| panic!("seed {seed} panics"));
     }
-    let Tally { queries, queries_with_rows, changes, mut differences } = tally;
-    println!("{queries} queries, {queries_with_rows} of them with rows, and {changes} changes");
+    let Tally { queries, queries_with_rows, excesses, changes, mut differences } = tally;
+    println!(
+        "{queries} queries, {queries_with_rows} of them with rows and {excesses} too large, and {changes} changes"
+    );
     differences.sort_by_key(|(difference, _)| difference.find('\n'));
     let shortest =
         differences.iter().take(10).map(|(difference, setting)| format!("{difference}\n{setting}\n\n"));
@@ -184,5 +194,6 @@ fn random_statements_are_answered_as_sqlite_answers() {
         differences.len(),
         shortest.collect::<String>()
     );
+    assert!(100 * excesses < queries, "{excesses} queries were too large to be compared");
     assert!(3 * queries_with_rows > queries, "most queries find nothing, and so show nothing");
 }

@@ -48,10 +48,15 @@ impl Generator {
         format!(" LIMIT {}{}", self.below(5), self.pick(&["", "", " OFFSET 1", " OFFSET 3"]))
     }
 
-    /// A query in another one. Its columns are `c0`, `c1` and so on.
+    /// A query in another one. Its columns are `c0`, `c1` and so on. An OFFSET keeps SQLite from merging it
+    /// into the other one, which version 3.40 gets wrong where a FULL JOIN is part of a UNION ALL.
     pub(super) fn query(&mut self, outer: &[Term], kinds: &[Kind]) -> String {
         let query = self.set_operation(outer, kinds);
-        if self.one_in(8) { format!("{query}{}{}", self.order(kinds.len()), self.limit()) } else { query }
+        if self.one_in(8) {
+            format!("{query}{}{}", self.order(kinds.len()), self.limit())
+        } else {
+            query + &either("", " LIMIT -1 OFFSET 0")
+        }
     }
 
     /// One value in one row at most.
