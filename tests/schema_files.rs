@@ -1,6 +1,6 @@
 //! Tables that a configuration brings, without a line of Rust.
 
-use crate::support::{Server, Settings, http};
+use crate::support::{Server, Settings, http, wait};
 use std::fs;
 use tollgate::tools::client::Connection;
 use tollgate_schema::value::Value;
@@ -51,4 +51,58 @@ fn a_node_has_the_tables_of_its_configuration() {
     assert!(!server.end().success());
     let log = server.log();
     assert!(log.contains("shop.sql") && log.contains("INTEGERS"), "{log}");
+}
+
+const TILLS: &str = "LOAD CLASSES tills.jar;
+file -inlinebatch END_OF_TABLES
+CREATE TABLE tills (nr INTEGER NOT NULL, shop INTEGER, cents INTEGER, PRIMARY KEY (nr));
+PARTITION TABLE tills ON COLUMN nr;
+CREATE TABLE shops (id INTEGER NOT NULL PRIMARY KEY, city VARCHAR(9));
+CREATE VIEW takings (city, cents) AS SELECT city, SUM(cents) FROM tills JOIN shops ON shop = id GROUP BY city;
+CREATE PROCEDURE Pay AS BEGIN UPDATE tills SET cents = cents + ? WHERE nr = ?; SELECT 1; END;
+PARTITION PROCEDURE Pay ON TABLE tills COLUMN nr PARAMETER 1;
+CREATE DIRECTED PROCEDURE Clear AS UPDATE tills SET cents = ?;
+CREATE PROCEDURE FROM CLASS tills.Audit;
+END_OF_TABLES
+file rows.sql";
+
+const ROWS: &str = "INSERT INTO shops VALUES (1, 'Graz');
+exec tills.insert 1 1 0; exec tills.insert 2 1 0; INSERT INTO tills SELECT nr + 2, shop, 5 FROM tills;
+exec Pay 100 2; exec Audit;
+exec tills.insert 1 1 0;";
+
+#[test]
+fn the_rows_of_a_file_for_sqlcmd_are_written_once() {
+    let mut server = Server::prepare(&Settings { keys: "schema = [\"tills.sql\"]\n", ..Settings::default() });
+    let directory = server.data_directory();
+    let write = |name: &str, text: &str| fs::write(directory.with_file_name(name), text).unwrap();
+    write("tills.sql", TILLS);
+    write("rows.sql", ROWS);
+    server.start_unwatched();
+    assert!(!server.end().success());
+    assert!(
+        server.log().contains("rows.sql, the statement in line 4: TILLS already has"),
+        "{}",
+        server.log()
+    );
+
+    // Nothing of that start has stayed.
+    write("rows.sql", ROWS.rsplit_once('\n').unwrap().0);
+    server.restart();
+    let takings = |server: &Server| sql(&mut server.connect(), "SELECT * FROM takings");
+    assert_eq!(takings(&server), [["Graz".into(), Value::BigInt(110)]]);
+    assert!(server.log().contains("EXEC Audit is passed over"), "{}", server.log());
+    sql(&mut server.connect(), "DELETE FROM tills WHERE nr = 3");
+    server.kill();
+    write("tills.sql", &format!("CREATE TABLE more (a INTEGER);\n{TILLS}"));
+    server.restart();
+    assert_eq!(takings(&server), [["Graz".into(), Value::BigInt(105)]]);
+
+    let task =
+        "CREATE TASK clear ON SCHEDULE DELAY 9 MILLISECONDS PROCEDURE Clear WITH (1) RUN ON PARTITIONS";
+    sql(&mut server.connect(), task);
+    wait::until(|| (takings(&server)[0][1] == Value::BigInt(3)).then_some(()))
+        .expect("it runs in each partition");
+    sql(&mut server.connect(), "DROP PROCEDURE Clear CASCADE");
+    assert!(!server.connect().call("Clear", &[Value::Integer(1)]).unwrap().is_success());
 }

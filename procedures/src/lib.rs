@@ -22,6 +22,7 @@
 pub mod abort;
 pub mod builtin;
 pub(crate) mod defaults;
+pub mod first_rows;
 pub mod interrupt;
 pub mod json;
 pub(crate) mod loaders;

@@ -141,6 +141,8 @@ impl Registered {
 struct Schema {
     /// Names of its tables, in its order.
     tables: Vec<String>,
+    /// Its text, if that writes rows.
+    source: Option<Arc<ddl::Source>>,
 }
 
 /// Schemas and procedures, in the order they were given; over the tables that these schemas declare, or over
@@ -200,7 +202,7 @@ impl Registry {
     /// The tables from that number on are those of a schema.
     fn begin_schema(&mut self, first: TableId) {
         let tables = self.declared.tables[usize::from(first)..].iter().map(|table| table.name.clone());
-        self.schemas.push(Schema { tables: tables.collect() });
+        self.schemas.push(Schema { tables: tables.collect(), source: None });
     }
 
     /// Adds a schema with the procedures written for it; each of its tables gets its default procedures.
@@ -234,6 +236,9 @@ impl Registry {
         self.declared = Arc::new(catalog);
         self.catalog = self.declared.clone();
         self.begin_schema(first);
+        if !source.row_statements().is_empty() {
+            self.schemas.last_mut().expect("it was just begun").source = Some(Arc::new(source));
+        }
         for procedure in procedures {
             self.add(procedure, Origin::Schema(self.schemas.len() - 1))?;
         }
@@ -275,7 +280,24 @@ impl Registry {
         // An error of the schema has its place in the pack's own file.
         rules::declare(pack)?;
         let ddl_text = rules::ddl_of(pack);
-        self.schema(&pack.name, &ddl_text, [])
+        let mut registry = self.schema(&pack.name, &ddl_text, [])?;
+        if registry.schemas.last_mut().and_then(|schema| schema.source.take()).is_some() {
+            registry.warnings.push(format!("pack {}: {}", pack.name, rules::NO_ROWS));
+        }
+        Ok(registry)
+    }
+
+    /// The schemas that write rows and of whose tables that data has none. One without tables goes with the
+    /// one before it.
+    pub(crate) fn new_sources(&self, data: &Catalog) -> Vec<&ddl::Source> {
+        let (mut sources, mut is_new) = (Vec::new(), false);
+        for Schema { tables, source } in &self.schemas {
+            if !tables.is_empty() {
+                is_new = tables.iter().all(|table| data.find(table).is_none());
+            }
+            sources.extend(source.as_deref().filter(|_| is_new));
+        }
+        sources
     }
 
     fn add(&mut self, procedure: impl Into<Arc<Procedure>>, origin: Origin) -> Result<(), RegistryError> {
@@ -433,7 +455,7 @@ impl Registry {
         {
             return Err(RegistryError::TooManyProcedures);
         }
-        for (schema, Schema { tables }) in self.schemas.iter().enumerate() {
+        for (schema, Schema { tables, .. }) in self.schemas.iter().enumerate() {
             let written_for = |registered: &&Registered| registered.origin == Origin::Schema(schema);
             let procedures = self.procedures.iter().filter(written_for);
             let procedures: Vec<&str> =

@@ -30,11 +30,11 @@ use tollgate_engine::{
     failure::{Failure, FailureKind},
 };
 use tollgate_procedures::{
-    Abort, Registry, rules,
+    Abort, Registry, first_rows, rules,
     schema_change::{PreparationStep, Replaced, SchemaChange, SchemaChangeError},
     tasks::{RunShortTaskEverywhere, RunTaskInPartition, Task},
 };
-use tollgate_schema::{catalog::Catalog, ddl::DdlWarning, store::Store};
+use tollgate_schema::{catalog::Catalog, ddl::DdlWarning, ring::Ring, store::Store};
 
 /// Who works on tables and has to agree to a change of them.
 pub(crate) trait SchemaUser: Send + Sync {
@@ -258,7 +258,12 @@ impl SchemaChanges {
         Self::run(
             Calls::in_need(&self.router),
             &registry,
-            Start { registry: registry.clone(), are_newest, before: Arc::clone(&before) },
+            Start {
+                registry: registry.clone(),
+                ring: self.router.shared_ring(),
+                are_newest,
+                before: Arc::clone(&before),
+            },
         )
         .await?;
         let (before, catalog) = (before.lock().clone(), self.router.registry().catalog().clone());
@@ -480,6 +485,7 @@ impl<T: Task> Task for TimedTask<T> {
 /// have all that its log says.
 struct Start {
     registry: Arc<Registry>,
+    ring: Arc<Ring>,
     are_newest: bool,
     /// The catalogue that was found.
     before: Arc<Mutex<Arc<Catalog>>>,
@@ -492,10 +498,18 @@ impl Task for Start {
             return Ok(vec![0]);
         }
         let change = SchemaChange::by_schemas(&self.registry, stores[0], clock::wall_us());
-        match change.map_err(|error| Abort::Row(error.to_string()))? {
-            Some(mut change) => change.run(stores),
-            None => Ok(vec![0]),
+        if let Some(mut change) = change.map_err(|error| Abort::Row(error.to_string()))? {
+            let before = stores[0].catalog().clone();
+            change.run(stores)?;
+            let passed_over = first_rows::write(
+                &self.registry,
+                (&before, change.after()),
+                (stores, &self.ring),
+                clock::wall_us(),
+            )?;
+            passed_over.iter().for_each(|warning| tracing::warn!("{warning}"));
         }
+        Ok(vec![0])
     }
 }
 

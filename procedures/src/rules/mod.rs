@@ -119,6 +119,10 @@ pub(crate) fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProced
     Ok(PackProcedures { policies, procedures, warnings })
 }
 
+/// A pack may be deployed again and rolled back, so no moment is the first for its rows.
+pub(crate) const NO_ROWS: &str =
+    "the rows in a pack's schema are passed over: write them by `tollgate load` or SQL";
+
 /// The catalogue that a pack would make alone, and what its DDL says in vain.
 pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), RegistryError> {
     let wrong = |found| RegistryError::Pack { pack: pack.name.clone(), found };
@@ -127,12 +131,14 @@ pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), Regi
         return Err(wrong(misnamed));
     }
     let mut declared = Catalog::default();
-    let warnings = ddl::extend(&mut declared, &ddl_of(pack)).map_err(|error| {
+    let mut warnings = ddl::extend(&mut declared, &ddl_of(pack)).map_err(|error| {
         wrong(vec![Finding::of_file(SCHEMA_FILE, error.line, error.column, error.message)])
     })?;
     if let Some(table) = declared.tables.iter().find(|table| table.is_internal()) {
         return Err(RegistryError::Reserved { schema: pack.name.clone(), table: table.name.clone() });
     }
+    let first_row = ddl::Source::new(SCHEMA_FILE, schema_of(pack)).row_statements().first().map(|row| row.at);
+    warnings.extend(first_row.map(|at| DdlWarning { at, message: NO_ROWS.to_string() }));
     // Whoever may deploy rules would else get at what only an administrator may do.
     if !declared.roles.is_empty() || !declared.tasks.is_empty() {
         let message = "a pack declares no roles and no tasks: send them to the server as DDL".to_string();

@@ -61,6 +61,13 @@ impl Store {
         self.guard.scope = Some(scope);
     }
 
+    /// A procedure of one partition runs within a transaction of all. Answers the scope to go back to.
+    pub fn narrow_guard(&mut self) -> Option<Scope> {
+        let scope = self.guard.scope;
+        self.guard.scope = scope.map(|_| Scope::One);
+        scope
+    }
+
     /// The procedure has ended. The first write that was refused: its transaction must be rolled back, even
     /// if the procedure made nothing of the error.
     #[inline]

@@ -155,9 +155,7 @@ impl Session {
                 self.call(procedure, &values)?
             }
             "EXPLAINPROC" => self.call("@ExplainProc", &[rest.into()])?,
-            "EXPLAINVIEW" => {
-                self.call("@AdHoc", &[format!("EXPLAIN SELECT * FROM {rest}").as_str().into()])?
-            }
+            "EXPLAINVIEW" => self.call("@ExplainView", &[rest.into()])?,
             "SET" => {
                 warn("SET is passed over: the server's settings are in its configuration");
                 return Ok(());

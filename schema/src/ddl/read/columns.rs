@@ -118,11 +118,16 @@ pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
         "FLOAT" | "DOUBLE" | "REAL" => Type::Float,
         "DECIMAL" | "NUMERIC" => Type::Decimal,
         "TIMESTAMP" => Type::Timestamp,
-        "VARCHAR" | "STRING" => VARCHAR_DEFAULT,
+        "VARCHAR" | "STRING" | "CHARACTER" | "CHAR" => VARCHAR_DEFAULT,
         "VARBINARY" => Type::Varbinary { max: 2048 },
         _ => return Err(tokens.expected(TYPES)),
     };
     tokens.skip();
+    if plain == Type::Timestamp && tokens.peek_words("WITHOUT", "TIME") {
+        ["WITHOUT", "TIME", "ZONE"].iter().try_for_each(|word| tokens.expect_word(word))?;
+    } else if plain == VARCHAR_DEFAULT {
+        tokens.accept_word("VARYING");
+    }
     if *tokens.peek() != Token::LParen {
         return Ok(plain);
     }

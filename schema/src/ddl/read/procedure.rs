@@ -23,6 +23,11 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
         || tokens.peek_words("DIRECTED", "FROM")
         || tokens.peek_words("DIRECTED", "ALLOW")
         || (tokens.peek_word("ALLOW") && matches!(tokens.peek_second(), Token::Word(_)));
+    // A package may stand before the name, as before that of a class.
+    while !unnamed && *tokens.peek_second() == Token::Period {
+        tokens.name("a procedure's name")?;
+        tokens.skip();
+    }
     let mut name = if unnamed { None } else { Some(tokens.name_as_written("a procedure's name")?) };
     let (mut partition, mut allow, mut class, mut sql) = (None, Vec::new(), None, None);
     loop {

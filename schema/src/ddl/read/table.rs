@@ -26,7 +26,7 @@ pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
 
 /// Steps over `{MIGRATE | EXPORT} TO {TARGET | TOPIC} name [ON change, …] [WITH [KEY (…)] [VALUE (…)]]`, if
 /// it comes next. Whether it is MIGRATE.
-fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool, DdlError> {
+pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool, DdlError> {
     let (at, migrates) = (tokens.at(), tokens.accept_word("MIGRATE"));
     if !migrates && !tokens.accept_word("EXPORT") {
         return Ok(false);

@@ -10,11 +10,13 @@ use super::{
     },
     column_names,
     expression::expression,
+    table,
 };
 
 /// `name [(columns)] AS query`. `is_virtual`: it is not to be stored even if it could be.
 pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<Statement, DdlError> {
     let name = tokens.name("a view's name")?;
+    table::destination(tokens, &name)?;
     let column_names = if *tokens.peek() == Token::LParen { column_names(tokens)? } else { Vec::new() };
     tokens.expect_word("AS")?;
     if !tokens.peek_word("SELECT") && !tokens.peek_word("WITH") && *tokens.peek() != Token::LParen {
@@ -53,10 +55,14 @@ fn stored_view(tokens: &mut Tokens<'_>, name: Name, column_names: Vec<Name>) -> 
         tokens.expect_word("BY")?;
         groups = comma_separated(tokens, expression)?;
     }
+    let sql = tokens.text_from(start).to_owned();
+    if tokens.accept_word("USING") {
+        let at = table::ttl(tokens)?.at;
+        tokens.warn(at, format!("the TTL of the view {} is passed over: its groups stay", name.text));
+    }
     if !matches!(tokens.peek(), Token::SemiColon | Token::EOF) {
         return Err(tokens.unsupported(&format!("{} in a stored view", tokens.found())));
     }
-    let sql = tokens.text_from(start).to_owned();
     Ok(CreateView { name, column_names, items, source, source_alias, filter, groups, sql })
 }
 

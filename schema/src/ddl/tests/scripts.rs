@@ -197,6 +197,20 @@ CREATE PROCEDURE PARTITION ON TABLE shops COLUMN id AND ON TABLE shops COLUMN id
 }
 
 #[test]
+fn other_spellings_mean_the_same() {
+    let view =
+        |before, after| format!("CREATE VIEW v {before} AS SELECT b, COUNT(*) FROM t GROUP BY b {after};");
+    let written =
+        "CREATE TABLE t (a CHARACTER VARYING(3), b TIMESTAMP WITHOUT TIME ZONE, c CHAR(1), d DOUBLE);
+        CREATE PROCEDURE shop.tills.Count AS SELECT 1;";
+    let plain = "CREATE TABLE t (a VARCHAR(3), b TIMESTAMP, c VARCHAR(1), d FLOAT); CREATE PROCEDURE Count AS SELECT 1;";
+    let (mut catalog, with_ttl) =
+        (Catalog::default(), view("MIGRATE TO TARGET far", "USING TTL 5 ON COLUMN b"));
+    assert_eq!(extend(&mut catalog, &format!("{written}{with_ttl}")).unwrap().len(), 2);
+    assert_eq!(catalog, parse(&format!("{plain}{}", view("", ""))).unwrap());
+}
+
+#[test]
 fn files_name_each_other() {
     let read = |main: &str| {
         let mut find = |_: &str, name: &str| {
