@@ -62,12 +62,13 @@ CREATE VIEW takings (city, cents) AS SELECT city, SUM(cents) FROM tills JOIN sho
 CREATE PROCEDURE Pay AS BEGIN UPDATE tills SET cents = cents + ? WHERE nr = ?; SELECT 1; END;
 PARTITION PROCEDURE Pay ON TABLE tills COLUMN nr PARAMETER 1;
 CREATE DIRECTED PROCEDURE Clear AS UPDATE tills SET cents = ?;
+CREATE PROCEDURE Open AS INSERT INTO tills VALUES ?, ?, ?;
 CREATE PROCEDURE FROM CLASS tills.Audit;
 END_OF_TABLES
 file rows.sql";
 
 const ROWS: &str = "INSERT INTO shops VALUES (1, 'Graz');
-exec tills.insert 1 1 0; exec tills.insert 2 1 0; INSERT INTO tills SELECT nr + 2, shop, 5 FROM tills;
+exec tills.insert 1 1 0; exec Open 2 1 0; INSERT INTO tills SELECT nr + 2, shop, 5 FROM tills;
 exec Pay 100 2; exec Audit;
 exec tills.insert 1 1 0;";
 

@@ -34,7 +34,7 @@ pub(crate) fn procedure(
     declaration: &ProcedureDecl,
     catalog: &Catalog,
 ) -> Option<Result<Procedure, SqlError>> {
-    declaration.sql.as_ref().map(|text| compile(declaration, text, catalog))
+    declaration.statements().map(|text| compile(declaration, text, catalog))
 }
 
 /// What of `after` can't be planned although it could in `before`, or was not there: a change must not break

@@ -297,6 +297,19 @@ pub struct ProcedureDecl {
     pub sql: Option<String>,
 }
 
+impl ProcedureDecl {
+    /// Its SQL without BEGIN and END around it.
+    pub fn statements(&self) -> Option<&str> {
+        let text = self.sql.as_deref()?;
+        let (first, rest) = text.split_at_checked("BEGIN".len()).unwrap_or_default();
+        let inner = rest.len().checked_sub("END".len()).and_then(|end| rest.split_at_checked(end));
+        let is_block = |(_, last): &(&str, &str)| {
+            first.eq_ignore_ascii_case("BEGIN") && last.eq_ignore_ascii_case("END")
+        };
+        Some(inner.filter(is_block).map_or(text, |(inner, _)| inner))
+    }
+}
+
 /// `CREATE PACK`: rules that users bring, as the files they wrote. What is in them is not known here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PackDef {

@@ -150,3 +150,8 @@ TRUNCATE TABLE cards;
 SELECT COUNT(*) FROM cards;
 > C1 BIGINT
 > 0
+-- No row migrates.
+INSERT INTO cards (card_id) VALUES (1);
+> INSERT 1
+DELETE FROM cards WHERE card_id = 1 AND NOT MIGRATING;
+> DELETE 1

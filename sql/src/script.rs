@@ -215,7 +215,8 @@ fn enclose_first_items(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     all
 }
 
-/// Says `IN ?`, `IS DISTINCT FROM`, `STARTS WITH` and `VARCHAR(n BYTES)` in the parser's words.
+/// Says `IN ?`, `IS DISTINCT FROM`, `STARTS WITH`, `VARCHAR(n BYTES)`, `NOT MIGRATING` and `VALUES ?, ?` in the
+/// parser's words.
 fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     let mut rewritten = Vec::with_capacity(rest.len());
     while let Some(first) = rest.first() {
@@ -238,6 +239,19 @@ fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             _ if is(0, "IS") && is(1, "DISTINCT") && is(2, "FROM") => (3, operator("distinct")),
             _ if is(0, "IS") && is(1, "NOT") && is(2, "DISTINCT") && is(3, "FROM") => {
                 (4, operator("identical"))
+            }
+            // No row ever migrates here.
+            _ if is(0, "NOT") && is(1, "MIGRATING") => (2, vec![Token::make_keyword("TRUE")]),
+            _ if is(0, "VALUES") && is_parameter(1) => {
+                let row = rest[1..].iter().map(|token| token.token.clone());
+                (
+                    rest.len(),
+                    [first.token.clone(), Token::LParen]
+                        .into_iter()
+                        .chain(row)
+                        .chain([Token::RParen])
+                        .collect(),
+                )
             }
             _ if is(0, "STARTS") && is(1, "WITH") => (2, vec![Token::CaretAt]),
             Token::Number(..)
@@ -278,7 +292,7 @@ fn is_among(token: &Token, words: &[&str]) -> bool {
 }
 
 fn is_ddl(token: &Token) -> bool {
-    is_among(token, &["CREATE", "ALTER", "DROP", "PARTITION", "DR"])
+    is_among(token, &["CREATE", "ALTER", "DROP", "PARTITION", "DR", "EXPORT", "IMPORT"])
 }
 
 /// Whether the token can make the tree deeper.

@@ -17,7 +17,7 @@ use tollgate_schema::{
     catalog::Catalog,
     codec::ParamReader,
     ddl,
-    store::Frozen,
+    store::{Frozen, Store},
     types::Type,
     value::{Value, convert},
 };

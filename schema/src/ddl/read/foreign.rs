@@ -131,9 +131,8 @@ impl Foreign {
                 };
                 Some((called, effect))
             }
-            (left, right) => (is_word(left, "MIGRATE") && is_word(right, "FROM")
-                || is_word(right, "MIGRATING"))
-            .then(|| ("MIGRATE".to_string(), "rows do not migrate here")),
+            (left, right) => (is_word(left, "MIGRATE") && is_word(right, "FROM"))
+                .then(|| ("MIGRATE".to_string(), "rows do not migrate here")),
         });
         let Some((needed, effect)) = need else { return Some(()) };
         self.pass(kind, name, name.at, &format!(", which needs {needed},"), effect);

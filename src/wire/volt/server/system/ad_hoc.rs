@@ -65,7 +65,7 @@ pub(super) async fn explain(
                 .procedures
                 .iter()
                 .find(|declared| declared.name.eq_ignore_ascii_case(&given));
-            let text = declared.and_then(|declared| declared.sql.clone());
+            let text = declared.and_then(|declared| declared.statements().map(String::from));
             text.ok_or_else(|| {
                 SystemError::graceful(format!("there is no procedure {given:.80} that is written in SQL"))
             })?
