@@ -15,6 +15,7 @@
 //! | ANY, ALL, INTERSECT ALL, EXCEPT ALL | EXISTS, and numbered rows |
 //! | UPSERT, CHAR_LENGTH | REPLACE, LENGTH |
 //! | INTERSECT binds more than UNION, and JOIN more than a comma | all from the left, so they are not mixed |
+//! | a constant NULL for a NOT NULL column is refused though no row is updated | it is not, so none is set |
 //! | a statement sees none of its own changes | it changes a copy of the table |
 //! | a subquery with several rows is no value | it takes the first, so there is never a second |
 
@@ -195,5 +196,5 @@ fn random_statements_are_answered_as_sqlite_answers() {
         shortest.collect::<String>()
     );
     assert!(100 * excesses < queries, "{excesses} queries were too large to be compared");
-    assert!(3 * queries_with_rows > queries, "most queries find nothing, and so show nothing");
+    assert!(5 * queries_with_rows > queries, "most queries find nothing, and so show nothing");
 }

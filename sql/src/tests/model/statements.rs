@@ -239,7 +239,11 @@ impl Generator {
     }
 
     fn assignment(&mut self, column: &Column, own: &[Term]) -> String {
-        format!("{} = {}", column.name, storable(column, &self.value(own, column.kind, 2)))
+        let mut value = self.value(own, column.kind, 2);
+        if !column.is_nullable {
+            value = format!("COALESCE({value}, {})", self.term(own, column.kind));
+        }
+        format!("{} = {}", column.name, storable(column, &value))
     }
 
     fn row(&mut self, table: &Table) -> String {
