@@ -7,7 +7,7 @@ import { cell, clock, count, number, plural } from "./format.js";
 import { Failure } from "./http.js";
 import { section } from "./parts.js";
 import { may, userName } from "./session.js";
-import { csv, run, tables } from "./sql_calls.js";
+import { csv, parquet, run, tables } from "./sql_calls.js";
 import { WorkPage, button, commandLine, quote, wideTable } from "./work_page.js";
 
 /** The file has all of them. */
@@ -40,7 +40,8 @@ export function sql(element, url) {
     cancel: () => state.running?.abort(),
     take,
     complete: (name) => complete(editor(), state, name),
-    download: (place) => download(state.answer.results[place]),
+    csv: (place) => download(new Blob([csv(state.answer.results[place])], { type: "text/csv" }), "csv"),
+    parquet: async () => download(await parquet(state.answer.text, page.signal), "parquet"),
   });
   page.on("input", () => {
     Object.assign(state, { names: namesFor(editor(), state.tables), chosen: 0 });
@@ -109,7 +110,7 @@ async function execute(page, state, text) {
   try {
     const results = await run(text, running.signal);
     state.answer = { text, results, ms: performance.now() - start, at: Date.now() };
-    if (/^\s*(create|alter|drop)\b/i.test(text)) page.read(tables, (found) => (state.tables = found));
+    if (results.some((result) => result.changed_schema)) page.read(tables, (found) => (state.tables = found));
   } catch (failure) {
     throw running.signal.aborted ? new Failure("lost", "You have stopped waiting") : failure;
   } finally {
@@ -117,9 +118,9 @@ async function execute(page, state, text) {
   }
 }
 
-function download(result) {
-  const href = URL.createObjectURL(new Blob([csv(result)], { type: "text/csv" }));
-  h("a", { href, download: "result.csv" }).click();
+function download(file, extension) {
+  const href = URL.createObjectURL(file);
+  h("a", { href, download: `result.${extension}` }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
@@ -145,8 +146,8 @@ function view(page, state) {
       text,
     );
   const limits = may("SQL")
-    ? "One table at a time. Changes are durable at once."
-    : "One table at a time. You may only read.";
+    ? "Changes are durable at once."
+    : "You may only read.";
   return [
     h("h1", sentence(state)),
     h(
@@ -177,20 +178,17 @@ function view(page, state) {
   ];
 }
 
-const isChange = ({ columns }) => columns.length === 1 && columns[0].name.toLowerCase() === "modified_tuples";
-
 function sentence({ running, answer, tables }) {
   if (running) return "The statement runs …";
   if (!answer) return `Ask ${plural(tables.size, "table")} in SQL.`;
-  const said = (result) =>
-    isChange(result) ? `${plural(result.rows[0][0], "row")} changed` : plural(result.rows.length, "row");
-  const isKnown = answer.results.length > 0 && !/^\s*(create|alter|drop)\b/i.test(answer.text);
-  return `${isKnown ? answer.results.map(said).join(", ") : "Done"}, in ${number(answer.ms)} ms.`;
+  const said = ({ rows, changed_rows, changed_schema }) =>
+    changed_schema ? "Done" : rows ? plural(rows.length, "row") : `${plural(changed_rows, "row")} changed`;
+  return `${answer.results.map(said).join(", ") || "Done"}, in ${number(answer.ms)} ms.`;
 }
 
 function resultOf(result, place, { at, results, text }) {
   const { columns, rows } = result;
-  if (isChange(result) || /^\s*(create|alter|drop)\b/i.test(text)) return null;
+  if (!rows) return null;
   const line = (row) =>
     h(
       "tr",
@@ -209,7 +207,8 @@ function resultOf(result, place, { at, results, text }) {
       h("h2", title),
       h("span.quiet", `as of ${clock(at)}`),
       link,
-      button("Download CSV", "download", { value: place }),
+      button("Download CSV", "csv", { value: place }),
+      results.length === 1 && button("Download Parquet", "parquet"),
     ),
     rows.length > 0
       ? wideTable(`Rows of ${title.toLowerCase()}`, names, rows.slice(0, ROWS_SHOWN).map(line))

@@ -1,28 +1,41 @@
-// SQL and the catalogue, by VoltDB's JSON interface. Its form with arrays is the one that tells the columns'
-// types, also of a result without rows.
+// SQL by `POST /api/v1/sql`, and the catalogue by VoltDB's JSON interface.
 
 import { Failure, exactly, request } from "./http.js";
 
 const SUCCESS = 1;
-const TIMESTAMP = 11;
-const NUMBERS = [3, 4, 5, 6, 8, 22];
+const NUMBERS = ["TINYINT", "SMALLINT", "INTEGER", "BIGINT", "FLOAT", "DECIMAL"];
 
-/** The results of a procedure: `{ columns: [{ name, isNumber, isTime }], rows }` for each. */
-async function call(procedure, parameter, options) {
-  const body = new URLSearchParams({ Procedure: procedure, Parameters: JSON.stringify([parameter]) });
-  const answer = await exactly(await request("/api/1.0/", { method: "POST", body, ...options }));
-  if (answer.status !== SUCCESS)
-    throw new Failure("refused", (answer.statusstring ?? "It failed").replace(/\.$/, ""));
-  const column = ({ name, type }) => ({ name, isNumber: NUMBERS.includes(type), isTime: type === TIMESTAMP });
-  return answer.results.map(({ schema, data }) => ({ columns: schema.map(column), rows: data }));
+/** The conventions are those of `tollgate sql`, whose command the page shows. Only `signal` ends the waiting. */
+function ask(format, statements, signal) {
+  const body = JSON.stringify({ ...statements, conventions: "voltdb" });
+  const headers = { "Content-Type": "application/json" };
+  return request(`/api/v1/sql?format=${format}`, { method: "POST", headers, body, signal });
 }
 
-/** It may take long: only `signal` ends the waiting. */
-export const run = (text, signal) => call("@AdHoc", text, { signal });
+/** For each query `{ columns: [{ name, isNumber, isTime }], rows }`, for each change `{ changed_rows }`. */
+export async function run(sql, signal) {
+  const { results } = await exactly(await ask("json", { sql }, signal));
+  const column = ({ name, type }) => ({
+    name,
+    isNumber: NUMBERS.includes(type),
+    isTime: type === "TIMESTAMP" || type === "DATE",
+  });
+  return results.map((result) => ({ ...result, columns: result.columns?.map(column) }));
+}
+
+/** Runs a query again, and never a change. */
+export async function parquet(sql, signal) {
+  const response = await ask("parquet", { sql, read_only: true }, signal);
+  return response.blob().catch(() => Promise.reject(new Failure("lost", "This node does not answer")));
+}
 
 /** The columns of each table, view and stream, `{ name, type }`, by its name. */
 export async function tables() {
-  const [{ columns, rows }] = await call("@SystemCatalog", "COLUMNS");
+  const body = new URLSearchParams({ Procedure: "@SystemCatalog", Parameters: '["COLUMNS"]' });
+  const answer = await exactly(await request("/api/1.0/", { method: "POST", body }));
+  if (answer.status !== SUCCESS)
+    throw new Failure("refused", (answer.statusstring ?? "It failed").replace(/\.$/, ""));
+  const [{ schema: columns, data: rows }] = answer.results;
   const place = (wanted) => columns.findIndex(({ name }) => name === wanted);
   const [table, name, type] = ["TABLE_NAME", "COLUMN_NAME", "TYPE_NAME"].map(place);
   const all = new Map();

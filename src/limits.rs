@@ -216,6 +216,13 @@ pub const STATEMENT_LOOKS_MAX: usize = 20_000;
 /// up to a fifth of a second.
 pub const TRANSACTION_LOOKS_MAX: usize = 2_000_000;
 
+/// The answers of `POST /api/v1/sql` that their clients have not read yet, all together.
+pub const HTTP_SQL_ANSWERS_BYTES_MAX: usize = 1 << 30;
+
+/// Rows of a query that an assistant is shown, and about their bytes: it can take in no more.
+pub const MCP_RESULT_ROWS_MAX: usize = 1_000;
+pub const MCP_RESULT_BYTES_MAX: usize = 256 << 10;
+
 /// Rows that `@AdHoc` or a stream read answers with.
 pub const RESULT_ROWS_MAX: usize = 100_000;
 

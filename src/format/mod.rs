@@ -4,7 +4,8 @@
 //! In reading order: `topic_identity`, what a topic is known by; [`options`], its properties; [`encoder`],
 //! the way out, over `cells`, a row's columns; [`decoder`], the way in, over `parameter`, text as a typed
 //! parameter; then each format's own module, `csv`, `json` and [`avro`], with a writer and a reader.
-//! [`columnar`] is apart from them: many rows at once, as Parquet or Arrow.
+//! [`columnar`] is apart from them: many rows at once, as Parquet or Arrow; so is `result_text`, a query's
+//! answer as CSV or JSON.
 //!
 //! What the formats have in common:
 //! - NULL is an empty unquoted field in CSV (or the text of `config.csv.null`), `null` in JSON;
@@ -24,6 +25,7 @@ pub(crate) mod error;
 pub(crate) mod json;
 pub(crate) mod options;
 mod parameter;
+pub(crate) mod result_text;
 mod text;
 pub(crate) mod topic_identity;
 pub(crate) mod url;

@@ -40,6 +40,8 @@ pub(crate) struct Request {
     /// Whether a query that walks over tables may see them as they were up to [`limits::VIEW_AGE_MAX_MS`]
     /// ago, in views that it shares with others. What was written by SQL is always seen.
     pub(crate) may_be_stale: bool,
+    /// A text with anything but queries is refused, and none of it is done.
+    pub(crate) is_read_only: bool,
     /// A query with more rows is refused.
     pub(crate) rows_max: usize,
     pub(crate) cancellation: Cancellation,
@@ -56,6 +58,7 @@ impl Request {
             extension: None,
             longest: Duration::from_millis(limits::QUERY_MAX_MS),
             may_be_stale: false,
+            is_read_only: false,
             rows_max: limits::RESULT_ROWS_MAX,
             cancellation: Cancellation::default(),
         }
@@ -112,7 +115,16 @@ pub(crate) async fn run(
         let (request, catalog, shared, masks_personal) = planning;
         groups(&request, &catalog, &shared, masks_personal)
     });
-    let Some(groups) = planned.await?? else {
+    let groups = planned.await??;
+    let only_reads = |groups: &Vec<Group>| groups.iter().all(|group| matches!(group, Group::Read(_)));
+    if request.is_read_only && !groups.as_ref().is_some_and(only_reads) {
+        return Err(SqlError::new(
+            ErrorKind::Unsupported,
+            "this request is read-only: it takes only queries",
+        )
+        .into());
+    }
+    let Some(groups) = groups else {
         caller.require(Permission::Admin, "change the schema")?;
         caller.begin_change(request.text.clone()).around(change_schema(shared, &request.text)).await?;
         return Ok(vec![Answer::SchemaChange]);

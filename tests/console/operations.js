@@ -75,6 +75,11 @@ const checks = {
     ]);
     const lines = `CARD_ID,NAME,EXPIRES,BALANCE\r\n1,"'=1, ""Ann""",2030-01-02T03:04:05.000006Z,3000\r\n`;
     assert.equal(fs.readFileSync(await file.path(), "utf8"), lines);
+    const [parquet] = await Promise.all([
+      page.waitForEvent("download"),
+      press(page, page.getByRole("button", { name: "Download Parquet" })),
+    ]);
+    assert.match(fs.readFileSync(await parquet.path(), "latin1"), /^PAR1.*=1, "Ann".*BALANCE.*PAR1$/s);
 
     await ask(page, "SELECT nothing FROM cards");
     await page
@@ -91,11 +96,11 @@ const checks = {
     assert.equal(await editor.inputValue(), "SELECT nothing FROM cards");
 
     const rows = `[${"[7],".repeat(999_999)}[7]]`;
-    const body = `{"status":1,"results":[{"schema":[{"name":"N","type":6}],"data":${rows}}]}`;
-    await page.route(/api\/1\.0/, (route) => route.fulfill({ body }));
+    const body = `{"status":"ok","results":[{"columns":[{"name":"N","type":"BIGINT"}],"rows":${rows}}]}`;
+    await page.route(/v1\/sql/, (route) => route.fulfill({ body }));
     await ask(page, "SELECT * FROM big");
     await page.getByText("The first 500 of 1,000,000 rows are shown").waitFor();
-    await close();
+    await close(["422"]);
   },
 
   async "a snapshot is taken by keyboard, and its command is shown"() {

@@ -120,6 +120,15 @@ fn a_directory_has_each_row_once_and_whole_pictures_over_a_failover() {
 
     sql(&mut server.connect(), "ALTER TABLE kinds ADD COLUMN name VARCHAR(8) DEFAULT 'new'");
     let kinds = next_picture(server, lake, "KINDS");
+    for node in [other, (other + 1) % 3].map(|number| &cluster.nodes[number]) {
+        let answer = node.request(
+            &node.credentials,
+            "POST",
+            "/api/v1/sql?format=csv",
+            r#"{"sql": "SELECT * FROM kinds"}"#,
+        );
+        assert_eq!(answer.unwrap().body, "id,name\r\n5,new\r\n", "the leader and its follower answer alike");
+    }
     let refusal = server.connect().call("@AdHoc", &["DROP TABLE kinds".into()]).unwrap().status_text;
     assert!(refusal.contains("export local: tables"), "{refusal}");
     let [events, things, kinds] = read(pyarrow, [lake.join("events").display().to_string(), things, kinds]);

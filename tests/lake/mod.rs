@@ -1,8 +1,9 @@
 //! Parquet and Arrow, judged by pyarrow: `export`, the lake under kills and failovers; `load`, other
-//! programs' files.
+//! programs' files; `sql`, answers over HTTP.
 
 mod export;
 mod load;
+mod sql;
 
 use crate::support::{Settings, programs};
 use serde_json::Value as Json;

@@ -50,6 +50,16 @@ fn shop() -> Server {
     server
 }
 
+fn check_sql_over_http(server: &Server) {
+    let query = json!({ "sql": "SELECT email FROM orders" });
+    let call = json!({ "name": "query", "arguments": query });
+    let call = json!({ "jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": call });
+    for (path, body) in [("/api/v1/sql", query), ("/mcp", call)] {
+        let answer = server.request(&user("clerk"), "POST", path, &body.to_string()).unwrap().body;
+        assert!(answer.contains("****") && !answer.contains(EMAIL), "{path}: {answer}");
+    }
+}
+
 #[test]
 fn personal_columns_are_masked_wherever_they_are_read() {
     let server = shop();
@@ -102,6 +112,7 @@ fn personal_columns_are_masked_wherever_they_are_read() {
         sql(&mut clerk, "SELECT id FROM orders WHERE email LIKE 'ann%'").into_first_table().rows.is_empty(),
         "no condition tells it"
     );
+    check_sql_over_http(&server);
     assert!(sql(&mut clerk, "UPDATE orders SET id = pan").status_text.contains("PERSONAL"));
     assert!(sql(&mut clerk, "SELECT * FROM tollgate_accounts").status_text.contains("there is no table"));
     for path in [format!("/about/{EMAIL}"), format!("?about={EMAIL}")] {

@@ -51,6 +51,8 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("sql", "SELECT * FROM stations; DELETE FROM stations", "sql"),
     ("sql", "DELETE FROM cards WHERE name = 'Ann'", ""),
     ("sql", "DROP TABLE nothing IF EXISTS", ""),
+    ("http", "POST /mcp", "sqlread sql"),
+    ("http", "POST /api/v1/sql", "sqlread sql"),
     ("http", "GET /api/v1/health", EVERYBODY),
     ("http", "GET /openapi.json", EVERYBODY),
     ("http", "GET /metrics", "monitor operate"),
@@ -174,7 +176,7 @@ impl Visitor<'_> {
     /// Whether each interface lets him ask. It may then find the request wrong, which changes nothing.
     fn may(&mut self, way: &str, what: &str) -> Vec<bool> {
         let is_let_in = |text: &str| !text.contains(" may not ");
-        let http = |method, path: &str, body| {
+        let http = |method, path: &str, body: &str| {
             let reply = self.server.request(&self.credentials, method, path, body).unwrap();
             assert_ne!(reply.status, 401, "{path}: {}", reply.body);
             assert!(reply.status != 403 || !is_let_in(&reply.body), "{path}: {}", reply.body);
@@ -202,6 +204,10 @@ impl Visitor<'_> {
             is_let_in(&self.volt.call(procedure, &values).unwrap().status_text),
             http("POST", "/api/2.0/", &form),
         ];
+        let statements = json!({ "sql": what }).to_string();
+        if way == "sql" {
+            answers.push(http("POST", "/api/v1/sql", &statements));
+        }
         if !procedure.starts_with('@') {
             answers.push(http("POST", &format!("/api/v1/procedures/{procedure}"), "["));
         }

@@ -329,6 +329,8 @@ const SERVER_PATHS: &[&str] = &[
     "/api/v1/cluster",
     "/api/v1/admin",
     "/api/v1/tokens",
+    "/api/v1/sql",
+    "/mcp",
     "/api/1.0",
     "/api/2.0",
     "/openapi.json",

@@ -1,7 +1,8 @@
 //! Rows by columns, as analysts' tools want them: Parquet files and Arrow's IPC stream.
 //!
-//! In reading order: `batch`, rows turned into columns, which both writers take; `writer`, what callers use;
-//! `arrow` and `parquet_write`, the two formats; `parquet_read`, other programs' files as our values.
+//! In reading order: `batch`, rows turned into columns, which both writers take; `writer`, what callers use,
+//! or `result_set` for them; `arrow` and `parquet_write`, the two formats; `parquet_read`, other programs'
+//! files as our values.
 //!
 //! Every column may be NULL, whatever its table says, so that files from before and after a change of the
 //! table agree. It never knows: where the bytes go or come from.
@@ -10,12 +11,14 @@ mod arrow;
 mod batch;
 mod parquet_read;
 mod parquet_write;
+mod result_set;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 pub use batch::{Field, FieldType};
 pub use parquet_read::ParquetReader;
+pub use result_set::write_result_set;
 pub use writer::{ColumnarFormat, ColumnarWriter, StoredColumns};
 
 /// Why rows are not written or read.

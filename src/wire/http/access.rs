@@ -43,6 +43,7 @@ pub(super) fn need(method: &Method, path: &str) -> Need {
         return match parts[..] {
             [""] | ["console", ..] => Nothing,
             ["metrics"] => Read(Monitor),
+            ["mcp"] => Read(SqlRead),
             ["openapi.json"] => Login,
             // Its fields may have the user and the password.
             _ if volt_json::is_at(path) => Nobody,
@@ -76,6 +77,8 @@ pub(super) fn need(method: &Method, path: &str) -> Need {
         (false, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Change(Review),
         // Whoever can have every number's token made can tell each token's number.
         (_, ["tokens"]) => Read(Personal),
+        // Each statement is checked and recorded where it is run.
+        (_, ["sql"]) => Read(SqlRead),
         (_, ["audit"]) => Read(Audit),
         // Their changes are recorded by their own transactions.
         (_, ["users" | "roles", ..]) => Read(Admin),

@@ -11,7 +11,10 @@ use axum::{
 use serde::Serialize;
 use tollgate_engine::failure::{Failure, FailureKind};
 use tollgate_procedures::parameter::ParameterError;
-use tollgate_schema::codec::{response::Response as VoltResponse, status::Status};
+use tollgate_schema::{
+    codec::{response::Response as VoltResponse, status::Status},
+    ddl::Position,
+};
 
 /// When a caller may try again, in seconds: long enough for a queue to drain or a leader to be there.
 const RETRY_AFTER_S: u64 = 1;
@@ -24,13 +27,22 @@ pub(super) struct ApiError {
     pub(super) message: String,
     /// The parameter, field or header that is wrong.
     pub(super) parameter: Option<String>,
+    /// Where in a text of SQL.
+    pub(super) position: Option<Position>,
     /// It passes by itself, and the caller may try again after so many seconds.
     pub(super) retry_after_s: Option<u64>,
 }
 
 impl ApiError {
     pub(super) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> ApiError {
-        ApiError { status, code, message: message.into(), parameter: None, retry_after_s: None }
+        ApiError {
+            status,
+            code,
+            message: message.into(),
+            parameter: None,
+            position: None,
+            retry_after_s: None,
+        }
     }
 
     pub(super) fn malformed(message: impl Into<String>) -> ApiError {
@@ -184,12 +196,17 @@ struct Details<'a> {
     message: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     parameter: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    line: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    column: Option<u32>,
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let details =
-            Details { code: self.code, message: &self.message, parameter: self.parameter.as_deref() };
+        let (line, column) = self.position.map(|position| (position.line, position.column)).unzip();
+        let parameter = self.parameter.as_deref();
+        let details = Details { code: self.code, message: &self.message, parameter, line, column };
         let mut response = (self.status, axum::Json(Body { error: details })).into_response();
         if let Some(seconds) = self.retry_after_s {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));

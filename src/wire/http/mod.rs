@@ -3,7 +3,8 @@
 //!
 //! In reading order: [`handlers`], who answers; [`access`], who may ask, with [`session`] and [`accounts`];
 //! [`procedures`], a call, from [`parameters`] through [`call`]
-//! to [`results`]; [`volt_json`], VoltDB's own form of the same; [`streams`]; [`policies`], the paths that
+//! to [`results`]; [`volt_json`], VoltDB's own form of the same; [`streams`]; [`sql`], and [`mcp`] for
+//! assistants; [`policies`], the paths that
 //! policies have, [`decisions`], what they decided, [`histories`], about whom, [`packs`], their rules, with
 //! [`lists`], [`jobs`] and [`casework`], which share [`arguments`]; [`health`], [`status`], [`metrics`],
 //! [`exports`], [`recovering`], [`admin`], [`cluster`] and [`backup`] for operators; [`relay`], requests that
@@ -33,6 +34,7 @@ mod health;
 mod histories;
 mod jobs;
 mod lists;
+mod mcp;
 mod metrics;
 mod openapi;
 mod packs;
@@ -46,6 +48,7 @@ mod results;
 mod schemas;
 mod session;
 mod spans;
+mod sql;
 mod status;
 mod streams;
 #[cfg(test)]
@@ -98,6 +101,7 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Ro
         .route("/api/v1/lists/{name}", get(lists::entries).post(lists::change))
         .route("/api/v1/exports", get(exports::show))
         .route("/api/v1/tokens", post(tokens::make))
+        .route("/mcp", post(mcp::answer))
         .route("/api/v1/health", get(health::show))
         .route("/api/v1/status", get(status::show))
         .route("/openapi.json", get(document))
@@ -123,7 +127,7 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Ro
         .route("/api/v1/admin/backup", get(backup::show).post(backup::send))
         .with_state((shared.clone(), admin::OneAtATime::default()));
     let all = calls.merge(volt_json).merge(admin).merge(backup).merge(metrics).merge(jobs::routes(shared));
-    all.method_not_allowed_fallback(wrong_method)
+    all.merge(sql::routes(shared)).method_not_allowed_fallback(wrong_method)
 }
 
 async fn document(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {

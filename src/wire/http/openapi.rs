@@ -1,7 +1,7 @@
 //! `GET /openapi.json`: the HTTP port described in OpenAPI 3.1, with a path for each procedure and its typed
 //! parameters; and `GET /`, a page that lists what there is.
 
-use super::{error::ApiError, parameters::may_be_left_out};
+use super::{error::ApiError, parameters::may_be_left_out, sql::MEDIA_TYPES};
 use serde_json::{Map, Value as Json, json};
 use tollgate_procedures::{Kind, Procedure, Registry, parameter::Parameter};
 use tollgate_schema::types::Type;
@@ -9,6 +9,8 @@ use tollgate_schema::types::Type;
 /// The fixed endpoints: method, path, what for.
 pub(super) const ENDPOINTS: &[(&str, &str, &str)] = &[
     ("post", "/api/v1/procedures/{name}", "Call a procedure"),
+    ("post", "/api/v1/sql", "Run SQL; the answer is JSON, CSV, Arrow or Parquet"),
+    ("post", "/mcp", "Tables and queries for assistants, by the Model Context Protocol"),
     ("get", "/api/v1/streams", "The streams, with their offsets"),
     ("get", "/api/v1/streams/{name}", "Committed rows of a stream"),
     ("get", "/api/v1/decisions", "The newest decisions of policies"),
@@ -212,6 +214,7 @@ fn fixed(path: &str, summary: &str) -> Json {
     let query = |name: &str, required: bool, schema: Json| json!({ "name": name, "in": "query", "required": required, "schema": schema });
     let integer = || json!({ "type": "integer", "minimum": 0 });
     let parameters = match path {
+        "/api/v1/sql" => return sql(summary),
         "/api/v1/streams/{name}" => vec![
             query("partition", true, integer()),
             query("offset", false, integer()),
@@ -234,6 +237,34 @@ fn fixed(path: &str, summary: &str) -> Json {
         .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
     let parameters: Json = in_path.chain(parameters).collect();
     json!({ "summary": summary, "parameters": parameters, "responses": { "200": { "description": "As asked" } } })
+}
+
+fn sql(summary: &str) -> Json {
+    let body = json!({
+        "type": "object",
+        "required": ["sql"],
+        "additionalProperties": false,
+        "properties": {
+            "sql": { "type": "string" },
+            "parameters": { "type": "array", "description": "The values of ? or of $1, $2, …" },
+            "read_only": { "type": "boolean", "default": false },
+            "allow_stale": { "type": "boolean", "default": false },
+            "timeout_ms": { "type": "integer", "minimum": 0 },
+            "conventions": { "enum": ["postgresql", "voltdb"], "default": "postgresql" },
+        },
+    });
+    let content: Map<String, Json> = MEDIA_TYPES.iter().map(|name| (name.to_string(), json!({}))).collect();
+    let formats = json!({ "enum": ["json", "csv", "arrow", "parquet"] });
+    json!({
+        "summary": summary,
+        "parameters": [{ "name": "format", "in": "query", "description": "Goes before Accept", "schema": formats }],
+        "requestBody": { "required": true, "content": { "application/json": { "schema": body } } },
+        "responses": {
+            "200": { "description": "JSON answers each statement, the others the last", "content": content },
+            "503": { "$ref": "#/components/responses/Unavailable" },
+            "default": { "$ref": "#/components/responses/Error" },
+        },
+    })
 }
 
 fn schemas() -> Json {
@@ -270,6 +301,8 @@ fn schemas() -> Json {
                     "code": { "type": "string" },
                     "message": { "type": "string" },
                     "parameter": { "type": "string" },
+                    "line": { "type": "integer" },
+                    "column": { "type": "integer" },
                 },
             } },
         },

@@ -60,7 +60,8 @@ fn is_about_this_node(request: &Request) -> bool {
 fn may_be_repeated(request: &Parts, registry: &Registry) -> bool {
     let path = request.uri.path();
     let takes_key = path.starts_with("/api/v1/procedures/") || registry.find_path(path).is_some();
-    request.method == Method::GET || takes_key && request.headers.contains_key("idempotency-key")
+    let only_reads = request.method == Method::GET || path == "/mcp";
+    only_reads || takes_key && request.headers.contains_key("idempotency-key")
 }
 
 impl Relay {
@@ -129,7 +130,7 @@ impl Relay {
                 Route::Leader(leader) => leader,
                 Route::Here(admission) => {
                     // A handover waits neither for a reader that waits for rows, nor for the request for it.
-                    let is_long = ["/api/v1/streams/", "/api/v1/cluster/"]
+                    let is_long = ["/api/v1/streams/", "/api/v1/cluster/", "/mcp"]
                         .iter()
                         .any(|long| request.uri().path().starts_with(long));
                     let _admission = (!is_long).then_some(admission);

@@ -1,0 +1,305 @@
+//! `POST /api/v1/sql`: statements with their parameters, answered as JSON, CSV, Arrow or Parquet. An answer
+//! is encoded off the net thread, and whole before its first byte leaves, so every error has a status. It
+//! never knows: how a statement runs, or who may run it.
+
+use super::{
+    arguments::{JsonBody, Options},
+    call::to_json,
+    error::ApiError,
+};
+use crate::{
+    calls::slots::{SlotError, beside_calls},
+    format::{
+        columnar::{ColumnarFormat, write_result_set},
+        result_text::{JsonResult, TimeForm, csv},
+    },
+    limits::{HTTP_SQL_ANSWERS_BYTES_MAX, QUERY_MAX_MS},
+    security::Caller,
+    sql::{self, Answer, Cancellation, Reason, Refusal, Request},
+    status::node::Shared,
+};
+use axum::{
+    Extension, Router,
+    extract::State,
+    http::{HeaderMap, StatusCode, header},
+    response::{IntoResponse, Response},
+    routing::post,
+};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tollgate_schema::value::Decimal;
+use tollgate_sql::{Column, Conventions, Datum, ErrorKind, ResultSet, SqlType};
+
+/// How old the rows were that an answer shows, in milliseconds.
+const AGE_HEADER: &str = "tollgate-age-ms";
+/// Answers with fewer rows are not worth a thread of low priority.
+const MANY_ROWS: usize = 10_000;
+
+pub(super) fn routes(shared: &Arc<Shared>) -> Router {
+    let mebibytes = Arc::new(Semaphore::new(HTTP_SQL_ANSWERS_BYTES_MAX >> 20));
+    Router::new().route("/api/v1/sql", post(answer)).with_state((shared.clone(), mebibytes))
+}
+
+/// The body of a request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Statements {
+    sql: String,
+    #[serde(default)]
+    parameters: Vec<Json>,
+    #[serde(default)]
+    pub(super) read_only: bool,
+    /// A query may share its view of the rows with others.
+    #[serde(default)]
+    pub(super) allow_stale: bool,
+    timeout_ms: Option<u64>,
+    conventions: Option<ConventionsName>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum ConventionsName {
+    VoltDb,
+    PostgreSql,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum AnswerFormat {
+    Json,
+    Csv,
+    Arrow,
+    Parquet,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FormatChoice {
+    format: Option<AnswerFormat>,
+}
+
+/// In the order of [`AnswerFormat`].
+pub(super) const MEDIA_TYPES: [&str; 4] =
+    ["application/json", "text/csv", "application/vnd.apache.arrow.stream", "application/vnd.apache.parquet"];
+
+impl AnswerFormat {
+    const ALL: [AnswerFormat; 4] =
+        [AnswerFormat::Json, AnswerFormat::Csv, AnswerFormat::Arrow, AnswerFormat::Parquet];
+
+    /// The one of the highest quality; of equals, the first that is named.
+    fn of_accept(headers: &HeaderMap) -> Result<AnswerFormat, ApiError> {
+        let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+        let offers = accept.filter(|text| !text.is_empty()).unwrap_or("*/*").split(',').filter_map(|offer| {
+            let mut parts = offer.split(';').map(str::trim);
+            let range = parts.next()?.to_ascii_lowercase();
+            let quality = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0_f32);
+            let stem = range.strip_suffix('*').map(|stem| stem.trim_start_matches("*/"));
+            let is_meant = |name: &&str| stem.map_or(*name == range, |stem| name.starts_with(stem));
+            Some((AnswerFormat::ALL[MEDIA_TYPES.iter().position(is_meant)?], quality))
+        });
+        let best = offers.filter(|offer| offer.1 > 0.0).min_by(|a, b| b.1.total_cmp(&a.1));
+        best.map(|(format, _)| format).ok_or_else(|| {
+            let text = format!("Accept must name one of {}", MEDIA_TYPES.join(", "));
+            ApiError::new(StatusCode::NOT_ACCEPTABLE, "not_acceptable", text)
+        })
+    }
+
+    fn content_type(self) -> &'static str {
+        if self == AnswerFormat::Csv { "text/csv; charset=utf-8" } else { MEDIA_TYPES[self as usize] }
+    }
+}
+
+/// An answer's bytes, which count against [`HTTP_SQL_ANSWERS_BYTES_MAX`] until its client has them.
+struct CountedBytes {
+    bytes: Vec<u8>,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for CountedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+async fn answer(
+    State((shared, mebibytes)): State<(Arc<Shared>, Arc<Semaphore>)>,
+    Extension(caller): Extension<Caller>,
+    Options(FormatChoice { format }): Options<FormatChoice>,
+    headers: HeaderMap,
+    JsonBody(statements): JsonBody<Statements>,
+) -> Result<Response, ApiError> {
+    let format = format.map_or_else(|| AnswerFormat::of_accept(&headers), Ok)?;
+    let answers = run(&shared, &caller, statements).await?;
+    let (mut age_ms, mut row_count, mut has_written) = (0, 0, false);
+    for answer in &answers {
+        match answer {
+            Answer::Rows { rows, age } => {
+                age_ms = age_ms.max(age.as_millis() as u64);
+                row_count += rows.rows.len();
+            }
+            Answer::Change { .. } | Answer::SchemaChange => has_written = true,
+        }
+    }
+    let (sender, bytes) = tokio::sync::oneshot::channel();
+    // The rows are freed while their answer is on its way. Whoever asked may have gone.
+    let work = move || drop(sender.send(encode(&answers, format, age_ms)));
+    tokio::task::spawn_blocking(
+        move || if row_count < MANY_ROWS { work() } else { drop(beside_calls(work)) },
+    );
+    let bytes = bytes.await.map_err(|_| ApiError::internal("the answer could not be encoded"))??;
+    let weight = bytes.len().min(HTTP_SQL_ANSWERS_BYTES_MAX) >> 20;
+    let permit = mebibytes.try_acquire_many_owned(weight as u32).ok();
+    // Who is told to try again would write again.
+    if permit.is_none() && !has_written {
+        return Err(ApiError::unavailable(
+            "busy",
+            "too many large answers are on their way; please try again",
+        ));
+    }
+    let headers = [("content-type", format.content_type().to_string()), (AGE_HEADER, age_ms.to_string())];
+    Ok((headers, Bytes::from_owner(CountedBytes { bytes, _permit: permit })).into_response())
+}
+
+/// Ends a query whose client has gone.
+struct CancelOnDrop(Cancellation);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+pub(super) async fn run(
+    shared: &Arc<Shared>,
+    caller: &Caller,
+    statements: Statements,
+) -> Result<Vec<Answer>, ApiError> {
+    let Statements { sql, parameters, read_only, allow_stale, timeout_ms, conventions } = statements;
+    let value = |(position, json): (usize, &Json)| {
+        let datum = match json {
+            Json::Array(items) => items.iter().map(datum_of).collect::<Option<_>>().map(Datum::Array),
+            _ => datum_of(json),
+        };
+        let reason = "a parameter is a number, a text, true, false, null, or an array of those";
+        datum.ok_or_else(|| ApiError::parameter(&format!("parameters[{position}]"), reason))
+    };
+    let request = Request {
+        values: parameters.iter().enumerate().map(value).collect::<Result<_, _>>()?,
+        conventions: match conventions {
+            Some(ConventionsName::VoltDb) => Conventions::VoltDb,
+            Some(ConventionsName::PostgreSql) | None => Conventions::PostgreSql,
+        },
+        longest: Duration::from_millis(timeout_ms.unwrap_or(QUERY_MAX_MS)),
+        may_be_stale: allow_stale,
+        is_read_only: read_only,
+        // The memory of a query is what bounds them.
+        rows_max: usize::MAX,
+        ..Request::new(sql)
+    };
+    let _cancellation = CancelOnDrop(request.cancellation.clone());
+    Ok(sql::run(shared, caller, request).await?)
+}
+
+/// A fraction is a DECIMAL where that loses nothing, as it is in a statement's text: 0.1 is mostly money.
+fn datum_of(json: &Json) -> Option<Datum> {
+    Some(match json {
+        Json::Null => Datum::Null,
+        Json::Bool(truth) => Datum::Boolean(*truth),
+        Json::String(text) => Datum::text(text),
+        Json::Number(number) => number.as_i64().map(Datum::Integer).or_else(|| {
+            let float = number.as_f64()?;
+            let text = if number.is_u64() { number.to_string() } else { float.to_string() };
+            let is_exact = |decimal: &Decimal| decimal.to_string().parse() == Ok(float);
+            Some(text.parse().ok().filter(is_exact).map_or(Datum::Float(float), Datum::Decimal))
+        })?,
+        Json::Array(_) | Json::Object(_) => return None,
+    })
+}
+
+#[derive(Serialize)]
+struct JsonAnswer<'a> {
+    status: &'static str,
+    age_ms: u64,
+    results: Vec<JsonStatement<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum JsonStatement<'a> {
+    Rows(JsonResult<'a>),
+    Change { changed_rows: u64 },
+    SchemaChange { changed_schema: bool },
+}
+
+/// JSON has the answer of each statement. The other formats have room for one table: the last statement's.
+fn encode(answers: &[Answer], format: AnswerFormat, age_ms: u64) -> Result<Vec<u8>, ApiError> {
+    let count = |rows: u64| ResultSet {
+        columns: vec![Column::new("changed_rows", SqlType::BigInt)],
+        rows: vec![vec![Datum::Integer(rows as i64)]],
+    };
+    let last = match answers.last() {
+        Some(Answer::Rows { rows, .. }) => rows,
+        Some(Answer::Change { rows, .. }) => &count(*rows),
+        Some(Answer::SchemaChange) | None => &count(0),
+    };
+    let columnar = |format| {
+        write_result_set(format, last, Vec::new()).map_err(|error| ApiError::internal(error.to_string()))
+    };
+    match format {
+        AnswerFormat::Json => {
+            let results = answers.iter().map(|answer| match answer {
+                Answer::Rows { rows, .. } => JsonStatement::Rows(JsonResult(rows, TimeForm::Microseconds)),
+                Answer::Change { rows, .. } => JsonStatement::Change { changed_rows: *rows },
+                Answer::SchemaChange => JsonStatement::SchemaChange { changed_schema: true },
+            });
+            to_json(&JsonAnswer { status: "ok", age_ms, results: results.collect() })
+        }
+        AnswerFormat::Csv => Ok(csv(last)),
+        AnswerFormat::Arrow => columnar(ColumnarFormat::Arrow),
+        AnswerFormat::Parquet => columnar(ColumnarFormat::Parquet),
+    }
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> ApiError {
+        let (progress, text) = (refusal.progress(), refusal.reason.to_string());
+        let mut error = match refusal.reason {
+            Reason::Statement(error) => {
+                let (status, code) = status_of(error.kind);
+                ApiError { position: error.position, ..ApiError::new(status, code, text) }
+            }
+            Reason::Denial(denial) => denial.into(),
+            Reason::Schema(_) => ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_ddl", text),
+            Reason::Call(error) => error.into(),
+            Reason::Slot(SlotError::Busy) => ApiError::unavailable("busy", text),
+            Reason::Slot(SlotError::Panic(_)) => ApiError::internal(text),
+            Reason::Unavailable(_) => ApiError::unavailable("unavailable", text),
+        };
+        // Clients send a request again after 503.
+        if refusal.has_written && error.status == StatusCode::SERVICE_UNAVAILABLE {
+            error = ApiError::new(StatusCode::CONFLICT, "partly_done", error.message);
+        }
+        error.message += &progress;
+        error
+    }
+}
+
+fn status_of(kind: ErrorKind) -> (StatusCode, &'static str) {
+    let wrong = |code| (StatusCode::UNPROCESSABLE_ENTITY, code);
+    match kind {
+        ErrorKind::Syntax => wrong("syntax_error"),
+        ErrorKind::UnknownTable => wrong("unknown_table"),
+        ErrorKind::UnknownColumn => wrong("unknown_column"),
+        ErrorKind::UnknownFunction => wrong("unknown_function"),
+        ErrorKind::Type => wrong("type_mismatch"),
+        ErrorKind::Unsupported => wrong("unsupported"),
+        ErrorKind::Value | ErrorKind::DivisionByZero => wrong("invalid_value"),
+        ErrorKind::Limit => wrong("too_large"),
+        ErrorKind::Cancellation => wrong("timeout"),
+        ErrorKind::Constraint => (StatusCode::CONFLICT, "constraint_violation"),
+        ErrorKind::Conflict => (StatusCode::CONFLICT, "conflict"),
+    }
+}

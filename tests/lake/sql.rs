@@ -1,0 +1,125 @@
+//! `POST /api/v1/sql` in each of its formats, and `POST /mcp`.
+
+use super::*;
+use crate::support::{Server, http};
+use serde_json::json;
+
+fn post(server: &Server, path: &str, accept: &str, body: &Json) -> http::Reply {
+    let headers = format!("Content-Type: application/json\r\nAccept: {accept}");
+    http::post_with(server.http, path, &headers, &body.to_string()).unwrap()
+}
+
+fn ask(server: &Server, body: &Json) -> http::Reply {
+    post(server, "/api/v1/sql", "*/*", body)
+}
+
+#[test]
+fn sql_is_answered_over_http_and_to_assistants() {
+    let server = Server::with(&settings(String::new()));
+    let changes = ask(&server, &json!({ "sql": TWO_THINGS })).json();
+    assert_eq!(changes["results"], json!([{ "changed_rows": 1 }, { "changed_rows": 1 }]));
+    json_and_csv(&server);
+    refusals(&server);
+    arrow_and_parquet(&server);
+    mcp(&server);
+    assert_eq!(sql(&mut server.connect(), "SELECT COUNT(*) FROM things"), [[Value::BigInt(2)]]);
+}
+
+fn json_and_csv(server: &Server) {
+    let all = json!({ "sql": "SELECT * FROM things WHERE id <= ? AND ? = 'x' ORDER BY id", "parameters": [2, "x"] });
+    let answer = ask(server, &all).json();
+    let result = &answer["results"][0];
+    assert_eq!(result["columns"][5], json!({ "name": "exact", "type": "DECIMAL" }));
+    let big = 9_007_199_254_740_993_i64;
+    let first = json!([1, -127, 300, big, 0.5, "-1.250000000000", "Zürich, \"HB\"", "00FF", 1_000_005]);
+    assert_eq!(result["rows"], json!([first, [2, null, null, null, null, null, null, null, null]]));
+    assert!(answer["age_ms"].is_u64(), "{answer}");
+    let csv = "id,tiny,small,big,ratio,exact,words,octets,moment\r\n1,-127,300,9007199254740993,0.5,-1.250000000000,\
+               \"Zürich, \"\"HB\"\"\",00FF,1970-01-01 00:00:01.000005\r\n2,,,,,,,,\r\n";
+    assert_eq!(post(server, "/api/v1/sql", "application/json;q=0.5, text/csv", &all).body, csv);
+    let money = json!({ "sql": "SELECT ? + ? AS total", "parameters": [0.1, 0.2], "conventions": "voltdb" });
+    assert_eq!(post(server, "/api/v1/sql", "text/*", &money).body, "TOTAL\r\n0.300000000000\r\n");
+    assert_eq!(post(server, "/api/v1/sql?format=csv", "application/json", &all).body, csv);
+}
+
+fn refusals(server: &Server) {
+    let reply = ask(server, &json!({ "sql": "SELECT id,\n  nothing FROM things" }));
+    let error = &reply.json()["error"];
+    assert_eq!((reply.status, &error["code"]), (422, &"unknown_column".into()), "{error}");
+    assert_eq!((&error["line"], &error["column"]), (&2.into(), &3.into()), "{error}");
+    let delete = json!({ "sql": "DELETE FROM things" });
+    assert_eq!(post(server, "/api/v1/sql", "image/png", &delete).status, 406);
+    assert_eq!(post(server, "/api/v1/sql?format=xml", "*/*", &delete).status, 400);
+    assert_eq!(ask(server, &json!({ "sql": "DELETE FROM things", "read_only": true })).status, 422);
+    assert_eq!(ask(server, &json!({ "sql": "INSERT INTO things (id) VALUES (1)" })).status, 409);
+    let reply = ask(server, &json!({ "sql": "SELECT ?", "parameters": [{}] }));
+    assert_eq!(reply.json()["error"]["parameter"], "parameters[0]");
+}
+
+fn arrow_and_parquet(server: &Server) {
+    let Some(pyarrow) = pyarrow() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let download = |name: &str, text: &str| {
+        let path = format!("/api/v1/sql?format={}", name.rsplit('.').next().unwrap());
+        let body = json!({ "sql": text }).to_string();
+        let (address, credentials) = (server.http.into(), &server.credentials);
+        let answer =
+            tollgate::tools::client::http::request(&address, credentials, "POST", &path, body.as_bytes());
+        let answer = answer.unwrap();
+        assert_eq!(answer.status, 200, "{}", String::from_utf8_lossy(&answer.body));
+        std::fs::write(folder.path().join(name), answer.body).unwrap();
+        folder.path().join(name).display().to_string()
+    };
+    let things = "SELECT *, id = 1 AS is_first, CAST(moment AS DATE) AS on_day FROM things";
+    let files = [
+        download("things.arrow", things),
+        download("things.parquet", things),
+        download("none.arrow", "SELECT id FROM things WHERE id = 9"),
+    ];
+    let [arrow, parquet, none] = read(pyarrow, files);
+    check_things(&arrow);
+    assert_eq!(arrow, parquet);
+    let [first, second] =
+        [0, 1].map(|row| json!([arrow["rows"][row]["is_first"], arrow["rows"][row]["on_day"]]));
+    assert_eq!([first, second], [json!([true, "1970-01-01"]), json!([false, null])]);
+    assert_eq!(none, json!({ "types": { "id": "int32" }, "rows": [] }));
+}
+
+fn mcp(server: &Server) {
+    let send = |message: Json| post(server, "/mcp", "application/json, text/event-stream", &message);
+    let request = |method: &str, params: Json| {
+        let answer = send(json!({ "jsonrpc": "2.0", "id": "a", "method": method, "params": params })).json();
+        assert_eq!(answer["id"], "a");
+        answer
+    };
+    for (offer, version) in [("2025-06-18", "2025-06-18"), ("2099-01-01", "2025-11-25")] {
+        let answer = request("initialize", json!({ "protocolVersion": offer }));
+        assert_eq!(answer["result"]["protocolVersion"], version);
+    }
+    assert_eq!(send(json!({ "jsonrpc": "2.0", "method": "notifications/initialized" })).status, 202);
+    assert_eq!(send(json!([])).status, 400);
+    assert_eq!(http::get(server.http, "/mcp").unwrap().status, 405);
+    assert_eq!(request("resources/list", json!({}))["error"]["code"], -32_601);
+    assert_eq!(request("tools/list", json!({}))["result"]["tools"][2]["name"], "query");
+    let call = |name: &str, arguments: Json| {
+        let result = request("tools/call", json!({ "name": name, "arguments": arguments }))["result"].take();
+        let text = result["content"][0]["text"].as_str().unwrap();
+        if result["isError"] == true { Err(text.to_string()) } else { Ok(text.parse::<Json>().unwrap()) }
+    };
+    let tables = call("list_tables", json!({})).unwrap().to_string();
+    assert!(
+        tables.contains(r#"{"name":"EVENTS","kind":"stream"}"#) && !tables.contains("TOLLGATE_"),
+        "{tables}"
+    );
+    assert_eq!(call("describe_table", json!({ "table": "things" })).unwrap()["primary_key"], json!(["ID"]));
+    assert!(call("describe_table", json!({ "table": "thing" })).unwrap_err().contains("did you mean THINGS"));
+    let one =
+        call("query", json!({ "sql": "SELECT moment FROM things WHERE id = ?", "parameters": [1] })).unwrap();
+    assert_eq!(one["rows"], json!([["1970-01-01 00:00:01.000005"]]));
+    let tables = (0..10).map(|number| format!("things t{number}")).collect::<Vec<_>>().join(", ");
+    let many = call("query", json!({ "sql": format!("SELECT t0.id FROM {tables}") })).unwrap();
+    assert_eq!((many["rows"].as_array().unwrap().len(), &many["row_count"]), (1000, &1024.into()));
+    for text in ["DELETE FROM things", "SELECT 1; DELETE FROM things", "DROP TABLE things"] {
+        assert!(call("query", json!({ "sql": text, "read_only": false })).is_err(), "{text}");
+    }
+}
