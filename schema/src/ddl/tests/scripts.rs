@@ -256,7 +256,7 @@ fn a_migration_leads_from_each_schema_to_each_other() {
     let schemas = schemas.map(|text| parse(&text).unwrap_or_else(|error| panic!("{error}: {text}")));
     let said = |catalog: &Catalog| {
         let mut all = public_statements(catalog);
-        all.iter_mut().for_each(|text| *text = text.replace(" ADDED 1", ""));
+        all.iter_mut().for_each(|text| *text = text.replace(" ADDED 1", "").replace(" ADDED 2", ""));
         all.sort();
         all
     };
