@@ -17,6 +17,8 @@ fn a_new_project_passes_its_test() {
         |root: &Path| fs::read_to_string(root.join("Cargo.toml")).unwrap().parse::<toml::Table>().unwrap();
     let mut own = manifest(&project);
     own["profile"]["dev"] = manifest(Path::new(repository))["profile"]["dev"].clone();
+    // This workspace's own crates are built anew in any case.
+    own["profile"]["dev"]["package"].as_table_mut().unwrap().remove("tollgate-schema");
     fs::write(project.join("Cargo.toml"), own.to_string()).unwrap();
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
     let mut cargo = Command::new(env!("CARGO"));
