@@ -47,6 +47,8 @@ pub(crate) enum Command {
     Snapshot(SnapshotArgs),
     /// Decisions a second with ten consoles open, beside none
     Consoles(SnapshotArgs),
+    /// Procedures in SQL beside one in Rust, queries over all taps, and taps while a dashboard asks
+    Sql(SnapshotArgs),
     /// Slowest replies while the schema is changed under load
     Schema(SchemaArgs),
     /// Records through the Kafka port beside Apache Kafka: appended, carried out, read, soon and in bulk;

@@ -68,6 +68,10 @@ fn main() -> anyhow::Result<()> {
             let snapshot = node::snapshot::run(&history, args.seconds, &args.node.tollgate.options())?;
             publish(&output, "snapshot", &[&snapshot], &report::snapshot(&snapshot))
         }
+        Command::Sql(SnapshotArgs { seconds, node }) => {
+            let sql = node::sql::run(&node.history(), seconds, &node.tollgate.options())?;
+            publish(&output, "sql", &[&sql], &report::sql(&sql))
+        }
         Command::Consoles(SnapshotArgs { seconds, node }) => {
             let consoles = node::consoles::run(&node.history(), seconds, &node.tollgate.options())?;
             publish(&output, "consoles", &[&consoles], &report::consoles(&consoles))

@@ -14,6 +14,7 @@ use crate::node::memory::Memory;
 use crate::node::recovery::Recovery;
 use crate::node::schema::Schema;
 use crate::node::snapshot::{Pair, Snapshot};
+use crate::node::sql::Sql;
 use crate::noon;
 use crate::physical::Limits;
 use crate::risk;
@@ -21,7 +22,7 @@ use crate::taps::Figures;
 use crate::windows;
 
 /// Sections of the results file, in its order.
-const SECTIONS: [(&str, &str); 16] = [
+const SECTIONS: [(&str, &str); 17] = [
     ("taps", "ValidateEntry beside its peers"),
     ("cluster", "Three nodes beside one"),
     ("upgrade", "A rolling upgrade under load"),
@@ -32,6 +33,7 @@ const SECTIONS: [(&str, &str); 16] = [
     ("snapshot", "Snapshots under load"),
     ("schema", "Changes of the schema under load"),
     ("consoles", "Open consoles"),
+    ("sql", "SQL"),
     ("kafka", "The Kafka port beside Apache Kafka"),
     ("decisions", "Whole decisions in process"),
     ("permissions", "The check of a permission"),
@@ -375,6 +377,36 @@ pub(crate) fn consoles(figures: &Consoles) -> String {
     format!(
         "{}\nThe saturated node does {ratio:.2} times as much with them. The phases take turns.\n",
         table.text()
+    )
+}
+
+pub(crate) fn sql(figures: &Sql) -> String {
+    let mut procedures = Table::new(&["procedure", "calls a second", "of Rust's"]);
+    for (label, rate) in &figures.procedures {
+        procedures.row(vec![
+            label.to_string(),
+            thousands(*rate),
+            format!("{:.2}", rate / figures.procedures[0].1),
+        ]);
+    }
+    let mut queries = Table::new(&[&format!("query over {} taps", thousands(figures.taps as f64)), "ms"]);
+    figures
+        .queries
+        .iter()
+        .for_each(|(query, ms)| queries.row(vec![format!("`{query}`"), format!("{ms:.1}")]));
+    let mut phases =
+        Table::new(&["panels", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "slowest panel ms", "refused"]);
+    for phase in &figures.phases {
+        let times = [phase.p50_ms, phase.p99_ms, phase.p999_ms, phase.max_ms, phase.slowest_panel_ms];
+        let cells = [phase.panels.to_string()].into_iter().chain(times.map(|ms| format!("{ms:.1}")));
+        phases.row(cells.chain([phase.refused_panels.to_string()]).collect());
+    }
+    format!(
+        "{}\n{}\nThe latency of {} taps a second, half of the full rate, while panels ask these queries every 5 s:\n\n{}",
+        procedures.text(),
+        queries.text(),
+        thousands(figures.taps_per_s),
+        phases.text()
     )
 }
 

@@ -19,7 +19,7 @@ use std::{collections::BTreeSet, fmt};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     dynamic::{self, DynamicError, RowChange},
-    record::{decode_row, encode_row},
+    record::{RowError, decode_row, encode_row},
     ring::Ring,
     row::{self, RowBuf, RowRef},
     store::{RowId, Store},
@@ -357,7 +357,7 @@ impl Change {
             let mut values = decode_row(table, std::mem::take(&mut new).as_ref());
             others.into_iter().for_each(|(column, value)| values[column] = value);
             let encoded = encode_row(table, &values, 0, &mut new.fixed, &mut new.tail);
-            encoded.map_err(|error| SqlError::new(ErrorKind::Constraint, error.to_string()))?;
+            encoded.map_err(|error| misfit(&error))?;
         }
         let assigned = self.assignments.iter().map(|(column, _)| *column);
         for column in assigned.filter(|column| table.partition_column == Some(*column)) {
@@ -366,7 +366,7 @@ impl Change {
                     "{}.{} is the partitioning column, and can't be changed: delete the row, then insert it anew",
                     table.name, table.columns[column].name
                 );
-                return Err(SqlError::new(ErrorKind::Constraint, message));
+                return Err(SqlError::new(ErrorKind::Unsupported, message));
             }
         }
         Ok(new)
@@ -394,9 +394,15 @@ fn home_of(key: &Value, table: &TableDef, column: usize, ring: &Ring) -> Result<
 
 #[cold]
 fn refusal(error: DynamicError, catalog: &Catalog) -> SqlError {
-    let message = match error {
-        DynamicError::Write(error) => error.message(catalog),
-        other => other.to_string(),
-    };
-    SqlError::new(ErrorKind::Constraint, message)
+    match error {
+        DynamicError::Write(error) => SqlError::new(ErrorKind::Constraint, error.message(catalog)),
+        DynamicError::Row(error) => misfit(&error),
+        other => SqlError::value(other.to_string()),
+    }
+}
+
+/// Values are no row of their table.
+fn misfit(error: &RowError) -> SqlError {
+    let kind = if let RowError::NotNull { .. } = error { ErrorKind::Constraint } else { ErrorKind::Value };
+    SqlError::new(kind, error.to_string())
 }

@@ -6,6 +6,7 @@ mod operations;
 mod raw;
 mod schemas;
 mod sql;
+mod sql_procedures;
 mod statistics;
 
 use crate::support::node::config;

@@ -44,9 +44,8 @@ fn what_is_not_here_is_refused_with_the_reason() {
         let answer = render(&server.call(procedure, &[]));
         assert!(answer.starts_with(status) && answer.contains(text), "{answer}");
     };
-    check(&mut server, "@UpdateClasses", "GRACEFUL_FAILURE", "compiled into the server");
-    check(&mut server, "@UpdateApplicationCatalog", "GRACEFUL_FAILURE", "compiled into the server");
-    check(&mut server, "@Explain", "GRACEFUL_FAILURE", "no plans");
+    check(&mut server, "@UpdateClasses", "GRACEFUL_FAILURE", "no Java classes");
+    check(&mut server, "@UpdateApplicationCatalog", "GRACEFUL_FAILURE", "no Java classes");
     check(&mut server, "@Shutdown", "GRACEFUL_FAILURE", "SIGTERM");
     check(&mut server, "@Moon", "UNEXPECTED_FAILURE", "Procedure @Moon was not found");
     assert!(render(&server.call("@ping", &[])).is_empty(), "in any case");

@@ -57,9 +57,10 @@ fn a_table_of_many_columns_is_served() {
 fn a_declared_procedure_that_is_not_there_says_why() {
     let mut server = serve(
         "CREATE TABLE shelf (nr INTEGER NOT NULL, books INTEGER, PRIMARY KEY (nr));
-         CREATE PROCEDURE CountShelves AS SELECT COUNT(*) FROM shelf;",
+         CREATE PROCEDURE CountShelves AS SELECT COUNT(*) FROM shelves;",
     );
     let answer = server.call("countshelves", &[]);
-    expect!["procedure CountShelves is declared as SQL, which this server does not run: write it in Rust, or send its SQL by @AdHoc"].assert_eq(&answer.status_text);
+    expect!["the SQL of procedure CountShelves can't run: line 1, column 22: there is no table shelves"]
+        .assert_eq(&answer.status_text);
     assert_eq!(server.call("Books", &[Value::Integer(1)]).status_text, "Procedure Books was not found");
 }

@@ -122,7 +122,7 @@ fn an_upsert_changes_the_columns_it_names() {
         "UPSERT INTO cards (name) VALUES ('Bob')",
         expect![[r#"
         GRACEFUL_FAILURE: VOLTDB ERROR: SQL ERROR
-          line 1, column 13: UPSERT must specify a value for primary key "CARD_ID"
+          line 1, column 1: UPSERT must specify a value for primary key "CARD_ID"
     "#]],
     );
 }
@@ -289,7 +289,7 @@ fn refusals_say_what_is_wrong() {
         "SELEKT 1",
         expect![[r#"
         GRACEFUL_FAILURE: VOLTDB ERROR: SQL ERROR
-          line 1, column 1: expected: an SQL statement, found: SELEKT
+          line 1, column 1: expected SELECT, INSERT, UPSERT, UPDATE, DELETE, TRUNCATE, EXPLAIN or DDL
     "#]],
     );
     check(
@@ -305,7 +305,7 @@ fn refusals_say_what_is_wrong() {
         "INSERT INTO cards (name) VALUES ('Ann')",
         expect![[r#"
         GRACEFUL_FAILURE: VOLTDB ERROR: SQL ERROR
-          line 1, column 34: CARDS.CARD_ID is NOT NULL
+          line 1, column 1: CARDS.CARD_ID is NOT NULL
     "#]],
     );
     let own = server.sql("SELECT * FROM tollgate_sessions");

@@ -1,5 +1,5 @@
-//! Measurements of one Tollgate node that have no peer: memory, recovery, snapshots, backups, consoles and
-//! changes of the schema under load; and what the Kafka comparison asks a node: balances, exports.
+//! Measurements of one Tollgate node that have no peer: memory, recovery, snapshots, backups, consoles, SQL
+//! and changes of the schema under load; and what the Kafka comparison asks a node: balances, exports.
 //! They use the node's wire port, its HTTP port and /proc, nothing else.
 
 pub(crate) mod backup;
@@ -13,3 +13,4 @@ pub(crate) mod metrics;
 pub(crate) mod recovery;
 pub(crate) mod schema;
 pub(crate) mod snapshot;
+pub(crate) mod sql;

@@ -1,0 +1,166 @@
+//! `bench sql`: what SQL costs. Procedures in SQL beside one in Rust, queries over all taps, and the latency
+//! of taps while a dashboard asks.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde::Serialize;
+
+use super::history::{self, Filled, History};
+use crate::contenders::{Contender, Options, tollgate::Tollgate};
+use crate::load::closed_loop::Closed;
+use crate::load::connection::Connection;
+use crate::load::open_loop::{self, Open};
+use crate::transit::judge::Outcome;
+use crate::transit::stream::{Tap, TapStream};
+use crate::wire::volt::{self, Parameter};
+use crate::wire::{Codec, Parsed, Reply};
+use crate::{clock, machine};
+
+/// Each takes a card, an amount and a station. The second one does what RechargeCard does.
+const DDL: &str = "
+    CREATE PROCEDURE ReadAndUpdate PARTITION ON TABLE cards COLUMN card_id AS BEGIN
+        SELECT balance FROM cards WHERE card_id = $1;
+        UPDATE cards SET balance = balance + $2 WHERE card_id = $1 AND $3 >= 0;
+    END;
+    CREATE PROCEDURE RechargeBySql PARTITION ON TABLE cards COLUMN card_id AS BEGIN
+        UPDATE cards SET balance = balance + $2
+        WHERE card_id = $1 AND card_type = 0 AND $2 > 0 AND EXISTS (SELECT 1 FROM stations WHERE station_id = $3);
+        INSERT INTO card_alert_export
+        SELECT card_id, NOW, s.name, c.name, phone, email, notify,
+            CASE card_type WHEN 0 THEN 'Card recharged successfully' ELSE 'Card not recharged: unlimited card' END
+        FROM cards c LEFT JOIN stations s ON s.station_id = $3 WHERE card_id = $1;
+    END;";
+
+const PROCEDURES: [(&str, &str); 3] = [
+    ("RechargeCard", "Rust: RechargeCard"),
+    ("RechargeBySql", "SQL: the same, a join and an alert included"),
+    ("ReadAndUpdate", "SQL: one row read and updated by its key"),
+];
+
+/// The procedures take turns, because a machine's speed drifts.
+const TURNS: usize = 3;
+const CALLS_PER_TURN: u64 = 500_000;
+
+const QUERIES: [&str; 6] = [
+    "SELECT station_id, COUNT(*) FROM card_events GROUP BY station_id",
+    "SELECT station_id, COUNT(*), SUM(amount) FROM card_events WHERE accept = 1 GROUP BY station_id",
+    "SELECT card_type, SUM(amount) FROM card_events JOIN cards USING (card_id) GROUP BY card_type",
+    "SELECT TRUNCATE(HOUR, date_time), COUNT(*) FROM card_events WHERE accept < 0 GROUP BY 1",
+    "SELECT card_id, balance FROM cards ORDER BY balance DESC LIMIT 10",
+    "SELECT * FROM card_events WHERE card_id = 4242 ORDER BY date_time DESC LIMIT 20",
+];
+
+/// A dashboard asks the queries in turn, so many at once and so often.
+const PANELS: usize = 10;
+const REFRESH: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Sql {
+    pub(crate) name: &'static str,
+    pub(crate) taps: u64,
+    /// What each procedure is, and its calls a second when the node is saturated.
+    pub(crate) procedures: Vec<(&'static str, f64)>,
+    /// Each query, and the median of its milliseconds over HTTP on an idle node.
+    pub(crate) queries: Vec<(&'static str, f64)>,
+    /// Half of what the node can do.
+    pub(crate) taps_per_s: f64,
+    pub(crate) phases: Vec<Phase>,
+}
+
+/// Latencies of taps, in ms.
+#[derive(Debug, Serialize)]
+pub(crate) struct Phase {
+    pub(crate) panels: usize,
+    pub(crate) p50_ms: f64,
+    pub(crate) p99_ms: f64,
+    pub(crate) p999_ms: f64,
+    pub(crate) max_ms: f64,
+    /// The longest that a panel has waited for its answer, and how many got none.
+    pub(crate) slowest_panel_ms: f64,
+    pub(crate) refused_panels: usize,
+}
+
+/// `seconds`: of each phase with taps.
+pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow::Result<Sql> {
+    let Filled { node, mut stream, taps_per_s } = history.fill(history.start(options)?)?;
+    machine::settle()?;
+    let mut queries = Vec::new();
+    for query in QUERIES {
+        let mut times = (0..5).map(|_| ask(&node, query, false)).collect::<anyhow::Result<Vec<f64>>>()?;
+        times.sort_by(f64::total_cmp);
+        queries.push((query, times[times.len() / 2]));
+    }
+    let open = Open { calls_per_s: (taps_per_s / 2.0).round(), seconds };
+    let phases = [0, PANELS, 0].into_iter().map(|panels| phase(&node, &mut stream, &open, panels));
+    let phases = phases.collect::<anyhow::Result<_>>()?;
+    let procedures = procedures(&node, &mut stream)?;
+    Ok(Sql { name: "sql", taps: history.taps, procedures, queries, taps_per_s: open.calls_per_s, phases })
+}
+
+/// The milliseconds until the answer is there.
+fn ask(node: &Tollgate, query: &str, allow_stale: bool) -> anyhow::Result<f64> {
+    let start_ns = clock::now_ns();
+    node.post("/api/v1/sql", &serde_json::json!({ "sql": query, "allow_stale": allow_stale }).to_string())?;
+    Ok((clock::now_ns() - start_ns) as f64 / 1e6)
+}
+
+fn phase(node: &Tollgate, stream: &mut TapStream, open: &Open, panels: usize) -> anyhow::Result<Phase> {
+    let (mut connections, start_ns) = (history::connections(node)?, clock::now_ns());
+    let panel = |query| {
+        let refreshes = (0..).map(|number| REFRESH * number).take_while(|at| at.as_secs_f64() < open.seconds);
+        let refresh = |at: Duration| {
+            clock::pause(at.saturating_sub(Duration::from_nanos(clock::now_ns() - start_ns)));
+            ask(node, query, true).ok()
+        };
+        refreshes.map(refresh).collect::<Vec<_>>()
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> =
+            QUERIES.into_iter().cycle().take(panels).map(|query| scope.spawn(move || panel(query))).collect();
+        let tally = open_loop::run_until(open, &|| false, &mut || stream.next_tap(), &mut connections)?.tally;
+        ensure!(tally.counts.failed == 0, "a tap failed: {:?}", tally.first_failure);
+        let answers: Vec<_> =
+            threads.into_iter().flat_map(|thread| thread.join().expect("a panel does not panic")).collect();
+        Ok(Phase {
+            panels,
+            p50_ms: tally.latency_ms(0.5),
+            p99_ms: tally.latency_ms(0.99),
+            p999_ms: tally.latency_ms(0.999),
+            max_ms: tally.max_latency_ms(),
+            slowest_panel_ms: answers.iter().flatten().copied().fold(0.0, f64::max),
+            refused_panels: answers.iter().filter(|answer| answer.is_none()).count(),
+        })
+    })
+}
+
+fn procedures(node: &Tollgate, stream: &mut TapStream) -> anyhow::Result<Vec<(&'static str, f64)>> {
+    node.sql(DDL)?;
+    let plan = Closed { window: node.shape().window, seconds: 10.0, max_calls: CALLS_PER_TURN };
+    let mut rates = PROCEDURES.map(|(_, label)| (label, 0.0));
+    for _ in 0..TURNS {
+        for ((name, _), (_, rate)) in PROCEDURES.into_iter().zip(&mut rates) {
+            let connect = |_| Connection::new(node.connect()?, Box::new(RechargeCodec(name)));
+            let mut connections =
+                (0..node.shape().connections).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
+            *rate += history::saturate(&plan, stream, &mut connections)?.per_second() / TURNS as f64;
+        }
+    }
+    Ok(rates.to_vec())
+}
+
+/// Calls the procedure of that name with a tap's card and station, for a cent.
+struct RechargeCodec(&'static str);
+
+impl Codec for RechargeCodec {
+    fn encode(&mut self, handle: u64, tap: &Tap, out: &mut Vec<u8>) {
+        volt::encode_call(self.0, handle, &[tap.card_id, 1, tap.station_id].map(Parameter::Integer), out);
+    }
+
+    fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)> {
+        Ok(volt::any_reply(bytes)?.map(|(used, handle, answer)| {
+            let outcome = if answer.is_ok() { Outcome::Accepted } else { Outcome::Failed };
+            (used, Reply { handle: Some(handle), outcome, message: &bytes[..used] })
+        }))
+    }
+}

@@ -1,0 +1,113 @@
+//! Procedures that are written in SQL.
+
+use super::{Server, render};
+use expect_test::expect;
+use tollgate_procedures::Registry;
+use tollgate_schema::{codec::ParamWriter, value::Value};
+
+const DDL: &str = "
+    CREATE TABLE accounts (id INTEGER NOT NULL, cents BIGINT NOT NULL, country VARCHAR(2), PRIMARY KEY (id));
+    PARTITION TABLE accounts ON COLUMN id;
+    CREATE TABLE limits (country VARCHAR(2) NOT NULL, most INTEGER, PRIMARY KEY (country));
+    CREATE STREAM alerts PARTITION ON COLUMN id (id INTEGER NOT NULL, cents BIGINT, at TIMESTAMP DEFAULT NOW);
+    CREATE PROCEDURE Pay PARTITION ON TABLE accounts COLUMN id PARAMETER 1 AS BEGIN
+        UPDATE accounts SET cents = cents - $1 WHERE id = $2;
+        INSERT INTO alerts (id, cents) SELECT id, $1 FROM accounts JOIN limits USING (country)
+            WHERE id = $2 AND $1 > most;
+        SELECT cents, 100 / cents AS share FROM accounts WHERE id = $2;
+    END;
+    CREATE PROCEDURE Open PARTITION ON TABLE accounts COLUMN id AS INSERT INTO accounts VALUES (?, ?, ?);
+    CREATE PROCEDURE Stray PARTITION ON TABLE accounts COLUMN id AS INSERT INTO accounts VALUES (? + 1, 0, NULL);
+    CREATE PROCEDURE SetLimit AS UPSERT INTO limits VALUES (?, ?);
+    CREATE PROCEDURE Limits AS SELECT * FROM limits;
+    CREATE PROCEDURE Total AS SELECT SUM(cents) AS cents FROM accounts WHERE id IN ?;
+    CREATE PROCEDURE Broken PARTITION ON TABLE accounts COLUMN id AS DELETE FROM limits WHERE most = ?;";
+
+fn call(server: &mut Server, procedure: &str, parameters: &[&str]) -> String {
+    render(&server.call_texts(procedure, parameters))
+}
+
+#[test]
+fn a_procedure_in_sql_is_one_transaction_and_answers_for_each_statement() {
+    let mut server = Server::with(Registry::new().schema("test", DDL, []).unwrap());
+    for id in 1..=20 {
+        assert_eq!(call(&mut server, "Open", &[&id.to_string(), "60", "AT"]), "modified_tuples\n  1\n");
+    }
+    call(&mut server, "SetLimit", &["AT", "20"]);
+    assert_eq!(call(&mut server, "limits", &[]), "COUNTRY | MOST\n  AT | 20\n");
+    expect![[r#"
+        modified_tuples
+          1
+        modified_tuples
+          1
+        CENTS | SHARE
+          35 | 2
+    "#]]
+    .assert_eq(&call(&mut server, "Pay", &["25", "7"]));
+    // Its last statement fails, and the first two are undone.
+    assert!(call(&mut server, "Pay", &["35", "7"]).contains("division by zero"));
+    assert_eq!(server.sql("SELECT id, cents FROM alerts"), "ID | CENTS\n  7 | 25\n");
+
+    let mut params = Vec::new();
+    let mut writer = ParamWriter::new(&mut params);
+    writer.put_i64_array(&[6, 7, 8, 99]);
+    writer.finish();
+    let mut raw = super::RawConnection::open(server.node.as_ref().unwrap().volt_address);
+    assert_eq!(render(&raw.call(&super::Invocation::new("Total", 1, &params))), "CENTS\n  155\n");
+
+    let strays = (100..120).map(|id| call(&mut server, "Stray", &[&id.to_string()]));
+    assert!(strays.into_iter().any(|answer| answer.contains("the row belongs to another partition")));
+    assert!(call(&mut server, "Open", &["1", "0", "AT"]).contains("CONSTRAINT VIOLATION"));
+    assert!(call(&mut server, "Open", &["30", "much", "AT"]).contains("parameter cents (position 1)"));
+    assert!(call(&mut server, "Pay", &["1"]).contains("takes 2 parameters, 1 were given"));
+    let broken = call(&mut server, "Broken", &["1"]);
+    assert!(
+        broken.contains("can't run: LIMITS is replicated: only a procedure of all partitions writes it"),
+        "{broken}"
+    );
+    let plan = call(&mut server, "@ExplainProc", &["Total"]);
+    assert!(plan.contains("Look up in ACCOUNTS by its primary key, in every partition"), "{plan}");
+}
+
+#[test]
+fn procedures_and_views_in_sql_follow_the_schema_and_are_not_broken_by_it() {
+    let mut server = Server::start();
+    server.sql(
+        "INSERT INTO cards (card_id, name) VALUES (1, 'Davis'); INSERT INTO stations VALUES (5, 'Davis')",
+    );
+    let changes = "CREATE TABLE notes (id INTEGER NOT NULL, text VARCHAR(9), PRIMARY KEY (id));
+        CREATE PROCEDURE Notes AS SELECT * FROM notes WHERE text <> ?;
+        CREATE VIEW homes AS SELECT card_id, id FROM cards JOIN notes ON text = name;";
+    assert_eq!(server.sql(changes), "STATUS\n  0\n");
+    server.sql("INSERT INTO notes VALUES (3, 'Davis')");
+    assert_eq!(server.sql("ALTER TABLE notes ADD COLUMN nr INTEGER DEFAULT 4 BEFORE text"), "STATUS\n  0\n");
+    assert_eq!(call(&mut server, "Notes", &[""]), "ID | NR | TEXT\n  3 | 4 | Davis\n");
+    assert_eq!(server.sql("SELECT * FROM homes WHERE card_id = 1"), "CARD_ID | ID\n  1 | 3\n");
+    for (change, reason) in [
+        (
+            "ALTER TABLE notes DROP COLUMN text",
+            "procedure Notes would not run: line 1, column 27: NOTES has no column text",
+        ),
+        ("CREATE PROCEDURE Typo AS SELECT nmae FROM cards", "did you mean NAME?"),
+        ("CREATE PROCEDURE WordsHere AS SELECT 1", "two procedures are called WordsHere"),
+        ("ALTER TABLE notes ADD COLUMN name INTEGER", "view HOMES: name is ambiguous"),
+    ] {
+        let refusal = server.sql(change);
+        assert!(refusal.contains(reason), "{change}: {refusal}");
+    }
+    server.sql("DROP PROCEDURE Notes");
+    assert_eq!(server.call("Notes", &[Value::Null]).status_text, "Procedure Notes was not found");
+}
+
+#[test]
+fn a_lookup_that_turns_out_to_be_long_is_answered_from_frozen_views() {
+    let mut server = Server::start();
+    assert_eq!(
+        server.sql("INSERT INTO stations SELECT n, 'x' FROM generate_series(1, 300) n"),
+        "modified_tuples\n  300\n"
+    );
+    assert_eq!(server.sql("SELECT COUNT(*) FROM stations a, stations b"), "C1\n  90000\n");
+    let refusal = server
+        .sql("DELETE FROM stations WHERE station_id < (SELECT COUNT(*) FROM generate_series(1, 9000000))");
+    assert!(refusal.contains("a transaction looks at 2000000 rows at most"), "{refusal}");
+}
