@@ -57,6 +57,11 @@ impl Mask {
         table.has_personal().then_some(Mask { table })
     }
 
+    /// Whether the column at that position is personal.
+    pub fn hides(&self, column: usize) -> bool {
+        self.table.columns[column].personal
+    }
+
     /// What is shown of the value at that position.
     pub fn value(&self, column: usize, value: Value) -> Value {
         let column = &self.table.columns[column];

@@ -6,7 +6,10 @@ INSERT INTO people VALUES ('4111111111111111', 30), ('5500000000000004', 35), ('
 > INSERT 3
 -- as PostgreSQL
 SELECT age, AGE + 1, 1::text, abs(age) AS "Size" FROM public.people ORDER BY age;
-> error: line 1, column 80: the result has several columns age
+> age INTEGER | ?column? BIGINT | ?column? VARCHAR | Size BIGINT
+> 30 | 31 | 1 | 30
+> 35 | 36 | 1 | 35
+> NULL | NULL | 1 | NULL
 SELECT avg(age), count(*), concat('a', NULL), log(100), 'a_' LIKE 'a\_', 'Ann' ILIKE 'a%' FROM people;
 > avg DECIMAL | count BIGINT | concat VARCHAR | log FLOAT | ?column? BOOLEAN | ?column? BOOLEAN
 > 32.500000000000 | 3 | a | 2.0 | true | true
@@ -17,7 +20,8 @@ SELECT extract(epoch FROM now()), date_part('dow', now()), extract(epoch FROM in
     date_bin('15 minutes', now(), '2000-01-01'), '2024-05-06T09:08:09+02'::timestamptz = now();
 > extract DECIMAL | date_part INTEGER | ?column? DECIMAL | date_bin TIMESTAMP | ?column? BOOLEAN
 > 1714979289.000000000000 | 1 | 600.000000000000 | 2024-05-06 07:00:00.000000 | true
-SELECT 1.256::numeric(10, 2), '{1, NULL}'::int[], (ARRAY['a', 'b c'])[2], ARRAY['a', 'b c'], 2 = ANY ('{1,2}');
+SELECT 1.256::numeric(10, 2),
+    '{1, NULL}'::int[], (ARRAY['a', 'b c'])[2], ARRAY['a', 'b c'], 2 = ANY ('{1,2}');
 > ?column? DECIMAL | ?column? INTEGER[] | ?column? VARCHAR | ?column? VARCHAR[] | ?column? BOOLEAN
 > 1.260000000000 | {1,NULL} | b c | {a,"b c"} | true
 SELECT * FROM unnest(ARRAY['a', 'b']) WITH ORDINALITY AS u (letter, n);

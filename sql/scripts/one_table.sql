@@ -78,7 +78,10 @@ SELECT card_id FROM cards WHERE worth >= 3 AND worth <= '10.0';
 > 1
 > 2
 SELECT card_id FROM cards WHERE rate IS DISTINCT FROM 0.5 AND (rate > 0) IS NOT TRUE;
-> error: line 1, column 55: expected a condition, found DECIMAL
+> CARD_ID INTEGER
+> 2
+> 4
+> 5
 SELECT card_id FROM cards WHERE (name, balance) > ('Ann', 500);
 > CARD_ID INTEGER
 > 2
@@ -267,4 +270,4 @@ SELECT * FROM generate_series(1, 1001);
 SELECT COUNT(*) FROM generate_series(1, 100000000);
 > error: it was ended
 SELECT COUNT(*) FROM (SELECT DISTINCT n, n + 1, n + 2 FROM generate_series(1, 50000) n) t;
-> error: it was ended
+> error: the statement needs more than 4 MiB to sort, group, join and answer: narrow it by WHERE or LIMIT

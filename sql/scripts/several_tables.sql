@@ -34,7 +34,8 @@ SELECT holder, name, cents FROM taps t JOIN cards c ON c.card = t.card JOIN stat
 > Ann | Harvard | 250
 > Bob | Central | 300
 > Cid | Harvard | 50
-SELECT holder, cents FROM cards c, taps t WHERE t.card = c.card AND c.card = 1 AND at >= '2024-05-06 07:20:00';
+SELECT holder, cents FROM cards c, taps t
+WHERE t.card = c.card AND c.card = 1 AND at >= '2024-05-06 07:20:00';
 > HOLDER VARCHAR | CENTS INTEGER
 > Ann | 100
 > Ann | 250
@@ -117,7 +118,8 @@ SELECT cents FROM taps WHERE cents >= ALL (SELECT cents FROM taps WHERE card = 1
 > 250
 > 250
 > 300
-SELECT station, (SELECT name FROM stations s WHERE s.station = t.station), COUNT(*) FROM taps t GROUP BY station;
+SELECT station, (SELECT name FROM stations s WHERE s.station = t.station), COUNT(*)
+FROM taps t GROUP BY station;
 > STATION SMALLINT | C2 VARCHAR | C3 BIGINT
 > NULL | NULL | 1
 > 10 | Harvard | 3

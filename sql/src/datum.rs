@@ -176,8 +176,17 @@ impl PartialEq for Datum {
 impl Eq for Datum {}
 
 impl Hash for Datum {
-    #[inline]
+    #[inline(always)]
     fn hash<H: Hasher>(&self, state: &mut H) {
+        match self {
+            Datum::Integer(number) | Datum::Timestamp(number) => number.hash(state),
+            other => other.hash_other(state),
+        }
+    }
+}
+
+impl Datum {
+    fn hash_other<H: Hasher>(&self, state: &mut H) {
         match self {
             Datum::Null => state.write_u8(0x9E),
             Datum::Boolean(truth) => truth.hash(state),

@@ -107,5 +107,8 @@ fn scan(scan: &Scan, catalog: &Catalog) -> String {
         Placement::Key(_) => "the partition of the key",
         Placement::All | Placement::Parts => "every partition",
     };
-    format!("{way}, in {place}{}", if scan.conditions.is_empty() { "" } else { ", and test conditions" })
+    format!(
+        "{way}, in {place}{}",
+        if scan.conditions.is_empty() && scan.ranges.is_empty() { "" } else { ", and test conditions" }
+    )
 }

@@ -6,12 +6,10 @@
 use crate::{
     Datum,
     expression::{Expr, Slot, Slots},
-    plan::{Access, JoinKind, Node, Path, Placement, Scan},
+    plan::{Access, JoinKind, Load, Node, Path, Placement, Scan},
 };
-use tollgate_schema::{
-    catalog::{Catalog, CompareOp, Organisation, TableDef, TableKind},
-    value::Value,
-};
+use std::{borrow::Cow, ops::RangeInclusive};
+use tollgate_schema::catalog::{Catalog, CompareOp, Organisation, TableDef, TableKind};
 
 pub(crate) struct Optimizer<'a> {
     pub(crate) catalog: &'a Catalog,
@@ -37,7 +35,7 @@ struct Restriction<'e> {
     column: usize,
     /// `None`: the column is one of the values of an array.
     op: Option<CompareOp>,
-    other: std::borrow::Cow<'e, Expr>,
+    other: Cow<'e, Expr>,
 }
 
 impl Optimizer<'_> {
@@ -243,19 +241,24 @@ impl Optimizer<'_> {
         let is_key = |found: &Restriction<'_>| {
             Some(found.column) == table.partition_column && found.op == Some(CompareOp::Equal)
         };
-        if let Some(key) = restrictions(scan, table, &conditions).into_iter().find(is_key) {
+        if let Some(key) = restrictions(scan, &conditions).into_iter().find(is_key) {
             scan.placement = Placement::Key(key.other.into_owned());
         }
         let (access, fulfilled) = self.access(scan, &conditions);
         scan.access = access;
         let rest = conditions.into_iter().enumerate().filter(|(position, _)| !fulfilled.contains(position));
-        scan.conditions = rest.map(|(_, condition)| condition).collect();
+        for (_, condition) in rest {
+            match range_of(scan, &condition) {
+                Some(range) => scan.ranges.push(range),
+                None => scan.conditions.push(condition),
+            }
+        }
     }
 
     /// The best access, and the positions of the conditions that all of its rows fulfil.
     fn access(&self, scan: &Scan, conditions: &[Expr]) -> (Access, Vec<usize>) {
         let table = self.catalog.table(scan.table);
-        let restrictions = if self.has_indexes { restrictions(scan, table, conditions) } else { Vec::new() };
+        let restrictions = if self.has_indexes { restrictions(scan, conditions) } else { Vec::new() };
         let accesses = paths(table)
             .into_iter()
             .filter_map(|(path, columns)| access_by(path, &columns, table, &restrictions));
@@ -286,8 +289,7 @@ fn flatten(node: Node, inputs: &mut Vec<Node>, conditions: &mut Vec<Expr>) {
 
 /// What the conditions say of single columns. A masked column leads nowhere: where a row lies would tell its
 /// value.
-fn restrictions<'e>(scan: &Scan, table: &TableDef, conditions: &'e [Expr]) -> Vec<Restriction<'e>> {
-    use std::borrow::Cow;
+fn restrictions<'e>(scan: &Scan, conditions: &'e [Expr]) -> Vec<Restriction<'e>> {
     let own = scan.first..scan.first + scan.columns.len();
     let mut found = Vec::new();
     for (condition, expr) in conditions.iter().enumerate() {
@@ -309,11 +311,35 @@ fn restrictions<'e>(scan: &Scan, table: &TableDef, conditions: &'e [Expr]) -> Ve
             _ => {}
         }
     }
-    let is_masked = |column: usize| {
-        scan.mask.as_ref().is_some_and(|mask| mask.named(&table.columns[column].name, &Value::Null).is_some())
-    };
-    found.retain(|restriction| !is_masked(restriction.column));
+    found.retain(|restriction| !is_masked(scan, restriction.column));
     found
+}
+
+/// The numbers that a condition allows a column, if it compares one with a number that is written out. The
+/// parts of a view's groups and masked values are not the stored ones.
+fn range_of(scan: &Scan, condition: &Expr) -> Option<(Load, RangeInclusive<i64>)> {
+    let Expr::Compare(op, sides) = condition else { return None };
+    let [Expr::Slot(slot), Expr::Literal(Datum::Integer(number) | Datum::Timestamp(number))] = &**sides
+    else {
+        return None;
+    };
+    let column = slot.checked_sub(scan.first).filter(|column| *column < scan.columns.len())?;
+    if matches!(scan.placement, Placement::Parts) || is_masked(scan, column) {
+        return None;
+    }
+    let range = match op {
+        CompareOp::Equal => *number..=*number,
+        CompareOp::Less => i64::MIN..=number.checked_sub(1)?,
+        CompareOp::LessOrEqual => i64::MIN..=*number,
+        CompareOp::Greater => number.checked_add(1)?..=i64::MAX,
+        CompareOp::GreaterOrEqual => *number..=i64::MAX,
+        _ => return None,
+    };
+    Some((scan.columns[column], range))
+}
+
+fn is_masked(scan: &Scan, column: usize) -> bool {
+    scan.mask.as_ref().is_some_and(|mask| mask.hides(column))
 }
 
 fn mirrored(op: CompareOp) -> CompareOp {

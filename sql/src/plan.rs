@@ -5,7 +5,7 @@ use crate::{
     ResultSet, TableFunction,
     expression::{Expr, Slot, Slots},
 };
-use std::sync::Arc;
+use std::{ops::RangeInclusive, sync::Arc};
 use tollgate_schema::{catalog::TableId, mask::Mask, row, types::Type};
 
 #[derive(Clone, Debug)]
@@ -126,6 +126,8 @@ pub(crate) struct Scan {
     pub(crate) mask: Option<Arc<Mask>>,
     pub(crate) placement: Placement,
     pub(crate) access: Access,
+    /// Conditions that keep an integer or a timestamp between numbers are tested on the stored row, first.
+    pub(crate) ranges: Vec<(Load, RangeInclusive<i64>)>,
     pub(crate) conditions: Vec<Expr>,
     /// The columns that the conditions read, and those that are read only of the rows that pass.
     pub(crate) early: Vec<Load>,

@@ -215,8 +215,8 @@ fn enclose_first_items(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     all
 }
 
-/// Says `IN ?`, `IS DISTINCT FROM`, `STARTS WITH`, `VARCHAR(n BYTES)`, `NOT MIGRATING` and `VALUES ?, ?` in the
-/// parser's words.
+/// Says `IN ?`, `IS DISTINCT FROM`, `STARTS WITH`, `VARCHAR(n BYTES)`, `NOT MIGRATING` and `VALUES ?, ?` in
+/// the parser's words.
 fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     let mut rewritten = Vec::with_capacity(rest.len());
     while let Some(first) = rest.first() {

@@ -31,10 +31,10 @@ fn lines_are_short() {
             line.trim_start().starts_with("//") && is_long(line)
         },
     );
-    // A text that has to stand in one piece may be longer.
+    // A text that has to stand in one piece may be longer, and so may an answer in a script of SQL.
     found.extend(lines_where(
         |s| checked(s) && !s.has_extension(&["rs"]),
-        |line| is_long(line) && !line.contains('"'),
+        |line| is_long(line) && !line.contains('"') && !line.starts_with("> "),
     ));
     nothing_found("a line has at most 110 columns", &found);
 }

@@ -94,6 +94,20 @@ impl TablePages<'_> {
         Ok(())
     }
 
+    /// Shows every row in the order in which they lie in memory, until `visit` fails. For a history that is
+    /// several times quicker than key by key, which waits for memory at each chunk.
+    #[inline]
+    pub fn visit<E>(self, mut visit: impl FnMut(RowRef<'_>) -> Result<(), E>) -> Result<(), E> {
+        match self.0 {
+            Pages::Rows(now) => {
+                now.changed_since(None).try_for_each(|(_, mut rows)| rows.try_for_each(|(_, row)| visit(row)))
+            }
+            Pages::History(now, _) => {
+                now.changed_since(None).try_for_each(|(_, _, mut rows)| rows.try_for_each(&mut visit))
+            }
+        }
+    }
+
     /// Whether a page still has the rows that it had when `before` was frozen.
     ///
     /// # Panics

@@ -39,12 +39,19 @@ enum State {
 
 impl Accumulator {
     /// Takes a value in, of an aggregate that needs no more of a row. Answers the bytes that it keeps.
-    #[inline]
+    #[inline(always)]
     fn add_value(&mut self, kind: AggregateKind, value: &Datum) -> Result<usize> {
         self.count += 1;
+        if let (State::Integers(sum), Datum::Integer(number)) = (&mut self.state, value) {
+            *sum += i128::from(*number);
+            return Ok(0);
+        }
+        self.add_other(kind, value)
+    }
+
+    fn add_other(&mut self, kind: AggregateKind, value: &Datum) -> Result<usize> {
         match (kind, &mut self.state, value) {
             (AggregateKind::Count, ..) => {}
-            (_, State::Integers(sum), _) => *sum += i128::from(value.integer()),
             (AggregateKind::Min, State::Datum(least), _) if value < least => *least = value.clone(),
             (AggregateKind::Max, State::Datum(greatest), _) if value > greatest => *greatest = value.clone(),
             (AggregateKind::Min | AggregateKind::Max, State::Datum(_), _) => {}

@@ -193,7 +193,12 @@ impl<'a> Context<'a> {
     /// Puts a row into the slots, which counts as work.
     #[inline]
     fn restore(&mut self, slots: &[Slot], row: &[Datum]) -> Result<()> {
-        slots.iter().zip(row).for_each(|(slot, datum)| self.slots[*slot] = datum.clone());
+        for (slot, datum) in slots.iter().zip(row) {
+            match (&mut self.slots[*slot], datum) {
+                (Datum::Integer(held), Datum::Integer(number)) => *held = *number,
+                (held, _) => *held = datum.clone(),
+            }
+        }
         self.spend(1)
     }
 

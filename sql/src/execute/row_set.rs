@@ -36,15 +36,25 @@ impl RowSet {
         &self.cells[number * self.width..][..self.width]
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(&self, row: &[Datum]) -> Option<usize> {
+        // Most keys are one integer, which needs no loop over cells.
+        let [key @ Datum::Integer(wanted)] = row else { return self.find_any(row) };
+        let is_it =
+            |number: &u32| matches!(self.cells[*number as usize], Datum::Integer(held) if held == *wanted);
+        let mut hasher = FxHasher::default();
+        key.hash(&mut hasher);
+        self.numbers.find(hasher.finish(), is_it).map(|number| *number as usize)
+    }
+
+    fn find_any(&self, row: &[Datum]) -> Option<usize> {
         self.numbers
             .find(hash(row), |number| self.row(*number as usize) == row)
             .map(|number| *number as usize)
     }
 
     /// The number of the row, and the bytes that the set has grown by: 0 if it was there already.
-    #[inline]
+    #[inline(always)]
     pub(super) fn insert(&mut self, row: &[Datum]) -> (usize, usize) {
         match self.find(row) {
             Some(number) => (number, 0),

@@ -11,6 +11,7 @@ use crate::{
 use std::ops::{Bound, Range};
 use tollgate_schema::{
     catalog::{Aggregate, Organisation, TableKind},
+    mask::Mask,
     ring::Ring,
     row::{self, RowRef},
     store::{RowCow, RowId, Store, key},
@@ -34,34 +35,57 @@ trait Visitor: FnMut(&mut Context<'_>, StoredRow<'_>) -> Result<Flow> {}
 impl<F: FnMut(&mut Context<'_>, StoredRow<'_>) -> Result<Flow>> Visitor for F {}
 
 impl Load {
-    #[inline(always)]
     pub(crate) fn read(&self, row: RowRef<'_>) -> Datum {
-        let offset = match self.place {
-            row::Slot::Fixed { offset } => offset as usize,
-            row::Slot::Tail { ordinal } => {
-                return tail_datum(row.tail_value(ordinal as usize), self.column_type);
-            }
+        let mut datum = Datum::Null;
+        self.read_into(row, &mut datum);
+        datum
+    }
+
+    /// A slot that holds an integer of the row before gets only the number.
+    #[inline(always)]
+    fn read_into(&self, row: RowRef<'_>, slot: &mut Datum) {
+        match (self.integer(row), slot) {
+            (Some(number), Datum::Integer(held) | Datum::Timestamp(held)) => *held = number,
+            (Some(number), slot) if self.column_type == Type::Timestamp => *slot = Datum::Timestamp(number),
+            (Some(number), slot) => *slot = Datum::Integer(number),
+            (None, slot) => *slot = self.other(row),
+        }
+    }
+
+    /// The number of an integer or a timestamp. `None`: it is NULL, which is the smallest number of each
+    /// width, or of another type.
+    #[inline(always)]
+    fn integer(&self, row: RowRef<'_>) -> Option<i64> {
+        let row::Slot::Fixed { offset } = self.place else { return None };
+        let of_width = |width: usize| {
+            Some(row.integer(offset as usize, width)).filter(|number| *number != i64::MIN >> (64 - 8 * width))
         };
-        // The smallest number of each width is its NULL.
-        let integer = |width: usize| {
-            Some(row.integer(offset, width)).filter(|number| *number != i64::MIN >> (64 - 8 * width))
-        };
-        let datum = match self.column_type {
-            Type::TinyInt => integer(1).map(Datum::Integer),
-            Type::SmallInt => integer(2).map(Datum::Integer),
-            Type::Integer => integer(4).map(Datum::Integer),
-            Type::Timestamp => integer(8).map(Datum::Timestamp),
-            Type::Float => {
-                let number = f64::from_bits(row.integer(offset, 8) as u64);
-                (number > NULL_FLOAT || number.is_nan()).then_some(Datum::Float(number))
+        match self.column_type {
+            Type::TinyInt => of_width(1),
+            Type::SmallInt => of_width(2),
+            Type::Integer => of_width(4),
+            Type::BigInt | Type::Timestamp => of_width(8),
+            _ => None,
+        }
+    }
+
+    #[inline(never)]
+    fn other(&self, row: RowRef<'_>) -> Datum {
+        match (self.place, self.column_type) {
+            (row::Slot::Tail { ordinal }, _) => {
+                tail_datum(row.tail_value(ordinal as usize), self.column_type)
             }
-            Type::Decimal => {
-                let number = i128::from_le_bytes(*row.fixed[offset..].first_chunk().expect("16 bytes"));
-                (number != NULL_DECIMAL).then_some(Datum::Decimal(Decimal(number)))
+            (row::Slot::Fixed { offset }, Type::Float) => {
+                let number = f64::from_bits(row.integer(offset as usize, 8) as u64);
+                if number <= NULL_FLOAT { Datum::Null } else { Datum::Float(number) }
             }
-            _ => integer(8).map(Datum::Integer),
-        };
-        datum.unwrap_or_default()
+            (row::Slot::Fixed { offset }, Type::Decimal) => {
+                let number =
+                    i128::from_le_bytes(*row.fixed[offset as usize..].first_chunk().expect("16 bytes"));
+                if number == NULL_DECIMAL { Datum::Null } else { Datum::Decimal(Decimal(number)) }
+            }
+            _ => Datum::Null,
+        }
     }
 }
 
@@ -123,7 +147,8 @@ impl Scan {
         let partitions = self.partitions(context)?;
         if matches!(self.placement, Placement::Parts) && partitions.len() > 1 {
             for row in self.merge_parts(partitions, context)? {
-                if self.test(context, |load| row[load.slot - self.first].clone())? {
+                context.spend(1)?;
+                if self.test(context, |load, slot| *slot = row[load.slot - self.first].clone())? {
                     pass!(visit(context, None));
                 }
             }
@@ -137,36 +162,50 @@ impl Scan {
     /// Whether a row passes the conditions. If so, its columns are in their slots.
     #[inline(always)]
     pub(crate) fn passes(&self, row: RowRef<'_>, context: &mut Context<'_>) -> Result<bool> {
+        context.spend(1)?;
+        if !self
+            .ranges
+            .iter()
+            .all(|(load, range)| load.integer(row).is_some_and(|number| range.contains(&number)))
+        {
+            return Ok(false);
+        }
         self.test(
             context,
             #[inline(always)]
-            |load| load.read(row),
+            |load, slot| load.read_into(row, slot),
         )
     }
 
     #[inline(always)]
-    fn test(&self, context: &mut Context<'_>, read: impl Fn(&Load) -> Datum) -> Result<bool> {
-        context.spend(1)?;
-        self.load(&self.early, context, &read);
-        let passes = context.all_hold(&self.conditions)?;
-        if passes {
-            self.load(&self.late, context, &read);
+    fn test(&self, context: &mut Context<'_>, read: impl Fn(&Load, &mut Datum)) -> Result<bool> {
+        if !self.conditions.is_empty() {
+            self.load(&self.early, context, &read);
+            if !context.all_hold(&self.conditions)? {
+                return Ok(false);
+            }
         }
-        Ok(passes)
+        self.load(&self.late, context, &read);
+        Ok(true)
+    }
+
+    #[inline(always)]
+    fn load(&self, loads: &[Load], context: &mut Context<'_>, read: &impl Fn(&Load, &mut Datum)) {
+        for load in loads {
+            read(load, &mut context.slots[load.slot]);
+        }
+        if let Some(mask) = &self.mask {
+            self.hide(mask, loads, context);
+        }
     }
 
     /// Conditions, groups and orders see no more of a personal column than the caller may, so they tell him
     /// nothing.
-    #[inline(always)]
-    fn load(&self, loads: &[Load], context: &mut Context<'_>, read: &impl Fn(&Load) -> Datum) {
-        for load in loads {
-            context.slots[load.slot] = read(load);
-        }
-        if let Some(mask) = &self.mask {
-            for load in loads {
-                let datum = &mut context.slots[load.slot];
-                *datum = Datum::from(&mask.value(load.slot - self.first, datum.to_value()));
-            }
+    #[inline(never)]
+    fn hide(&self, mask: &Mask, loads: &[Load], context: &mut Context<'_>) {
+        for load in loads.iter().filter(|load| mask.hides(load.slot - self.first)) {
+            let datum = &mut context.slots[load.slot];
+            *datum = Datum::from(&mask.value(load.slot - self.first, datum.to_value()));
         }
     }
 
@@ -209,6 +248,21 @@ impl Scan {
 
     #[inline]
     fn walk(&self, partition: usize, context: &mut Context<'_>, visit: &mut impl Visitor) -> Result<Flow> {
+        if let TableKind::Table(_) = context.partitions.catalog().table(self.table).kind {
+            let pages = match context.partitions {
+                Partitions::Stores(stores) => stores[partition].pages(self.table),
+                Partitions::Frozen(views) => views[partition].pages(self.table),
+            };
+            let mut end = Ok(Flow::More);
+            _ = pages.visit(|row| match visit(context, StoredRow { partition, row, id: None }) {
+                Ok(Flow::More) => Ok(()),
+                other => {
+                    end = other;
+                    Err(())
+                }
+            });
+            return end;
+        }
         let rows = match context.partitions {
             Partitions::Stores(stores) => stores[partition].scan(self.table),
             Partitions::Frozen(views) => views[partition].scan(self.table),

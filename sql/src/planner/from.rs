@@ -293,7 +293,7 @@ impl<'a> Planner<'a> {
             _ => Placement::All,
         };
         let mask = self.setting.masks_personal.then(|| Mask::of(catalog, id)).flatten().map(Arc::new);
-        let (conditions, early, late) = Default::default();
+        let (ranges, conditions, early, late) = Default::default();
         (
             Scan {
                 table: id,
@@ -302,6 +302,7 @@ impl<'a> Planner<'a> {
                 mask,
                 placement,
                 access: Access::WALK,
+                ranges,
                 conditions,
                 early,
                 late,
