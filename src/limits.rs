@@ -226,6 +226,33 @@ pub const MCP_RESULT_BYTES_MAX: usize = 256 << 10;
 /// Rows that `@AdHoc` or a stream read answers with.
 pub const RESULT_ROWS_MAX: usize = 100_000;
 
+/// A message of a PostgreSQL client: a text of statements, or the values of one.
+pub const POSTGRES_MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+/// The same before it has logged in, as PostgreSQL has it.
+pub const POSTGRES_STARTUP_BYTES_MAX: usize = 10_000;
+
+/// The name of a prepared statement, a cursor or a savepoint, and the value of a setting.
+pub const POSTGRES_NAME_BYTES_MAX: usize = 256;
+
+/// Statements in one message; the net thread tells them apart.
+pub const POSTGRES_STATEMENTS_MAX: usize = 1_000;
+
+/// Prepared statements of a connection. Drivers keep 100 to 256.
+pub const POSTGRES_PREPARED_MAX: usize = 1_000;
+
+/// Cursors and portals of a connection.
+pub const POSTGRES_PORTALS_MAX: usize = 64;
+
+/// The texts and values of a connection's prepared statements and portals together.
+pub const POSTGRES_SESSION_BYTES_MAX: usize = 16 << 20;
+
+/// Rows that a connection's cursors may hold unread when another one is opened.
+pub const POSTGRES_UNREAD_ROWS_MAX: usize = 1_000_000;
+
+/// Savepoints of a transaction block; each has a copy of the session's settings.
+pub const POSTGRES_SAVEPOINTS_MAX: usize = 100;
+
 /// A user's or a role's name, in bytes: it fits where rules keep who changed them.
 pub const ACCOUNT_NAME_BYTES_MAX: usize = 128;
 

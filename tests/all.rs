@@ -28,6 +28,7 @@ mod long_calls;
 mod new_project;
 mod online_ddl;
 mod packages;
+mod postgres;
 mod python_client;
 mod readme;
 mod rules;

@@ -29,7 +29,7 @@ users:
 # Secrets of yours with the keys tls.crt, tls.key and ca.crt, as cert-manager writes them. Empty: the chart
 # makes them, good for ten years, and keeps them over upgrades. docs/INSTALL.md lists the names they need.
 tls:
-  # For the three ports of clients.
+  # For the four ports of clients.
   secretName: ""
   # For the nodes among themselves: whoever has a certificate of its authority may join and gets all data.
   peersSecretName: ""

@@ -36,6 +36,18 @@ SELECT generate_series('2024-01-01'::date, '2024-03-01', '1 month') AS month;
 SELECT array_to_string(ARRAY(SELECT age FROM people ORDER BY 1), '+'), 'ab' OPERATOR(pg_catalog.~) '^a';
 > array_to_string VARCHAR | ?column? BOOLEAN
 > 30+35 | true
+SELECT ARRAY[1] || ARRAY[2, 3] AS a, NULL::text[] || ARRAY['x'] AS b, array_remove(ARRAY[1, 2, 1], 1) AS c;
+> a BIGINT[] | b VARCHAR[] | c BIGINT[]
+> {1,2,3} | {x} | {2}
+SELECT unnest(ARRAY['a', 'b', 'c']), generate_series(1, 2);
+> unnest VARCHAR | generate_series BIGINT
+> a | 1
+> b | 2
+> c | NULL
+SELECT v[0], array_upper(v, 1), generate_subscripts(v, 1), unnest(v) FROM (SELECT '{3,6}'::int2vector AS v) t;
+> ?column? BIGINT | array_upper INTEGER | generate_subscripts INTEGER | unnest BIGINT
+> 3 | 1 | 0 | 3
+> 3 | 1 | 1 | 6
 SELECT * FROM other.people;
 > error: line 1, column 21: there is no table other.people; did you mean PEOPLE?
 

@@ -18,6 +18,7 @@ pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
         | (datum @ Datum::Timestamp(_), SqlType::Timestamp)
         | (datum @ Datum::Interval(_), SqlType::Interval)
         | (datum @ Datum::Text(_), SqlType::Text) => datum,
+        (datum, SqlType::Vector) => cast(datum, SqlType::BigInt.array())?,
         (Datum::Integer(number), SqlType::Float) => Datum::Float(number as f64),
         (Datum::Integer(number), SqlType::Boolean) => Datum::Boolean(number != 0),
         (Datum::Float(number), _) if to.is_integer() => converted(&Datum::Float(number.trunc()), to)?,

@@ -54,6 +54,26 @@ impl TableFunction {
     ) -> TableFunction {
         TableFunction { name: name.to_string(), parameters, columns, code: Arc::new(code) }
     }
+
+    /// The rows of both side by side, with NULLs where one has ended. It takes the arguments of both.
+    pub(crate) fn beside(self, other: TableFunction) -> TableFunction {
+        let (count, widths) = (self.parameters.len(), [self.columns.len(), other.columns.len()]);
+        let (left, right) = (self.code, other.code);
+        let (parameters, columns) =
+            ([self.parameters, other.parameters].concat(), [self.columns, other.columns].concat());
+        TableFunction::new(&self.name, parameters, columns, move |arguments| {
+            let mut both = [left(&arguments[..count])?.fuse(), right(&arguments[count..])?.fuse()];
+            Ok(Box::new(std::iter::from_fn(move || {
+                let rows = both.each_mut().map(Iterator::next);
+                let has_more = rows.iter().any(Option::is_some);
+                let filled = rows
+                    .into_iter()
+                    .zip(widths)
+                    .flat_map(|(row, width)| row.unwrap_or(vec![Datum::Null; width]));
+                has_more.then(|| filled.collect())
+            })))
+        })
+    }
 }
 
 impl fmt::Debug for TableFunction {

@@ -18,6 +18,9 @@ pub enum SqlType {
     TinyInt,
     SmallInt,
     Integer,
+    /// The number of something in an extension's catalogue, such as `regclass`. It computes as an integer;
+    /// the extension knows by the byte what it names.
+    Reference(u8),
     BigInt,
     Decimal,
     Float,
@@ -26,6 +29,8 @@ pub enum SqlType {
     Interval,
     Text,
     Binary,
+    /// An array of integers whose positions count from 0, as PostgreSQL's catalogue has them.
+    Vector,
     /// An array of that type, which is no array: see [`SqlType::array`].
     Array(&'static SqlType),
 }
@@ -38,12 +43,17 @@ impl SqlType {
             Unknown, Boolean, TinyInt, SmallInt, Integer, BigInt, Decimal, Float, Date, Timestamp, Interval,
             Text, Binary,
         ];
-        ELEMENTS.iter().find(|element| **element == self).map_or(self, Array)
+        let own = if let Reference(_) = self { BigInt } else { self };
+        ELEMENTS.iter().find(|element| **element == own).map_or(self, Array)
     }
 
     /// The type of an array's elements.
     pub fn element(self) -> Option<SqlType> {
-        if let SqlType::Array(element) = self { Some(*element) } else { None }
+        match self {
+            SqlType::Array(element) => Some(*element),
+            SqlType::Vector => Some(SqlType::BigInt),
+            _ => None,
+        }
     }
 
     pub fn is_integer(self) -> bool {
@@ -79,6 +89,7 @@ impl SqlType {
         let (low, high) = (self.min(other), self.max(other));
         match (low, high) {
             (SqlType::Array(low), SqlType::Array(high)) => Some(low.common(*high)?.array()),
+            (SqlType::Vector, SqlType::Array(_)) => SqlType::BigInt.array().common(high),
             _ if low == high || low == SqlType::Unknown => Some(high),
             _ if low.is_number() && high.is_number() => Some(high),
             // VoltDB takes an integer for microseconds.
@@ -93,12 +104,12 @@ impl SqlType {
             SqlType::Boolean | SqlType::TinyInt => Type::TinyInt,
             SqlType::SmallInt => Type::SmallInt,
             SqlType::Integer => Type::Integer,
-            SqlType::BigInt => Type::BigInt,
+            SqlType::Reference(_) | SqlType::BigInt => Type::BigInt,
             SqlType::Decimal => Type::Decimal,
             SqlType::Float => Type::Float,
             SqlType::Date | SqlType::Timestamp => Type::Timestamp,
             SqlType::Binary => Type::Varbinary { max: VALUE_BYTES_MAX },
-            SqlType::Unknown | SqlType::Text | SqlType::Interval | SqlType::Array(_) => {
+            SqlType::Unknown | SqlType::Text | SqlType::Interval | SqlType::Vector | SqlType::Array(_) => {
                 Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true }
             }
         }
@@ -126,6 +137,7 @@ impl SqlType {
             "varchar" | "text" | "char" | "character" | "character varying" | "bpchar" | "name" => {
                 SqlType::Text
             }
+            "int2vector" | "oidvector" => SqlType::Vector,
             "varbinary" | "bytea" => SqlType::Binary,
             _ => return None,
         })
@@ -153,6 +165,7 @@ impl fmt::Display for SqlType {
         match self {
             SqlType::Unknown | SqlType::Text => f.write_str("VARCHAR"),
             SqlType::Binary => f.write_str("VARBINARY"),
+            SqlType::Reference(_) => f.write_str("OID"),
             SqlType::Array(element) => write!(f, "{element}[]"),
             other => f.write_str(&format!("{other:?}").to_uppercase()),
         }

@@ -34,6 +34,9 @@ pub(super) struct Serve {
     /// Port for Kafka clients, in place of the configuration's; 0 picks a free one
     #[arg(long, value_name = "PORT")]
     kafka_port: Option<u16>,
+    /// Port for PostgreSQL clients, in place of the configuration's; 0 picks a free one
+    #[arg(long, value_name = "PORT")]
+    postgres_port: Option<u16>,
     /// This node's name in its cluster, in place of the configuration's cluster.name
     #[arg(long)]
     name: Option<String>,
@@ -78,6 +81,9 @@ impl Serve {
         }
         if let Some(port) = self.kafka_port {
             config.listen.kafka.set_port(port);
+        }
+        if let Some(port) = self.postgres_port {
+            config.listen.set_postgres_port(port);
         }
         config.cluster.name = self.name.clone().unwrap_or(config.cluster.name);
         config.cluster.host = self.host.clone().unwrap_or(config.cluster.host);
@@ -129,6 +135,7 @@ mod tests {
             volt_port: Some(2),
             http_port: None,
             kafka_port: Some(3),
+            postgres_port: None,
             ..Serve::default()
         };
         let config = serve.config().unwrap();

@@ -103,6 +103,9 @@ pub struct Listen {
     pub http: SocketAddr,
     #[serde(deserialize_with = "units::address")]
     pub kafka: SocketAddr,
+    /// `None`: the usual port on the loopback address, or a free one if that is taken.
+    #[serde(deserialize_with = "units::some_address")]
+    pub postgres: Option<SocketAddr>,
     /// Names of this node by which HTTP is asked, beside its addresses and `localhost`.
     pub names: Vec<String>,
 }
@@ -239,10 +242,27 @@ impl Default for Config {
     }
 }
 
+impl Listen {
+    /// Where PostgreSQL's clients are expected.
+    pub fn postgres_address(&self) -> SocketAddr {
+        self.postgres.unwrap_or(([127, 0, 0, 1], 5432).into())
+    }
+
+    pub fn set_postgres_port(&mut self, port: u16) {
+        self.postgres = Some(SocketAddr::new(self.postgres_address().ip(), port));
+    }
+}
+
 impl Default for Listen {
     fn default() -> Listen {
         let local = |port| ([127, 0, 0, 1], port).into();
-        Listen { volt: local(21212), http: local(8080), kafka: local(9092), names: Vec::new() }
+        Listen {
+            volt: local(21212),
+            http: local(8080),
+            kafka: local(9092),
+            postgres: None,
+            names: Vec::new(),
+        }
     }
 }
 

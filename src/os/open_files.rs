@@ -5,7 +5,7 @@ use crate::{config::Config, limits};
 use std::io;
 
 /// The ports that connections come in by.
-const PORTS: u64 = 3;
+const PORTS: u64 = 4;
 
 /// What the server opens besides client connections: the log, snapshots, its own sockets; and connections of
 /// operators, and those that are told that there are too many.

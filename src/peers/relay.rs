@@ -27,6 +27,7 @@ pub(crate) enum Service {
     Volt,
     Http,
     Kafka,
+    Postgres,
     /// Events for the audit trail.
     Audit,
 }
@@ -67,6 +68,7 @@ pub(super) async fn open(
             Service::Volt => &leader.volt,
             Service::Http => &leader.http,
             Service::Kafka => &leader.kafka,
+            Service::Postgres => return Err(io::Error::other("its version has no port for PostgreSQL")),
             Service::Audit => return Err(io::Error::other("its version has no audit trail")),
         };
         return connect(&port.to_string()).await.map(Stream::Plain);

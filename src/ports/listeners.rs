@@ -1,6 +1,6 @@
 //! The ports of the front ends. They are taken before the data is recovered, so that one that is taken
-//! already is told at once; meanwhile somebody may answer at the HTTP port, and the others refuse
-//! connections.
+//! already is told at once; meanwhile somebody may answer at the HTTP port, PostgreSQL's clients wait, and
+//! the others are refused.
 
 use crate::{
     config::Listen,
@@ -20,6 +20,7 @@ pub(crate) struct Listeners {
     pub(crate) volt: TcpSocket,
     pub(crate) http: TcpListener,
     pub(crate) kafka: TcpSocket,
+    pub(crate) postgres: TcpListener,
 }
 
 /// Connections that the system keeps until they are accepted.
@@ -31,6 +32,7 @@ pub struct Addresses {
     pub volt: SocketAddr,
     pub http: SocketAddr,
     pub kafka: SocketAddr,
+    pub postgres: SocketAddr,
 }
 
 impl Listeners {
@@ -41,19 +43,19 @@ impl Listeners {
             builder.on_thread_start(|| threads::keep_to(Processors::Others));
         }
         let runtime = builder.enable_all().build()?;
-        let (volt, http, kafka) = {
+        let (volt, http, kafka, postgres) = {
             let _context = runtime.enter();
             let http = bind(listen.http, "listen.http")?;
             let http = http.listen(BACKLOG).with_context(|| taken(listen.http, "listen.http"))?;
-            (bind(listen.volt, "listen.volt")?, http, bind(listen.kafka, "listen.kafka")?)
+            (bind(listen.volt, "listen.volt")?, http, bind(listen.kafka, "listen.kafka")?, postgres(listen)?)
         };
-        Ok(Listeners { runtime, volt, http, kafka })
+        Ok(Listeners { runtime, volt, http, kafka, postgres })
     }
 
     pub(crate) fn addresses(&self) -> Result<Addresses> {
         let (volt, http, kafka) =
             (self.volt.local_addr()?, self.http.local_addr()?, self.kafka.local_addr()?);
-        Ok(Addresses { volt, http, kafka })
+        Ok(Addresses { volt, http, kafka, postgres: self.postgres.local_addr()? })
     }
 
     /// Has `work` answer at the HTTP port until the data is recovered.
@@ -89,6 +91,21 @@ impl RecoveringListeners {
         drop(self.stop);
         self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
+}
+
+/// PostgreSQL itself may run on this machine, which must not keep a node from starting whose configuration
+/// says nothing of the port. Only listening shows for certain whether a port is free.
+fn postgres(listen: &Listen) -> Result<TcpListener> {
+    const KEY: &str = "listen.postgres";
+    let listen_at = |address| bind(address, KEY)?.listen(BACKLOG).with_context(|| taken(address, KEY));
+    let address = listen.postgres_address();
+    listen_at(address).or_else(|error| {
+        if listen.postgres.is_some() {
+            return Err(error);
+        }
+        tracing::info!("{address} is taken: PostgreSQL clients get a free port, unless {KEY} names one");
+        listen_at(SocketAddr::new(address.ip(), 0))
+    })
 }
 
 /// Takes a port without listening on it yet. `key`: of the configuration.

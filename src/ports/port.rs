@@ -34,11 +34,14 @@ use tokio::{
     sync::{Semaphore, mpsc},
 };
 
+const WITHOUT_TLS: &str = "the client speaks without TLS";
+
 /// The node's.
 pub struct Ports {
     pub volt: Arc<Port>,
     pub http: Arc<Port>,
     pub kafka: Arc<Port>,
+    pub postgres: Arc<Port>,
     pub(crate) tls: Option<Arc<ServerTls>>,
 }
 
@@ -67,11 +70,12 @@ impl Ports {
             silence_us: limits::CALLER_SILENCE_MS * 1000,
         };
         let of_http = Rules { looks_at_requests: true, silence_us: limits::HTTP_SILENCE_MS * 1000, ..rules };
-        let port = |protocol, rules| {
+        let port = |protocol, rules, begins_plain| {
             let port = Port::new(protocol, rules, tls.clone(), witness.clone());
-            Arc::new(Port { admits_simulators: config.security.admits_simulators, ..port })
+            Arc::new(Port { admits_simulators: config.security.admits_simulators, begins_plain, ..port })
         };
-        Ports { volt: port("volt", rules), http: port("http", of_http), kafka: port("kafka", rules), tls }
+        let (volt, http) = (port("volt", rules, false), port("http", of_http, false));
+        Ports { volt, http, kafka: port("kafka", rules, false), postgres: port("postgres", rules, true), tls }
     }
 }
 
@@ -84,6 +88,8 @@ pub struct Port {
     /// About sockets that could not be accepted.
     trouble: Notice,
     tls: Option<Arc<ServerTls>>,
+    /// Its clients ask for TLS in their own protocol, so the front end calls [`Place::encrypt`].
+    begins_plain: bool,
     witness: Witness,
     admits_simulators: bool,
     /// Takes the connections that other nodes pass on, once the port is served.
@@ -138,6 +144,7 @@ impl Port {
             refused,
             trouble: Notice::default(),
             tls,
+            begins_plain: false,
             witness,
             admits_simulators: false,
             relayed: OnceLock::new(),
@@ -193,7 +200,12 @@ impl Port {
             let (serve, no_tls) = (serve.clone(), farewells.no_tls.clone());
             self.spawn(peer, &conduct, async move {
                 let is_simulator = port.admits_simulators && own_socket::connects(peer, socket.local_addr()?);
-                let stream = port.shake_hands(socket, peer, no_tls).await?;
+                socket.set_nodelay(true)?;
+                socket2::SockRef::from(&socket).set_keepalive(true)?;
+                let stream = match port.begins_plain {
+                    true => Stream::Plain(socket),
+                    false => port.shake_hands(socket, peer, no_tls).await?,
+                };
                 let user = if is_simulator { Some(client::SIMULATORS) } else { stream.peer_name() };
                 let voucher = Voucher { address: peer, user: user.map(str::to_string) };
                 serve(Client { stream, place, voucher, is_relayed: false }).await
@@ -240,8 +252,6 @@ impl Port {
     }
 
     async fn shake_hands(&self, socket: TcpStream, peer: SocketAddr, no_tls: Bytes) -> io::Result<Stream> {
-        socket.set_nodelay(true)?;
-        socket2::SockRef::from(&socket).set_keepalive(true)?;
         let Some(tls) = &self.tls else { return Ok(Stream::Plain(socket)) };
         let mut first = [client::HANDSHAKE];
         client::in_time(socket.peek(&mut first)).await?;
@@ -252,13 +262,14 @@ impl Port {
             }
         } else {
             self.turn_away(socket, no_tls);
-            "the client speaks without TLS".to_string()
+            WITHOUT_TLS.to_string()
         };
-        (self.witness)(self.protocol, peer, &reason);
-        Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("TLS handshake, which [tls] asks for: {reason}"),
-        ))
+        Err(self.refuse_tls(peer, &reason))
+    }
+
+    fn refuse_tls(&self, peer: SocketAddr, reason: &str) -> io::Error {
+        (self.witness)(self.protocol, peer, reason);
+        io::Error::new(io::ErrorKind::InvalidData, format!("TLS handshake, which [tls] asks for: {reason}"))
     }
 
     /// Whoever has to go for it is cut off.
@@ -347,6 +358,16 @@ impl Place {
     /// There was no other: it is for an operator's request.
     pub(crate) fn is_operators(&self) -> bool {
         self.is_operators
+    }
+
+    /// Shakes hands with a client that has asked for TLS.
+    pub(crate) async fn encrypt(&self, socket: TcpStream) -> io::Result<Stream> {
+        self.port.shake_hands(socket, self.peer, Bytes::new()).await
+    }
+
+    /// Records that its client has not asked for TLS, and gives the error that ends the connection.
+    pub(crate) fn refuse_plain(&self) -> io::Error {
+        self.port.refuse_tls(self.peer, WITHOUT_TLS)
     }
 
     pub(crate) fn logged_in(&self) {

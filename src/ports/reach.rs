@@ -12,7 +12,12 @@ fn is_of_this_machine(address: SocketAddr) -> bool {
 /// The ports of clients that other machines can reach, as the configuration has them.
 fn exposed_ports(config: &Config) -> Vec<String> {
     let listen = &config.listen;
-    let ports = [("volt", listen.volt), ("http", listen.http), ("kafka", listen.kafka)];
+    let ports = [
+        ("volt", listen.volt),
+        ("http", listen.http),
+        ("kafka", listen.kafka),
+        ("postgres", listen.postgres_address()),
+    ];
     let exposed = ports.iter().filter(|(_, address)| !is_of_this_machine(*address));
     exposed.map(|(key, address)| format!("listen.{key} = \"{address}\"")).collect()
 }
@@ -76,7 +81,12 @@ pub(crate) fn declare(config: &Config, at: &Addresses, has_users: bool) {
 fn open_ports(config: &Config, at: &Addresses, has_users: bool) -> String {
     let login = if has_users { "with a login" } else { "without a login" };
     let tls = if config.tls.is_on() { ", over TLS" } else { "" };
-    let ports = [("VoltDB clients", at.volt), ("HTTP", at.http), ("Kafka clients", at.kafka)];
+    let ports = [
+        ("VoltDB clients", at.volt),
+        ("HTTP", at.http),
+        ("Kafka clients", at.kafka),
+        ("PostgreSQL clients", at.postgres),
+    ];
     let ports = ports.map(|(clients, at)| {
         let who =
             if is_of_this_machine(at) { "every program on this machine" } else { "everyone who reaches it" };
@@ -105,6 +115,7 @@ mod tests {
             (EXPOSED, false, "listen.http = \"0.0.0.0:8080\""),
             (&format!("{EXPOSED}{TLS}"), false, "add [[users]]"),
             ("[listen]\nkafka = '[::]:9092'", true, "set certificate and key in [tls]"),
+            ("[listen]\npostgres = '0.0.0.0:5432'", false, "listen.postgres"),
             ("[listen]\nvolt = '10.0.0.1:21212'", true, "listen on 127.0.0.1"),
             (
                 &format!("{EXPOSED}{TLS}[cluster]\nname = 'a'\nlisten = '10.0.0.1:1'"),
@@ -124,12 +135,18 @@ mod tests {
         let config = config(&format!("[listen]\nvolt = '0.0.0.0:0'\n{TLS}"));
         let listen = &config.listen;
         // The system chose the port.
-        let at = Addresses { volt: ([0, 0, 0, 0], 1).into(), http: listen.http, kafka: listen.kafka };
+        let at = Addresses {
+            volt: ([0, 0, 0, 0], 1).into(),
+            http: listen.http,
+            kafka: listen.kafka,
+            postgres: listen.postgres_address(),
+        };
         assert_eq!(
             open_ports(&config, &at, true),
             "who can come in: VoltDB clients at 0.0.0.0:1: everyone who reaches it, with a login, over TLS; HTTP at \
              127.0.0.1:8080: every program on this machine, with a login, over TLS; Kafka clients at 127.0.0.1:9092: \
-             every program on this machine, with a login, over TLS"
+             every program on this machine, with a login, over TLS; PostgreSQL clients at 127.0.0.1:5432: every \
+             program on this machine, with a login, over TLS"
         );
     }
 }

@@ -7,6 +7,7 @@ use super::{
     attempts::{Attempt, Verdict},
     audit::{Kind, Origin},
     random_text,
+    sasl::{Exchange, Step, Users},
     verifier::{Hash, PasswordHash, ScramKeys, Verifier},
 };
 use crate::{
@@ -16,6 +17,7 @@ use crate::{
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use std::{
+    cell::Cell,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -49,6 +51,36 @@ impl LoginRefusal {
     /// Whoever tells a refusal waits for this, so that guessing is slow.
     pub(crate) async fn delay() {
         tokio::time::sleep(Duration::from_millis(limits::LOGIN_REFUSAL_MS)).await;
+    }
+}
+
+/// The node's users as one step of an exchange asks them, and what they said.
+struct Check<'a> {
+    security: &'a Arc<Security>,
+    origin: Origin,
+    outcome: Cell<Option<Result<Caller, LoginRefusal>>>,
+}
+
+impl Check<'_> {
+    fn admits(&self, name: &str, proof: Proof) -> bool {
+        let outcome = self.security.log_in(name, proof, self.origin);
+        let is_admitted = outcome.is_ok();
+        self.outcome.set(Some(outcome));
+        is_admitted
+    }
+}
+
+impl Users for Check<'_> {
+    fn scram_keys(&self, hash: Hash, name: &str) -> ScramKeys {
+        self.security.scram_keys(hash, name)
+    }
+
+    fn admits_password(&self, name: &str, password: &str) -> bool {
+        self.admits(name, Proof::Password(PasswordHash::of(password)))
+    }
+
+    fn admits_proof(&self, name: &str, is_right: bool) -> bool {
+        self.admits(name, Proof::Scram { is_right })
     }
 }
 
@@ -86,6 +118,17 @@ impl Security {
         let accounts = self.accounts();
         let verifier = accounts.users.get(name).and_then(|user| user.verifier.as_ref());
         verifier.map_or(decoy, |verifier| verifier.scram(hash).clone())
+    }
+
+    /// Takes a client's next message of SASL. The second is there once his proof has been looked at.
+    pub(crate) fn step(
+        self: &Arc<Self>,
+        exchange: &mut Exchange,
+        message: &[u8],
+        origin: Origin,
+    ) -> (Step, Option<Result<Caller, LoginRefusal>>) {
+        let check = Check { security: self, origin, outcome: Cell::new(None) };
+        (exchange.step(&check, message), check.outcome.take())
     }
 
     pub(crate) fn log_in(

@@ -2,9 +2,9 @@
 //! are rows; each node has a copy of them in memory, so that no check waits for a partition or a leader.
 //!
 //! In reading order: [`verifier`], what is kept of a password; `accounts`, users, roles and sessions as a
-//! value; `attempts`, lockouts; `login`, how somebody becomes a `caller`; `oidc` and `token`, single
-//! sign-on; `audit` and `backlog`, how events become rows. What a role allows is
-//! `tollgate_procedures::rights`.
+//! value; `attempts`, lockouts; `login`, how somebody becomes a `caller`; [`sasl`], the exchanges that prove
+//! a password; `oidc` and `token`, single sign-on; `audit` and `backlog`, how events become rows. What a role
+//! allows is `tollgate_procedures::rights`.
 //!
 //! Runs on: net threads. It never knows: a client's protocol.
 
@@ -15,6 +15,7 @@ mod backlog;
 mod caller;
 mod login;
 pub(crate) mod oidc;
+pub mod sasl;
 pub mod token;
 pub mod verifier;
 

@@ -81,6 +81,7 @@ pub struct Node {
     pub volt_address: SocketAddr,
     pub http_address: SocketAddr,
     pub kafka_address: SocketAddr,
+    pub postgres_address: SocketAddr,
     threads: Threads,
     net: NetThread,
     duties: Arc<LeaderDuties>,
@@ -153,15 +154,21 @@ impl Node {
         }
         shared.executors.refresh(LEADING_MAX);
         let net = start_net(listeners, shared.clone(), threads.helper.clone(), duties.clone(), relays)?;
-        let Addresses { volt: volt_address, http: http_address, kafka: kafka_address } = addresses;
+        let Addresses {
+            volt: volt_address,
+            http: http_address,
+            kafka: kafka_address,
+            postgres: postgres_address,
+        } = addresses;
         let recovery_ms = started.elapsed().as_millis() as u64;
         shared.board.recovery.lock().ms = recovery_ms;
-        tracing::info!(%volt_address, %http_address, %kafka_address, recovery_ms, "serving");
+        tracing::info!(%volt_address, %http_address, %kafka_address, %postgres_address, recovery_ms, "serving");
         Ok(Node {
             shared,
             volt_address,
             http_address,
             kafka_address,
+            postgres_address,
             threads,
             net,
             duties,
@@ -481,7 +488,7 @@ fn start_net(
 ) -> Result<NetThread> {
     let net_core = shared.config.net_core;
     let addresses = listeners.addresses()?;
-    let Listeners { runtime, volt, http, kafka } = listeners;
+    let Listeners { runtime, volt, http, kafka, postgres } = listeners;
     let (volt, kafka) = {
         let _context = runtime.enter();
         let volt = volt
@@ -505,6 +512,7 @@ fn start_net(
             let volt = tokio::spawn(wire::volt::server::serve(volt, front.clone()));
             let http = tokio::spawn(wire::http::serve(http, shared.clone(), front, duties.kafka.clone()));
             let kafka = tokio::spawn(duties.kafka.clone().serve(kafka));
+            let postgres = tokio::spawn(wire::postgres::serve(postgres, shared.clone()));
             if shared.cluster.is_some() {
                 tokio::spawn(duties.follow_leadership());
             }
@@ -522,6 +530,7 @@ fn start_net(
             volt.abort();
             http.abort();
             kafka.abort();
+            postgres.abort();
             // Nothing more is passed on; what was, a moment ago, gets its answer.
             if shared.replication.leadership().other.is_some() {
                 tokio::time::sleep(LAST_ANSWERS_MAX).await;

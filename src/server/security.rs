@@ -60,6 +60,7 @@ async fn take_relay(shared: &Shared, arrival: Arrival) -> Result<()> {
         Service::Volt => &shared.ports.volt,
         Service::Http => &shared.ports.http,
         Service::Kafka => &shared.ports.kafka,
+        Service::Postgres => &shared.ports.postgres,
         Service::Audit => return audit::receive(&shared.router, stream).await,
     };
     port.take_relayed(stream, voucher).await;

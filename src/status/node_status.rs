@@ -64,6 +64,7 @@ pub struct PortsStatus {
     pub volt: PortStatus,
     pub http: PortStatus,
     pub kafka: PortStatus,
+    pub postgres: PortStatus,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -166,11 +167,12 @@ impl PortsStatus {
             volt: PortStatus::of(&ports.volt),
             http: PortStatus::of(&ports.http),
             kafka: PortStatus::of(&ports.kafka),
+            postgres: PortStatus::of(&ports.postgres),
         }
     }
 
-    pub fn all(&self) -> [&PortStatus; 3] {
-        [&self.volt, &self.http, &self.kafka]
+    pub fn all(&self) -> [&PortStatus; 4] {
+        [&self.volt, &self.http, &self.kafka, &self.postgres]
     }
 }
 

@@ -50,6 +50,8 @@ tests![
     kafka_json_record,
     kafka_avro_record,
     kafka_avro_schema,
+    postgres_message,
+    postgres_value,
     value_text,
     ddl_text,
     sql_text,

@@ -122,9 +122,13 @@ impl Pod {
             translations.push((format!("{}:3021", release.host(pod)), address.to_string()));
             translations.push((release.host(pod), address.ip().to_string()));
         }
-        for (usual, own) in
-            [(21212, server.volt), (8080, server.http), (9092, server.kafka), (3021, peers[number])]
-        {
+        for (usual, own) in [
+            (21212, server.volt),
+            (8080, server.http),
+            (9092, server.kafka),
+            (5432, server.postgres),
+            (3021, peers[number]),
+        ] {
             translations.push((format!(":{usual}\""), format!(":{}\"", own.port())));
         }
         translations.push(("=127.0.0.1:8080".to_string(), format!("={}", server.http)));

@@ -6,11 +6,14 @@ mod cluster;
 mod logins;
 mod masks;
 mod permissions;
+mod postgres;
 mod roles;
 mod sign_on;
 mod tls;
 
-use crate::support::{Server, Settings, http::Reply, kafka_client::KafkaClient, wait};
+use crate::support::{
+    Server, Settings, http::Reply, kafka_client::KafkaClient, postgres_client::PostgresClient, wait,
+};
 use serde_json::{Value as Json, json};
 use std::{
     io::{Read, Write},
@@ -77,6 +80,10 @@ fn run_sql(server: &Server, text: &str) {
 
 fn volt(server: &Server, name: &str) -> Connection {
     Connection::open_as(&server.volt.into(), &user(name)).unwrap()
+}
+
+fn postgres(server: &Server, name: &str) -> PostgresClient {
+    PostgresClient::log_in(server.postgres, name, PASSWORD).unwrap()
 }
 
 fn kafka_login(server: &Server, name: &str, password: &str) -> Result<KafkaClient, String> {

@@ -170,6 +170,7 @@ struct Visitor<'a> {
     credentials: Credentials,
     volt: Connection,
     kafka: KafkaClient,
+    postgres: PostgresClient,
 }
 
 impl Visitor<'_> {
@@ -207,6 +208,7 @@ impl Visitor<'_> {
         let statements = json!({ "sql": what }).to_string();
         if way == "sql" {
             answers.push(http("POST", "/api/v1/sql", &statements));
+            answers.push(is_let_in(&self.postgres.ask(what)));
         }
         if !procedure.starts_with('@') {
             answers.push(http("POST", &format!("/api/v1/procedures/{procedure}"), "["));
@@ -249,6 +251,7 @@ fn each_permission_allows_the_same_on_every_port_and_nothing_else() {
             credentials: user(name),
             volt: volt(&server, name),
             kafka: kafka(&server, name),
+            postgres: postgres(&server, name),
         };
         for (way, what, allowed) in TABLE {
             let may = name == "admin" || *allowed == EVERYBODY || allowed.split(' ').any(|user| user == name);
@@ -287,7 +290,8 @@ fn a_stranger_gets_nothing_but_the_health_and_the_console_s_files() {
     assert_eq!([status("GET /api/v1/health", &[]), status("GET /console/", &[])], [200; 2]);
     assert!(Connection::open_as(&server.volt.into(), &Credentials::default()).is_err());
     assert!(KafkaClient::connect(&server).try_ask(11, &fetch_request("FRAUD")).is_err());
-    for port in ["http", "volt", "kafka"] {
+    assert!(PostgresClient::log_in(server.postgres, "", "").is_err());
+    for port in ["http", "volt", "kafka", "postgres"] {
         assert_recorded(&server, &format!("login_refused||{port} 127.0.0.1"));
     }
 }

@@ -1,9 +1,10 @@
 //! What the tests share: a server in a directory of its own ([`server`]) or three ([`cluster`]), HTTP by hand
 //! ([`http`]), the metro's line ([`line`]), a node in the test's process ([`node`]) or only its [`engine`],
-//! streams ([`stream`]), a Kafka broker ([`kafka_broker`]), a client of the Kafka port ([`kafka_client`]),
-//! programs in other languages ([`programs`], [`programs_kafka`]), the limit of open files ([`files`]), what
-//! the published risk service answers ([`published_assessment`]), [`certificates`], and the one place where a
-//! test waits ([`wait`]). An object store and a collector of traces are [`service`]s.
+//! streams ([`stream`]), a Kafka broker ([`kafka_broker`]), a client of the Kafka port ([`kafka_client`])
+//! and one of PostgreSQL's ([`postgres_client`]), programs in other languages ([`programs`],
+//! [`programs_kafka`]), the limit of open files ([`files`]), what the published risk service answers
+//! ([`published_assessment`]), [`certificates`], and the one place where a test waits ([`wait`]). An object
+//! store and a collector of traces are [`service`]s.
 
 pub(crate) mod certificates;
 pub(crate) mod cluster;
@@ -14,6 +15,7 @@ pub(crate) mod kafka_broker;
 pub(crate) mod kafka_client;
 pub(crate) mod line;
 pub(crate) mod node;
+pub(crate) mod postgres_client;
 pub(crate) mod programs;
 pub(crate) mod programs_kafka;
 pub(crate) mod published_assessment;

@@ -10,6 +10,7 @@ pub(crate) fn config(data_dir: &Path, partitions: u16) -> Config {
     config.listen.volt.set_port(0);
     config.listen.http.set_port(0);
     config.listen.kafka.set_port(0);
+    config.listen.set_postgres_port(0);
     config.limits.disk_free_bytes = 0;
     config.log.segment_bytes = 1 << 20;
     config

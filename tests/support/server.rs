@@ -67,6 +67,7 @@ pub(crate) struct Server {
     pub(crate) volt: SocketAddr,
     pub(crate) http: SocketAddr,
     pub(crate) kafka: SocketAddr,
+    pub(crate) postgres: SocketAddr,
     pub(crate) partitions: u16,
     pub(crate) credentials: Credentials,
     process: Option<Child>,
@@ -87,7 +88,7 @@ impl Server {
     /// Writes its configuration, and does not start it.
     pub(crate) fn prepare(settings: &Settings) -> Server {
         let directory = tempfile::tempdir().expect("a directory for the server");
-        let [volt, http, kafka] = [(); 3].map(|()| free_address());
+        let [volt, http, kafka, postgres] = [(); 4].map(|()| free_address());
         let data = directory.path().join("data");
         let config = format!(
             "data_dir = {data:?}
@@ -99,6 +100,7 @@ volt = \"{volt}\"
 http = \"{http}\"
 \
              kafka = \"{kafka}\"
+postgres = \"{postgres}\"
 {}{}",
             settings.partitions, settings.packs, settings.keys, settings.more, settings.made
         );
@@ -115,6 +117,7 @@ http = \"{http}\"
             volt,
             http,
             kafka,
+            postgres,
             partitions,
             credentials: settings.credentials.clone(),
             process: None,

@@ -42,8 +42,17 @@ const PYTHON_CLIENT: &str = "voltdbclient";
 /// all of AWS, where flask is enough. Few of their modules are ever loaded, so none is compiled beforehand.
 const SERVICES: [&str; 5] = ["--no-compile", "moto[s3]", "flask", "flask-cors", "opentelemetry-proto"];
 
-/// It reads the Parquet and the Arrow that `tests/lake` has written, and checks both.
-const PYARROW: [&str; 2] = ["--no-compile", "pyarrow==27.0.0"];
+/// pyarrow checks the Parquet and the Arrow that `tests/lake` has written; the others are the clients of
+/// `tests/postgres`, of which ADBC needs it, too.
+const PYARROW: [&str; 7] = [
+    "--no-compile",
+    "pyarrow==27.0.0",
+    "adbc-driver-postgresql==1.13.0",
+    "pandas==3.1.2",
+    "psycopg[binary]==3.3.11",
+    "psycopg2-binary==2.9.13",
+    "SQLAlchemy==2.1.10",
+];
 
 /// VoltDB's Java client: the newest on Maven Central, and one from before its rewrite for Java 17. What else
 /// they need is in tests/java/pom.xml.
@@ -69,12 +78,17 @@ fn download(steps: &mut Steps<'_>) {
     steps.step("an S3 server and a collector of traces", |workspace, _| {
         install_python(&workspace.tools().join("services"), &SERVICES)
     });
-    steps.step("pyarrow", |workspace, _| install_python(&workspace.tools().join("pyarrow"), &PYARROW));
+    steps.step("pyarrow, pandas and PostgreSQL's drivers", |workspace, _| {
+        install_python(&workspace.tools().join("pyarrow"), &PYARROW)
+    });
     for version in JAVA_CLIENT_VERSIONS {
         steps.step(&format!("VoltDB's Java client {version}"), |workspace, _| {
             install_java_client(workspace, version)
         });
     }
+    steps.step("PostgreSQL's JDBC driver", |workspace, _| {
+        tools_kafka::install_jars(workspace, "tests/postgres/java", "postgres-java", None)
+    });
     steps.step("Chromium's driver and axe", |workspace, _| {
         tools_kafka::install_javascript(workspace, "tests/console", "console")
     });

@@ -52,12 +52,12 @@ pub(crate) fn install(steps: &mut Steps<'_>) {
     });
     for version in JAVA_CLIENT_VERSIONS {
         steps.step(&format!("Kafka client {version} for Java"), |workspace, _| {
-            install_jars(workspace, "java", &format!("kafka-java/{version}"), Some(version))
+            install_jars(workspace, "tests/kafka/java", &format!("kafka-java/{version}"), Some(version))
         });
     }
     steps.step("Kafka clients for Go", |workspace, _| build_go_clients(workspace));
     steps.step("Apache Kafka's broker", |workspace, _| {
-        install_jars(workspace, "broker", "kafka-broker", None)
+        install_jars(workspace, "tests/kafka/broker", "kafka-broker", None)
     });
 }
 
@@ -73,10 +73,15 @@ pub(crate) fn install_javascript(workspace: &Workspace, source: &str, directory:
     })
 }
 
-/// Copies what a pom under tests/kafka names, and what that needs, into one directory.
-fn install_jars(workspace: &Workspace, pom: &str, directory: &str, version: Option<&str>) -> Result<()> {
+/// Copies what the pom in a folder names, and what that needs, into one directory.
+pub(crate) fn install_jars(
+    workspace: &Workspace,
+    pom: &str,
+    directory: &str,
+    version: Option<&str>,
+) -> Result<()> {
     let directory = workspace.tools().join(directory);
-    let pom = workspace.root.join("tests/kafka").join(pom).join("pom.xml");
+    let pom = workspace.root.join(pom).join("pom.xml");
     once(&directory, &read(&pom)?, || {
         let mut maven = Command::new("mvn");
         maven

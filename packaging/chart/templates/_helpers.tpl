@@ -53,6 +53,7 @@ limits.memory_bytes = "{{ div (mul .Values.memoryMiB 4) 5 }}MiB"
 listen.volt = "0.0.0.0:21212"
 listen.http = "0.0.0.0:8080"
 listen.kafka = "0.0.0.0:9092"
+listen.postgres = "0.0.0.0:5432"
 listen.names = {{ concat (include "tollgate.serviceNames" . | fromJsonArray) $hosts | toJson }}
 cluster.listen = "0.0.0.0:3021"
 cluster.seeds = {{ toJson $seeds }}

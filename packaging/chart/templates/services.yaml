@@ -27,3 +27,4 @@ spec:
     - { name: volt, port: 21212, targetPort: volt }
     - { name: http, port: 8080, targetPort: http }
     - { name: kafka, port: 9092, targetPort: kafka }
+    - { name: postgres, port: 5432, targetPort: postgres }

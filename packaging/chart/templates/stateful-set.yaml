@@ -73,6 +73,7 @@ spec:
             - { name: volt, containerPort: 21212 }
             - { name: http, containerPort: 8080 }
             - { name: kafka, containerPort: 9092 }
+            - { name: postgres, containerPort: 5432 }
             - { name: peers, containerPort: 3021 }
           # Ready is a node that votes and keeps up. There is no liveness probe: a node that waits for a
           # majority, or reads a long log, is not helped by a restart.

@@ -28,8 +28,7 @@ pub use compare::difference;
 pub use declare::{Declarations, declarations, declare};
 pub use error::{DdlError, DdlWarning, Position};
 pub use migration::{Migration, migration};
-pub(crate) use render::table_text;
-pub use render::{pack_text, public_statements, render, table_clauses};
+pub use render::{pack_text, public_statements, render, table_clauses, table_text};
 pub use script::{FindFile, Piece, PieceKind, Source, call_of, in_their_places, pieces};
 
 use crate::catalog::{Catalog, INTERNAL_PREFIX};

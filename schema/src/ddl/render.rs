@@ -25,7 +25,7 @@ pub fn render(catalog: &Catalog) -> String {
 }
 
 /// A table, stream or view of the catalogue, or one that might be, without its indexes.
-pub(crate) fn table_text(catalog: &Catalog, table: &TableDef) -> String {
+pub fn table_text(catalog: &Catalog, table: &TableDef) -> String {
     written(|out| write_any_table(out, catalog, table))
 }
 

@@ -4,12 +4,29 @@ use super::{Entry, text::join};
 use crate::{
     Column, Datum, Interval, RowIterator, SqlError, SqlType, TableFunction, cast::arithmetic, error::Result,
 };
-use tollgate_schema::value::ArithmeticOp;
+use tollgate_schema::{types::VALUE_BYTES_MAX, value::ArithmeticOp};
 
 pub(super) const ENTRIES: &[Entry] = &[
+    // A vector counts from 0.
+    ("_element", "int2vector, bigint -> bigint", |a| {
+        Ok(usize::try_from(a[1].integer()).ok().and_then(|place| a[0].elements().get(place)).cloned().into())
+    }),
+    ("array_upper", "int2vector, bigint -> integer", |a| Ok(bound(a, a[0].elements().len() as i64 - 1))),
+    ("array_lower", "int2vector, bigint -> integer", |a| Ok(bound(a, 0))),
     ("_element", "array, bigint -> element", |a| {
         let place = usize::try_from(a[1].integer() - 1).ok();
         Ok(place.and_then(|place| a[0].elements().get(place)).cloned().unwrap_or_default())
+    }),
+    ("array_cat", "array, same => same", |a| {
+        if a.iter().map(Datum::bytes).sum::<usize>() > VALUE_BYTES_MAX as usize {
+            return Err(SqlError::value(format!("the array would take more than {VALUE_BYTES_MAX} bytes")));
+        }
+        let both = || Datum::Array([a[0].elements(), a[1].elements()].concat().into());
+        Ok(a.iter().any(|array| !array.is_null()).then(both).into())
+    }),
+    ("array_remove", "array, element => same", |a| {
+        let others = a[0].elements().iter().filter(|element| **element != a[1]).cloned();
+        Ok((!a[0].is_null()).then(|| Datum::Array(others.collect())).into())
     }),
     ("cardinality", "array -> integer", |a| Ok((a[0].elements().len() as i64).into())),
     ("array_length array_upper", "array, bigint -> integer", |a| Ok(bound(a, a[0].elements().len() as i64))),
@@ -43,10 +60,16 @@ pub(crate) fn table_function(name: &str, arguments: &[SqlType]) -> Option<TableF
                 ))
             })
         }
-        ("generate_subscripts", [array @ SqlType::Array(_), _]) => {
-            TableFunction::new(name, vec![*array, SqlType::BigInt], column(SqlType::Integer), |arguments| {
-                series(&[Datum::Integer(1), Datum::Integer(arguments[0].elements().len() as i64)])
-            })
+        ("generate_subscripts", [array @ (SqlType::Array(_) | SqlType::Vector), _]) => {
+            let first = i64::from(*array != SqlType::Vector);
+            TableFunction::new(
+                name,
+                vec![*array, SqlType::BigInt],
+                column(SqlType::Integer),
+                move |arguments| {
+                    series(&[first, first + arguments[0].elements().len() as i64 - 1].map(Datum::Integer))
+                },
+            )
         }
         ("generate_series", [from, _, step]) if from.is_moment() || *step == SqlType::Interval => {
             let parameters = vec![SqlType::Timestamp, SqlType::Timestamp, SqlType::Interval];

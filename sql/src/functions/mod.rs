@@ -81,6 +81,11 @@ impl Function {
         }
     }
 
+    /// The same with a result of a type that no signature can name.
+    pub fn giving(self, sql_type: SqlType) -> Function {
+        Function { result: Pattern::Type(sql_type), ..self }
+    }
+
     /// What the argument at that position has to be.
     pub(crate) fn parameter(&self, position: usize) -> Pattern {
         self.parameters.get(position).or(self.parameters.last()).copied().unwrap_or(Pattern::Any)

@@ -100,7 +100,9 @@ impl<'a> Planner<'a> {
         if matches!(op, Op::And | Op::Or | Op::StringConcat) {
             let operands = chain(expr, op).into_iter();
             if *op == Op::StringConcat {
-                return self.exprs(operands).and_then(|parts| self.apply("concat", parts));
+                let parts = self.exprs(operands)?;
+                let are_arrays = parts.iter().all(|part| part.sql_type.element().is_some());
+                return self.apply(if are_arrays { "array_cat" } else { "concat" }, parts);
             }
             let conditions = operands.map(|operand| self.condition(operand)).collect::<Result<_>>()?;
             return Ok(Typed::truth(if *op == Op::And {
@@ -381,6 +383,11 @@ impl<'a> Planner<'a> {
                 E::Identifier(table),
                 [AccessExpr::Dot(E::Identifier(name)), AccessExpr::Subscript(Subscript::Index { index })],
             ) => (self.name(Some(table), name)?, index),
+            // There are no records, but an extension may have a function that stands for a field.
+            (E::Nested(value), [AccessExpr::Dot(E::Identifier(field))]) => {
+                let value = self.expr(value)?;
+                return self.apply(&format!(".{}", field.value.to_ascii_lowercase()), vec![value]);
+            }
             _ => return Err(SqlError::unsupported("this way into a value")),
         };
         let index = self.expr(index)?;

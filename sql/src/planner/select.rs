@@ -195,8 +195,9 @@ impl<'a> Planner<'a> {
         is_distinct: bool,
         ending: Ending<'a>,
     ) -> Result<Relation> {
-        for function in self.scope().table_functions.take().unwrap_or_default() {
-            self.count_joins(1)?;
+        let functions = self.scope().table_functions.take().unwrap_or_default();
+        self.count_joins(functions.len())?;
+        for function in side_by_side(functions) {
             node = node.join(JoinKind::Inner, function, Vec::new());
         }
         node = self.group(node, &mut clauses)?;
@@ -281,6 +282,25 @@ impl<'a> Planner<'a> {
         Ok(Node::Group { input: Box::new(node), keys, aggregates }
             .filter(std::mem::take(&mut clauses.having)))
     }
+}
+
+/// The functions of a SELECT list give their rows in step with each other, but for one that reads another.
+fn side_by_side(functions: Vec<Node>) -> Vec<Node> {
+    let mut nodes: Vec<Node> = Vec::new();
+    for next in functions {
+        match (nodes.last_mut(), next) {
+            (
+                Some(Node::Function { function, arguments, slots }),
+                Node::Function { function: other, arguments: more, slots: own },
+            ) if more.iter().all(|argument| !argument.slots().iter().any(|slot| slots.contains(slot))) => {
+                *function = function.clone().beside(other);
+                arguments.extend(more);
+                slots.extend(own);
+            }
+            (_, next) => nodes.push(next),
+        }
+    }
+    nodes
 }
 
 /// Lets an expression read the slots of what is computed already.

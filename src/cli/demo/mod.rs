@@ -191,10 +191,11 @@ impl Demo {
 /// Says where the node is and what it found.
 fn announce(node: &Node, data_dir: &Path, is_new: bool) {
     eprintln!(
-        "serving VoltDB clients at {}, HTTP at {}, Kafka clients at {}; data in {}, {}",
+        "serving VoltDB clients at {}, HTTP at {}, Kafka clients at {}, PostgreSQL clients at {}; data in {}, {}",
         node.volt_address,
         node.http_address,
         node.kafka_address,
+        node.postgres_address,
         data_dir.display(),
         if is_new { "which is new".to_string() } else { NodeFacts::of(&node.status()).recovery_text() }
     );

@@ -21,6 +21,9 @@ pub(super) struct Ports {
     /// Port for Kafka clients, on loopback; 0 picks a free one [default: 9092, or a free one]
     #[arg(long, value_name = "PORT")]
     kafka_port: Option<u16>,
+    /// Port for PostgreSQL clients, on loopback; 0 picks a free one [default: 5432, or a free one]
+    #[arg(long, value_name = "PORT")]
+    postgres_port: Option<u16>,
 }
 
 impl Ports {
@@ -43,6 +46,12 @@ impl Ports {
             volt: choose(own.volt, self.volt_port, "--volt-port", "VoltDB clients")?,
             http: choose(own.http, self.http_port, "--http-port", "HTTP clients")?,
             kafka: choose(own.kafka, self.kafka_port, "--kafka-port", "Kafka clients")?,
+            // The server itself replaces this one, unless it is named.
+            postgres: (self.postgres_port)
+                .map(|port| {
+                    choose(own.postgres_address(), Some(port), "--postgres-port", "PostgreSQL clients")
+                })
+                .transpose()?,
             names: own.names,
         };
         Ok((listen, replaced))
@@ -62,7 +71,7 @@ mod tests {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
         let taken = holder.local_addr().unwrap();
         let free = SocketAddr::from(([127, 0, 0, 1], 0));
-        let own = Listen { volt: taken, http: free, kafka: free, names: Vec::new() };
+        let own = Listen { volt: taken, http: free, kafka: free, ..Listen::default() };
         let (listen, replaced) = Ports::default().choose(own.clone()).unwrap();
         assert_eq!((listen.volt, listen.http), (free, free));
         assert_eq!(replaced, [format!("{taken} is taken: VoltDB clients get a free port")]);

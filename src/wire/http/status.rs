@@ -19,10 +19,16 @@ struct Listen {
     volt: SocketAddr,
     http: SocketAddr,
     kafka: SocketAddr,
+    postgres: SocketAddr,
 }
 
 pub(super) async fn show(State(shared): State<Arc<Shared>>) -> Json<Status> {
-    let listen = shared.addresses.get().map(|at| Listen { volt: at.volt, http: at.http, kafka: at.kafka });
+    let listen = shared.addresses.get().map(|at| Listen {
+        volt: at.volt,
+        http: at.http,
+        kafka: at.kafka,
+        postgres: at.postgres,
+    });
     let disk_free_bytes_min = shared.config.limits.disk_free_bytes;
     Json(Status { node: NodeStatus::gather(&shared), listen, disk_free_bytes_min })
 }

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use std::sync::OnceLock;
 use tollgate::{
     format::fuzz,
+    security::sasl::{Exchange, Mechanism, NONCE_BYTES, Step, testing::OneUser},
     wire::kafka::{
         groups::{Config, Effect, Groups, Identity, JoinGroup, SyncGroup},
         protocol::{Out, Request, read_any, read_head},
-        sasl::{Exchange, Mechanism, NONCE_BYTES, Step, testing::OneUser},
     },
 };
 use tollgate_engine::records::{BatchWriter, Batches, Compression, NewRecord, RecordsError};

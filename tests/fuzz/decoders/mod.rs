@@ -6,6 +6,7 @@ mod kafka;
 #[path = "../../../src/wire/kafka/protocol/tests/seeds.rs"]
 mod kafka_seeds;
 mod messages;
+mod postgres;
 mod rules;
 mod sealed;
 mod services;
@@ -37,7 +38,7 @@ impl Decoder {
 /// What a target says when there is nothing wrong.
 pub const ACCEPTED: &str = "accepted";
 
-pub const DECODERS: [Decoder; 37] = [
+pub const DECODERS: [Decoder; 39] = [
     volt::FRAMES,
     volt::LOGIN,
     volt::CALL,
@@ -52,6 +53,8 @@ pub const DECODERS: [Decoder; 37] = [
     kafka::JSON_RECORD,
     kafka::AVRO_RECORD,
     kafka::AVRO_SCHEMA,
+    postgres::MESSAGE,
+    postgres::VALUE,
     text::VALUE,
     text::DDL,
     text::SQL,
@@ -82,7 +85,7 @@ pub const DECODERS: [Decoder; 37] = [
 /// # Panics
 /// If there is none.
 pub fn find(name: &str) -> &'static Decoder {
-    static DECODERS: [Decoder; 37] = self::DECODERS;
+    static DECODERS: [Decoder; 39] = self::DECODERS;
     DECODERS.iter().find(|decoder| decoder.name == name).expect("a decoder of that name")
 }
 

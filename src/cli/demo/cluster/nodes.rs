@@ -37,9 +37,11 @@ pub(super) fn start(folder: &Path, count: u8, first: &Listen) -> Result<Vec<Demo
                 .context("no port is free")
         };
         let (volt, http, kafka) = (port(first.volt)?, port(first.http)?, port(first.kafka)?);
+        let postgres = first.postgres.map(port).transpose()?;
+        let postgres = postgres.map_or(String::new(), |address| format!("postgres = \"{address}\"\n"));
         let text = format!(
-            "data_dir = \"data\"\n\n[listen]\nvolt = \"{volt}\"\nhttp = \"{http}\"\nkafka = \"{kafka}\"\n\n\
-             [cluster]\nname = \"{name}\"\nlisten = \"{peers}\"\nseeds = {seeds:?}\n"
+            "data_dir = \"data\"\n\n[listen]\nvolt = \"{volt}\"\nhttp = \"{http}\"\nkafka = \"{kafka}\"\n\
+             {postgres}\n[cluster]\nname = \"{name}\"\nlisten = \"{peers}\"\nseeds = {seeds:?}\n"
         );
         let folder = folder.join(name.to_string());
         fs::create_dir(&folder).and_then(|()| fs::write(folder.join("tollgate.toml"), &text))?;

@@ -7,23 +7,19 @@ use crate::{
     os::clock,
     ports::{client::Voucher, port::Reason},
     security::{
-        Caller, LoginRefusal, Origin, Proof, Security,
-        verifier::{Hash, PasswordHash, ScramKeys},
+        Caller, LoginRefusal, Origin, Security,
+        sasl::{Exchange, Mechanism, SaslError, Step},
     },
-    wire::kafka::{
-        protocol::{
-            ApiKey, ErrorCode, Out,
-            field::Secret,
-            sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse},
-            sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse},
-        },
-        sasl::{Exchange, Mechanism, SaslError, Step, Users},
+    wire::kafka::protocol::{
+        ApiKey, ErrorCode, Out,
+        field::Secret,
+        sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse},
+        sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse},
     },
 };
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::{
-    cell::Cell,
     net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
@@ -100,36 +96,6 @@ impl Login {
     }
 }
 
-/// The node's users as one step of an exchange asks them, and what they said.
-struct Check<'a> {
-    security: &'a Arc<Security>,
-    origin: Origin,
-    outcome: Cell<Option<Result<Caller, LoginRefusal>>>,
-}
-
-impl Check<'_> {
-    fn admits(&self, name: &str, proof: Proof) -> bool {
-        let outcome = self.security.log_in(name, proof, self.origin);
-        let is_admitted = outcome.is_ok();
-        self.outcome.set(Some(outcome));
-        is_admitted
-    }
-}
-
-impl Users for Check<'_> {
-    fn scram_keys(&self, hash: Hash, name: &str) -> ScramKeys {
-        self.security.scram_keys(hash, name)
-    }
-
-    fn admits_password(&self, name: &str, password: &str) -> bool {
-        self.admits(name, Proof::Password(PasswordHash::of(password)))
-    }
-
-    fn admits_proof(&self, name: &str, is_right: bool) -> bool {
-        self.admits(name, Proof::Scram { is_right })
-    }
-}
-
 impl Session {
     pub(super) fn frame_bytes_max(&self) -> usize {
         if self.login.is_done() { limits::KAFKA_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX }
@@ -178,8 +144,7 @@ impl Session {
             };
         };
         let (security, origin) = (&self.front.shared.security, self.caller.origin);
-        let check = Check { security, origin, outcome: Cell::new(None) };
-        let (step, outcome) = (exchange.step(&check, &request.auth_bytes.0), check.outcome.take());
+        let (step, outcome) = security.step(exchange, &request.auth_bytes.0, origin);
         match step {
             Step::Continue(bytes) => {
                 SaslAuthenticateResponse { auth_bytes: bytes.into(), ..Default::default() }

@@ -27,7 +27,8 @@ pub(super) struct ClientFinal<'a> {
     pub(super) without_proof: &'a str,
 }
 
-pub(super) fn client_first(text: &str) -> Result<ClientFirst<'_>, SaslError> {
+/// `named`: the user, where the protocol has named him already.
+pub(super) fn client_first<'a>(text: &'a str, named: Option<&str>) -> Result<ClientFirst<'a>, SaslError> {
     let (flag, rest) = text.split_once(',').ok_or(SaslError::Missing { field: "gs2-header" })?;
     match flag {
         "n" | "y" => {}
@@ -41,7 +42,10 @@ pub(super) fn client_first(text: &str) -> Result<ClientFirst<'_>, SaslError> {
     if first.starts_with("m=") {
         return Err(SaslError::MandatoryExtension);
     }
-    let user = sasl_name(value(Some(first), "n=", "username")?, "username")?;
+    let user = match named {
+        Some(user) if first.starts_with("n=") => user.to_owned(),
+        _ => sasl_name(value(Some(first), "n=", "username")?, "username")?,
+    };
     let nonce = value(fields.next(), "r=", "nonce")?;
     check_nonce(nonce)?;
     fields.try_for_each(check_extension)?;

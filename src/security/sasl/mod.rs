@@ -1,6 +1,6 @@
 //! The server's side of SASL: PLAIN (RFC 4616), SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677), as
 //! state machines from bytes to bytes. Bytes from outside are believed nothing, and an unknown user cannot be
-//! told from a wrong password. Never knows sockets, Kafka's frames, clocks, where randomness comes from.
+//! told from a wrong password. Never knows sockets, a port's frames, clocks, where randomness comes from.
 //!
 //! In reading order: `exchange`, one client's way to its user; `plain` and `scram`, the mechanisms;
 //! `message`, how SCRAM's messages are read; `error`, what can be wrong.

@@ -33,6 +33,8 @@ pub enum Step {
 /// An authentication under way.
 pub struct Exchange {
     mechanism: Mechanism,
+    /// The protocol has named the user, and the name in SCRAM's message means nothing.
+    user: Option<String>,
     state: State,
 }
 
@@ -58,12 +60,21 @@ impl Exchange {
     /// The nonce must be fresh bytes of a cryptographic source: it is what keeps old proofs from working.
     pub fn new(mechanism: Mechanism, server_nonce: [u8; NONCE_BYTES]) -> Exchange {
         // Base64 has none of the characters a nonce must not have.
-        Exchange { mechanism, state: State::Start { server_nonce: STANDARD.encode(server_nonce) } }
+        Exchange {
+            mechanism,
+            user: None,
+            state: State::Start { server_nonce: STANDARD.encode(server_nonce) },
+        }
+    }
+
+    /// SCRAM-SHA-256 for a user who is named beforehand, as PostgreSQL's clients do it.
+    pub fn for_user(user: &str, server_nonce: [u8; NONCE_BYTES]) -> Exchange {
+        Exchange { user: Some(user.to_owned()), ..Exchange::new(Mechanism::ScramSha256, server_nonce) }
     }
 
     #[cfg(test)]
     pub(super) fn with_nonce_text(mechanism: Mechanism, server_nonce: &str) -> Exchange {
-        Exchange { mechanism, state: State::Start { server_nonce: server_nonce.to_owned() } }
+        Exchange { mechanism, user: None, state: State::Start { server_nonce: server_nonce.to_owned() } }
     }
 
     /// Takes the client's next message.
@@ -103,7 +114,7 @@ impl Exchange {
             Mechanism::ScramSha256 => Hash::Sha256,
             Mechanism::ScramSha512 => Hash::Sha512,
         };
-        let (challenged, answer) = scram::challenge(users, hash, &server_nonce, text)?;
+        let (challenged, answer) = scram::challenge(users, hash, &server_nonce, text, self.user.as_deref())?;
         self.state = State::Challenged(Box::new(challenged));
         Ok(Step::Continue(answer))
     }

@@ -24,8 +24,9 @@ pub(super) fn challenge(
     hash: Hash,
     server_nonce: &str,
     text: &str,
+    user: Option<&str>,
 ) -> Result<(Challenged, Vec<u8>), SaslError> {
-    let first = message::client_first(text)?;
+    let first = message::client_first(text, user)?;
     let keys = users.scram_keys(hash, &first.user);
     let nonce = format!("{}{server_nonce}", first.nonce);
     let salt = STANDARD.encode(&keys.salt);

@@ -1,0 +1,69 @@
+//! How a computed table is written down: its columns as a text, and rows that name only the columns in which
+//! they differ. It never knows: which tables there are.
+
+use super::{Facts, references};
+use tollgate_sql::{Column, Datum, ResultSet, SqlType, cast};
+
+pub(super) type Row = Vec<(&'static str, Datum)>;
+
+pub(super) struct Table {
+    pub(super) name: &'static str,
+    /// PostgreSQL's own number, where clients have it in their queries; else 0.
+    pub(super) oid: i64,
+    /// `name type=default, …`. Without a type it is a text. Without a default, a number is 0, a truth value
+    /// is false, and the rest is NULL, as is a number whose type ends in `?`.
+    columns: &'static str,
+    rows: fn(&Facts) -> Vec<Row>,
+}
+
+pub(super) const fn table(
+    name: &'static str,
+    oid: i64,
+    columns: &'static str,
+    rows: fn(&Facts) -> Vec<Row>,
+) -> Table {
+    Table { name, oid, columns, rows }
+}
+
+macro_rules! row {
+    ($($column:ident: $value:expr),* $(,)?) => {
+        vec![$((stringify!($column), tollgate_sql::Datum::from($value))),*]
+    };
+}
+pub(super) use row;
+
+pub(super) fn array<T: Into<Datum>>(elements: impl IntoIterator<Item = T>) -> Datum {
+    Datum::Array(elements.into_iter().map(Into::into).collect())
+}
+
+fn column(text: &str) -> (Column, Datum) {
+    let (text, default) =
+        text.trim().split_once('=').map_or((text.trim(), None), |(text, given)| (text, Some(given)));
+    let (name, type_name) = text.split_once(' ').unwrap_or((text, "text"));
+    let plain_name = type_name.trim_end_matches('?');
+    let sql_type = references::type_named(plain_name).or_else(|| SqlType::named(plain_name));
+    let sql_type = sql_type.unwrap_or_else(|| panic!("{type_name} is no type"));
+    let has_zero = plain_name == type_name && (sql_type.is_number() || sql_type == SqlType::Boolean);
+    let default = default.or(has_zero.then_some("0"));
+    (Column::new(name, sql_type), cast(default.into(), sql_type).expect("a default is of its type"))
+}
+
+impl Table {
+    pub(super) fn columns(&self) -> impl Iterator<Item = Column> {
+        self.columns.split(',').map(|text| column(text).0)
+    }
+
+    pub(super) fn compute(&self, facts: &Facts) -> ResultSet {
+        let (columns, defaults): (Vec<Column>, Vec<Datum>) = self.columns.split(',').map(column).unzip();
+        let fill = |row: Row| {
+            let mut cells = defaults.clone();
+            for (name, datum) in row {
+                let position = columns.iter().position(|column| column.name == name);
+                cells[position.unwrap_or_else(|| panic!("{} has no column {name}", self.name))] = datum;
+            }
+            cells
+        };
+        let rows = (self.rows)(facts).into_iter().map(fill).collect();
+        ResultSet { columns, rows }
+    }
+}

@@ -1,0 +1,74 @@
+//! A client's connection as whole messages in and replies out. It never knows: what they mean.
+
+use super::{error::Error, message, reply::Replies};
+use crate::{limits, tls::Stream};
+use std::{io, time::Duration};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+
+/// Replies are written when so many wait. Between two writes the net thread serves others, so this is also
+/// how much of a long answer is encoded in one go.
+const REPLY_BYTES: usize = 32 << 10;
+
+pub(super) struct Link {
+    stream: BufReader<Stream>,
+    pub(super) replies: Replies,
+}
+
+impl Link {
+    pub(super) fn new(stream: Stream) -> Link {
+        Link { stream: BufReader::new(stream), replies: Replies::default() }
+    }
+
+    /// The type and the body of the next message. `None`: the client has hung up.
+    pub(super) async fn receive(&mut self, bytes_max: usize) -> io::Result<Option<(u8, Vec<u8>)>> {
+        let mut kind = [0];
+        if self.stream.read(&mut kind).await? == 0 {
+            return Ok(None);
+        }
+        let length = self.stream.read_u32().await?.to_be_bytes();
+        let bytes = match message::body_bytes(length, bytes_max) {
+            Ok(bytes) => bytes,
+            Err(error) => return Err(self.refuse(error).await),
+        };
+        // The buffer grows with what comes, not with what is announced.
+        let mut body = Vec::new();
+        if (&mut self.stream).take(bytes as u64).read_to_end(&mut body).await? < bytes {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(Some((kind[0], body)))
+    }
+
+    pub(super) async fn flush(&mut self) -> io::Result<()> {
+        let write = async {
+            self.stream.write_all(&self.replies.0).await?;
+            self.stream.flush().await
+        };
+        let written = tokio::time::timeout(Duration::from_millis(limits::REPLY_STALL_MAX_MS), write).await;
+        self.replies.0.clear();
+        self.replies.0.shrink_to(2 * REPLY_BYTES);
+        written.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the client does not read its answer"))?
+    }
+
+    pub(super) async fn flush_if_full(&mut self) -> io::Result<()> {
+        if self.replies.0.len() >= REPLY_BYTES {
+            self.flush().await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Tells the client why its connection ends, if it still listens.
+    pub(super) async fn close(&mut self, error: Error) {
+        self.replies.error(&Error { is_fatal: true, ..error });
+        if self.flush().await.is_ok() {
+            let _ = self.stream.shutdown().await;
+        }
+    }
+
+    /// The same for a client that has broken the protocol, which its port counts.
+    pub(super) async fn refuse(&mut self, error: Error) -> io::Error {
+        let ending = io::Error::new(io::ErrorKind::InvalidData, error.to_string());
+        self.close(error).await;
+        ending
+    }
+}

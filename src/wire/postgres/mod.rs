@@ -1,0 +1,119 @@
+//! PostgreSQL's protocol, for psql, drivers and the tools on top of them (docs/POSTGRES.md).
+//!
+//! - [`message`], `reply`, `link`: bytes in and out; `types`, [`value`], `copy`: values and rows in them;
+//! - `login`: from a connection to a caller; `sessions`: who is connected;
+//! - `words`, [`command`]: what a statement is to a session; `settings`, `transaction`: a session's state;
+//! - `session`: what messages and statements do; `catalog`: `pg_catalog` and `information_schema`.
+//!
+//! Runs on: net threads, but for the catalogue's rows and functions, which the SQL engine asks for on its
+//! own. It never knows: how a query is planned or run.
+
+mod catalog;
+pub mod command;
+mod copy;
+mod error;
+mod link;
+mod login;
+pub mod message;
+mod reply;
+mod session;
+mod sessions;
+mod settings;
+mod transaction;
+mod types;
+pub mod value;
+mod words;
+
+use crate::{
+    limits,
+    os::clock,
+    peers::{
+        cluster::{Cluster, NoRoute, Route},
+        relay::Service,
+    },
+    ports::{
+        client::Client,
+        port::{Farewells, Reason},
+    },
+    status::node::Shared,
+    tls::Stream,
+};
+use error::{Error, code};
+use link::Link;
+use message::Opening;
+use reply::Replies;
+use session::Session;
+use sessions::Sessions;
+use std::{io, sync::Arc, time::Duration};
+use tokio::{io::AsyncWriteExt, net::TcpListener};
+
+/// Accepts connections until the task is ended.
+pub(crate) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
+    let mut no_place = Replies::default();
+    no_place.error(&Error::fatal(code::TOO_MANY_CONNECTIONS, "too many connections (limits.connections)"));
+    let farewells = Farewells { no_place: no_place.0.into(), ..Farewells::default() };
+    let (port, sessions) = (shared.ports.postgres.clone(), Arc::new(Sessions::default()));
+    port.accept(listener, farewells, move |client| connection(client, shared.clone(), sessions.clone()))
+        .await;
+}
+
+async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let outcome = tokio::time::timeout(Duration::from_millis(limits::LOGIN_MAX_MS), part).await;
+    outcome.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the login did not come in time"))?
+}
+
+async fn connection(client: Client, shared: Arc<Shared>, sessions: Arc<Sessions>) -> io::Result<()> {
+    let (mut client, opening, packet) = in_time(login::open(client, shared.ports.tls.is_some())).await?;
+    // All sessions are at the leader, and so a request to cancel finds its own from any node.
+    if let Some(cluster) = &shared.cluster {
+        match way_to_leader(cluster, &client).await {
+            Ok(None) => {}
+            Ok(Some((leader, mut upstream))) => {
+                upstream.write_all(&packet).await?;
+                upstream.flush().await?;
+                return tokio::select! {
+                    copied = tokio::io::copy_bidirectional(&mut client.stream, &mut upstream) => copied.map(drop),
+                    () = cluster.lost(leader) => Ok(()),
+                };
+            }
+            Err(no_route) => {
+                Link::new(client.stream)
+                    .close(Error::new(code::CANNOT_CONNECT_NOW, no_route.to_string()))
+                    .await;
+                return Ok(());
+            }
+        }
+    }
+    let startup = match opening {
+        Opening::Startup(startup) => startup,
+        Opening::Cancel(key) => {
+            sessions.cancel(key);
+            return Ok(());
+        }
+        Opening::TlsRequest | Opening::GssRequest => unreachable!("`open` answers these"),
+    };
+    let mut link = Link::new(client.stream);
+    match in_time(login::log_in(&mut link, &shared.security, &startup, &client.voucher)).await? {
+        Ok(caller) => {
+            client.place.logged_in();
+            Session::new(shared, sessions, link, client.place, caller, &startup).run(&startup).await
+        }
+        Err(refusal) => {
+            client.place.refuse(Reason::Login, &refusal.message);
+            link.close(refusal).await;
+            Ok(())
+        }
+    }
+}
+
+/// The leader and a connection to it. `None`: this node leads.
+async fn way_to_leader(cluster: &Cluster, client: &Client) -> Result<Option<(u64, Stream)>, NoRoute> {
+    let since = clock::now();
+    while let Route::Leader(leader) = cluster.route().await? {
+        let voucher = Some(client.voucher.clone());
+        if let Some(upstream) = cluster.connect(leader, Service::Postgres, voucher, since).await? {
+            return Ok(Some((leader, upstream)));
+        }
+    }
+    Ok(None)
+}

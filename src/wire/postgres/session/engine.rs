@@ -1,0 +1,153 @@
+//! Asks the SQL engine for a session, with PostgreSQL's conventions and its catalogue, and gives each refusal
+//! its SQLSTATE. It never knows: a message.
+
+use super::{
+    super::{
+        catalog::{PgCatalog, Viewer},
+        command::Sql,
+        error::{Code, Error, Result, code},
+    },
+    Session,
+};
+use crate::{
+    calls::CallError,
+    os::clock,
+    peers::cluster::Route,
+    sql::{self, Answer, Description, Reason, Refusal, Request},
+};
+use std::{pin::pin, sync::Arc};
+use tollgate_engine::failure::FailureKind;
+use tollgate_schema::ddl::Position;
+use tollgate_sql::{Conventions, Datum, ErrorKind, SqlType};
+
+/// The values of a statement's parameters, and the types that the client takes them to have.
+#[derive(Default)]
+pub(super) struct Arguments {
+    pub(super) values: Vec<Datum>,
+    pub(super) types: Vec<SqlType>,
+}
+
+impl Session {
+    /// A session lasts as long as its user may come in.
+    pub(super) fn check_caller(&mut self) -> Result<()> {
+        self.caller.refresh();
+        if self.caller.is_admitted() {
+            return Ok(());
+        }
+        Err(Error::fatal(code::INVALID_AUTHORIZATION, self.caller.deny("ask by SQL", "a login").to_string()))
+    }
+
+    /// A session cannot follow its leader to another node.
+    async fn check_leading(&self) -> Result<()> {
+        let Some(cluster) = &self.shared.cluster else { return Ok(()) };
+        let message = match cluster.route().await {
+            Ok(Route::Here(_)) => return Ok(()),
+            Ok(Route::Leader(_)) => "another node leads now, and nothing was run: connect again".to_string(),
+            Err(no_route) => no_route.to_string(),
+        };
+        Err(Error::fatal(code::SHUTDOWN, message))
+    }
+
+    fn request(&self, sql: &Sql, Arguments { values, types }: Arguments) -> (Request, Arc<PgCatalog>) {
+        let viewer = Viewer {
+            caller: self.caller.clone(),
+            database: self.database.clone(),
+            settings: self.settings.clone(),
+            process: self.registration.key.process,
+        };
+        let catalog = Arc::new(PgCatalog::new(self.shared.clone(), self.sessions.clone(), viewer));
+        let (usual, timeout) = (Request::new(&sql.text), self.settings.time("statement_timeout"));
+        let request = Request {
+            values,
+            types,
+            conventions: Conventions::PostgreSql,
+            extension: Some(catalog.clone()),
+            longest: if timeout.is_zero() { usual.longest } else { timeout },
+            may_be_stale: self.settings.get("tollgate.may_be_stale") == "on",
+            // The memory of a query bounds them.
+            rows_max: usize::MAX,
+            ..usual
+        };
+        (request, catalog)
+    }
+
+    pub(super) async fn describe_sql(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
+        self.check_leading().await?;
+        let (request, catalog) = self.request(sql, Arguments { values: Vec::new(), types });
+        let described = sql::describe(&self.shared, &self.caller, request).await;
+        let mut description = described.map_err(|refusal| error_of(&refusal, sql))?;
+        description.columns.iter_mut().for_each(|columns| catalog.spell_out(columns, &mut []));
+        Ok(description)
+    }
+
+    pub(super) async fn run_sql(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<Answer>> {
+        self.check_leading().await?;
+        let (request, catalog) = self.request(sql, arguments);
+        let (cancellation, cancel_request) =
+            (request.cancellation.clone(), self.registration.cancellation.notified());
+        self.registration
+            .update(|activity| (activity.state, activity.statement_us) = ("active", Some(clock::wall_us())));
+        let mut running = pin!(sql::run(&self.shared, &self.caller, request));
+        // The engine says what became of it, for a write may be past the point where it can be ended.
+        let outcome = tokio::select! {
+            outcome = &mut running => outcome,
+            () = cancel_request => {
+                cancellation.cancel();
+                running.await
+            }
+        };
+        let mut answers = outcome.map_err(|refusal| error_of(&refusal, sql))?;
+        for answer in &mut answers {
+            if let Answer::Rows { rows, .. } = answer {
+                catalog.spell_out(&mut rows.columns, &mut rows.rows);
+            }
+        }
+        Ok(answers)
+    }
+}
+
+fn error_of(refusal: &Refusal, sql: &Sql) -> Error {
+    let Reason::Statement(error) = &refusal.reason else {
+        return Error::new(code_of(&refusal.reason), refusal.to_string());
+    };
+    let position = error.position.map(|Position { line, column }| {
+        let before = sql.text.split_inclusive('\n').take((line as usize).saturating_sub(1));
+        sql.offset + before.map(|line| line.chars().count()).sum::<usize>() + column as usize
+    });
+    Error {
+        position,
+        ..Error::new(code_of(&refusal.reason), format!("{}{}", error.message, refusal.progress()))
+    }
+}
+
+fn code_of(reason: &Reason) -> Code {
+    match reason {
+        Reason::Statement(error) => match error.kind {
+            ErrorKind::Syntax => code::SYNTAX,
+            ErrorKind::UnknownTable => code::UNKNOWN_TABLE,
+            ErrorKind::UnknownColumn => code::UNKNOWN_COLUMN,
+            ErrorKind::UnknownFunction => code::UNKNOWN_FUNCTION,
+            ErrorKind::Type => code::TYPE_MISMATCH,
+            ErrorKind::Unsupported => code::NOT_SUPPORTED,
+            ErrorKind::Value => code::DATA_EXCEPTION,
+            ErrorKind::DivisionByZero => code::DIVISION_BY_ZERO,
+            ErrorKind::Constraint => code::CONSTRAINT_VIOLATION,
+            ErrorKind::Limit => code::LIMIT_EXCEEDED,
+            ErrorKind::Cancellation => code::QUERY_CANCELLED,
+            ErrorKind::Conflict => code::SERIALIZATION_FAILURE,
+        },
+        Reason::Denial(_) => code::INSUFFICIENT_PRIVILEGE,
+        Reason::Schema(_) => code::INVALID_DEFINITION,
+        Reason::Call(CallError::Failed(failure)) => match failure.kind {
+            FailureKind::Constraint => code::CONSTRAINT_VIOLATION,
+            FailureKind::Aborted | FailureKind::Parameter => code::DATA_EXCEPTION,
+            FailureKind::Interrupted => code::QUERY_CANCELLED,
+            FailureKind::Unavailable => code::INSUFFICIENT_RESOURCES,
+            FailureKind::OutcomeUnknown => code::COMPLETION_UNKNOWN,
+            FailureKind::Internal | FailureKind::KeyReused => code::INTERNAL,
+        },
+        Reason::Call(CallError::Refused(_)) | Reason::Slot(_) | Reason::Unavailable(_) => {
+            code::INSUFFICIENT_RESOURCES
+        }
+    }
+}

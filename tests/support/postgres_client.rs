@@ -1,0 +1,162 @@
+//! A client of PostgreSQL's protocol that sends whatever a test says, and gives each reply as a line.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use ring::{digest, hmac, pbkdf2};
+use std::{
+    io::{BufReader, Read, Write},
+    net::{SocketAddr, TcpStream},
+    process::Command,
+};
+
+pub(crate) struct PostgresClient {
+    stream: BufReader<TcpStream>,
+    address: SocketAddr,
+    /// What cancels its statement.
+    pub(crate) key: Vec<u8>,
+}
+
+/// psql without a user's own settings, for a URL.
+pub(crate) fn psql(url: &str) -> Command {
+    let mut psql = Command::new("psql");
+    psql.args(["--no-psqlrc", "--no-password", "--no-align", "--set", "ON_ERROR_STOP=1", url]);
+    psql.env("LC_ALL", "C.UTF-8");
+    psql
+}
+
+fn texts(bytes: &[u8]) -> Vec<String> {
+    bytes.split(|byte| *byte == 0).map(|text| String::from_utf8_lossy(text).into_owned()).collect()
+}
+
+/// A reply as its type, and what a test may want to know of it.
+fn line(kind: u8, body: &[u8]) -> String {
+    let text = match kind {
+        b'D' => {
+            let (mut rest, mut cells) = (&body[2..], Vec::new());
+            while let Some((length, behind)) = rest.split_first_chunk() {
+                let length = usize::try_from(i32::from_be_bytes(*length));
+                let (cell, behind) = behind.split_at(length.unwrap_or(0));
+                cells.push(if length.is_ok() { String::from_utf8_lossy(cell) } else { "NULL".into() });
+                rest = behind;
+            }
+            cells.join("|")
+        }
+        b'E' | b'N' => {
+            let fields = texts(body);
+            let field = |name| fields.iter().find_map(|field| field.strip_prefix(name));
+            let position = field("P").map_or(String::new(), |position| format!(" at {position}"));
+            format!("{}{position}: {}", field("C").unwrap(), field("M").unwrap())
+        }
+        b'C' | b'S' | b'Z' | b'd' => texts(body).join(" "),
+        _ => String::new(),
+    };
+    format!("{} {}", char::from(kind), text).trim_end_matches(' ').to_string()
+}
+
+fn sign(key: &[u8], text: &str) -> hmac::Tag {
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes())
+}
+
+impl PostgresClient {
+    /// A connection on which nothing has been said.
+    pub(crate) fn open(address: SocketAddr) -> PostgresClient {
+        let stream = TcpStream::connect(address).unwrap();
+        stream.set_nodelay(true).unwrap();
+        PostgresClient { stream: BufReader::new(stream), address, key: Vec::new() }
+    }
+
+    pub(crate) fn connect(address: SocketAddr) -> PostgresClient {
+        PostgresClient::log_in(address, "ann", "").unwrap()
+    }
+
+    /// The error is the line of the refusal.
+    pub(crate) fn log_in(address: SocketAddr, user: &str, password: &str) -> Result<PostgresClient, String> {
+        let mut client = PostgresClient::open(address);
+        client.send("", format!("\0\x03\0\0user\0{user}\0\0"));
+        loop {
+            match client.receive().ok_or("the server has hung up")? {
+                (b'R', body) if body[3] == 10 => client.prove(password),
+                (b'K', key) => client.key = key,
+                (b'E', body) => return Err(line(b'E', &body)),
+                (b'Z', _) => return Ok(client),
+                _ => {}
+            }
+        }
+    }
+
+    fn prove(&mut self, password: &str) {
+        let first = "n=,r=nonce";
+        self.send("p", format!("SCRAM-SHA-256\0\0\0\0\x0dn,,{first}"));
+        let challenge = String::from_utf8(self.receive().unwrap().1.split_off(4)).unwrap();
+        let parts: Vec<&str> = challenge.split(',').map(|part| &part[2..]).collect();
+        let (salt, rounds, mut salted) =
+            (STANDARD.decode(parts[1]).unwrap(), parts[2].parse().unwrap(), [0; 32]);
+        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, &salt, password.as_bytes(), &mut salted);
+        let (key, last) = (sign(&salted, "Client Key"), format!("c=biws,r={}", parts[0]));
+        let stored = digest::digest(&digest::SHA256, key.as_ref());
+        let signature = sign(stored.as_ref(), &format!("{first},{challenge},{last}"));
+        let proof: Vec<u8> = key.as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
+        self.send("p", format!("{last},p={}", STANDARD.encode(proof)));
+    }
+
+    pub(crate) fn send_bytes(&mut self, bytes: &[u8]) {
+        // A server that has hung up shows in what is received.
+        let _ = self.stream.get_mut().write_all(bytes);
+    }
+
+    /// `kind`: empty for the first packet of a connection.
+    pub(crate) fn send(&mut self, kind: &str, body: impl AsRef<[u8]>) {
+        let length = (body.as_ref().len() as u32 + 4).to_be_bytes();
+        self.send_bytes(&[kind.as_bytes(), &length, body.as_ref()].concat());
+    }
+
+    fn receive(&mut self) -> Option<(u8, Vec<u8>)> {
+        let mut head = [0; 5];
+        self.stream.read_exact(&mut head).ok()?;
+        let mut body = vec![0; u32::from_be_bytes(*head.last_chunk().unwrap()) as usize - 4];
+        self.stream.read_exact(&mut body).ok()?;
+        Some((head[0], body))
+    }
+
+    /// The replies until the server is ready again, or has hung up.
+    pub(crate) fn replies(&mut self) -> Vec<String> {
+        let mut lines = Vec::new();
+        while let Some((kind, body)) = self.receive() {
+            lines.push(line(kind, &body));
+            if kind == b'Z' {
+                break;
+            }
+        }
+        lines
+    }
+
+    /// The replies to a simple query, between `; `.
+    pub(crate) fn ask(&mut self, text: &str) -> String {
+        self.send("Q", format!("{text}\0"));
+        self.replies().join("; ")
+    }
+
+    /// Parse and Bind, for a statement without a name and without values.
+    pub(crate) fn bind(&mut self, portal: &str, text: &str) {
+        self.send("P", format!("\0{text}\0\0\0"));
+        self.send("B", format!("{portal}\0\0\0\0\0\0\0\0"));
+    }
+
+    pub(crate) fn execute(&mut self, portal: &str, rows_max: u32) {
+        self.send("E", [portal.as_bytes(), &[0], &rows_max.to_be_bytes()].concat());
+    }
+
+    pub(crate) fn sync(&mut self) -> String {
+        self.send("S", "");
+        self.replies().join("; ")
+    }
+
+    /// What asks from a connection of its own to cancel this one's statement, and waits until that is heard.
+    pub(crate) fn canceller(&self, key: &[u8]) -> impl Fn() + Send + use<> {
+        let (address, request) = (self.address, [&80_877_102_u32.to_be_bytes(), key].concat());
+        move || {
+            let mut other = PostgresClient::open(address);
+            other.send("", &request);
+            assert_eq!(other.replies(), Vec::<String>::new());
+        }
+    }
+}
