@@ -22,7 +22,7 @@ fn has_duplicates(rows: &[Vec<Value>]) -> bool {
 
 fn key_bytes(value: &Value) -> Vec<u8> {
     let mut bytes = Vec::new();
-    key::push_integer(value.as_integer().unwrap(), Type::Integer, &mut bytes);
+    key::push_integer(value.as_integer().expect("it is a number"), Type::Integer, &mut bytes);
     bytes
 }
 
