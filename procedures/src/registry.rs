@@ -160,6 +160,8 @@ pub struct Registry {
     /// Policies that compiled procedures ask, by the procedures' names.
     asked: FxHashMap<String, Arc<Policy>>,
     policies: Policies,
+    /// Why procedures in SQL can't run, by their names: every caller of one is told.
+    sql_faults: FxHashMap<String, String>,
     tasks: Arc<Tasks>,
     /// Of the schemas' readers.
     warnings: Vec<String>,
@@ -193,6 +195,7 @@ impl Registry {
             paths: FxHashMap::default(),
             asked: FxHashMap::default(),
             policies: Policies::default(),
+            sql_faults: FxHashMap::default(),
             tasks: Arc::default(),
             warnings: Vec::new(),
             pack_warnings: Vec::new(),
@@ -260,19 +263,25 @@ impl Registry {
             }
         }
         // A later schema may have the tables that an earlier one's SQL lacked.
-        for procedure in self.sql_procedures(|name| self.find(name).is_some()) {
+        for procedure in self.plan_sql(|registry, name| registry.find(name).is_some()) {
             self.push(procedure, Origin::Sql);
         }
         Ok(self)
     }
 
-    /// The procedures that the catalogue has as SQL and that can run. Code of the same name comes first.
-    fn sql_procedures(&self, is_taken: impl Fn(&str) -> bool) -> Vec<Arc<Procedure>> {
-        let declarations = self.catalog.procedures.iter().filter(|declared| !is_taken(&declared.name));
-        declarations
-            .filter_map(|declared| sql::procedure(declared, &self.catalog)?.ok())
-            .map(Arc::new)
-            .collect()
+    /// Plans the procedures that the catalogue has as SQL, and keeps why the others can't run. Code of the
+    /// same name comes first.
+    fn plan_sql(&mut self, is_taken: impl Fn(&Registry, &str) -> bool) -> Vec<Arc<Procedure>> {
+        let (mut procedures, mut faults) = (Vec::new(), FxHashMap::default());
+        for declared in self.catalog.procedures.iter().filter(|declared| !is_taken(self, &declared.name)) {
+            match sql::procedure(declared, &self.catalog) {
+                Some(Ok(procedure)) => procedures.push(Arc::new(procedure)),
+                Some(Err(error)) => drop(faults.insert(declared.name.clone(), error.to_string())),
+                None => {}
+            }
+        }
+        self.sql_faults = faults;
+        procedures
     }
 
     /// Adds a pack of rules: the tables of its `schema.sql`, and a procedure for each policy.
@@ -374,7 +383,7 @@ impl Registry {
         let mut of_data = next.procedures_of_data(&data, readers.collect());
         let is_compiled =
             |name: &str| self.find(name).is_some_and(|id| matches!(self.get(id).origin, Origin::Schema(_)));
-        let of_sql = next.sql_procedures(|name| {
+        let of_sql = next.plan_sql(|_, name| {
             is_compiled(name) || of_data.keys().any(|known| known.eq_ignore_ascii_case(name))
         });
         of_data
@@ -552,8 +561,8 @@ impl Registry {
         let is_it = |declared: &&ProcedureDecl| declared.name.eq_ignore_ascii_case(name);
         let declared = self.catalog.procedures.iter().find(is_it).filter(|_| self.find(name).is_none())?;
         let name = &declared.name;
-        Some(match (sql::procedure(declared, &self.catalog), &declared.class) {
-            (Some(compiled), _) => format!("the SQL of procedure {name} can't run: {}", compiled.err()?),
+        Some(match (&declared.sql, &declared.class) {
+            (Some(_), _) => format!("the SQL of procedure {name} can't run: {}", self.sql_faults.get(name)?),
             (None, Some(class)) => format!(
                 "procedure {name} is declared from class {class}, and the server was built without a procedure {name}: \
                  write it in Rust, and register it with its schema"

@@ -5,7 +5,7 @@
 
 use crate::{
     abort::Abort,
-    own_call::own_call,
+    own_call::{OwnCall, own_call},
     procedure::Procedure,
     transaction::{MultiTx, Tx},
 };
@@ -117,23 +117,23 @@ impl Drop for Ticket<'_> {
 
 /// The procedures for the tasks left there.
 pub(crate) fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
-    let (here, everywhere, short) = (tasks.clone(), tasks.clone(), tasks.clone());
-    let run_here =
-        move |tx: &mut Tx<'_>, call: RunTaskInPartition| here.run(call.number, &mut [tx.store_mut()]);
-    let run_everywhere =
-        move |tx: &mut MultiTx<'_>, call: RunTaskEverywhere| everywhere.run(call.number, tx.stores());
-    let run_short =
-        move |tx: &mut MultiTx<'_>, call: RunShortTaskEverywhere| short.run(call.number, tx.stores());
-    let (here, everywhere) = (tasks.clone(), tasks.clone());
-    let read_here =
-        move |tx: &mut Tx<'_>, call: ReadTaskInPartition| here.run(call.number, &mut [tx.store_mut()]);
-    let read_everywhere =
-        move |tx: &mut MultiTx<'_>, call: ReadTaskEverywhere| everywhere.run(call.number, tx.stores());
+    fn in_partition<C: OwnCall<Answer = Vec<i64>> + 'static>(
+        tasks: Arc<Tasks>,
+        number: fn(C) -> i64,
+    ) -> Procedure {
+        Procedure::own(move |tx: &mut Tx<'_>, call| tasks.run(number(call), &mut [tx.store_mut()]))
+    }
+    fn everywhere<C: OwnCall<Answer = Vec<i64>> + 'static>(
+        tasks: Arc<Tasks>,
+        number: fn(C) -> i64,
+    ) -> Procedure {
+        Procedure::own_everywhere(move |tx: &mut MultiTx<'_>, call| tasks.run(number(call), tx.stores()))
+    }
     [
-        Procedure::own(read_here).read_only().bounded(),
-        Procedure::own_everywhere(read_everywhere).read_only().bounded(),
-        Procedure::own(run_here),
-        Procedure::own_everywhere(run_everywhere),
-        Procedure::own_everywhere(run_short).bounded(),
+        in_partition(tasks.clone(), |ReadTaskInPartition { number }| number).read_only().bounded(),
+        everywhere(tasks.clone(), |ReadTaskEverywhere { number }| number).read_only().bounded(),
+        in_partition(tasks.clone(), |RunTaskInPartition { number }| number),
+        everywhere(tasks.clone(), |RunTaskEverywhere { number }| number),
+        everywhere(tasks.clone(), |RunShortTaskEverywhere { number }| number).bounded(),
     ]
 }

@@ -10,7 +10,7 @@ use sqlparser::{
     ast,
     dialect::GenericDialect,
     parser::{Parser, ParserError},
-    tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Word},
+    tokenizer::{Span, Token, TokenWithSpan, Tokenizer, Word},
 };
 use tollgate_schema::ddl::Position;
 
@@ -93,27 +93,6 @@ pub fn only_reads(text: &str) -> bool {
     text.len() > TEXT_BYTES_MAX
         || tokenize(text)
             .map_or(true, |tokens| tokens.split(|token| token.token == Token::SemiColon).all(is_query))
-}
-
-/// The statements of a text, to be sent one after the other; those of DDL that follow each other together.
-pub fn statements(text: &str) -> Result<Vec<&str>> {
-    let starts: Vec<usize> =
-        std::iter::once(0).chain(text.match_indices('\n').map(|(newline, _)| newline + 1)).collect();
-    let byte_at = |location: Location| {
-        let start = starts[location.line as usize - 1];
-        let column = text[start..].char_indices().nth(location.column as usize - 1);
-        column.map_or(text.len(), |(byte, _)| start + byte)
-    };
-    let mut statements: Vec<(bool, std::ops::Range<usize>)> = Vec::new();
-    for tokens in tokenize(text)?.split(|token| token.token == Token::SemiColon) {
-        let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else { continue };
-        let (is_ddl, range) = (is_ddl(&first.token), byte_at(first.span.start)..byte_at(last.span.end));
-        match statements.last_mut() {
-            Some((true, before)) if is_ddl => before.end = range.end,
-            _ => statements.push((is_ddl, range)),
-        }
-    }
-    Ok(statements.into_iter().map(|(_, range)| &text[range]).collect())
 }
 
 /// The tokens of a text without blanks and comments.
@@ -312,21 +291,6 @@ fn is_counted(token: &Token) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_file_is_sent_statement_by_statement() {
-        let text = "-- shops\nCREATE TABLE a (x INTEGER);\nPARTITION TABLE a ON COLUMN x; INSERT INTO a VALUES (';é');;
-            SELECT *\nFROM a -- all\n;DROP TABLE a";
-        let expected = [
-            "CREATE TABLE a (x INTEGER);\nPARTITION TABLE a ON COLUMN x",
-            "INSERT INTO a VALUES (';é')",
-            "SELECT *\nFROM a",
-            "DROP TABLE a",
-        ];
-        assert_eq!(statements(text), Ok(expected.to_vec()));
-        assert_eq!(statements(" ; -- nothing"), Ok(Vec::new()));
-        assert!(statements("SELECT 'open").is_err());
-    }
 
     #[test]
     fn a_text_only_reads_if_each_of_its_statements_does() {

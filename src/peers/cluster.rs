@@ -143,6 +143,21 @@ impl Cluster {
         }
     }
 
+    /// The leader and a connection to it, for a client that is passed on whole. `None`: this node leads.
+    pub(crate) async fn way_to_leader(
+        &self,
+        service: Service,
+        voucher: &Voucher,
+    ) -> Result<Option<(u64, Stream)>, NoRoute> {
+        let since = clock::now();
+        while let Route::Leader(leader) = self.route().await? {
+            if let Some(upstream) = self.connect(leader, service, Some(voucher.clone()), since).await? {
+                return Ok(Some((leader, upstream)));
+            }
+        }
+        Ok(None)
+    }
+
     /// Connects to the leader, for a call that has waited since then. `None`: ask for the route
     /// again, for that leader may just have died.
     pub(crate) async fn connect(

@@ -136,7 +136,7 @@ pub(crate) fn named(name: &str) -> impl Iterator<Item = Function> {
 }
 
 /// The names of the built-in functions that give one value, in lower case.
-pub fn function_names() -> impl Iterator<Item = &'static str> {
+pub(crate) fn function_names() -> impl Iterator<Item = &'static str> {
     ENTRIES.into_iter().flatten().flat_map(|entry| entry.0.split(' ')).filter(|name| !name.starts_with('_'))
 }
 

@@ -26,17 +26,12 @@ mod words;
 
 use crate::{
     limits,
-    os::clock,
-    peers::{
-        cluster::{Cluster, NoRoute, Route},
-        relay::Service,
-    },
+    peers::relay::Service,
     ports::{
         client::Client,
         port::{Farewells, Reason},
     },
     status::node::Shared,
-    tls::Stream,
 };
 use error::{Error, code};
 use link::Link;
@@ -66,7 +61,7 @@ async fn connection(client: Client, shared: Arc<Shared>, sessions: Arc<Sessions>
     let (mut client, opening, packet) = in_time(login::open(client, shared.ports.tls.is_some())).await?;
     // All sessions are at the leader, and so a request to cancel finds its own from any node.
     if let Some(cluster) = &shared.cluster {
-        match way_to_leader(cluster, &client).await {
+        match cluster.way_to_leader(Service::Postgres, &client.voucher).await {
             Ok(None) => {}
             Ok(Some((leader, mut upstream))) => {
                 upstream.write_all(&packet).await?;
@@ -104,16 +99,4 @@ async fn connection(client: Client, shared: Arc<Shared>, sessions: Arc<Sessions>
             Ok(())
         }
     }
-}
-
-/// The leader and a connection to it. `None`: this node leads.
-async fn way_to_leader(cluster: &Cluster, client: &Client) -> Result<Option<(u64, Stream)>, NoRoute> {
-    let since = clock::now();
-    while let Route::Leader(leader) = cluster.route().await? {
-        let voucher = Some(client.voucher.clone());
-        if let Some(upstream) = cluster.connect(leader, Service::Postgres, voucher, since).await? {
-            return Ok(Some((leader, upstream)));
-        }
-    }
-    Ok(None)
 }

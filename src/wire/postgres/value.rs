@@ -10,16 +10,13 @@ use super::{
 use std::io::Write;
 use tollgate_schema::{
     timestamp::{self, MICROS_PER_DAY},
-    value::Decimal,
+    value::{Decimal, decimal::DECIMAL_SCALE},
 };
 use tollgate_sql::{Datum, Interval, SqlType, cast};
 
 /// PostgreSQL counts from 2000-01-01.
 const EPOCH_DAYS: i64 = 10_957;
 const EPOCH_US: i64 = EPOCH_DAYS * MICROS_PER_DAY;
-
-/// Places of a DECIMAL.
-const DECIMAL_SCALE: u32 = Decimal::ONE.0.ilog10();
 
 /// A NUMERIC has digits of this base; those of a DECIMAL's fraction are three.
 const BASE: u128 = 10_000;

@@ -39,8 +39,7 @@ mod topics;
 pub(crate) use front::KafkaFront;
 
 use crate::{
-    os::clock,
-    peers::{cluster::Route, relay::Service},
+    peers::relay::Service,
     ports::{client::Client, port::Farewells},
     status::node::Shared,
 };
@@ -106,12 +105,10 @@ impl KafkaPort {
     }
 
     async fn route(self: Arc<Self>, mut client: Client) -> io::Result<()> {
-        let since = clock::now();
-        while let Some(cluster) = &self.shared.cluster
-            && let Route::Leader(leader) = cluster.route().await.map_err(io::Error::other)?
+        if let Some(cluster) = &self.shared.cluster
+            && let Some((leader, mut upstream)) =
+                cluster.way_to_leader(Service::Kafka, &client.voucher).await.map_err(io::Error::other)?
         {
-            let upstream = cluster.connect(leader, Service::Kafka, Some(client.voucher.clone()), since).await;
-            let Some(mut upstream) = upstream.map_err(io::Error::other)? else { continue };
             return tokio::select! {
                 copied = tokio::io::copy_bidirectional(&mut client.stream, &mut upstream) => copied.map(drop),
                 () = cluster.replaced(leader) => Ok(()),

@@ -11,7 +11,10 @@ use crate::{
 use std::time::Duration;
 use tollgate_engine::failure::{Failure, FailureKind};
 use tollgate_procedures::sql::datum_of;
-use tollgate_schema::codec::{ParamReader, TableHeader, frame::FRAME_BYTES_MAX, status::Status};
+use tollgate_schema::{
+    codec::{ParamReader, TableHeader, frame::FRAME_BYTES_MAX, status::Status},
+    ddl::pieces,
+};
 use tollgate_sql::{Datum, ErrorKind, ResultSet, SqlError, SqlType, limits::PARAMETERS_MAX};
 
 /// What a response has besides its tables.
@@ -72,11 +75,9 @@ pub(super) async fn explain(
         }
     };
     let statements = front.shared.plan_slots.clone().run(move || {
-        tollgate_sql::statements(&text)
-            .map(|all| all.iter().map(|statement| format!("EXPLAIN {statement};\n")).collect::<String>())
+        pieces(&text).iter().map(|piece| format!("EXPLAIN {};\n", piece.text)).collect::<String>()
     });
-    let description =
-        sql::describe(&front.shared, caller, Request::new(statements.await?.map_err(Refusal::from)?)).await?;
+    let description = sql::describe(&front.shared, caller, Request::new(statements.await?)).await?;
     tables(
         description.explanations.into_iter().map(|rows| Answer::Rows { rows, age: Duration::ZERO }).collect(),
     )
