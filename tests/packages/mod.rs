@@ -66,7 +66,9 @@ fn server_in(root: &Path, user: &str, command: &[&str]) -> Server {
     let mut server = Server::prepare(&Settings { program: "chroot".into(), ..Settings::default() });
     server.arguments = vec![format!("--userspec={user}"), root.display().to_string()];
     server.arguments.extend(command.iter().map(|word| word.to_string()));
-    for (port, address) in [("volt", server.volt), ("http", server.http), ("kafka", server.kafka)] {
+    for (port, address) in
+        [("volt", server.volt), ("http", server.http), ("kafka", server.kafka), ("postgres", server.postgres)]
+    {
         server.arguments.push(format!("--{port}-port={}", address.port()));
     }
     server

@@ -28,13 +28,14 @@ fn views_compute_what_their_expressions_say() {
     expect![[r#"
         N | PAID | OWED
           2 | 5 | -12
+          1 | 1 | -1
     "#]]
-    .assert_eq(&server.sql("SELECT n, paid, owed FROM minutes"));
+    .assert_eq(&server.sql("SELECT n, paid, owed FROM minutes ORDER BY m"));
     let refused = server.sql("INSERT INTO move VALUES (3, 0, 7, '2024-05-06 07:08:10')");
     assert!(refused.contains("view TOTALS can't count the row: division by zero"), "{refused}");
     expect![[r#"
         N | MOST
-          2 | 5
+          3 | 5
     "#]]
     .assert_eq(&server.sql("SELECT * FROM totals"));
 }

@@ -344,7 +344,7 @@ fn ddl_that_is_there_succeeds() {
         &mut server,
         "CREATE TABEL moon (id INTEGER)",
         expect![[r#"
-        GRACEFUL_FAILURE: [Ad Hoc DDL Input:1]: DDL Error: "line 1, column 8: expected TABLE, STREAM, VIEW, INDEX, TOPIC, PROCEDURE or PACK, found `TABEL`"
+        GRACEFUL_FAILURE: [Ad Hoc DDL Input:1]: DDL Error: "line 1, column 8: expected TABLE, STREAM, VIEW, INDEX, TOPIC, PROCEDURE, TASK, ROLE or PACK, found `TABEL`"
     "#]],
     );
 }

@@ -107,7 +107,8 @@ fn a_lookup_that_turns_out_to_be_long_is_answered_from_frozen_views() {
         "modified_tuples\n  300\n"
     );
     assert_eq!(server.sql("SELECT COUNT(*) FROM stations a, stations b"), "C1\n  90000\n");
-    let refusal = server
-        .sql("DELETE FROM stations WHERE station_id < (SELECT COUNT(*) FROM generate_series(1, 9000000))");
+    let refusal = server.sql(
+        "DELETE FROM stations WHERE station_id < (SELECT COUNT(*) FROM stations a, stations b, stations c)",
+    );
     assert!(refusal.contains("a transaction looks at 2000000 rows at most"), "{refusal}");
 }

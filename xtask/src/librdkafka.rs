@@ -43,8 +43,8 @@ pub(crate) fn install(steps: &mut Steps<'_>) {
 }
 
 /// Runs the tests with these numbers, or all of the list in tests/kafka/librdkafka, against the server at an
-/// address. `wait_for_quiet` returns when nothing else runs on the machine.
-pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String], wait_for_quiet: impl Fn()) {
+/// address. `prepare_retry` is called before a test has its second chance.
+pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String], prepare_retry: impl FnMut() -> Result<()>) {
     install(steps);
     steps.step("librdkafka's tests against a server", |workspace, failures| {
         let (address, numbers) = arguments.split_first().context("the server's address is missing")?;
@@ -53,7 +53,7 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String], wait_for_quiet: i
         let logs = workspace.tools().join("librdkafka-logs");
         fs::create_dir_all(&logs).with_context(|| format!("making {}", logs.display()))?;
         let (mut passed, mut skipped, mut slow) = (0, 0, Vec::new());
-        for (number, outcome) in outcomes(workspace, &numbers, &logs, wait_for_quiet)? {
+        for (number, outcome) in outcomes(workspace, &numbers, &logs, prepare_retry)? {
             match outcome {
                 Outcome::Passed(_) => passed += 1,
                 Outcome::Skipped => skipped += 1,
@@ -78,7 +78,7 @@ fn outcomes<'a>(
     workspace: &Workspace,
     numbers: &'a [String],
     logs: &Path,
-    wait_for_quiet: impl Fn(),
+    mut prepare_retry: impl FnMut() -> Result<()>,
 ) -> Result<Vec<(&'a str, Outcome)>> {
     let next = AtomicUsize::new(0);
     let work = || -> Result<Vec<(&'a str, Outcome)>> {
@@ -96,22 +96,33 @@ fn outcomes<'a>(
     });
     let mut outcomes = parts.into_iter().collect::<Result<Vec<_>>>()?.concat();
     for (number, outcome) in outcomes.iter_mut().filter(|(_, outcome)| *outcome == Outcome::Failed) {
-        wait_for_quiet();
+        prepare_retry()?;
+        fs::rename(log_of(logs, number), logs.join(format!("{number}.first.log")))?;
         *outcome = run_one(workspace, number, logs)?;
         println!("    {number} alone: {}", shown(*outcome));
     }
     Ok(outcomes)
 }
 
-/// Runs those of the list against a server of the built program, started for them.
+/// Runs those of the list against a server of the built program, started for them. `wait_for_quiet` returns
+/// when nothing else runs on the machine.
 pub(crate) fn run_on_own_server(steps: &mut Steps<'_>, wait_for_quiet: impl Fn()) {
-    let directory = steps.workspace.tools().join("librdkafka-server");
-    let server = match start_server(steps.workspace, &directory) {
-        Ok(server) => server,
+    let workspace = steps.workspace;
+    let first = || {
+        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+        start_server(workspace, "librdkafka-server", address)
+    };
+    let (address, mut server) = match first() {
+        Ok(server) => (server.address.clone(), Some(server)),
         Err(error) => return steps.step("a server for librdkafka's tests", |_, _| Err(error)),
     };
-    let address = server.address.clone();
-    run(steps, &[address], wait_for_quiet);
+    // A test that has failed leaves its topics behind, and some subscribe to all of their kind.
+    run(steps, std::slice::from_ref(&address), || {
+        wait_for_quiet();
+        drop(server.take());
+        server = Some(start_server(workspace, "librdkafka-retry-server", address.clone())?);
+        Ok(())
+    });
 }
 
 /// A server that is ended when it is dropped.
@@ -128,16 +139,16 @@ impl Drop for Server {
     }
 }
 
-fn start_server(workspace: &Workspace, directory: &Path) -> Result<Server> {
+/// A server without data, in the directory of that name among the tools.
+fn start_server(workspace: &Workspace, name: &str, address: String) -> Result<Server> {
+    let directory = &workspace.tools().join(name);
     if directory.exists() {
         fs::remove_dir_all(directory).with_context(|| format!("emptying {}", directory.display()))?;
     }
     fs::create_dir_all(directory).with_context(|| format!("making {}", directory.display()))?;
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr())?.port();
-    let address = format!("127.0.0.1:{port}");
     let config = format!(
         "[listen]\nvolt = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nkafka = \"{address}\"\n\
-         [kafka]\nauto_create_topics = true\n"
+         postgres = \"127.0.0.1:0\"\n[kafka]\nauto_create_topics = true\n"
     );
     fs::write(directory.join("tollgate.toml"), config)?;
     let log = fs::File::create(directory.join("server.log"))?;

@@ -36,7 +36,7 @@ fn main() -> ExitCode {
     match command.as_str() {
         "test" => test(&mut steps, &arguments),
         "tools" => tools::install(&mut steps),
-        "librdkafka" => librdkafka::run(&mut steps, &arguments, || {}),
+        "librdkafka" => librdkafka::run(&mut steps, &arguments, || Ok(())),
         "simulate" => {
             let seeds = format!("env.TOLLGATE_SEEDS='{}'", arguments.first().map_or("10000", String::as_str));
             steps.cargo(

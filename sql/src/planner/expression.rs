@@ -80,7 +80,9 @@ impl<'a> Planner<'a> {
     fn parameter(&mut self, name: &str) -> Result<Typed> {
         let slot = name.strip_prefix('$').and_then(|number| number.parse::<Slot>().ok()?.checked_sub(1));
         let slot = slot.filter(|slot| *slot < self.state.parameters.len());
-        let slot = slot.ok_or_else(|| SqlError::syntax(format!("{name} can't stand here")))?;
+        let slot = slot.ok_or_else(|| {
+            SqlError::syntax(format!("{name}: parameters are written as ?, or as $1, $2, …"))
+        })?;
         let sql_type = self.state.parameters[slot].sql_type;
         Ok(match self.setting.values {
             Some(values) if sql_type == SqlType::Unknown => Typed::literal(values[slot].clone()),

@@ -154,14 +154,14 @@ pub(super) const SQL: Decoder = Decoder {
              ORDER BY 2 DESC LIMIT 10 OFFSET 0",
             "SELECT card_id AS c, balance / 100 FROM cards WHERE name IS NOT NULL AND card_id IN (1, 2) \
              AND balance BETWEEN -1 AND 2147483647 ORDER BY c, balance DESC LIMIT 1;",
-            "INSERT INTO stations (station_id, name) VALUES (1, 'Alewife'), (2, NULL)",
+            "INSERT INTO stations (station_id, name) VALUES (901, 'Alewife'), (902, NULL)",
             "UPSERT INTO stations VALUES (1, 'Alewife', 250, 1)",
             "UPDATE cards SET balance = balance + 1, name = NULL WHERE card_id = 1",
             "DELETE FROM cards WHERE balance < 5 ORDER BY card_id LIMIT 3",
             "TRUNCATE TABLE cards",
             "SELECT c.name, RANK() OVER (ORDER BY balance) FROM cards c LEFT JOIN stations s ON s.name = c.name",
             "WITH t AS (SELECT card_id FROM cards) SELECT * FROM t WHERE card_id IN (SELECT 1 UNION SELECT 2)",
-            "INSERT INTO cards (card_id, name) SELECT card_id + 9, SUBSTRING(name, 2) || 'x' FROM cards",
+            "INSERT INTO cards (card_id, name) SELECT card_id + 900000, SUBSTRING(name, 2) || 'x' FROM cards",
             "CREATE TABLE t (a INTEGER);",
         ];
         texts.map(|text| text.as_bytes().to_vec()).to_vec()
