@@ -49,10 +49,11 @@ fn across_a_restart() {
     let mut said = Vec::new();
     for line in BufReader::new(python.stdout.take().expect("it is piped")).lines() {
         let line = line.expect("Python prints text");
-        match line.as_str() {
-            "kill it" => server.kill(),
-            "start it" => server.restart(),
-            _ => {}
+        // A thread of the client prints its complaints, at times into the same line.
+        if line.contains("kill it") {
+            server.kill();
+        } else if line.contains("start it") {
+            server.restart();
         }
         said.push(line);
         // After its last word the program reads no more.

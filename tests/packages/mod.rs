@@ -22,9 +22,11 @@ static RELEASE: LazyLock<PathBuf> = LazyLock::new(|| {
     if directory.exists() {
         fs::remove_dir_all(&directory).unwrap();
     }
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["xtask", "package", "--fast", env!("CARGO_BIN_EXE_tollgate")]).arg(&directory);
-    programs::run(cargo.current_dir(source("")));
+    let built = std::env::var_os("TOLLGATE_XTASK");
+    let mut xtask = Command::new(built.clone().unwrap_or(env!("CARGO").into()));
+    xtask.args(built.is_none().then_some("xtask")).env_remove("CARGO_MANIFEST_DIR");
+    xtask.args(["package", "--fast", env!("CARGO_BIN_EXE_tollgate")]).arg(&directory);
+    programs::run(xtask.current_dir(source("")));
     directory
 });
 
