@@ -3,6 +3,7 @@
 use super::clock;
 use parking_lot::{Condvar, Mutex};
 use std::{io, sync::Arc, time::Instant};
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Told once; every waiter learns of it.
 #[derive(Debug, Default)]
@@ -46,7 +47,6 @@ impl Stop {
         let told = stop.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let (mut interrupt, mut terminate) = {
-            use tokio::signal::unix::{SignalKind, signal};
             let _guard = runtime.enter();
             (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
         };
@@ -66,6 +66,32 @@ impl Stop {
         };
         std::thread::Builder::new().name("signals".to_string()).spawn(watch)?;
         Ok(stop)
+    }
+}
+
+/// Lets SIGINT end what a process is doing instead of the process.
+pub(crate) struct Interrupts(Arc<Mutex<Arc<Stop>>>);
+
+impl Interrupts {
+    pub(crate) fn catch() -> io::Result<Interrupts> {
+        let present: Arc<Mutex<Arc<Stop>>> = Arc::default();
+        let told = present.clone();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+        let mut interrupt = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
+        let watch = move || {
+            while runtime.block_on(interrupt.recv()).is_some() {
+                told.lock().stop();
+            }
+        };
+        std::thread::Builder::new().name("signals".to_string()).spawn(watch)?;
+        Ok(Interrupts(present))
+    }
+
+    /// A stop that is told by SIGINT, until the next one is asked for.
+    pub(crate) fn next_stop(&self) -> Arc<Stop> {
+        let stop = Arc::new(Stop::default());
+        *self.0.lock() = stop.clone();
+        stop
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod demo;
 mod payments;
+mod shell;
 mod tools;
 
 use serde_json::Value;

@@ -131,8 +131,8 @@ impl Load {
     }
 
     /// The shell keeps its signals, and a row that fails is its statement's failure.
-    pub(super) fn run_in_shell(self) -> Result<()> {
-        ensure!(self.load(&Stop::default())? == ExitCode::SUCCESS, "not all rows were loaded");
+    pub(super) fn run_in_shell(self, stop: &Stop) -> Result<()> {
+        ensure!(self.load(stop)? == ExitCode::SUCCESS, "not all rows were loaded");
         Ok(())
     }
 

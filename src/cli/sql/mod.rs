@@ -1,11 +1,10 @@
 //! `tollgate sql`: statements and sqlcmd's commands from the command line, a file or a terminal.
 //!
 //! In reading order: `session` runs a script; `catalog` answers SHOW and DESCRIBE; `files` writes results;
-//! `terminal` reads from a person, with `editor` for a line and `completion` for its names.
+//! `terminal` reads from a person, with `completion` for names.
 
 mod catalog;
 mod completion;
-mod editor;
 mod files;
 mod session;
 mod terminal;

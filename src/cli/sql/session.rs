@@ -11,11 +11,17 @@ use super::{
     catalog, files,
 };
 use crate::{
-    os::clock,
+    os::{
+        clock,
+        stop::{Interrupts, Stop},
+    },
     tools::client::{Connection, ResultTable},
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, mpsc},
+};
 use tollgate_schema::{
     ddl::{self, Piece, PieceKind},
     value::Value,
@@ -57,6 +63,8 @@ pub(super) struct Session {
     pub(super) has_ended: bool,
     /// Whether DDL was sent since somebody last took this.
     pub(super) has_new_schema: bool,
+    /// `None`: Ctrl-C ends the process.
+    pub(super) interrupts: Option<Interrupts>,
     depth: usize,
 }
 
@@ -71,21 +79,41 @@ impl Session {
             has_failed: false,
             has_ended: false,
             has_new_schema: true,
+            interrupts: None,
             depth: 0,
         })
     }
 
+    fn take_connection(&mut self) -> Result<Connection> {
+        Ok(self.connection.take().map_or_else(|| Connection::open(&self.server.server), Ok)?)
+    }
+
+    /// What Ctrl-C tells from now on.
+    fn next_stop(&self) -> Arc<Stop> {
+        self.interrupts.as_ref().map_or_else(Arc::default, Interrupts::next_stop)
+    }
+
     /// Does something on the connection. One that fails is not used again.
     pub(super) fn connected<T>(&mut self, work: impl FnOnce(&mut Connection) -> Result<T>) -> Result<T> {
-        let mut connection =
-            self.connection.take().map_or_else(|| Connection::open(&self.server.server), Ok)?;
+        let mut connection = self.take_connection()?;
         let outcome = work(&mut connection)?;
         self.connection = Some(connection);
         Ok(outcome)
     }
 
     pub(super) fn call(&mut self, procedure: &str, values: &[Value]) -> Result<Vec<ResultTable>> {
-        let answer = self.connected(|connection| Ok(connection.call(procedure, values)?))?;
+        let mut connection = self.take_connection()?;
+        let (procedure, values, stop) = (procedure.to_string(), values.to_vec(), self.next_stop());
+        let ((sender, outcome), end) = (mpsc::channel(), stop.clone());
+        // After Ctrl-C the thread is left to itself, with its connection.
+        std::thread::spawn(move || {
+            let _ = sender.send(connection.call(&procedure, &values).map(|answer| (connection, answer)));
+            end.stop();
+        });
+        stop.wait();
+        let given_up = "the answer is not waited for; a change may be made all the same";
+        let (connection, answer) = outcome.try_recv().ok().context(given_up)??;
+        self.connection = Some(connection);
         ensure!(answer.is_success(), "{}", answer.status_text);
         Ok(answer.tables)
     }
@@ -199,7 +227,7 @@ impl Session {
                 ensure!(!piece.files().is_empty(), "FILE needs a file's name");
                 piece.files().into_iter().try_for_each(|name| self.run_file(&beside(file, name)))?;
             }
-            "\\IMPORT" => Load::of_words(&words(name), &self.server)?.run_in_shell()?,
+            "\\IMPORT" => Load::of_words(&words(name), &self.server)?.run_in_shell(&self.next_stop())?,
             "\\EXPORT" => {
                 let path = *words(rest).first().context("\\export needs a file's name and a query")?;
                 let query = rest.trim_start_matches('\'')[path.len()..].trim_start_matches('\'');

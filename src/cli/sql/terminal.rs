@@ -2,84 +2,110 @@
 //! what a statement means.
 
 use super::{
-    super::{output::shown, terminal::KeyMode},
     catalog,
-    completion::Names,
-    editor::{Editor, Event},
+    completion::{Names, is_word_part},
     session::Session,
 };
+use crate::os::stop::Interrupts;
 use anyhow::Result;
-use console::Term;
-use std::{
-    env, fs,
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::PathBuf,
+use rustyline::{
+    Behavior, CompletionType, Config, Context, Editor, Helper, completion::Completer, error::ReadlineError,
+    highlight::Highlighter, hint::Hinter, history::MemHistory, validate::Validator,
 };
+use std::{env, fs, io::Write, os::unix::fs::OpenOptionsExt, path::PathBuf};
 use tollgate_schema::ddl;
 
 /// The history keeps so many statements.
 const HISTORY_MAX: usize = 1000;
-/// So many completions are listed.
-const CHOICES_MAX: usize = 100;
 
 pub(super) fn converse(session: &mut Session) -> Result<()> {
-    // Between two keys the terminal would else show what is pasted a second time.
-    let _mode = KeyMode::enter();
-    let (mut history, mut names, mut text) = (History::read(), Names::default(), String::new());
-    session.is_timing = true;
+    let mut history = History::read();
+    let mut editor = line_editor(&history)?;
+    (session.is_timing, session.interrupts) = (true, Some(Interrupts::catch()?));
     eprintln!("HELP lists the commands, Tab completes names, Ctrl-D ends.");
     while !session.has_ended {
+        let draft = editor.helper_mut().expect("it was set");
         if std::mem::take(&mut session.has_new_schema) {
             // Whoever may not read the schema has keywords completed, and procedures.
             let catalog = session.connected(catalog::schema_of).unwrap_or_default();
-            names = Names::new(&catalog, catalog::procedure_names(session).unwrap_or_default());
+            draft.names = Names::new(&catalog, catalog::procedure_names(session).unwrap_or_default());
         }
-        let prompt = if text.is_empty() { "sql> " } else { "...> " };
-        match read_line(prompt, Editor::new(&history.entries, &names, &text))? {
-            Event::Line(line) => text = format!("{text}{line}\n"),
-            Event::End => break,
-            _ => text.clear(),
+        let prompt = if draft.lines.is_empty() { "sql> " } else { "...> " };
+        let line = editor.readline(prompt);
+        let lines = &mut editor.helper_mut().expect("it was set").lines;
+        match line {
+            Ok(line) => lines.extend([&line, "\n"]),
+            Err(ReadlineError::Interrupted) => lines.clear(),
+            Err(ReadlineError::Eof) => break,
+            Err(error) => return Err(error.into()),
         }
-        match ddl::pieces(&text).last().map(|piece| piece.is_complete) {
-            Some(false) => continue,
+        match ddl::pieces(lines).last().map(|piece| piece.is_complete) {
+            Some(false) => {}
             Some(true) => {
+                let text = std::mem::take(lines);
                 history.add(text.trim());
+                editor.add_history_entry(text.trim())?;
                 session.has_failed = false;
                 session.run(&text, None)?;
             }
-            None => {}
+            None => lines.clear(),
         }
-        text.clear();
     }
     Ok(())
 }
 
-/// Reads keys until one ends the line.
-fn read_line(prompt: &str, mut editor: Editor<'_>) -> io::Result<Event> {
-    let terminal = Term::stderr();
-    loop {
-        let columns = usize::from(terminal.size().1).saturating_sub(prompt.len());
-        let (line, cursor) = editor.view(columns);
-        terminal.write_str(&format!("\r{prompt}{line}\x1b[K\r\x1b[{}C", prompt.len() + cursor))?;
-        match editor.press(&terminal.read_key_raw()?) {
-            None => {}
-            Some(Event::ClearScreen) => terminal.clear_screen()?,
-            Some(Event::Choices(choices)) => {
-                let more = if choices.len() > CHOICES_MAX { "  …" } else { "" };
-                let choices = choices[..choices.len().min(CHOICES_MAX)].join("  ");
-                terminal.write_line(&format!("\n{}{more}", shown(&choices)))?;
-            }
-            Some(Event::Line(line)) => {
-                // All of it stays on the screen, also what was scrolled out of sight.
-                let lines: Vec<_> = line.lines().map(shown).collect();
-                terminal.write_line(&format!("\r\x1b[K{prompt}{}", lines.join("\n...> ")))?;
-                return Ok(Event::Line(line));
-            }
-            Some(event) => return terminal.write_line("").map(|()| event),
+fn line_editor(history: &History) -> Result<Editor<Draft, MemHistory>> {
+    // Results may go to a file while a person types.
+    let config = Config::builder().behavior(Behavior::PreferTerm).completion_type(CompletionType::List);
+    let config = config.max_history_size(HISTORY_MAX)?.build();
+    let mut editor = Editor::with_history(config.clone(), MemHistory::with_config(&config))?;
+    editor.set_helper(Some(Draft::default()));
+    for entry in &history.entries {
+        editor.add_history_entry(entry)?;
+    }
+    Ok(editor)
+}
+
+/// The statement that is being typed.
+#[derive(Default)]
+struct Draft {
+    /// Those before the one in the editor.
+    lines: String,
+    names: Names,
+}
+
+impl Completer for Draft {
+    type Candidate = String;
+
+    fn complete(
+        &self,
+        line: &str,
+        cursor: usize,
+        _: &Context<'_>,
+    ) -> rustyline::Result<(usize, Vec<String>)> {
+        let (typed, after) = line.split_at(cursor);
+        // A pasted statement may be indented by tabs.
+        if typed.trim().is_empty() {
+            return Ok((cursor, vec!["  ".to_string()]));
         }
+        let (before, word) = typed.split_at(typed.trim_end_matches(is_word_part).len());
+        let mut found = self.names.candidates(&format!("{}{before}", self.lines), word, after);
+        if let ([only], "") = (&mut found[..], after) {
+            only.push(' ');
+        }
+        Ok((before.len(), found))
     }
 }
+
+impl Hinter for Draft {
+    type Hint = String;
+}
+
+impl Highlighter for Draft {}
+
+impl Validator for Draft {}
+
+impl Helper for Draft {}
 
 /// Statements, the newest last; in the file each is a line of JSON. A shell works without the file, too.
 struct History {
@@ -110,5 +136,21 @@ impl History {
         if let Some(mut file) = self.path.as_ref().and_then(open) {
             let _ = file.write_all(format!("{}\n", serde_json::Value::from(text)).as_bytes());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_word_is_completed_by_what_stands_before_it_in_any_line() {
+        let complete = |lines: &str, line: &str, cursor| {
+            let draft = Draft { lines: lines.to_string(), ..Draft::default() };
+            draft.complete(line, cursor, &Context::new(&MemHistory::new())).unwrap()
+        };
+        assert_eq!(complete("show\n", " vi", 3), (1, vec!["views ".to_string()]));
+        assert_eq!(complete("", "up é", 2), (0, vec!["update".to_string(), "upsert".to_string()]));
+        assert_eq!(complete("select\n", "", 0), (0, vec!["  ".to_string()]));
     }
 }
