@@ -182,6 +182,7 @@ impl TollgateArgs {
             tollgate_binary: self.binary.clone().unwrap_or_else(beside),
             partitions: self.partitions,
             executors: self.executors,
+            directory: std::env::temp_dir(),
         }
     }
 }

@@ -1,6 +1,13 @@
 //! What /proc and the operating system tell about this machine and about running processes.
 
-use std::{os::unix::fs::FileExt as _, process::Command, time::Duration};
+use std::{
+    convert::Infallible,
+    fs::File,
+    os::unix::fs::FileExt as _,
+    process::Command,
+    sync::mpsc::{self, TryRecvError},
+    time::Duration,
+};
 
 use crate::clock;
 
@@ -41,15 +48,36 @@ pub(crate) fn settle() -> std::io::Result<()> {
     let start_ns = clock::now_ns();
     let mut calm_from_ns = start_ns;
     while clock::now_ns() < (calm_from_ns + CALM_NS).min(start_ns + LONGEST_NS) {
-        clock::pause(Duration::from_millis(10));
-        let before_ns = clock::now_ns();
-        file.write_all_at(&before_ns.to_le_bytes(), 0)?;
-        file.sync_data()?;
-        if clock::now_ns() - before_ns > STALL_NS {
+        if sync_ns(&file)? > STALL_NS {
             calm_from_ns = clock::now_ns();
         }
     }
     Ok(())
+}
+
+/// What the work gives, and the longest that the disk has meanwhile taken to sync eight bytes of a file that
+/// is nobody's, in ms. No synced call can be answered while the disk stands still.
+pub(crate) fn watch_disk<T>(work: impl FnOnce() -> T) -> std::io::Result<(T, f64)> {
+    let (working, end) = mpsc::channel::<Infallible>();
+    let watcher = std::thread::spawn(move || {
+        let (file, mut slowest_ns) = (tempfile::tempfile()?, 0);
+        while end.try_recv() == Err(TryRecvError::Empty) {
+            slowest_ns = slowest_ns.max(sync_ns(&file)?);
+        }
+        std::io::Result::Ok(slowest_ns as f64 / 1e6)
+    });
+    let outcome = work();
+    drop(working);
+    Ok((outcome, watcher.join().expect("it does not panic")?))
+}
+
+/// Waits a moment, and times a write with its sync.
+fn sync_ns(file: &File) -> std::io::Result<u64> {
+    clock::pause(Duration::from_millis(10));
+    let before_ns = clock::now_ns();
+    file.write_all_at(&before_ns.to_le_bytes(), 0)?;
+    file.sync_data()?;
+    Ok(clock::now_ns() - before_ns)
 }
 
 /// Resident memory of a process, bytes; 0 when it is gone.

@@ -394,10 +394,19 @@ pub(crate) fn sql(figures: &Sql) -> String {
         .queries
         .iter()
         .for_each(|(query, ms)| queries.row(vec![format!("`{query}`"), format!("{ms:.1}")]));
-    let mut phases =
-        Table::new(&["panels", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "slowest panel ms", "refused"]);
+    let mut phases = Table::new(&[
+        "panels",
+        "p50 ms",
+        "p99 ms",
+        "p99.9 ms",
+        "max ms",
+        "slowest sync of the disk ms",
+        "slowest panel ms",
+        "refused",
+    ]);
     for phase in &figures.phases {
-        let times = [phase.p50_ms, phase.p99_ms, phase.p999_ms, phase.max_ms, phase.slowest_panel_ms];
+        let times =
+            [phase.p50_ms, phase.p99_ms, phase.p999_ms, phase.max_ms, phase.disk_ms, phase.slowest_panel_ms];
         let cells = [phase.panels.to_string()].into_iter().chain(times.map(|ms| format!("{ms:.1}")));
         phases.row(cells.chain([phase.refused_panels.to_string()]).collect());
     }

@@ -68,7 +68,7 @@ impl Tollgate {
         let version =
             Command::new(&binary).arg("--version").output().context("asking for Tollgate's version")?;
         let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
-        let directory = tempfile::Builder::new().prefix("bench-tollgate-").tempdir()?;
+        let directory = tempfile::Builder::new().prefix("bench-tollgate-").tempdir_in(&options.directory)?;
         let volt = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         let kafka = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));

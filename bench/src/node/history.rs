@@ -22,6 +22,7 @@ const FILL_LIMIT_S: f64 = 3_600.0;
 const GAUGE_LAG: Duration = Duration::from_secs(20);
 
 /// What a measurement of a node starts from.
+#[derive(Clone, Copy)]
 pub(crate) struct History {
     pub(crate) population: Population,
     pub(crate) seed: u64,

@@ -76,6 +76,8 @@ pub(crate) struct Phase {
     pub(crate) p99_ms: f64,
     pub(crate) p999_ms: f64,
     pub(crate) max_ms: f64,
+    /// The slowest sync of a file that is nobody's.
+    pub(crate) disk_ms: f64,
     /// The longest that a panel has waited for its answer, and how many got none.
     pub(crate) slowest_panel_ms: f64,
     pub(crate) refused_panels: usize,
@@ -83,7 +85,7 @@ pub(crate) struct Phase {
 
 /// `seconds`: of each phase with taps.
 pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow::Result<Sql> {
-    let Filled { node, mut stream, taps_per_s } = history.fill(history.start(options)?)?;
+    let Filled { node, mut stream, .. } = history.fill(history.start(options)?)?;
     machine::settle()?;
     let mut queries = Vec::new();
     for query in QUERIES {
@@ -91,8 +93,12 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
         times.sort_by(f64::total_cmp);
         queries.push((query, times[times.len() / 2]));
     }
+    // The node was quicker while the histories were shorter.
+    let full = Closed { window: node.shape().window, seconds: seconds / 5.0, max_calls: u64::MAX };
+    let taps_per_s = history::saturate(&full, &mut stream, &mut history::connections(&node)?)?.per_second();
+    machine::settle()?;
     let open = Open { calls_per_s: (taps_per_s / 2.0).round(), seconds };
-    let phases = [0, PANELS, 0].into_iter().map(|panels| phase(&node, &mut stream, &open, panels));
+    let phases = [0, PANELS, 0, PANELS, 0].into_iter().map(|panels| phase(&node, &mut stream, &open, panels));
     let phases = phases.collect::<anyhow::Result<_>>()?;
     let procedures = procedures(&node, &mut stream)?;
     Ok(Sql { name: "sql", taps: history.taps, procedures, queries, taps_per_s: open.calls_per_s, phases })
@@ -118,7 +124,9 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &Open, panels: usize) ->
     std::thread::scope(|scope| {
         let threads: Vec<_> =
             QUERIES.into_iter().cycle().take(panels).map(|query| scope.spawn(move || panel(query))).collect();
-        let tally = open_loop::run_until(open, &|| false, &mut || stream.next_tap(), &mut connections)?.tally;
+        let taps = || open_loop::run_until(open, &|| false, &mut || stream.next_tap(), &mut connections);
+        let (result, disk_ms) = machine::watch_disk(taps)?;
+        let tally = result?.tally;
         ensure!(tally.counts.failed == 0, "a tap failed: {:?}", tally.first_failure);
         let answers: Vec<_> =
             threads.into_iter().flat_map(|thread| thread.join().expect("a panel does not panic")).collect();
@@ -128,6 +136,7 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &Open, panels: usize) ->
             p99_ms: tally.latency_ms(0.99),
             p999_ms: tally.latency_ms(0.999),
             max_ms: tally.max_latency_ms(),
+            disk_ms,
             slowest_panel_ms: answers.iter().flatten().copied().fold(0.0, f64::max),
             refused_panels: answers.iter().filter(|answer| answer.is_none()).count(),
         })
