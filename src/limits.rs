@@ -192,7 +192,8 @@ pub const QUERIES_AT_ONCE_MAX: usize = 2;
 /// Those that run or wait for their turn; the next is told that the server is busy.
 pub const QUERIES_WAITING_MAX: usize = 256;
 
-/// An ad hoc query reads this long at most; a caller may ask for less.
+/// An ad hoc query reads this long at most, not counting the time in which it makes way for calls and for
+/// other queries. A caller may ask for less.
 pub const QUERY_MAX_MS: u64 = 10_000;
 
 /// How long `@Quiesce` waits for the log.
@@ -203,6 +204,14 @@ pub const QUERY_BYTES_MAX: usize = 512 << 20;
 
 /// The same for one that runs in the partitions. One that needs more begins again on frozen views.
 pub const LOOKUP_BYTES_MAX: usize = 8 << 20;
+
+/// A text of SQL is tried so often while others change the schema or its rows under it, unless it has
+/// written.
+pub const SQL_ATTEMPTS_MAX: usize = 3;
+
+/// Queries that freeze one partition after the other take turns, so that calls copy the pages of only one.
+/// One that has waited so long for another goes ahead.
+pub const QUERY_TURN_WAIT_MAX_MS: u64 = 1_000;
 
 /// Frozen views are shared by queries that allow it for this long.
 pub const VIEW_AGE_MAX_MS: u64 = 1_000;

@@ -107,3 +107,55 @@ fn the_rows_of_a_file_for_sqlcmd_are_written_once() {
     sql(&mut server.connect(), "DROP PROCEDURE Clear CASCADE");
     assert!(!server.connect().call("Clear", &[Value::Integer(1)]).unwrap().is_success());
 }
+
+const OWN_CARDS: &str = "CREATE TABLE cards (id INTEGER NOT NULL, colour VARCHAR(9), PRIMARY KEY (id));
+PARTITION TABLE cards ON COLUMN id;
+CREATE STREAM moves PARTITION ON COLUMN id (id INTEGER NOT NULL, cents INTEGER);
+CREATE VIEW sums AS SELECT id, COUNT(*) AS n, SUM(cents) AS cents FROM moves GROUP BY id;
+CREATE VIRTUAL VIEW colours AS SELECT colour, SUM(cents) AS cents FROM cards JOIN sums USING (id) GROUP BY colour;
+INSERT INTO cards SELECT n, 'red' FROM generate_series(1, 40) n;
+INSERT INTO moves SELECT id, id FROM cards;";
+
+#[test]
+fn without_the_compiled_schemas_their_names_are_free_and_groups_of_a_stream_stay_deleted() {
+    let keys = "schema = [\"own.sql\"]\ncompiled_schemas = true\n";
+    let mut server = Server::prepare(&Settings { keys, ..Settings::default() });
+    let schema = server.data_directory().with_file_name("own.sql");
+    fs::write(&schema, OWN_CARDS).unwrap();
+    server.start_unwatched();
+    assert!(!server.end().success());
+    assert!(server.log().contains("CARDS already, which this server was built with"), "{}", server.log());
+
+    server.change_config("compiled_schemas = true", "compiled_schemas = false");
+    server.restart();
+    let mut connection = server.connect();
+    assert_eq!(sql(&mut connection, "DELETE FROM sums WHERE cents > 3"), [[Value::BigInt(37)]]);
+    let columns = connection.call("@SystemCatalog", &["COLUMNS".into()]).unwrap().into_first_table().rows;
+    assert_eq!(columns.iter().filter(|row| row[2] == "COLOURS".into()).count(), 2);
+    server.kill();
+    server.change_config("schema = [\"own.sql\"]\ncompiled_schemas = false", "compiled_schemas = true");
+    server.start_unwatched();
+    assert!(!server.end().success());
+    assert!(server.log().contains("has another CARDS than is declared now"), "{}", server.log());
+    server.change_config("compiled_schemas = true", "schema = [\"own.sql\"]\ncompiled_schemas = false");
+    fs::write(schema, format!("{OWN_CARDS} CREATE INDEX by_n ON sums (n);")).unwrap();
+    server.restart();
+    // A dashboard's query takes one partition after the other.
+    let body = r#"{"sql": "SELECT colour || cents AS total FROM colours", "allow_stale": true}"#;
+    let answer = http::post(server.http, "/api/v1/sql", "application/json", body).expect("an answer");
+    assert!(answer.body.contains(r#""red6""#), "{}", answer.body);
+}
+
+#[test]
+fn data_with_the_metro_is_served_without_its_procedures_and_with_them_again() {
+    let mut server = Server::with(&Settings { keys: "compiled_schemas = true\n", ..Settings::default() });
+    sql(&mut server.connect(), "INSERT INTO stations (station_id, name) VALUES (1, 'Davis')");
+    for (before, now) in [(true, false), (false, true)] {
+        server.kill();
+        server.change_config(&format!("compiled_schemas = {before}"), &format!("compiled_schemas = {now}"));
+        server.restart();
+        assert_eq!(sql(&mut server.connect(), "SELECT name FROM stations"), [["Davis".into()]]);
+        let answer = server.connect().call("RechargeCard", &[1, 1, 1].map(Value::Integer)).unwrap();
+        assert_eq!(answer.is_success(), now, "{}", answer.status_text);
+    }
+}

@@ -11,7 +11,7 @@ use super::{
 use tollgate_procedures::{Kind, registry::Registered};
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
-    store::{KeyTag, RowPrefetch, Store, key, prefetch_line},
+    store::{Extent, KeyTag, RowPrefetch, Store, key, prefetch_line},
 };
 
 /// So far behind a call's parameters the bytes of its batch are asked for: another processor may have them.
@@ -130,8 +130,10 @@ fn prefetch<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) {
     let (mut rows, mut scratch) = (RowPrefetch::default(), Vec::new());
     for (call, store) in calls() {
         let Some(key) = call.key(&mut scratch) else { continue };
-        let newest = if call.registered.procedure.policy.is_some() { POLICY_ROWS } else { PROCEDURE_ROWS };
-        call.registered.reads_tables.iter().for_each(|table| rows.add(store, *table, key, newest));
+        let procedure = &call.registered.procedure;
+        let newest_rows = if procedure.policy.is_some() { POLICY_ROWS } else { PROCEDURE_ROWS };
+        let extent = Extent { newest_rows, has_strings: procedure.reads_strings };
+        call.registered.reads_tables.iter().for_each(|table| rows.add(store, *table, key, extent));
     }
     rows.run();
     let foreseen = calls().filter_map(|(UpcomingCall { registered, parameters, .. }, store)| {

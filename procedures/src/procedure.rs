@@ -65,6 +65,8 @@ pub struct Procedure {
     pub is_bounded: bool,
     /// Tables whose rows of the partitioning key it looks at.
     pub reads_tables: Vec<String>,
+    /// Whether it looks at the strings of those rows, too.
+    pub reads_strings: bool,
     /// What else a call will look at, seen from those rows.
     pub prefetch_hint: Option<Foresee>,
     /// The policy that it decides by, if users brought it.
@@ -88,6 +90,7 @@ impl Procedure {
             frees: false,
             is_bounded: false,
             reads_tables: Vec::new(),
+            reads_strings: false,
             prefetch_hint: None,
             policy: None,
             rules: Vec::new(),

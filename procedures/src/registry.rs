@@ -167,6 +167,7 @@ pub struct Registry {
     warnings: Vec<String>,
     /// Of the packs that the data has.
     pack_warnings: Vec<String>,
+    lacks_compiled_schemas: bool,
 }
 
 impl Registry {
@@ -184,6 +185,16 @@ impl Registry {
         registry
     }
 
+    /// The same for a server that is told to leave out the schemas that it was built with. Its data remembers
+    /// that, for their names may be those of a user's tables by the next start.
+    pub fn without_compiled_schemas() -> Registry {
+        Registry { lacks_compiled_schemas: true, ..Registry::new() }
+    }
+
+    pub fn lacks_compiled_schemas(&self) -> bool {
+        self.lacks_compiled_schemas
+    }
+
     fn empty(catalog: Arc<Catalog>) -> Registry {
         Registry {
             schemas: Vec::new(),
@@ -199,6 +210,7 @@ impl Registry {
             tasks: Arc::default(),
             warnings: Vec::new(),
             pack_warnings: Vec::new(),
+            lacks_compiled_schemas: false,
         }
     }
 
@@ -370,6 +382,7 @@ impl Registry {
         let mut next = Registry::empty(catalog);
         (next.schemas, next.declared) = (self.schemas.clone(), self.declared.clone());
         (next.tasks, next.warnings) = (self.tasks.clone(), self.warnings.clone());
+        next.lacks_compiled_schemas = self.lacks_compiled_schemas;
         next
     }
 

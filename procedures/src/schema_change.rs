@@ -17,7 +17,7 @@ use crate::{
 };
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tollgate_schema::{
-    catalog::{Catalog, PackDef, TableId},
+    catalog::{Catalog, PackDef, TableDef, TableId},
     ddl::{self, DdlError, DdlWarning, Declarations},
     dynamic,
     record::decode_row,
@@ -56,13 +56,16 @@ pub enum SchemaChangeError {
     Ddl(#[from] DdlError),
     #[error(transparent)]
     Registry(#[from] RegistryError),
-    /// It names the task or the role.
+    /// It names the task, the role or the table.
     #[error("{0}")]
     Declaration(String),
 }
 
 /// The table of what was declared last.
 const DECLARATIONS: &str = "TOLLGATE_DECLARATIONS";
+
+/// A row of it has this name while the server leaves out the schemas that it was built with.
+const NO_COMPILED_SCHEMAS: &str = "no compiled schemas";
 
 /// The table of rules that were in force.
 const RULESETS: &str = "TOLLGATE_RULESETS";
@@ -155,7 +158,12 @@ impl SchemaChange {
         store: &Store,
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
-        let (declared, mut known) = (ddl::declarations(registry.declared()), declared_last(store));
+        let (mut declared, mut known) = (ddl::declarations(registry.declared()), declared_last(store));
+        if registry.lacks_compiled_schemas() {
+            declared.insert(NO_COMPILED_SCHEMAS.to_string(), String::new());
+        } else if known.contains_key(NO_COMPILED_SCHEMAS) {
+            refuse_namesakes(registry.declared(), store.catalog())?;
+        }
         if declared == known {
             return Ok(None);
         }
@@ -372,6 +380,20 @@ impl Task for Replaced {
         self.0.extend(stores.iter_mut().filter_map(|store| store.take_replaced()));
         Ok(Vec::new())
     }
+}
+
+/// A compiled table must not be taken for a new version of a user's own, which would be given its columns.
+fn refuse_namesakes(declared: &Catalog, data: &Catalog) -> Result<(), SchemaChangeError> {
+    let differs = |table: &&TableDef| {
+        let stored = data.find(&table.name).map(|id| ddl::table_text(data, data.table(id)));
+        !table.is_internal() && stored.is_some_and(|stored| stored != ddl::table_text(declared, table))
+    };
+    declared.tables.iter().find(differs).map_or(Ok(()), |table| {
+        Err(SchemaChangeError::Declaration(format!(
+            "the data was last served with `compiled_schemas = false`, and has another {} than is declared now: set that again",
+            table.name
+        )))
+    })
 }
 
 /// What the schemas declared when that was last brought into the data.

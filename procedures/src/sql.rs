@@ -118,6 +118,8 @@ fn compile(declaration: &ProcedureDecl, text: &str, catalog: &Catalog) -> Result
     };
     let mut procedure = Procedure::new(&declaration.name, parameters, kind, body.into_code(kind));
     procedure.read_only = !writes;
+    // An UPDATE copies the whole row.
+    procedure.reads_strings = true;
     procedure
         .reads_tables
         .extend(declaration.partition.iter().map(|clause| catalog.table(clause.table).name.clone()));

@@ -8,7 +8,7 @@ use tollgate_schema::{
     catalog::TableId,
     ddl, record,
     row::{RowBuf, RowRef, Slot},
-    store::{KeyTag, RowPrefetch, Store},
+    store::{Extent, KeyTag, RowPrefetch, Store},
     value::Value,
 };
 
@@ -159,7 +159,12 @@ impl Riders {
                 let mut prefetch = RowPrefetch::default();
                 for (card_id, _) in next.iter().take(ahead) {
                     for table in [metro.cards, metro.taps] {
-                        prefetch.add(&metro.store, table, KeyTag::of_integer(i64::from(*card_id)), 4);
+                        prefetch.add(
+                            &metro.store,
+                            table,
+                            KeyTag::of_integer(i64::from(*card_id)),
+                            Extent { newest_rows: 4, has_strings: false },
+                        );
                     }
                 }
                 prefetch.run();

@@ -378,6 +378,16 @@ impl Catalog {
         }
     }
 
+    /// Whether it is a view whose rows may be deleted. Its source is a stream, for nothing else ever takes a
+    /// group away then. Each group is in one partition, and is no more than its row.
+    pub fn has_deletable_groups(&self, id: TableId) -> bool {
+        let table = self.table(id);
+        let TableKind::View(view) = &table.kind else { return false };
+        self.table(view.source).is_stream()
+            && table.partition_column.is_some()
+            && !view.aggregates.iter().any(|aggregate| matches!(aggregate, Aggregate::CountDistinct(_)))
+    }
+
     /// The streams that clients know.
     pub fn streams(&self) -> impl Iterator<Item = &TableDef> {
         self.tables.iter().filter(|table| table.is_clients_stream())

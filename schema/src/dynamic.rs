@@ -134,9 +134,14 @@ pub fn delete(store: &mut Store, table: TableId, key: &[Value]) -> Result<bool, 
     Ok(found.is_some())
 }
 
-/// Deletes one row equal to that one; false: there is none.
+/// Deletes one row equal to that one, or its group of a view over a stream; false: there is none.
 pub fn delete_row(store: &mut Store, table: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
-    if store.catalog().table(table).primary_key.is_none() {
+    let def = store.catalog().table(table);
+    if let TableKind::View(view) = &def.kind {
+        let groups = shape::key_columns(def, &Vec::from_iter(0..view.groups.len()));
+        return Ok(store.delete_group(table, &key::of_row(row, &groups)));
+    }
+    if def.primary_key.is_none() {
         return store.delete_equal(table, row);
     }
     let found = find_image(store, table, row);

@@ -8,6 +8,9 @@ PARTITION TABLE cards ON COLUMN card_id;
 CREATE INDEX by_name ON cards (name, balance);
 CREATE VIEW names (name, n) AS SELECT name, COUNT(*) FROM cards GROUP BY name;
 CREATE STREAM alerts PARTITION ON COLUMN card_id (card_id INTEGER NOT NULL, reason VARCHAR(9));
+CREATE VIEW alarms (card_id, reason, n, last) AS
+    SELECT card_id, reason, COUNT(*), MAX(reason) FROM alerts GROUP BY card_id, reason;
+CREATE VIEW reasons (reason, n) AS SELECT reason, COUNT(*) FROM alerts GROUP BY reason;
 -- end of schema
 INSERT INTO cards VALUES
     (1, 'Ann', 500, 0.5, 10, '1970-01-01', x'01'), (2, 'Bob', 1000, NULL, 3, '1970-01-02', NULL),
@@ -155,3 +158,24 @@ INSERT INTO cards (card_id) VALUES (1);
 > INSERT 1
 DELETE FROM cards WHERE card_id = 1 AND NOT MIGRATING;
 > DELETE 1
+
+-- The groups of a view over a stream are deleted, and begin anew.
+TRUNCATE TABLE alarms;
+> TRUNCATE 2
+INSERT INTO alerts VALUES (1, 'late'), (1, 'late'), (1, NULL), (2, 'late'), (3, 'low'), (4, 'low');
+> INSERT 6
+DELETE FROM alarms WHERE card_id = 1 AND reason = 'late';
+> DELETE 1
+DELETE FROM alarms WHERE reason IS NULL OR card_id = 3;
+> DELETE 2
+INSERT INTO alerts VALUES (1, 'late');
+> INSERT 1
+SELECT * FROM alarms;
+> CARD_ID INTEGER | REASON VARCHAR | N BIGINT | LAST VARCHAR
+> 1 | late | 1 | late
+> 2 | late | 1 | late
+> 4 | low | 1 | low
+UPDATE alarms SET n = 0;
+> error: line 1, column 8: ALARMS is a view: append rows to ALERTS. Its rows can only be deleted, and only if it groups by the partitioning column and has no COUNT(DISTINCT)
+DELETE FROM reasons;
+> error: line 1, column 13: REASONS is a view: append rows to ALERTS. Its rows can only be deleted, and only if it groups by the partitioning column and has no COUNT(DISTINCT)

@@ -32,13 +32,22 @@ pub enum ErrorKind {
     Value,
     DivisionByZero,
     /// A row would break a rule of its table.
-    Constraint,
+    Constraint(Constraint),
     /// The statement is too large, or needs too much.
     Limit,
     /// The statement ran out of time, or its caller ended it.
     Cancellation,
     /// Others changed rows or the schema meanwhile; the same statement may succeed now.
     Conflict,
+}
+
+/// The rule that a row would break.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Constraint {
+    Unique,
+    NotNull,
+    /// A view can't count it, or it belongs to another partition.
+    Other,
 }
 
 impl SqlError {

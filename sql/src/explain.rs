@@ -70,6 +70,7 @@ fn step(node: &Node, catalog: &Catalog) -> Option<String> {
         Node::Join { kind: JoinKind::Anti, .. } => "Take the rows of the first that have none in the second",
         Node::HashLookup { keys, .. } if keys.is_empty() => "Keep in memory",
         Node::HashLookup { .. } => "Look up in a hash table",
+        Node::Partitionwise { .. } => "Take one partition after the other",
         Node::Group { keys, .. } if keys.is_empty() => "Aggregate",
         Node::Group { .. } => "Group",
         Node::Window { .. } => "Compute a window function",
@@ -107,8 +108,8 @@ fn scan(scan: &Scan, catalog: &Catalog) -> String {
         Placement::Key(_) => "the partition of the key",
         Placement::All | Placement::Parts => "every partition",
     };
-    format!(
-        "{way}, in {place}{}",
-        if scan.conditions.is_empty() && scan.ranges.is_empty() { "" } else { ", and test conditions" }
-    )
+    let tests =
+        if scan.conditions.is_empty() && scan.ranges.is_empty() { "" } else { ", and test conditions" };
+    let summary = if scan.summary.is_some() { ", with subtotals" } else { "" };
+    format!("{way}, in {place}{tests}{summary}")
 }

@@ -33,8 +33,8 @@ mod write;
 
 pub use cast::cast;
 pub use datum::{Datum, Interval};
-pub use error::{ErrorKind, SqlError};
-pub use execute::{Environment, Partitions, WORK_PER_WATCH};
+pub use error::{Constraint, ErrorKind, SqlError};
+pub use execute::{Environment, Freezer, Partitions, WORK_PER_WATCH};
 pub use extension::{Extension, RowIterator, TableFunction};
 pub use functions::Function;
 pub use planner::{Conventions, Parameter, Plans, Setting, Statement, describe_view, plan};

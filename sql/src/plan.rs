@@ -52,6 +52,13 @@ pub(crate) enum Node {
         carried: Vec<Slot>,
         cache: usize,
     },
+    /// Runs its input for one partition after the other. No row of it needs one of another partition, and no
+    /// other part of the statement reads anything partitioned.
+    Partitionwise {
+        input: Box<Node>,
+        /// Those of the hash tables that hold rows of one partition.
+        caches: Vec<usize>,
+    },
     Group {
         input: Box<Node>,
         keys: Vec<(Slot, Expr)>,
@@ -132,10 +139,49 @@ pub(crate) struct Scan {
     /// The columns that the conditions read, and those that are read only of the rows that pass.
     pub(crate) early: Vec<Load>,
     pub(crate) late: Vec<Load>,
+    pub(crate) summary: Option<Summary>,
+}
+
+/// Lets a walk give one row for many that are equal in all columns that anything but aggregates reads.
+#[derive(Clone, Debug)]
+pub(crate) struct Summary {
+    pub(crate) keys: Vec<SummaryKey>,
+    pub(crate) subtotals: Vec<Subtotal>,
+}
+
+/// An integer, a string, or a timestamp of which only the second, minute or hour counts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SummaryKey {
+    pub(crate) load: Load,
+    /// Of a timestamp.
+    pub(crate) period: Option<Period>,
+    /// How many it takes of the 64 that all keys have together. A string is a number there.
+    pub(crate) bits: u32,
+}
+
+/// Its number is its length in microseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(i64)]
+pub(crate) enum Period {
+    Second = 1_000_000,
+    Minute = 60_000_000,
+    Hour = 3_600_000_000,
+}
+
+/// What an aggregate makes of the rows that one row of a [`Summary`] stands for.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Subtotal {
+    pub(crate) kind: AggregateKind,
+    /// An integer or a timestamp; `COUNT(*)` has none.
+    pub(crate) column: Option<Load>,
+    /// Whether the aggregate takes the column as a DECIMAL.
+    pub(crate) is_decimal: bool,
+    /// Where the walk leaves it for the aggregate.
+    pub(crate) cache: usize,
 }
 
 /// How a column gets from a stored row into its slot.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Load {
     pub(crate) slot: Slot,
     pub(crate) place: row::Slot,
@@ -205,6 +251,8 @@ pub(crate) struct Aggregate {
     pub(crate) is_distinct: bool,
     pub(crate) filter: Option<Expr>,
     pub(crate) order: Vec<SortKey>,
+    /// It takes these instead of arguments.
+    pub(crate) subtotal: Option<Subtotal>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -333,6 +381,7 @@ impl Node {
             Node::Filter { input, .. }
             | Node::Project { input, .. }
             | Node::HashLookup { input, .. }
+            | Node::Partitionwise { input, .. }
             | Node::Group { input, .. }
             | Node::Window { input, .. }
             | Node::Distinct { input, .. }
@@ -353,6 +402,7 @@ impl Node {
             Node::Filter { input, .. }
             | Node::Project { input, .. }
             | Node::HashLookup { input, .. }
+            | Node::Partitionwise { input, .. }
             | Node::Group { input, .. }
             | Node::Window { input, .. }
             | Node::Distinct { input, .. }
@@ -383,6 +433,7 @@ impl Node {
                 keys.iter().map(|key| &key.expr).chain([offset, limit]).collect()
             }
             Node::Rows { .. }
+            | Node::Partitionwise { .. }
             | Node::Union { .. }
             | Node::Intersection { .. }
             | Node::Recursion { .. }

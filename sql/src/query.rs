@@ -116,6 +116,14 @@ impl Query {
         walks
     }
 
+    /// Whether it reads one partition after the other and never looks back, so that it can do with
+    /// [`Partitions::InTurn`].
+    pub fn is_partitionwise(&self) -> bool {
+        let mut is_found = false;
+        self.node.visit(&mut |node| is_found |= matches!(node, Node::Partitionwise { .. }));
+        is_found
+    }
+
     /// Shows each row of the answer until `visit` fails. The partitions have the catalogue that it was
     /// planned for, and at least those of its [`Query::reach`].
     #[inline]
@@ -129,6 +137,9 @@ impl Query {
             return explanation.rows.iter().try_for_each(|data| visit(Row { data, slots: &[0] }));
         }
         let mut context = Context::new(self.frame, partitions, environment);
+        if let Partitions::InTurn(_) = partitions {
+            context.freeze_replicated(&self.node)?;
+        }
         let mut sink = |context: &mut Context<'_>| {
             visit(Row { data: &context.slots, slots: &self.slots }).map(|()| Flow::More)
         };

@@ -114,12 +114,13 @@ impl Transaction {
 }
 
 /// The change of a statement that looks at every row, each by itself. With a subquery, what becomes of a row
-/// depends on others, so all has to be done inside the transaction.
+/// depends on others, so all has to be done inside the transaction. So it is for a view, which has no pages
+/// to compare.
 fn walk_of(write: &Write) -> Option<&Change> {
     let Action::Change(change) = &write.action else { return None };
     let mut scans = 0;
     write.visit_scans(&mut |_| scans += 1);
-    (change.scan.access.path == Path::Walk && scans == 1).then_some(change)
+    (change.scan.access.path == Path::Walk && scans == 1 && !change.is_of_view).then_some(change)
 }
 
 impl<'s, 'c> Search<'s, 'c> {

@@ -3,7 +3,7 @@
 //! has to.
 
 use crate::{
-    Datum, Environment, ErrorKind, Partitions, Reach, SqlError,
+    Constraint, Datum, Environment, ErrorKind, Partitions, Reach, SqlError,
     error::Result,
     execute::{
         Context, Flow, Frame,
@@ -22,7 +22,7 @@ use tollgate_schema::{
     record::{RowError, decode_row, encode_row},
     ring::Ring,
     row::{self, RowBuf, RowRef},
-    store::{RowId, Store},
+    store::{RowId, Store, WriteError},
     types::Type,
     value::Value,
 };
@@ -73,6 +73,8 @@ pub(crate) struct Change {
     pub(crate) assignments: Vec<(usize, Expr)>,
     pub(crate) order: Vec<SortKey>,
     pub(crate) limit: Expr,
+    /// It deletes groups of a view over a stream.
+    pub(crate) is_of_view: bool,
 }
 
 /// A row that is to be changed.
@@ -248,16 +250,17 @@ impl Write {
         self.check(*size, table)?;
         let is_of_key = |column: &usize| table.primary_key.iter().any(|key| key.columns.contains(column));
         // One row that keeps its key is changed where it was found.
-        if let [FoundRow { partition, id: Some(id), change: RowChange { new: Some(new), .. }, .. }] =
+        if let [FoundRow { partition, id: Some(id), change: RowChange { old, new: Some(new) }, .. }] =
             &rows[..]
             && !is_replicated
             && !change.assignments.iter().any(|(column, _)| is_of_key(column))
         {
             let store = &mut stores[*partition];
-            return store
-                .update(self.table, *id, new.as_ref())
-                .map(|()| 1)
-                .map_err(|error| refusal(error.into(), store.catalog()));
+            let updated = match old.tail == new.tail {
+                true => store.update_fixed(self.table, *id, &new.fixed),
+                false => store.update(self.table, *id, new.as_ref()),
+            };
+            return updated.map(|()| 1).map_err(|error| refusal(error.into(), store.catalog()));
         }
         let mut changes: Vec<Vec<RowChange>> = stores.iter().map(|_| Vec::new()).collect();
         rows.into_iter().for_each(|row| changes[row.partition].push(row.change));
@@ -384,18 +387,24 @@ impl Change {
 /// The partition of a row whose partitioning column is to have that value.
 fn home_of(key: &Value, table: &TableDef, column: usize, ring: &Ring) -> Result<usize> {
     let column = &table.columns[column];
-    let refused = |reason: String| {
-        SqlError::new(ErrorKind::Constraint, format!("{}.{}{reason}", table.name, column.name))
+    let refused = |constraint, reason: String| {
+        SqlError::new(ErrorKind::Constraint(constraint), format!("{}.{}{reason}", table.name, column.name))
     };
     let key = tollgate_schema::value::convert(key, column.column_type)
-        .map_err(|error| refused(format!(": {error}")))?;
-    ring.partition_of_value(&key).map(usize::from).ok_or_else(|| refused(" must not be NULL".to_string()))
+        .map_err(|error| refused(Constraint::Other, format!(": {error}")))?;
+    ring.partition_of_value(&key)
+        .map(usize::from)
+        .ok_or_else(|| refused(Constraint::NotNull, " must not be NULL".to_string()))
 }
 
 #[cold]
 fn refusal(error: DynamicError, catalog: &Catalog) -> SqlError {
     match error {
-        DynamicError::Write(error) => SqlError::new(ErrorKind::Constraint, error.message(catalog)),
+        DynamicError::Write(error) => {
+            let is_duplicate = matches!(error, WriteError::Duplicate { .. });
+            let constraint = if is_duplicate { Constraint::Unique } else { Constraint::Other };
+            SqlError::new(ErrorKind::Constraint(constraint), error.message(catalog))
+        }
         DynamicError::Row(error) => misfit(&error),
         other => SqlError::value(other.to_string()),
     }
@@ -403,6 +412,10 @@ fn refusal(error: DynamicError, catalog: &Catalog) -> SqlError {
 
 /// Values are no row of their table.
 fn misfit(error: &RowError) -> SqlError {
-    let kind = if let RowError::NotNull { .. } = error { ErrorKind::Constraint } else { ErrorKind::Value };
+    let kind = if let RowError::NotNull { .. } = error {
+        ErrorKind::Constraint(Constraint::NotNull)
+    } else {
+        ErrorKind::Value
+    };
     SqlError::new(kind, error.to_string())
 }

@@ -2,7 +2,7 @@
 
 use super::{options, output::log_fields};
 use crate::{config::Config, os::stop::Stop, packs, peers::joining, server::Node};
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use clap::Args;
 use std::{
     io::IsTerminal,
@@ -11,6 +11,7 @@ use std::{
     sync::Arc,
 };
 use tollgate_procedures::Registry;
+use tollgate_schema::catalog::TableDef;
 use tracing_subscriber::EnvFilter;
 
 /// Start a server; Ctrl-C or SIGTERM stops it cleanly
@@ -53,6 +54,7 @@ impl Serve {
         start_logging("info");
         let config = self.config()?;
         let stop = Stop::on_signals()?;
+        let registry = if config.compiled_schemas { registry } else { Registry::without_compiled_schemas() };
         let registry = with_packs(with_schemas(registry, &config.schema)?, &config.packs)?;
         if !joining::wait_for_cluster(&config, &registry, &stop)? {
             return Ok(ExitCode::SUCCESS);
@@ -93,9 +95,19 @@ impl Serve {
 
 /// Adds the schemas of the configuration behind those that are compiled in.
 fn with_schemas(registry: Registry, files: &[PathBuf]) -> Result<Registry> {
-    files
-        .iter()
-        .try_fold(registry, |registry, file| Ok(registry.schema_of(super::source::schema_file(file)?, [])?))
+    let compiled = registry.catalog().clone();
+    files.iter().try_fold(registry, |registry, file| {
+        registry.schema_of(super::source::schema_file(file)?, []).map_err(|error| {
+            let text = error.to_string();
+            let is_taken = |table: &TableDef| text.ends_with(&format!(" {} already", table.name));
+            match compiled.tables.iter().any(|table| !table.is_internal() && is_taken(table)) {
+                true => anyhow!(
+                    "{text}, which this server was built with: `compiled_schemas = false` leaves it out"
+                ),
+                false => error.into(),
+            }
+        })
+    })
 }
 
 /// Adds the packs of the configuration.

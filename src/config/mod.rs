@@ -53,6 +53,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Makes the directory if there is none, or an empty one.
     pub create_data_dir: bool,
+    /// Whether the node has the schemas, procedures and packs that are compiled in.
+    pub compiled_schemas: bool,
     /// Files of DDL with tables of the node's own, behind those that are compiled in.
     #[serde(deserialize_with = "units::paths")]
     pub schema: Vec<PathBuf>,
@@ -212,6 +214,7 @@ impl Default for Config {
             insecure: false,
             data_dir: PathBuf::from("tollgate-data"),
             create_data_dir: false,
+            compiled_schemas: true,
             schema: Vec::new(),
             packs: Vec::new(),
             four_eyes: false,

@@ -37,13 +37,30 @@ impl Throttle {
             return;
         }
         self.steps = 0;
+        // Even the shortest nap lets those run who would wait for the end of this thread's time slice.
+        self.rest(Duration::from_micros(1), || true);
+    }
+
+    /// The same after a step of some tens of microseconds or more, for a thread that has
+    /// [short slices](super::threads::short_slices). `has_calls` is asked before a rest: the thread may have
+    /// waited for a stranger, or for the host of a virtual machine. Answers how long it has rested.
+    pub(crate) fn long_step(&mut self, has_calls: impl FnOnce() -> bool) -> Duration {
+        self.rest(Duration::ZERO, has_calls)
+    }
+
+    /// Rests for at least so long, if enough work is done.
+    fn rest(&mut self, least: Duration, has_calls: impl FnOnce() -> bool) -> Duration {
         let worked = clock::thread_time().saturating_sub(self.worked_before);
-        if worked >= WORK {
-            // Even the shortest nap lets those run who would wait for the end of this thread's time slice.
-            let rest = if self.rests { rest(worked, self.began.elapsed()) } else { Duration::ZERO };
-            std::thread::park_timeout(rest.max(Duration::from_micros(1)));
-            *self = Throttle { rests: self.rests, ..Throttle::new() };
+        if worked < WORK {
+            return Duration::ZERO;
         }
+        let due = rest(worked, self.began.elapsed());
+        let rest = if self.rests && !due.is_zero() && has_calls() { due } else { least };
+        if !rest.is_zero() {
+            std::thread::park_timeout(rest);
+        }
+        *self = Throttle { rests: self.rests, ..Throttle::new() };
+        rest
     }
 }
 

@@ -35,10 +35,11 @@ pub(crate) struct Request {
     pub(crate) types: Vec<SqlType>,
     pub(crate) conventions: Conventions,
     pub(crate) extension: Option<Arc<dyn Extension>>,
-    /// How long each group of statements may read; never longer than [`limits::QUERY_MAX_MS`].
-    pub(crate) longest: Duration,
+    /// How long the caller lets each group of statements read. [`limits::QUERY_MAX_MS`] holds besides.
+    pub(crate) timeout: Option<Duration>,
     /// Whether a query that walks over tables may see them as they were up to [`limits::VIEW_AGE_MAX_MS`]
-    /// ago, in views that it shares with others. What was written by SQL is always seen.
+    /// ago, in views that it shares with others, or each partition at a moment of its own. What was written
+    /// by SQL is always seen.
     pub(crate) may_be_stale: bool,
     /// A text with anything but queries is refused, and none of it is done.
     pub(crate) is_read_only: bool,
@@ -56,7 +57,7 @@ impl Request {
             types: Vec::new(),
             conventions: Conventions::VoltDb,
             extension: None,
-            longest: Duration::from_millis(limits::QUERY_MAX_MS),
+            timeout: None,
             may_be_stale: false,
             is_read_only: false,
             rows_max: limits::RESULT_ROWS_MAX,
@@ -109,7 +110,26 @@ pub(crate) async fn run(
     request: Request,
 ) -> Result<Vec<Answer>, Refusal> {
     caller.require(Permission::SqlRead, "ask by SQL")?;
-    let (request, catalog) = (Arc::new(request), shared.router.registry().catalog().clone());
+    let (request, mut attempts) = (Arc::new(request), 1);
+    loop {
+        match attempt(shared, caller, request.clone()).await {
+            Err(Refusal { reason: Reason::Statement(error), has_written: false, .. })
+                if error.kind == ErrorKind::Conflict && attempts < limits::SQL_ATTEMPTS_MAX =>
+            {
+                attempts += 1;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Plans a text for the schema as it is now, and runs it.
+async fn attempt(
+    shared: &Arc<Shared>,
+    caller: &Caller,
+    request: Arc<Request>,
+) -> Result<Vec<Answer>, Refusal> {
+    let catalog = shared.router.registry().catalog().clone();
     let planning = (request.clone(), catalog.clone(), shared.clone(), access::masks_personal(caller));
     let planned = shared.plan_slots.clone().run(move || {
         let (request, catalog, shared, masks_personal) = planning;

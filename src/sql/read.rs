@@ -6,16 +6,21 @@ use super::{Answer, Job, Reason, Request, watch::budget};
 use crate::{
     calls::{own, slots::beside_calls},
     limits,
+    os::{clock, throttle::Throttle},
     status::shared_views::Views,
 };
-use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use parking_lot::{Mutex, MutexGuard};
+use std::{cell::Cell, sync::Arc, time::Duration};
+use tollgate_engine::call::PartitionId;
 use tollgate_procedures::{
     Abort,
     tasks::{ReadTaskEverywhere, ReadTaskInPartition, Task},
 };
-use tollgate_schema::store::{Frozen, Store};
-use tollgate_sql::{Environment, ErrorKind, Partitions, Query, Reach, ResultSet, SqlError};
+use tollgate_schema::{
+    catalog::Catalog,
+    store::{Frozen, Store},
+};
+use tollgate_sql::{Environment, ErrorKind, Freezer, Partitions, Query, Reach, ResultSet, SqlError};
 
 /// One query, planned both ways.
 pub(super) struct Plans {
@@ -50,23 +55,79 @@ pub(super) async fn run(job: Job, queries: Vec<Plans>, request: Arc<Request>) ->
     }
     // What reads no table does not wait for those that read all of one.
     let slots = if reach == Reach::None { &job.shared.plan_slots } else { &job.shared.slots }.clone();
+    let asked = clock::now();
     let work = move || {
-        let (views, age) = freeze(&job, reach, request.may_be_stale)?;
-        let views: Vec<&Frozen> = views.iter().map(|view| &view.rows).collect();
-        views.iter().try_for_each(|view| job.check_catalog(view.catalog()))?;
-        let walk = || {
-            let chosen = queries.iter().map(Plans::without_indexes);
-            answer_all(
-                chosen,
-                Partitions::Frozen(&views),
-                &job,
-                (&mut || job.watch.check(), limits::QUERY_BYTES_MAX),
-                request.rows_max,
-            )
-        };
-        Ok(answers(beside_calls(walk)??, age))
+        job.watch.excuse(asked.elapsed());
+        walk(&job, &queries, reach, &request)
     };
     slots.run(work).await?
+}
+
+/// Answers on frozen views. It blocks.
+fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result<Vec<Answer>, Reason> {
+    let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
+    let answer = |partitions: Partitions<'_>| {
+        let syncs = || job.shared.board.log.lock().syncs;
+        let (mut throttle, mut known_syncs) = (Throttle::new(), syncs());
+        let watch = &mut || {
+            let has_calls = || std::mem::replace(&mut known_syncs, syncs()) != known_syncs;
+            job.watch.excuse(throttle.long_step(has_calls));
+            job.watch.check()
+        };
+        answer_all(
+            queries.iter().copied(),
+            partitions,
+            job,
+            (watch, limits::QUERY_BYTES_MAX),
+            request.rows_max,
+        )
+    };
+    if let [query] = queries[..]
+        && request.may_be_stale
+        && query.is_partitionwise()
+    {
+        let in_turn = || answer(Partitions::InTurn(&Turns { job, query, turn: Cell::new(None) }));
+        return Ok(answers(beside_calls(in_turn)??, Duration::ZERO));
+    }
+    let (views, age) = freeze(job, reach, request.may_be_stale)?;
+    let views: Vec<&Frozen> = views.iter().map(|view| &view.rows).collect();
+    views.iter().try_for_each(|view| job.check_catalog(view.catalog()))?;
+    Ok(answers(beside_calls(|| answer(Partitions::Frozen(&views)))??, age))
+}
+
+/// Freezes one partition after the other for a query.
+struct Turns<'a> {
+    job: &'a Job,
+    query: &'a Query,
+    turn: Cell<Option<MutexGuard<'a, ()>>>,
+}
+
+impl Freezer for Turns<'_> {
+    fn catalog(&self) -> &Catalog {
+        &self.job.catalog
+    }
+
+    fn partitions(&self) -> usize {
+        self.job.shared.executors.partitions().into()
+    }
+
+    fn freeze(&self, partition: usize) -> Result<Frozen, SqlError> {
+        let (Job { shared, watch, .. }, asked) = (self.job, clock::now());
+        self.turn.take().into_iter().for_each(MutexGuard::unlock_fair);
+        let patience = watch.left().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
+        self.turn.set(shared.views.turn.try_lock_for(patience));
+        watch.excuse(asked.elapsed());
+        let view = shared.executors.freeze_one(partition as PartitionId, watch.left()).or_else(|error| {
+            watch.check()?;
+            Err(SqlError::new(ErrorKind::Conflict, format!("{error:#}; please try again")))
+        })?;
+        // It may take seconds, and does not care what becomes of other tables meanwhile.
+        let [planned, present] = [&self.job.catalog, view.rows.catalog()].map(|catalog| &catalog.tables);
+        if self.query.tables().into_iter().map(usize::from).any(|id| planned.get(id) != present.get(id)) {
+            self.job.check_catalog(view.rows.catalog())?;
+        }
+        Ok(view.rows)
+    }
 }
 
 fn answers(results: Vec<ResultSet>, age: Duration) -> Vec<Answer> {

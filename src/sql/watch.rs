@@ -3,6 +3,7 @@
 
 use super::Request;
 use crate::{limits, os::clock};
+use parking_lot::Mutex;
 use std::{
     sync::{
         Arc,
@@ -22,22 +23,38 @@ impl Cancellation {
     }
 }
 
+/// Its clones are one.
 #[derive(Clone)]
 pub(super) struct Watch {
-    deadline: Instant,
-    longest: Duration,
+    start: Instant,
+    /// How long the caller waits.
+    timeout: Option<Duration>,
+    /// How long the statements have made way for others, which [`QUERY_MAX`] does not count.
+    excused: Arc<Mutex<Duration>>,
     cancellation: Cancellation,
 }
+
+const QUERY_MAX: Duration = Duration::from_millis(limits::QUERY_MAX_MS);
 
 impl Watch {
     /// The time begins now.
     pub(super) fn new(request: &Request) -> Watch {
-        let longest = request.longest.min(Duration::from_millis(limits::QUERY_MAX_MS));
-        Watch { deadline: clock::now() + longest, longest, cancellation: request.cancellation.clone() }
+        let cancellation = request.cancellation.clone();
+        Watch { start: clock::now(), timeout: request.timeout, excused: Arc::default(), cancellation }
+    }
+
+    /// The statements have waited so long for their turn, or have left the processors to calls.
+    pub(super) fn excuse(&self, pause: Duration) {
+        *self.excused.lock() += pause;
+    }
+
+    /// From the start to the deadline.
+    fn longest(&self) -> Duration {
+        (QUERY_MAX + *self.excused.lock()).min(self.timeout.unwrap_or(Duration::MAX))
     }
 
     pub(super) fn left(&self) -> Duration {
-        self.deadline.saturating_duration_since(clock::now())
+        self.longest().saturating_sub(self.start.elapsed())
     }
 
     pub(super) fn check(&self) -> Result<(), SqlError> {
@@ -47,11 +64,11 @@ impl Watch {
                 "the query was ended because its caller asked for that",
             ));
         }
-        if clock::now() < self.deadline { Ok(()) } else { Err(self.timeout()) }
+        if self.left().is_zero() { Err(self.timeout()) } else { Ok(()) }
     }
 
     pub(super) fn timeout(&self) -> SqlError {
-        let seconds = self.longest.as_secs_f64();
+        let seconds = self.longest().as_secs_f64();
         let message =
             format!("the query was ended after {seconds:.3} seconds because it exceeded the query timeout");
         SqlError::new(ErrorKind::Cancellation, message)

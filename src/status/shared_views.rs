@@ -24,6 +24,9 @@ pub(crate) struct SharedViews {
     newest: Mutex<Option<Entry>>,
     /// How often [`SharedViews::forget`] was called.
     generation: AtomicU64,
+    /// A query that freezes one partition at a time holds it meanwhile: see
+    /// [`limits::QUERY_TURN_WAIT_MAX_MS`].
+    pub(crate) turn: Mutex<()>,
 }
 
 struct Entry {

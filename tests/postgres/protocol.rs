@@ -18,6 +18,7 @@ fn no_rollback_seems_to_undo_a_write_that_stays() {
     play(
         &mut client,
         &[
+            ("INSERT INTO notes (id) VALUES (NULL)", "E 23502…; Z I"),
             ("BEGIN", "C BEGIN; Z T"),
             ("INSERT INTO notes (id) VALUES (1)", "E 25006: nothing was written…autocommit…; Z E"),
             (count, "E 25P02…; Z E"),
@@ -25,7 +26,7 @@ fn no_rollback_seems_to_undo_a_write_that_stays() {
             ("BEGIN; DROP TABLE notes", "E 0A000: nothing was run…; Z I"),
             ("BEGIN; INSERT INTO notes (id) VALUES (1); ROLLBACK", "E 0A000: nothing was run…; Z I"),
             ("BEGIN READ ONLY; INSERT INTO notes (id) VALUES (1); COMMIT", "E 0A000…; Z I"),
-            ("INSERT INTO notes (id) VALUES (1); INSERT INTO notes (id) VALUES (1)", "E 23000…; Z I"),
+            ("INSERT INTO notes (id) VALUES (1); INSERT INTO notes (id) VALUES (1)", "E 23505…; Z I"),
             ("INSERT INTO notes (id) VALUES (1); SELECT 1 / 0", "E 0A000: nothing was run…; Z I"),
             ("COPY (DELETE FROM accounts) TO STDOUT", "E 0A000…; Z I"),
             ("SET default_transaction_read_only = on", "C SET; S default_transaction_read_only on; Z I"),
@@ -45,7 +46,7 @@ fn no_rollback_seems_to_undo_a_write_that_stays() {
         client.bind("", &format!("INSERT INTO notes (id) VALUES ({id})"));
         client.execute("", 0);
     }
-    assert_like(&client.sync(), "1; 2; C INSERT 0 1; 1; 2; E 23000…NOT ROLLED BACK: 1 earlier…; Z I");
+    assert_like(&client.sync(), "1; 2; C INSERT 0 1; 1; 2; E 23505…NOT ROLLED BACK: 1 earlier…; Z I");
     play(&mut client, &[("SELECT id FROM notes ORDER BY id", "T; D 1; D 2; C SELECT 2; Z I")]);
 }
 

@@ -9,7 +9,8 @@ use super::{
     check::Builder,
     read,
     render::{
-        pack_text, procedure_text, query_view_text, role_text, task_text, topic_text, whole_table_text,
+        pack_text, procedure_text, query_view_text, role_text, table_text, task_text, topic_text,
+        whole_table_text,
     },
     statement::{Column, CreateTable, Name, Statement},
 };
@@ -59,6 +60,15 @@ pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> R
         let mut statements = read::statements(&new[&table_key(table)])?;
         match catalog.find(&table.name).map(usize::from) {
             None => places.push(statements),
+            // Only its indexes differ. In another place it would be another view, without the groups of a
+            // stream.
+            Some(place)
+                if table.is_view()
+                    && !places[place].is_empty()
+                    && table_text(catalog, &catalog.tables[place]) == table_text(declared, table) =>
+            {
+                merge(&mut places[place], statements);
+            }
             Some(place) if table.is_view() => {
                 // What it is made of may stand behind it now.
                 places[place] = Vec::new();

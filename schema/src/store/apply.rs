@@ -80,6 +80,10 @@ impl Store {
                     self.table(table).rows().find_like(RowRef { fixed, tail: &[] }).ok_or(missing(table))?;
                 (table, self.update_fixed(table, RowId(id), fixed))
             }
+            Effect::Delete { table, key } if self.catalog.table(table).is_view() => {
+                let is_deleted = self.catalog.has_deletable_groups(table) && self.delete_group(table, key);
+                return if is_deleted { Ok(()) } else { Err(missing(table)) };
+            }
             Effect::Delete { table, key } => {
                 let id = self.find(table, key).ok_or(missing(table))?;
                 (table, self.delete(table, id))

@@ -9,7 +9,8 @@ use std::ops::Range;
 
 use super::{
     cow::{CowPages, page_bytes},
-    prefetch::{LINE, prefetch_line},
+    pages::PageVisitor,
+    prefetch::{LINE, pages_ahead, prefetch_line},
     tails::Tails,
 };
 use crate::row::{HISTORY_ROW_BYTES_MAX, RowRef, TAIL_PLACE_BYTES};
@@ -184,6 +185,26 @@ impl ChunkPages {
             let pages = self.classes[n].pages.iter_from(first);
             pages.map(move |(page, _)| (n, page, self.on_page(n, page)))
         })
+    }
+
+    /// As [`TablePages::visit`](super::TablePages::visit).
+    pub(crate) fn visit<'a, E>(&'a self, visit: PageVisitor<'_, 'a, E>) -> Result<(), E> {
+        let mut rows = Vec::new();
+        for class in &self.classes {
+            for page in pages_ahead(class.pages.iter()) {
+                rows.clear();
+                for chunk in page.chunks_exact(class.size).take(class.places) {
+                    let mut rest = &chunk[HEADER..];
+                    for _ in 0..chunk[4] {
+                        let stored;
+                        (stored, rest) = rest.split_at(self.row_width);
+                        rows.push(self.row(stored));
+                    }
+                }
+                visit(&mut rows)?;
+            }
+        }
+        Ok(())
     }
 
     fn on_page(&self, class: usize, page: u32) -> impl Iterator<Item = RowRef<'_>> {

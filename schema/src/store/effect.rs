@@ -38,7 +38,7 @@ pub(crate) enum Effect<'a> {
         table: TableId,
         fixed: &'a [u8],
     },
-    /// A keyed table: delete by the key's encoding.
+    /// A keyed table, or a view over a stream: delete by the encoding of the key or the group.
     Delete {
         table: TableId,
         key: &'a [u8],
@@ -171,7 +171,7 @@ pub(crate) fn split<'a>(shapes: &[Shape], bytes: &'a [u8]) -> Result<(Effect<'a>
     let operation = bytes[0];
     let (table, rest) = split_table(&bytes[1..])?;
     let shape = shapes.get(usize::from(table)).ok_or(Malformed::NoSuchTable(table))?;
-    use ShapeKind::{Heap, History, Keyed, Stream};
+    use ShapeKind::{Heap, History, Keyed, Stream, View};
     match (operation, shape.kind) {
         (PUT, Keyed | History | Heap) => {
             let (row, rest) = split_row(shape, rest)?;
@@ -181,7 +181,7 @@ pub(crate) fn split<'a>(shapes: &[Shape], bytes: &'a [u8]) -> Result<(Effect<'a>
             let (fixed, rest) = rest.split_at_checked(shape.layout.fixed_width).ok_or(Malformed::Fixed)?;
             Ok((Effect::PutFixed { table, fixed }, rest))
         }
-        (DELETE, Keyed) => {
+        (DELETE, Keyed | View) => {
             let (key, rest) = rest.split_at(key::measure(&shape.key, rest).ok_or(Malformed::Key)?);
             Ok((Effect::Delete { table, key }, rest))
         }

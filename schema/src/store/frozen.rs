@@ -1,6 +1,6 @@
 //! A partition as it stood at one moment, readable on any thread while the store moves on.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     History, RowCow, Store, chunks::ChunkPages, history::TimeColumn, rows::RowPages, runs::Runs,
@@ -29,8 +29,14 @@ pub(super) enum Contents {
     Rows(RowPages),
     History(FrozenHistory),
     Stream(StreamRows),
-    View { plan: Arc<ViewPlan>, rows: RowPages, values: RowPages },
+    View {
+        plan: Arc<ViewPlan>,
+        rows: RowPages,
+        values: RowPages,
+    },
     Runs(Arc<ViewPlan>),
+    /// [`Frozen::narrow`] has let it go.
+    Absent,
 }
 
 #[derive(Debug)]
@@ -76,6 +82,21 @@ impl Frozen {
         &self.catalog
     }
 
+    /// Lets go of all but these tables, streams and views, so that writes to the others copy no pages.
+    /// Whoever reads another one afterwards panics.
+    pub fn narrow(&mut self, wanted: &BTreeSet<TableId>) {
+        let source = |id: &TableId| match &self.tables[usize::from(*id)] {
+            Contents::Runs(plan) => plan.source,
+            _ => *id,
+        };
+        let sources: BTreeSet<TableId> = wanted.iter().map(source).collect();
+        for (id, contents) in (0..).zip(&mut self.tables) {
+            if !wanted.contains(&id) && !sources.contains(&id) {
+                *contents = Contents::Absent;
+            }
+        }
+    }
+
     /// Keeps only these tables, each named once: changes of the others copy no pages any more.
     pub(super) fn into_tables(self, ids: impl Iterator<Item = TableId>) -> Vec<Contents> {
         let mut tables: Vec<Option<Contents>> = self.tables.into_iter().map(Some).collect();
@@ -95,6 +116,7 @@ impl Frozen {
                 };
                 Box::new(history.keys().flat_map(|rows| Runs::new(plan, rows)).map(RowCow::Made))
             }
+            Contents::Absent => panic!("{} was let go", self.catalog.table(table).name),
         }
     }
 

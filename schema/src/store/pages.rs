@@ -61,7 +61,7 @@ impl Contents {
         match self {
             Contents::Rows(rows) => TablePages(Pages::Rows(rows)),
             Contents::History(history) => TablePages(Pages::History(&history.pages, history.time)),
-            Contents::Stream(_) | Contents::View { .. } | Contents::Runs(_) => {
+            Contents::Stream(_) | Contents::View { .. } | Contents::Runs(_) | Contents::Absent => {
                 panic!("only tables are read by pages")
             }
         }
@@ -94,20 +94,6 @@ impl TablePages<'_> {
         Ok(())
     }
 
-    /// Shows every row in the order in which they lie in memory, until `visit` fails. For a history that is
-    /// several times quicker than key by key, which waits for memory at each chunk.
-    #[inline]
-    pub fn visit<E>(self, mut visit: impl FnMut(RowRef<'_>) -> Result<(), E>) -> Result<(), E> {
-        match self.0 {
-            Pages::Rows(now) => {
-                now.changed_since(None).try_for_each(|(_, mut rows)| rows.try_for_each(|(_, row)| visit(row)))
-            }
-            Pages::History(now, _) => {
-                now.changed_since(None).try_for_each(|(_, _, mut rows)| rows.try_for_each(&mut visit))
-            }
-        }
-    }
-
     /// Whether a page still has the rows that it had when `before` was frozen.
     ///
     /// # Panics
@@ -120,7 +106,19 @@ impl TablePages<'_> {
     }
 }
 
+/// Takes the rows of one page, and may use their vector as it likes.
+pub type PageVisitor<'v, 'a, E> = &'v mut dyn FnMut(&mut Vec<RowRef<'a>>) -> Result<(), E>;
+
 impl<'a> TablePages<'a> {
+    /// Shows the rows of one page after the other, until `visit` fails. For a history that is several times
+    /// quicker than key by key, which waits for memory at each chunk.
+    pub fn visit<E>(self, visit: PageVisitor<'_, 'a, E>) -> Result<(), E> {
+        match self.0 {
+            Pages::Rows(pages) => pages.visit(visit),
+            Pages::History(pages, _) => pages.visit(visit),
+        }
+    }
+
     fn rows(self) -> &'a RowPages {
         let Pages::Rows(rows) = self.0 else { panic!("these are pages of a history") };
         rows

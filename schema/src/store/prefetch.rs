@@ -24,9 +24,18 @@ pub struct GroupAhead {
 #[derive(Debug)]
 pub struct RowPrefetch<'a> {
     /// With the key's tag at first, then the number of its row.
-    rows: Vec<(&'a FoundRows, u32)>,
+    rows: Vec<(&'a FoundRows, u32, Extent)>,
     /// With the key's tag at first, then the number of a chunk; and how many more rows are wanted.
     histories: Vec<(&'a HistoryRows, u32, usize)>,
+}
+
+/// How much of a key is asked for.
+#[derive(Clone, Copy, Debug)]
+pub struct Extent {
+    /// Of a history.
+    pub newest_rows: usize,
+    /// Of a keyed table's row: most calls look at none.
+    pub has_strings: bool,
 }
 
 /// What a key is looked for by.
@@ -56,12 +65,12 @@ impl<'a> RowPrefetch<'a> {
     /// So many keys keep memory busy, and their rows stay in the cache until their turn.
     pub const KEYS: usize = 32;
 
-    /// Adds a key of a table, if there is such a table. `newest`: how many rows of a history are wanted.
+    /// Adds a key of a table, if there is such a table.
     #[inline]
-    pub fn add(&mut self, store: &'a Store, table: TableId, KeyTag(tag): KeyTag, newest: usize) {
+    pub fn add(&mut self, store: &'a Store, table: TableId, KeyTag(tag): KeyTag, extent: Extent) {
         match store.tables.get(usize::from(table)).map(|table| &table.body) {
-            Some(Body::Rows(rows)) => self.rows.push((rows, tag)),
-            Some(Body::History(history)) => self.histories.push((history, tag, newest)),
+            Some(Body::Rows(rows)) => self.rows.push((rows, tag, extent)),
+            Some(Body::History(history)) => self.histories.push((history, tag, extent.newest_rows)),
             _ => {}
         }
     }
@@ -71,21 +80,23 @@ impl<'a> RowPrefetch<'a> {
     pub(super) fn add_row(&mut self, store: &'a Store, table: TableId, fixed: &[u8]) {
         let key = store.keying_of(table).and_then(|keying| keying.integer(RowRef { fixed, tail: &[] }));
         if let Some(key) = key {
-            self.add(store, table, KeyTag::of_integer(key), 1);
+            self.add(store, table, KeyTag::of_integer(key), Extent { newest_rows: 1, has_strings: false });
         }
     }
 
-    /// Asks for the rows, without their strings: most calls look at none.
+    /// Asks for all that was added.
     pub fn run(self) {
         let RowPrefetch { mut rows, mut histories } = self;
         // An entry with the key's tag is good enough: to compare keys would wait for the row.
         let find =
             |ids: &IdTable, number: &mut u32| ids.find(*number, |_| true).map(|id| *number = id).is_some();
         histories.iter().for_each(|(history, tag, _)| prefetch_entry(history.heads(), *tag));
-        rows.iter().for_each(|(table, tag)| prefetch_entry(table.ids(), *tag));
+        rows.iter().for_each(|(table, tag, _)| prefetch_entry(table.ids(), *tag));
         histories.retain_mut(|(history, number, _)| find(history.heads(), number));
-        rows.retain_mut(|(table, number)| find(table.ids(), number));
-        rows.iter().for_each(|(table, id)| table.rows.pages.prefetch(*id));
+        rows.retain_mut(|(table, number, _)| find(table.ids(), number));
+        rows.iter().for_each(|(table, id, _)| table.rows.pages.prefetch(*id));
+        let with_strings = rows.iter().filter(|(.., extent)| extent.has_strings);
+        with_strings.for_each(|(table, id, _)| prefetch_bytes(table.rows.pages.row(*id).tail));
         while !histories.is_empty() {
             histories.iter().for_each(|(history, id, _)| history.chunk_pages().prefetch_header(ChunkId(*id)));
             histories.retain_mut(|(history, id, wanted)| {
@@ -151,6 +162,24 @@ pub fn prefetch_bytes(bytes: &[u8]) {
     bytes.last().into_iter().for_each(|last| prefetch_line(&raw const *last));
 }
 
+/// Gives one page after the other, and asks for the next one meanwhile: pages lie
+/// anywhere, so the processor can't guess it.
+#[inline]
+pub(super) fn pages_ahead<'a, const BYTES: usize>(
+    pages: impl Iterator<Item = (u32, &'a [u8; BYTES])>,
+) -> impl Iterator<Item = &'a [u8; BYTES]> {
+    let mut pages = pages.map(|(_, page)| page).peekable();
+    std::iter::from_fn(move || {
+        let page = pages.next()?;
+        pages
+            .peek()
+            .into_iter()
+            .flat_map(|next| next.chunks(LINE))
+            .for_each(|line| prefetch_line(line.as_ptr()));
+        Some(page)
+    })
+}
+
 /// Asks for memory that a buffer will grow into some calls from now. A write that misses the cache holds up
 /// all writes after it.
 #[inline]
@@ -193,10 +222,11 @@ mod tests {
             dynamic::insert(&mut store, table, &[Value::Integer(7), Value::Timestamp(at)], 0).unwrap();
         }
         let tags = [KeyTag::of_integer(7), KeyTag::of_integer(i64::MIN), KeyTag::of_encoded(b"")];
-        for newest in [0, 1, 100, usize::MAX] {
+        for newest_rows in [0, 1, 100, usize::MAX] {
+            let extent = Extent { newest_rows, has_strings: newest_rows > 0 };
             let mut prefetch = RowPrefetch::default();
             for table in 0..3 {
-                tags.iter().for_each(|tag| prefetch.add(&store, table, *tag, newest));
+                tags.iter().for_each(|tag| prefetch.add(&store, table, *tag, extent));
             }
             assert_eq!((prefetch.rows.len(), prefetch.histories.len()), (3, 3));
             prefetch.run();

@@ -117,6 +117,10 @@ impl Store {
                 let view = self.views[usize::from(table)].as_mut().expect("the view is stored");
                 view.restore(number(), row(4));
             }
+            Inverse::ViewInsert => {
+                let view = self.views[usize::from(table)].as_mut().expect("the view is stored");
+                assert!(view.load(row(0)), "{BACK}");
+            }
         }
     }
 }

@@ -3,7 +3,8 @@
 
 use super::{
     cow::{CowPages, page_bytes},
-    prefetch::{prefetch_bytes, prefetch_line},
+    pages::PageVisitor,
+    prefetch::{pages_ahead, prefetch_bytes, prefetch_line},
     tails::Tails,
     written::{WrittenRow, WrittenRows},
 };
@@ -200,6 +201,16 @@ impl RowPages {
     /// The rows with their numbers, in the numbers' order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, RowRef<'_>)> {
         self.pages.iter().flat_map(move |(number, page)| self.on_page(number, page))
+    }
+
+    /// As [`TablePages::visit`](super::TablePages::visit).
+    pub(crate) fn visit<'a, E>(&'a self, visit: PageVisitor<'_, 'a, E>) -> Result<(), E> {
+        let mut rows = Vec::new();
+        pages_ahead(self.pages.iter()).try_for_each(|page| {
+            rows.clear();
+            rows.extend(self.on_page(0, page).map(|(_, row)| row));
+            visit(&mut rows)
+        })
     }
 
     /// The rows page by page, from a page on.

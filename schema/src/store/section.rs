@@ -127,6 +127,7 @@ impl Frozen {
                     0
                 }
                 Contents::Runs(_) => 0,
+                Contents::Absent => panic!("a snapshot is made of a whole view"),
             };
             end.extend_from_slice(&rows.to_le_bytes());
         }

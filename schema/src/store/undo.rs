@@ -26,11 +26,13 @@ pub(crate) enum Inverse {
     Untrim,
     /// Of a view over a stream: put the old stored row back. \[stored row, number]
     ViewRow,
+    /// Of a view over a stream: bring a deleted group back. \[stored row]
+    ViewInsert,
     /// Go back to the catalogue before. \[]
     Catalog,
 }
 
-const ALL: [Inverse; 10] = [
+const ALL: [Inverse; 11] = [
     Inverse::Remove,
     Inverse::Insert,
     Inverse::Replace,
@@ -40,6 +42,7 @@ const ALL: [Inverse; 10] = [
     Inverse::Pop,
     Inverse::Untrim,
     Inverse::ViewRow,
+    Inverse::ViewInsert,
     Inverse::Catalog,
 ];
 

@@ -110,6 +110,16 @@ impl View {
         Some(visible(&self.plan, self.rows.pages.row(id)))
     }
 
+    /// Takes a group away, by its encoding, and answers its stored row.
+    pub(crate) fn remove(&mut self, group: &[u8]) -> Option<RowBuf> {
+        let probe = self.keying.probe_encoded(group);
+        let id = self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id)))?;
+        let stored = self.rows.pages.row(id).to_buf();
+        self.ids.remove(probe.tag, id);
+        self.rows.remove(id);
+        Some(stored)
+    }
+
     /// Asks for what looking up the group with that encoding looks at first; the group's tag.
     #[inline]
     pub(crate) fn prefetch(&self, group: &[u8]) -> u32 {
@@ -224,8 +234,8 @@ impl View {
         self.ids.insert(tag, id);
     }
 
-    /// Puts a stored row back that a snapshot has. Whether that can be: its group is not there yet, and its
-    /// counts are counts.
+    /// Puts a stored row back that a snapshot has, or that was removed. Whether that can be: its group is not
+    /// there yet, and its counts are counts.
     pub(crate) fn load(&mut self, row: RowRef<'_>) -> bool {
         if !counts_are_sane(&self.plan, row) {
             return false;

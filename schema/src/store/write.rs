@@ -129,6 +129,22 @@ impl Store {
         Ok(true)
     }
 
+    /// Deletes a group of a view, by its encoding: the next row of the stream begins it anew. Whether it was
+    /// there.
+    ///
+    /// # Panics
+    /// Unless the view [has such groups](crate::catalog::Catalog::has_deletable_groups).
+    pub fn delete_group(&mut self, view: TableId, group: &[u8]) -> bool {
+        assert!(self.catalog.has_deletable_groups(view), "the rows of {view} follow from others");
+        let of = self.views[usize::from(view)].as_mut().expect("a view over a stream is stored");
+        let Some(stored) = of.remove(group) else { return false };
+        if self.is_recording {
+            self.undo.push(Inverse::ViewInsert, view, &[&stored.fixed, &stored.tail]);
+            Effect::Delete { table: view, key: group }.push(&mut self.effects);
+        }
+        true
+    }
+
     /// Adds a row to the end of a stream, and says its offset.
     pub fn append(&mut self, stream: TableId, row: RowRef<'_>, timestamp_us: i64) -> Result<u64, WriteError> {
         self.assert_image(stream, row);

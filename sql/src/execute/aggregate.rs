@@ -1,16 +1,19 @@
 //! GROUP BY, and what aggregates make of a group's values. It never knows where the rows come from.
 
-use super::{Context, Flow, Reservation, Sink, pass, row_set::RowSet, sort};
+use super::{Cache, Context, Flow, Reservation, Sink, pass, row_set::RowSet, sort, summary::Amount};
 use crate::{
     Datum, SqlError,
     cast::arithmetic,
     datum::bytes_of,
     error::Result,
     expression::{Expr, Slot},
-    plan::{Aggregate, AggregateKind, Node},
+    plan::{Aggregate, AggregateKind, Node, Subtotal},
 };
 use rustc_hash::FxHashSet;
-use tollgate_schema::{types::VALUE_BYTES_MAX, value::ArithmeticOp};
+use tollgate_schema::{
+    types::{Type, VALUE_BYTES_MAX},
+    value::{ArithmeticOp, Decimal, decimal::DECIMAL_ONE},
+};
 
 /// So many groups are given in the order of their keys, which does not depend on how the rows lie. More are
 /// not worth sorting unasked.
@@ -71,6 +74,30 @@ impl Accumulator {
             }
         }
         Ok(0)
+    }
+
+    /// Takes in the values that a walk has put together.
+    fn add_amount(&mut self, subtotal: &Subtotal, Amount { count, number }: Amount) -> Result<()> {
+        self.count += count;
+        let is_timestamp = subtotal.column.is_some_and(|load| load.column_type == Type::Timestamp);
+        let value = match (subtotal.kind, &self.state) {
+            (AggregateKind::Count, _) => return Ok(()),
+            _ if count == 0 => return Ok(()),
+            (AggregateKind::Min | AggregateKind::Max, _) if is_timestamp => Datum::Timestamp(number as i64),
+            (AggregateKind::Min | AggregateKind::Max, _) => Datum::Integer(number as i64),
+            _ if subtotal.is_decimal => {
+                let scaled = number.checked_mul(DECIMAL_ONE);
+                Datum::Decimal(Decimal(
+                    scaled.ok_or_else(|| SqlError::value("a sum is too large for DECIMAL"))?,
+                ))
+            }
+            (_, state) => {
+                self.state =
+                    State::Integers(number + if let State::Integers(sum) = state { *sum } else { 0 });
+                return Ok(());
+            }
+        };
+        self.add_other(subtotal.kind, &value).map(drop)
     }
 
     /// Takes in what [`Aggregate::read`] gave for a row. Answers the bytes that it keeps.
@@ -212,6 +239,15 @@ impl Groups<'_> {
         }
         for (number, (_, aggregate)) in self.aggregates.iter().enumerate() {
             let accumulator = &mut self.accumulators[group * count + number];
+            if let Some(subtotal) = &aggregate.subtotal {
+                if context.all_hold(aggregate.filter.as_slice())? {
+                    let Cache::Amount(amount) = context.caches[subtotal.cache] else {
+                        unreachable!("the walk has left it")
+                    };
+                    accumulator.add_amount(subtotal, amount)?;
+                }
+                continue;
+            }
             let is_plain = aggregate.filter.is_none() && !aggregate.is_distinct && !aggregate.keeps_rows();
             match aggregate.arguments[..] {
                 [] if is_plain => accumulator.count += 1,

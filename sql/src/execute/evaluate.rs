@@ -206,7 +206,7 @@ impl Subquery {
         if let (true, Cache::Datum(_, answer)) = (self.is_cached(context), &context.caches[self.cache]) {
             return Ok(answer.clone());
         }
-        let mut values = Vec::new();
+        let mut values = SmallVec::<[Datum; 1]>::new();
         let outer = self.visit(context, &mut |datum| {
             if usage == SubqueryUse::Value && !values.is_empty() {
                 return Err(SqlError::value("a subquery that stands for one value gives more than one row"));
@@ -218,7 +218,7 @@ impl Subquery {
         let answer = match usage {
             SubqueryUse::Exists => Datum::Boolean(!values.is_empty()),
             SubqueryUse::Value => values.pop().unwrap_or_default(),
-            SubqueryUse::Array => Datum::Array(values.into()),
+            SubqueryUse::Array => Datum::Array(values.into_iter().collect()),
         };
         context.caches[self.cache] = Cache::Datum(outer, answer.clone());
         Ok(answer)

@@ -3,14 +3,18 @@
 //! statement may run is decided by whoever is told of its work.
 
 mod aggregate;
+mod columns;
 mod evaluate;
+mod partitions;
 mod row_set;
 pub(crate) mod scan;
 mod sets;
 pub(crate) mod sort;
+mod summary;
 mod window;
 
 pub(crate) use evaluate::constant;
+pub use partitions::{Freezer, Partitions};
 
 use crate::{
     Datum, ErrorKind, SqlError,
@@ -20,36 +24,7 @@ use crate::{
 };
 use row_set::RowSet;
 use std::rc::Rc;
-use tollgate_schema::{
-    catalog::Catalog,
-    ring::Ring,
-    store::{Frozen, Store},
-};
-
-/// The partitions that a statement sees: one of them, or all in the order of their numbers.
-#[derive(Clone, Copy)]
-pub enum Partitions<'a> {
-    /// Inside a transaction, with indexes.
-    Stores(&'a [&'a mut Store]),
-    /// Outside of any, without.
-    Frozen(&'a [&'a Frozen]),
-}
-
-impl<'a> Partitions<'a> {
-    fn len(self) -> usize {
-        match self {
-            Partitions::Stores(stores) => stores.len(),
-            Partitions::Frozen(views) => views.len(),
-        }
-    }
-
-    fn catalog(self) -> &'a Catalog {
-        match self {
-            Partitions::Stores(stores) => stores[0].catalog(),
-            Partitions::Frozen(views) => views[0].catalog(),
-        }
-    }
-}
+use tollgate_schema::ring::Ring;
 
 /// What a statement is given to run, besides the rows.
 pub struct Environment<'a> {
@@ -100,6 +75,7 @@ pub(crate) struct Context<'a> {
     pub(crate) slots: Vec<Datum>,
     caches: Vec<Cache>,
     partitions: Partitions<'a>,
+    turn: partitions::Turn,
     ring: Option<&'a Ring>,
     now_us: i64,
     watch: &'a mut dyn FnMut() -> Result<()>,
@@ -120,6 +96,7 @@ enum Cache {
     Set(Vec<Datum>, RowSet),
     Table(Rc<sets::HashTable>),
     Round(Rc<Vec<Datum>>),
+    Amount(summary::Amount),
 }
 
 /// The bytes that a node holds. It gives them back when it ends, but not after an error, which ends all.
@@ -139,6 +116,7 @@ impl<'a> Context<'a> {
             slots,
             caches: (0..frame.caches).map(|_| Cache::Empty).collect(),
             partitions,
+            turn: partitions::Turn::default(),
             ring: environment.ring,
             now_us: environment.now_us,
             bytes_max: environment.memory_bytes,
@@ -264,6 +242,7 @@ impl Node {
                 sets::HashTable::of(input, keys, carried, *cache, context)?
                     .look_up(probes, carried, context, sink)
             }
+            Node::Partitionwise { input, caches } => partitions::in_turn(input, caches, context, sink),
             Node::Group { input, keys, aggregates } => {
                 aggregate::group(input, keys, aggregates, context, sink)
             }

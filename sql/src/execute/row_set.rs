@@ -2,18 +2,20 @@
 //! on, and never knows which of them asks.
 
 use crate::{Datum, datum::bytes_of};
-use rustc_hash::FxHasher;
+use rustc_hash::{FxHashMap, FxHasher};
 use std::hash::{Hash, Hasher};
 
 pub(super) struct RowSet {
     width: usize,
     /// The rows, one behind the other.
     cells: Vec<Datum>,
-    numbers: hashbrown::HashTable<u32>,
+    /// Most rows are one integer. Those are found without a look at the cells, which may miss the cache.
+    integers: FxHashMap<i64, u32>,
+    others: hashbrown::HashTable<u32>,
 }
 
 /// What the hash table takes for a row, with its slack.
-const ENTRY_BYTES: usize = 10;
+const ENTRY_BYTES: usize = 24;
 
 #[inline]
 fn hash(row: &[Datum]) -> u64 {
@@ -24,11 +26,16 @@ fn hash(row: &[Datum]) -> u64 {
 
 impl RowSet {
     pub(super) fn new(width: usize) -> RowSet {
-        RowSet { width, cells: Vec::new(), numbers: hashbrown::HashTable::new() }
+        RowSet {
+            width,
+            cells: Vec::new(),
+            integers: FxHashMap::default(),
+            others: hashbrown::HashTable::new(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.numbers.len()
+        self.integers.len() + self.others.len()
     }
 
     #[inline]
@@ -38,19 +45,11 @@ impl RowSet {
 
     #[inline(always)]
     pub(super) fn find(&self, row: &[Datum]) -> Option<usize> {
-        // Most keys are one integer, which needs no loop over cells.
-        let [key @ Datum::Integer(wanted)] = row else { return self.find_any(row) };
-        let is_it =
-            |number: &u32| matches!(self.cells[*number as usize], Datum::Integer(held) if held == *wanted);
-        let mut hasher = FxHasher::default();
-        key.hash(&mut hasher);
-        self.numbers.find(hasher.finish(), is_it).map(|number| *number as usize)
-    }
-
-    fn find_any(&self, row: &[Datum]) -> Option<usize> {
-        self.numbers
-            .find(hash(row), |number| self.row(*number as usize) == row)
-            .map(|number| *number as usize)
+        let number = match row {
+            [Datum::Integer(key)] => self.integers.get(key),
+            _ => self.others.find(hash(row), |number| self.row(*number as usize) == row),
+        };
+        number.map(|number| *number as usize)
     }
 
     /// The number of the row, and the bytes that the set has grown by: 0 if it was there already.
@@ -63,11 +62,13 @@ impl RowSet {
     }
 
     fn push(&mut self, row: &[Datum]) -> (usize, usize) {
-        let (number, RowSet { width, cells, numbers }) = (self.len(), self);
+        let (number, RowSet { width, cells, integers, others }) = (self.len(), self);
         cells.extend_from_slice(row);
-        numbers.insert_unique(hash(row), number as u32, |other| {
-            hash(&cells[*other as usize * *width..][..*width])
-        });
+        let hash_of = |other: &u32| hash(&cells[*other as usize * *width..][..*width]);
+        match row {
+            [Datum::Integer(key)] => _ = integers.insert(*key, number as u32),
+            _ => _ = others.insert_unique(hash(row), number as u32, hash_of),
+        }
         (number, bytes_of(row) + ENTRY_BYTES)
     }
 }

@@ -1,7 +1,7 @@
 //! Gets rows out of partitions and their columns into slots: by key, by index, or by a walk over all. It is
 //! the only part of the executor that knows how rows are kept, and never knows what becomes of them.
 
-use super::{Context, Flow, Partitions, pass, row_set::RowSet};
+use super::{Context, Flow, Partitions, columns::keep_within, pass, row_set::RowSet, summary::Classes};
 use crate::{
     Datum, SqlError,
     cast::arithmetic,
@@ -14,7 +14,7 @@ use tollgate_schema::{
     mask::Mask,
     ring::Ring,
     row::{self, RowRef},
-    store::{RowCow, RowId, Store, key},
+    store::{RowCow, RowId, Store, TablePages, key},
     types::Type,
     value::{ArithmeticOp, Decimal, NULL_DECIMAL, NULL_FLOAT},
 };
@@ -93,7 +93,10 @@ fn tail_datum(bytes: Option<&[u8]>, column_type: Type) -> Datum {
     match (bytes, column_type) {
         (None, _) => Datum::Null,
         (Some(bytes), Type::Varbinary { .. }) => Datum::Binary(bytes.into()),
-        (Some(bytes), _) => Datum::text(String::from_utf8_lossy(bytes)),
+        (Some(bytes), _) => match str::from_utf8(bytes) {
+            Ok(text) => Datum::text(text),
+            Err(_) => Datum::text(String::from_utf8_lossy(bytes)),
+        },
     }
 }
 
@@ -217,7 +220,7 @@ impl Scan {
             (Placement::Key(key), Some(ring)) if count > 1 => partition_of(&key.value(context)?, ring)
                 .map_or(0..0, |home| home.into()..usize::from(home) + 1),
             (Placement::Replicated, _) => 0..1,
-            _ => 0..count,
+            _ => context.turn.partition.map_or(0..count, |partition| partition..partition + 1),
         })
     }
 
@@ -246,31 +249,60 @@ impl Scan {
         Ok(Flow::More)
     }
 
-    #[inline]
     fn walk(&self, partition: usize, context: &mut Context<'_>, visit: &mut impl Visitor) -> Result<Flow> {
-        if let TableKind::Table(_) = context.partitions.catalog().table(self.table).kind {
-            let pages = match context.partitions {
-                Partitions::Stores(stores) => stores[partition].pages(self.table),
-                Partitions::Frozen(views) => views[partition].pages(self.table),
-            };
-            let mut end = Ok(Flow::More);
-            _ = pages.visit(|row| match visit(context, StoredRow { partition, row, id: None }) {
-                Ok(Flow::More) => Ok(()),
-                other => {
-                    end = other;
-                    Err(())
-                }
-            });
-            return end;
-        }
-        let rows = match context.partitions {
-            Partitions::Stores(stores) => stores[partition].scan(self.table),
-            Partitions::Frozen(views) => views[partition].scan(self.table),
+        let is_replicated = matches!(self.placement, Placement::Replicated);
+        let in_turn = if is_replicated { &context.turn.replicated } else { &context.turn.view }.clone();
+        let is_table = matches!(context.partitions.catalog().table(self.table).kind, TableKind::Table(_));
+        let mut visit = |context: &mut Context<'_>, row: RowRef<'_>| {
+            visit(context, StoredRow { partition, row, id: None })
         };
-        for row in rows {
-            pass!(visit(context, StoredRow { partition, row: row.row(), id: None }));
+        let view = match context.partitions {
+            Partitions::Stores(stores) if is_table => {
+                return self.walk_pages(stores[partition].pages(self.table), context, &mut visit);
+            }
+            Partitions::Stores(stores) => {
+                return walk_rows(stores[partition].scan(self.table), context, &mut visit);
+            }
+            Partitions::Frozen(views) => views[partition],
+            Partitions::InTurn(_) => in_turn.as_deref().expect("the query is partitionwise"),
+        };
+        if is_table {
+            self.walk_pages(view.pages(self.table), context, &mut visit)
+        } else {
+            walk_rows(view.scan(self.table), context, &mut visit)
         }
-        Ok(Flow::More)
+    }
+
+    fn walk_pages(
+        &self,
+        pages: TablePages<'_>,
+        context: &mut Context<'_>,
+        mut visit: impl FnMut(&mut Context<'_>, RowRef<'_>) -> Result<Flow>,
+    ) -> Result<Flow> {
+        let (mut classes, mut numbers) = (self.summary.as_ref().map(Classes::new), Vec::new());
+        let mut take = |rows: &mut Vec<_>| {
+            let count = rows.len();
+            keep_within(&self.ranges, rows, &mut numbers);
+            // A row that is shown counts then.
+            context.spend(count - if classes.is_some() { 0 } else { rows.len() })?;
+            let Some(classes) = &mut classes else {
+                for row in rows {
+                    pass!(visit(context, *row));
+                }
+                return Ok(Flow::More);
+            };
+            classes.add(rows);
+            if classes.is_full() { classes.give(context, &mut visit) } else { Ok(Flow::More) }
+        };
+        let ended = pages.visit(&mut |rows| match take(rows) {
+            Ok(Flow::More) => Ok(()),
+            end => Err(end),
+        });
+        match (ended, classes) {
+            (Err(end), _) => end,
+            (Ok(()), Some(mut classes)) => classes.give(context, visit),
+            (Ok(()), None) => Ok(Flow::More),
+        }
     }
 
     /// `listed` stands for the key that is a list.
@@ -286,6 +318,22 @@ impl Scan {
             return Err(SqlError::unsupported("running a plan with indexes on frozen views"));
         };
         context.spend(1)?;
+        // Most keys are one integer, which needs no encoding.
+        if let (Path::PrimaryKey, [(key, column_type)], None) =
+            (self.access.path, &self.access.keys[..], self.access.list)
+            && column_type.is_integer()
+        {
+            let Datum::Integer(key) = key.value(context)? else { return Ok(Flow::More) };
+            for partition in partitions.filter(|_| fits(key, *column_type)) {
+                if let Some(id) = stores[partition].find_int(self.table, key) {
+                    pass!(visit(
+                        context,
+                        StoredRow { partition, row: stores[partition].row(self.table, id), id: Some(id) }
+                    ));
+                }
+            }
+            return Ok(Flow::More);
+        }
         let mut key = Vec::with_capacity(32);
         for (position, (expr, column_type)) in self.access.keys.iter().enumerate() {
             let value =
@@ -395,6 +443,18 @@ impl Scan {
         rows.sort_unstable();
         Ok(rows)
     }
+}
+
+/// Streams and views are not read by pages.
+fn walk_rows<'r>(
+    rows: impl Iterator<Item = RowCow<'r>>,
+    context: &mut Context<'_>,
+    mut visit: impl FnMut(&mut Context<'_>, RowRef<'_>) -> Result<Flow>,
+) -> Result<Flow> {
+    for row in rows {
+        pass!(visit(context, row.row()));
+    }
+    Ok(Flow::More)
 }
 
 fn together(aggregate: Aggregate, a: &Datum, b: &Datum) -> Result<Datum> {

@@ -22,6 +22,8 @@ pub(super) struct HashTable {
     next: Vec<u32>,
     /// The carried slots of all rows, one behind the other.
     cells: Vec<Datum>,
+    /// What the statement holds for it.
+    pub(super) bytes: usize,
 }
 
 impl HashTable {
@@ -48,6 +50,7 @@ impl HashTable {
             ends: Vec::new(),
             next: Vec::new(),
             cells: Vec::new(),
+            bytes: 0,
         };
         let mut key = Vec::new();
         input.run(context, &mut |context| {
@@ -65,7 +68,9 @@ impl HashTable {
             }
             table.next.push(0);
             context.save(carried, &mut table.cells);
-            context.hold(bytes + bytes_of(&table.cells[start..]) + 12).map(|()| Flow::More)
+            let bytes = bytes + bytes_of(&table.cells[start..]) + 12;
+            table.bytes += bytes;
+            context.hold(bytes).map(|()| Flow::More)
         })?;
         Ok(table)
     }
@@ -84,11 +89,13 @@ impl HashTable {
                 &probes.iter().map(|probe| probe.value(context)).collect::<Result<SmallVec<[_; 3]>>>()?,
             ),
         };
-        let mut next = found.map(|number| self.ends[number].0 as usize);
+        // Where no two rows have the same key, each has the number of its key.
+        let is_unique = self.ends.len() == self.next.len();
+        let mut next = found.map(|number| if is_unique { number } else { self.ends[number].0 as usize });
         while let Some(row) = next {
             context.restore(carried, &self.cells[row * carried.len()..])?;
             pass!(sink(context));
-            next = Some(self.next[row] as usize).filter(|next| *next > 0);
+            next = (!is_unique).then(|| self.next[row] as usize).filter(|next| *next > 0);
         }
         Ok(Flow::More)
     }

@@ -122,7 +122,7 @@ impl<'a> Planner<'a> {
             .collect::<Result<_>>()?;
         let filter = call.filter.as_ref().map(|filter| self.condition(filter)).transpose()?;
         Ok((
-            Aggregate { kind, arguments, is_distinct, filter, order },
+            Aggregate { kind, arguments, is_distinct, filter, order, subtotal: None },
             Typed { expr: Expr::NULL, sql_type, declared },
         ))
     }

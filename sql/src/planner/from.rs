@@ -304,6 +304,7 @@ impl<'a> Planner<'a> {
                 access: Access::WALK,
                 ranges,
                 conditions,
+                summary: None,
                 early,
                 late,
             },

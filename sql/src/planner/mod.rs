@@ -247,7 +247,8 @@ impl<'a> Planner<'a> {
         };
         let Relation { node, fields } = self.query(query)?;
         let slots: Vec<Slot> = fields.iter().map(|field| field.slot).collect();
-        let node = self.finish(node, &slots);
+        let mut node = self.finish(node, &slots);
+        self.optimizer().run_partitionwise(&mut node);
         let explanation = syntax.is_explanation.then(|| explain::query(&node, catalog));
         let query = Query::new(node, self.state.frame, fields.iter().map(Field::column).collect(), slots);
         Ok(Statement::Query(match explanation {
@@ -267,6 +268,7 @@ impl<'a> Planner<'a> {
         let runs = if node.outer(self.state.parameters.len()).is_empty() { Runs::Once } else { Runs::Often };
         let mut node = self.optimizer().optimize(node, Vec::new(), runs);
         node.prune(&mut needed.iter().copied().collect());
+        self.optimizer().summarise(&mut node);
         node
     }
 

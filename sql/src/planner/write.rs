@@ -3,7 +3,7 @@
 
 use super::{Planner, Relation, Typed, expression::start_of, split_name};
 use crate::{
-    Datum, ErrorKind, SqlError, SqlType, Verb, Write,
+    Constraint, Datum, ErrorKind, SqlError, SqlType, Verb, Write,
     error::Result,
     expression::{Expr, Slots},
     plan::Node,
@@ -88,6 +88,18 @@ impl<'a> Planner<'a> {
         let id = self.find_table(name)?;
         let table = catalog.table(id);
         let reason = match &table.kind {
+            TableKind::View(_)
+                if matches!(verb, Verb::Delete | Verb::Truncate) && catalog.has_deletable_groups(id) =>
+            {
+                return Ok((id, table));
+            }
+            TableKind::View(view) if catalog.table(view.source).is_stream() => {
+                let stream = &catalog.table(view.source).name;
+                format!(
+                    "is a view: append rows to {stream}. Its rows can only be deleted, and only if it groups by the \
+                     partitioning column and has no COUNT(DISTINCT)"
+                )
+            }
             TableKind::View(view) => {
                 format!("is a view: change the rows of {}", catalog.table(view.source).name)
             }
@@ -266,11 +278,8 @@ impl<'a> Planner<'a> {
             .chain(order.iter().map(|key| &key.expr))
             .for_each(|expr| expr.add_slots(&mut needed));
         scan.choose_columns(&needed);
-        Ok((
-            id,
-            verb,
-            Action::Change(Box::new(Change { scan, assignments, order, limit: self.count(syntax.limit)? })),
-        ))
+        let (limit, is_of_view) = (self.count(syntax.limit)?, table.is_view());
+        Ok((id, verb, Action::Change(Box::new(Change { scan, assignments, order, limit, is_of_view }))))
     }
 }
 
@@ -320,5 +329,8 @@ fn default_of(column: &ColumnDef) -> Expr {
 }
 
 fn not_null(table: &TableDef, column: &ColumnDef) -> SqlError {
-    SqlError::new(ErrorKind::Constraint, format!("{}.{} is NOT NULL", table.name, column.name))
+    SqlError::new(
+        ErrorKind::Constraint(Constraint::NotNull),
+        format!("{}.{} is NOT NULL", table.name, column.name),
+    )
 }

@@ -84,7 +84,13 @@ impl Database {
         let views: Vec<Frozen> = stores.iter().map(|store| store.freeze()).collect();
         let views: Vec<&Frozen> = views.iter().collect();
         let partitions = if is_frozen { Partitions::Frozen(&views) } else { Partitions::Stores(&stores) };
-        query.answer(partitions, &mut environment(&self.ring, &mut impatience()), 1_000)
+        let ask =
+            |partitions| query.answer(partitions, &mut environment(&self.ring, &mut impatience()), 1_000);
+        let answer = ask(partitions);
+        if query.is_partitionwise() {
+            assert_eq!(ask(Partitions::InTurn(&stores)), answer, "it is the same with one view at a time");
+        }
+        answer
     }
 
     fn write(&mut self, write: Write) -> Result<u64, SqlError> {
@@ -104,6 +110,20 @@ impl Database {
             }
         }
         Ok(counts?[0])
+    }
+}
+
+impl Freezer for Vec<&mut Store> {
+    fn catalog(&self) -> &Catalog {
+        self[0].catalog()
+    }
+
+    fn partitions(&self) -> usize {
+        self.len()
+    }
+
+    fn freeze(&self, partition: usize) -> Result<Frozen, SqlError> {
+        Ok(self[partition].freeze())
     }
 }
 
@@ -213,4 +233,55 @@ fn open_parameters_take_their_types_and_names_from_where_they_stand() {
         "INSERT INTO t (id, worth) SELECT ?, CAST(? AS FLOAT) FROM t WHERE name LIKE ?",
         "- INTEGER, - FLOAT, - VARCHAR",
     );
+}
+
+#[test]
+fn walks_go_partition_by_partition_and_make_subtotals_where_they_can() {
+    let script = include_str!("../../scripts/summaries.sql");
+    let catalog = ddl::parse(script.split_once("-- end of schema").unwrap().0).unwrap();
+    let ways = |text: &str| {
+        let script = Script::parse(&format!("EXPLAIN {text}")).unwrap().unwrap();
+        let mut plans = plan(&script, &Setting { has_indexes: false, ..Setting::new(&catalog) }).unwrap();
+        let Statement::Query(query) = plans.statements.remove(0) else { panic!("{text}") };
+        let mut lines = query.explanation().unwrap().rows.iter();
+        (query.is_partitionwise(), lines.any(|line| line[0].as_str().ends_with("with subtotals")))
+    };
+    assert_eq!(
+        ways("SELECT gate, kind, AVG(cents) FROM taps WHERE at > '2020-01-01' GROUP BY 1, 2"),
+        (true, true)
+    );
+    assert_eq!(
+        ways(
+            "SELECT tariff, line, COUNT(*) FROM taps NATURAL JOIN cards NATURAL JOIN stations GROUP BY 1, 2"
+        ),
+        (true, true)
+    );
+    assert_eq!(ways("SELECT SUM(friend) FROM taps JOIN cards USING (card)"), (true, false));
+    assert_eq!(ways("SELECT TRUNCATE(HOUR, at), COUNT(*) FROM taps GROUP BY 1"), (true, true));
+    assert_eq!(
+        ways("SELECT FLOOR(EXTRACT(EPOCH FROM at) / 90) * 90, COUNT(*) FROM taps GROUP BY 1"),
+        (true, true)
+    );
+    assert_eq!(ways("SELECT TRUNCATE(HOUR, at), COUNT(DISTINCT at) FROM taps GROUP BY 1"), (true, false));
+    assert_eq!(ways("SELECT COUNT(*) FROM taps JOIN cards ON friend = taps.card"), (false, true));
+    assert_eq!(ways("SELECT COUNT(*) FROM taps WHERE card IN (SELECT friend FROM cards)"), (false, true));
+    assert_eq!(ways("SELECT card FROM taps UNION SELECT card FROM cards"), (false, false));
+}
+
+#[test]
+fn deleted_groups_come_back_by_a_rollback_and_are_gone_on_a_replica() {
+    let schema = "CREATE STREAM moves PARTITION ON COLUMN who (who VARCHAR(9) NOT NULL, cents INTEGER);
+        CREATE VIEW sums AS SELECT who, COUNT(*) AS n, SUM(cents) AS cents, MIN(cents) AS least FROM moves GROUP BY who";
+    let [mut leader, mut replica] = [(); 2].map(|()| Database::new(schema, 1));
+    let sums = |database: &mut Database| database.run("SELECT * FROM sums", &[]).unwrap()[1..].join(", ");
+    leader.run("INSERT INTO moves VALUES ('ann', 5), ('bob', 7), ('ann', 3)", &[]).unwrap();
+    let (before, mark) = (sums(&mut leader), leader.stores[0].mark());
+    let changes = "INSERT INTO moves VALUES ('ann', 1); DELETE FROM sums WHERE who = 'ann';
+        INSERT INTO moves VALUES ('cy', 2), ('ann', 9); DELETE FROM sums WHERE cents = 7";
+    leader.run(changes, &[]).unwrap();
+    leader.stores[0].rollback_to(mark);
+    assert_eq!(sums(&mut leader), before);
+    leader.run(changes, &[]).unwrap();
+    replica.stores[0].apply(&leader.stores[0].take_effects()).unwrap();
+    assert_eq!([&mut leader, &mut replica].map(sums), ["ann | 1 | 9 | 9, cy | 1 | 2 | 2"; 2]);
 }

@@ -13,7 +13,7 @@ use crate::{
         columnar::{ColumnarFormat, write_result_set},
         result_text::{JsonResult, TimeForm, csv},
     },
-    limits::{HTTP_SQL_ANSWERS_BYTES_MAX, QUERY_MAX_MS},
+    limits::HTTP_SQL_ANSWERS_BYTES_MAX,
     security::Caller,
     sql::{self, Answer, Cancellation, Reason, Refusal, Request},
     status::node::Shared,
@@ -192,7 +192,7 @@ pub(super) async fn run(
             Some(ConventionsName::VoltDb) => Conventions::VoltDb,
             Some(ConventionsName::PostgreSql) | None => Conventions::PostgreSql,
         },
-        longest: Duration::from_millis(timeout_ms.unwrap_or(QUERY_MAX_MS)),
+        timeout: timeout_ms.map(Duration::from_millis),
         may_be_stale: allow_stale,
         is_read_only: read_only,
         // The memory of a query is what bounds them.
@@ -299,7 +299,7 @@ fn status_of(kind: ErrorKind) -> (StatusCode, &'static str) {
         ErrorKind::Value | ErrorKind::DivisionByZero => wrong("invalid_value"),
         ErrorKind::Limit => wrong("too_large"),
         ErrorKind::Cancellation => wrong("timeout"),
-        ErrorKind::Constraint => (StatusCode::CONFLICT, "constraint_violation"),
+        ErrorKind::Constraint(_) => (StatusCode::CONFLICT, "constraint_violation"),
         ErrorKind::Conflict => (StatusCode::CONFLICT, "conflict"),
     }
 }

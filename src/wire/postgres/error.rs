@@ -18,6 +18,8 @@ pub(super) mod code {
     pub(crate) const INVALID_TEXT: Code = "22P02";
     pub(crate) const INVALID_BINARY: Code = "22P03";
     pub(crate) const CONSTRAINT_VIOLATION: Code = "23000";
+    pub(crate) const NOT_NULL_VIOLATION: Code = "23502";
+    pub(crate) const UNIQUE_VIOLATION: Code = "23505";
     pub(crate) const ACTIVE_TRANSACTION: Code = "25001";
     pub(crate) const READ_ONLY_TRANSACTION: Code = "25006";
     pub(crate) const NO_TRANSACTION: Code = "25P01";

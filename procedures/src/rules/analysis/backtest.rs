@@ -33,7 +33,7 @@ use tollgate_schema::{
     dynamic,
     record::{column_value, default_value},
     row::RowRef,
-    store::{RowPrefetch, Store, prefetch_bytes},
+    store::{Extent, RowPrefetch, Store, prefetch_bytes},
     typed::Access,
     value::Value,
 };
@@ -188,16 +188,11 @@ impl Replay {
 
     /// Asks for the memory that the next decisions need.
     fn prefetch(&self, next: &[PastDecision<'_>], policies: &[&Policy]) {
-        const NEWEST_ROWS: usize = 32;
+        const EXTENT: Extent = Extent { newest_rows: 32, has_strings: false };
         let mut rows = RowPrefetch::default();
         for decision in next.iter().take(RowPrefetch::KEYS) {
             prefetch_bytes(decision.bytes);
-            rows.add(
-                &self.store,
-                policies[usize::from(decision.policy)].event.table,
-                decision.key,
-                NEWEST_ROWS,
-            );
+            rows.add(&self.store, policies[usize::from(decision.policy)].event.table, decision.key, EXTENT);
         }
         rows.run();
     }

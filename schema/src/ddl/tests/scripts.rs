@@ -65,6 +65,16 @@ CREATE VIRTUAL VIEW years AS SELECT EXTRACT(YEAR FROM since) FROM (SELECT since 
 }
 
 #[test]
+fn a_view_keeps_its_place_when_its_file_gives_it_an_index() {
+    let view = "CREATE STREAM s (k INTEGER); CREATE VIEW v (k, n) AS SELECT k, COUNT(*) FROM s GROUP BY k;";
+    let [plain, indexed] =
+        ["", "CREATE INDEX by_n ON v (n)"].map(|more| parse(&format!("{view}{more}")).unwrap());
+    let after = declare(&plain, &indexed, &declarations(&plain)).unwrap();
+    assert_eq!((after.find("v"), after.table(1).indexes.len()), (Some(1), 1));
+    assert_eq!(declare(&after, &plain, &declarations(&indexed)).unwrap().find("v"), Some(1));
+}
+
+#[test]
 fn stored_views_compute_with_texts_and_times() {
     let view = "CREATE VIEW v AS SELECT UPPER(city) || SUBSTRING(LOWER(city) FROM 0 FOR 3) word,
         MAX(DATEADD(MONTH, id, since)) FROM shops GROUP BY word";

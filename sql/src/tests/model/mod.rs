@@ -1,7 +1,8 @@
 //! Random statements on random tables, whose answers have to be SQLite's. Each query runs with indexes and on
 //! frozen views, in one to five partitions; after each change the table is compared.
 //!
-//! `TOLLGATE_SEEDS=4000` makes it a million statements, and `TOLLGATE_SEED=n` runs one seed again.
+//! `TOLLGATE_SEEDS=4000` makes it a million statements, and `TOLLGATE_SEED=n` runs one seed again; with
+//! both, so many are run from that one on.
 //!
 //! Where the dialects differ, SQLite gets another text, or is not asked:
 //!
@@ -49,7 +50,7 @@ enum Answer {
     Rows(Vec<Vec<Cell>>),
     /// A key is there already, or NULL is where it may not be.
     Violation,
-    /// The statement needs more than the tests' database allows one.
+    /// The statement needs more than the tests' database allows one, or is nested too deeply for SQLite.
     Excess,
     Error(String),
 }
@@ -70,7 +71,7 @@ impl Answer {
         };
         match rows {
             Ok(rows) => Answer::Rows(rows.iter().map(|row| row.iter().map(cell).collect()).collect()),
-            Err(error) if error.kind == ErrorKind::Constraint => Answer::Violation,
+            Err(error) if matches!(error.kind, ErrorKind::Constraint(_)) => Answer::Violation,
             Err(error) if matches!(error.kind, ErrorKind::Limit | ErrorKind::Cancellation) => Answer::Excess,
             Err(error) => Answer::Error(error.to_string()),
         }
@@ -98,7 +99,7 @@ impl Pair<'_> {
         let [ours, theirs] = dialects(text);
         let comparable = |answer: Answer| if is_ordered { answer } else { answer.sorted() };
         let expected = comparable(self.theirs.run(&theirs));
-        for &has_indexes in ways {
+        for &has_indexes in ways.iter().filter(|_| expected != Answer::Excess) {
             match comparable(Answer::of(self.run_ours(&ours, has_indexes))) {
                 answer if answer == expected => {}
                 Answer::Excess => return Ok(Answer::Excess),
@@ -162,6 +163,7 @@ fn run(seed: u64, sqlite: &mut Sqlite, tally: &mut Tally) {
         let tables = ["ta", "tb", "tc"].map(|name| pair.ours.run(&format!("SELECT * FROM {name}"), &[]));
         let tables = tables.map(|lines| lines.unwrap_or_default().join("\n")).join("\n");
         let setting = format!("seed {seed}, statement {number}, {partitions} partitions:\n{ddl};\n{tables}");
+        println!("seed {seed}, statement {number} differs");
         tally.differences.push((difference, setting));
         if is_change {
             return;
@@ -171,7 +173,8 @@ fn run(seed: u64, sqlite: &mut Sqlite, tally: &mut Tally) {
 
 fn seeds() -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    number("TOLLGATE_SEED").map_or(0..number("TOLLGATE_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1)
+    let (first, count) = number("TOLLGATE_SEED").map_or((0, SEEDS), |seed| (seed, 1));
+    first..first + number("TOLLGATE_SEEDS").unwrap_or(count)
 }
 
 #[test]

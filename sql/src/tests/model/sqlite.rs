@@ -38,6 +38,7 @@ impl Sqlite {
         match answer["rows"].as_array() {
             Some(rows) => Answer::Rows(rows.iter().map(row).collect()),
             None if answer["is_constraint"] == true => Answer::Violation,
+            None if answer["error"] == "parser stack overflow" => Answer::Excess,
             None => panic!("SQLite says {} of {statement}", answer["error"]),
         }
     }

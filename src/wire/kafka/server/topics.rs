@@ -250,7 +250,14 @@ impl Topics {
         partitions: u16,
     ) -> Result<Vec<DeclaredTopic>, TopicError> {
         let mut all: Vec<DeclaredTopic> = Vec::new();
-        let of_schema = registry.catalog().topics.iter().map(|def| (def.clone(), None));
+        // The data may still have the topics of the schemas that are left out, whose procedures are not
+        // there.
+        let is_left_out = |def: &TopicDef| {
+            registry.lacks_compiled_schemas()
+                && matches!(&def.source, TopicSource::Procedure(name) if registry.missing(name).is_some())
+        };
+        let of_schema = registry.catalog().topics.iter().filter(|def| !is_left_out(def));
+        let of_schema = of_schema.map(|def| (def.clone(), None));
         let of_config = configured.iter().map(|config| (def_of(config), Some(config)));
         for (def, config) in of_schema.chain(of_config) {
             let failed = |reason: String| TopicError { topic: def.name.clone(), reason };

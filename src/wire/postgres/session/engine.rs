@@ -18,7 +18,7 @@ use crate::{
 use std::{pin::pin, sync::Arc};
 use tollgate_engine::failure::FailureKind;
 use tollgate_schema::ddl::Position;
-use tollgate_sql::{Conventions, Datum, ErrorKind, SqlType};
+use tollgate_sql::{Constraint, Conventions, Datum, ErrorKind, SqlType};
 
 /// The values of a statement's parameters, and the types that the client takes them to have.
 #[derive(Default)]
@@ -56,17 +56,17 @@ impl Session {
             process: self.registration.key.process,
         };
         let catalog = Arc::new(PgCatalog::new(self.shared.clone(), self.sessions.clone(), viewer));
-        let (usual, timeout) = (Request::new(&sql.text), self.settings.time("statement_timeout"));
+        let timeout = self.settings.time("statement_timeout");
         let request = Request {
             values,
             types,
             conventions: Conventions::PostgreSql,
             extension: Some(catalog.clone()),
-            longest: if timeout.is_zero() { usual.longest } else { timeout },
+            timeout: Some(timeout).filter(|timeout| !timeout.is_zero()),
             may_be_stale: self.settings.get("tollgate.may_be_stale") == "on",
             // The memory of a query bounds them.
             rows_max: usize::MAX,
-            ..usual
+            ..Request::new(&sql.text)
         };
         (request, catalog)
     }
@@ -131,7 +131,9 @@ fn code_of(reason: &Reason) -> Code {
             ErrorKind::Unsupported => code::NOT_SUPPORTED,
             ErrorKind::Value => code::DATA_EXCEPTION,
             ErrorKind::DivisionByZero => code::DIVISION_BY_ZERO,
-            ErrorKind::Constraint => code::CONSTRAINT_VIOLATION,
+            ErrorKind::Constraint(Constraint::Unique) => code::UNIQUE_VIOLATION,
+            ErrorKind::Constraint(Constraint::NotNull) => code::NOT_NULL_VIOLATION,
+            ErrorKind::Constraint(Constraint::Other) => code::CONSTRAINT_VIOLATION,
             ErrorKind::Limit => code::LIMIT_EXCEEDED,
             ErrorKind::Cancellation => code::QUERY_CANCELLED,
             ErrorKind::Conflict => code::SERIALIZATION_FAILURE,

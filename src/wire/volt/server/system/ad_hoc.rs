@@ -29,7 +29,7 @@ pub(super) async fn answer(
 ) -> Result<ResultTables, SystemError> {
     let mut request = read_params(params)?;
     if let Some(ms) = timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|&ms| ms > 0) {
-        request.longest = Duration::from_millis(ms);
+        request.timeout = Some(Duration::from_millis(ms));
     }
     let answers = sql::run(&front.shared, caller, request).await?;
     let rows = |answer: &Answer| if let Answer::Rows { rows, .. } = answer { rows.rows.len() } else { 0 };
@@ -141,7 +141,9 @@ impl From<Refusal> for SystemError {
     fn from(refusal: Refusal) -> SystemError {
         let progress = refusal.progress();
         let SystemError { status, text } = match refusal.reason {
-            Reason::Statement(error) if error.kind == ErrorKind::Constraint && error.position.is_none() => {
+            Reason::Statement(error)
+                if matches!(error.kind, ErrorKind::Constraint(_)) && error.position.is_none() =>
+            {
                 Failure::new(FailureKind::Constraint, error.message).into()
             }
             Reason::Statement(error) => SystemError::graceful(format!("VOLTDB ERROR: SQL ERROR\n  {error}")),

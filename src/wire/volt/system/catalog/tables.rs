@@ -4,8 +4,10 @@ use serde_json::json;
 use tollgate_schema::{
     catalog::{Catalog, ColumnDef, KeyDef, TableDef, TableKind},
     codec::RowWriter,
+    types::Type,
     value::Value,
 };
+use tollgate_sql::{Setting, describe_view};
 
 use super::jdbc;
 use crate::wire::volt::system::tables::{INTEGER, ResultTables, SMALLINT, STRING, TINYINT};
@@ -43,13 +45,17 @@ pub(super) fn tables(catalog: &Catalog) -> ResultTables {
         ("SELF_REFERENCING_COL_NAME", STRING),
         ("REF_GENERATION", STRING),
     ];
-    ResultTables::new().with(&columns, shown(catalog), |r, table| {
+    let stored = shown(catalog).map(|table| {
         let kind = match table.kind {
             TableKind::Table(_) => "TABLE",
             TableKind::Stream { .. } => "EXPORT",
             TableKind::View(_) => "VIEW",
         };
-        nulls(r, 2).put_str(&table.name).put_str(kind).put_opt_str(remarks(catalog, table).as_deref());
+        (&table.name, kind, remarks(catalog, table))
+    });
+    let rows = stored.chain(catalog.query_views.iter().map(|view| (&view.name, "VIEW", None)));
+    ResultTables::new().with(&columns, rows, |r, (name, kind, remarks)| {
+        nulls(r, 2).put_str(name).put_str(kind).put_opt_str(remarks.as_deref());
         nulls(r, 5);
     })
 }
@@ -92,17 +98,58 @@ pub(super) fn columns(catalog: &Catalog) -> ResultTables {
         ("SOURCE_DATA_TYPE", SMALLINT),
         ("IS_AUTOINCREMENT", STRING),
     ];
-    let rows = shown(catalog).flat_map(|t| t.visible().iter().enumerate().map(move |(i, c)| (t, i, c)));
-    ResultTables::new().with(&columns, rows, |r, (table, position, column)| {
+    let rows = stored_columns(catalog).chain(computed_columns(catalog));
+    ResultTables::new().with(&columns, rows, |r, column| {
         let jdbc = jdbc::describe(column.column_type);
-        nulls(r, 2).put_str(&table.name).put_str(&column.name).put_i32(jdbc.code).put_str(jdbc.name);
+        nulls(r, 2).put_str(column.table).put_str(&column.name).put_i32(jdbc.code).put_str(jdbc.name);
         r.put_i32(jdbc.size).put_null();
         maybe(maybe(r, jdbc.scale), jdbc.radix).put_i32(i32::from(column.nullable));
-        r.put_opt_str((table.partition_column == Some(position)).then_some("PARTITION_COLUMN"));
-        r.put_opt_str(default_text(column).as_deref());
-        maybe(nulls(r, 2), jdbc.octets).put_i32(position as i32 + 1);
+        r.put_opt_str(column.is_partitioning.then_some("PARTITION_COLUMN"));
+        r.put_opt_str(column.default.as_deref());
+        maybe(nulls(r, 2), jdbc.octets).put_i32(column.position as i32 + 1);
         r.put_str(if column.nullable { "YES" } else { "NO" });
         nulls(r, 4).put_str("NO");
+    })
+}
+
+/// A row of COLUMNS.
+struct ColumnFacts<'a> {
+    table: &'a str,
+    position: usize,
+    name: String,
+    column_type: Type,
+    nullable: bool,
+    is_partitioning: bool,
+    default: Option<String>,
+}
+
+fn stored_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnFacts<'_>> {
+    shown(catalog).flat_map(|table| {
+        table.visible().iter().enumerate().map(|(position, column)| ColumnFacts {
+            table: &table.name,
+            position,
+            name: column.name.clone(),
+            column_type: column.column_type,
+            nullable: column.nullable,
+            is_partitioning: table.partition_column == Some(position),
+            default: default_text(column),
+        })
+    })
+}
+
+/// Those of the views that are not stored. One whose query can't be planned has none.
+fn computed_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnFacts<'_>> {
+    catalog.query_views.iter().flat_map(|view| {
+        let columns = describe_view(view, &Setting::new(catalog)).unwrap_or_default();
+        columns.into_iter().enumerate().map(|(position, column)| ColumnFacts {
+            table: &view.name,
+            position,
+            column_type: column.column_type(),
+            name: column.name,
+            nullable: true,
+            is_partitioning: false,
+            default: None,
+        })
     })
 }
 

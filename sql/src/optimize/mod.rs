@@ -3,6 +3,9 @@
 //! again is read once, into a hash table. It goes by the schema alone and never knows how many rows there
 //! are, so a statement has the same plan on every node and on every day.
 
+mod partitionwise;
+mod summary;
+
 use crate::{
     Datum,
     expression::{Expr, Slot, Slots},

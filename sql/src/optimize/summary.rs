@@ -1,0 +1,166 @@
+//! Lets a walk count and add up rows that are alike before they go through joins and expressions, so that ten
+//! million taps come to a GROUP BY as one row for each station (Yan and Larson, "Eager Aggregation and Lazy
+//! Aggregation", 1995). It never knows how many rows are alike.
+
+use super::{Optimizer, is_masked};
+use crate::{
+    Datum, SqlType,
+    expression::{Expr, Slot, Slots},
+    functions::time::UNITS,
+    plan::{Aggregate, AggregateKind, Load, Node, Path, Period, Scan, Subtotal, Summary, SummaryKey},
+};
+use tollgate_schema::{
+    catalog::{TableKind, TimeUnit},
+    row,
+    types::Type,
+    value::ArithmeticOp,
+};
+
+impl Optimizer<'_> {
+    /// Gives a [`Summary`] to each walk below a GROUP BY that can have one. The plan is pruned already.
+    pub(crate) fn summarise(&mut self, node: &mut Node) {
+        if !self.has_indexes {
+            node.inputs_mut().into_iter().for_each(|input| self.summarise(input));
+            self.summarise_group(node);
+        }
+    }
+
+    fn summarise_group(&mut self, node: &mut Node) -> Option<()> {
+        let Node::Group { input, keys, aggregates } = node else { return None };
+        let scan = leading_scan(input)?;
+        if scan.access.path != Path::Walk
+            || !matches!(self.catalog.table(scan.table).kind, TableKind::Table(_))
+        {
+            return None;
+        }
+        let of = |((_, aggregate), cache): (&(Slot, Aggregate), usize)| subtotal(aggregate, scan, cache);
+        let subtotals: Vec<Option<Subtotal>> = aggregates.iter().zip(*self.caches..).map(of).collect();
+        let columns = scan.columns.clone();
+        // All that is computed of a row after the walk.
+        let mut readers: Vec<&Expr> = keys.iter().map(|(_, key)| key).collect();
+        input.visit(&mut |node| readers.extend(node.expressions()));
+        for ((_, aggregate), subtotal) in aggregates.iter().zip(&subtotals) {
+            match subtotal {
+                Some(_) => readers.extend(&aggregate.filter),
+                None if ignores_repetitions(aggregate) => readers.extend(aggregate.expressions()),
+                None => return None,
+            }
+        }
+        let read: Slots = readers.iter().flat_map(|expr| expr.slots()).collect();
+        let keys = columns.iter().filter(|load| read.contains(&load.slot)).map(|load| key(*load, &readers));
+        let keys: Vec<SummaryKey> = keys.collect::<Option<_>>()?;
+        if keys.iter().map(|key| key.bits).sum::<u32>() > u64::BITS {
+            return None;
+        }
+        *self.caches += aggregates.len();
+        for ((_, aggregate), subtotal) in aggregates.iter_mut().zip(&subtotals) {
+            if subtotal.is_some() {
+                (aggregate.subtotal, aggregate.arguments) = (*subtotal, Vec::new());
+            }
+        }
+        let scan = leading_scan(input)?;
+        scan.choose_columns(&read);
+        scan.summary = Some(Summary { keys, subtotals: subtotals.into_iter().flatten().collect() });
+        Some(())
+    }
+}
+
+/// The scan each of whose rows is taken through all steps of the node before the next one is read.
+fn leading_scan(node: &mut Node) -> Option<&mut Scan> {
+    match node {
+        Node::Scan(scan) => Some(scan),
+        Node::Filter { input, .. } | Node::Project { input, .. } | Node::Join { left: input, .. } => {
+            leading_scan(input)
+        }
+        _ => None,
+    }
+}
+
+/// `None`: hardly two rows would be alike in that column.
+fn key(load: Load, readers: &[&Expr]) -> Option<SummaryKey> {
+    let (period, bits) = match (load.place, load.column_type) {
+        (row::Slot::Tail { .. }, _) => (None, u32::BITS),
+        (_, Type::Timestamp) => {
+            let period = readers.iter().map(|expr| period_of(expr, load.slot)).min()??;
+            (Some(period), i64::BITS - (period as i64).ilog2())
+        }
+        (_, number) => (None, 8 * number.fixed_width().filter(|_| number.is_integer())? as u32),
+    };
+    Some(SummaryKey { load, period, bits })
+}
+
+/// The longest period in which the expression is the same for all times in that slot, as far as that is
+/// known.
+fn period_of(expr: &Expr, time: Slot) -> Option<Period> {
+    let unit = |word: &Datum| UNITS[word.integer() as usize];
+    let call = if let Expr::Call(function, arguments) = expr {
+        (&*function.name, &arguments[..])
+    } else {
+        ("", &[][..])
+    };
+    match call {
+        ("truncate" | "date_trunc", [Expr::Literal(word), Expr::Slot(slot)])
+        | ("time_window", [Expr::Literal(word), Expr::Literal(_), Expr::Slot(slot)])
+            if *slot == time =>
+        {
+            match unit(word).1? {
+                TimeUnit::Microsecond | TimeUnit::Millisecond => None,
+                TimeUnit::Second => Some(Period::Second),
+                TimeUnit::Minute => Some(Period::Minute),
+                _ => Some(Period::Hour),
+            }
+        }
+        // Grafana writes `floor(extract(epoch from time) / 300) * 300`. With a larger divisor the quotient of
+        // a span's last microsecond would be rounded up, into the next one.
+        ("floor", [Expr::Arithmetic(ArithmeticOp::Divide, sides)])
+            if let [Expr::Call(extract, of), Expr::Literal(Datum::Integer(seconds @ 1..=1_000_000))] =
+                &**sides
+                && let ("_extract_decimal", [Expr::Literal(word), Expr::Slot(slot)]) =
+                    (&*extract.name, &of[..])
+                && (unit(word).0, *slot) == ("epoch", time) =>
+        {
+            let divides = |period: &Period| seconds * Period::Second as i64 % *period as i64 == 0;
+            [Period::Hour, Period::Minute, Period::Second].into_iter().find(divides)
+        }
+        _ if *expr == Expr::Slot(time)
+            || expr.subquery().is_some_and(|inner| inner.outer.contains(&time)) =>
+        {
+            None
+        }
+        _ => {
+            expr.operands().iter().map(|operand| period_of(operand, time)).min().unwrap_or(Some(Period::Hour))
+        }
+    }
+}
+
+fn ignores_repetitions(aggregate: &Aggregate) -> bool {
+    let is_extreme = matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
+    is_extreme || aggregate.is_distinct && aggregate.kind == AggregateKind::Count
+}
+
+/// `None`: the walk can't compute it from the stored rows.
+fn subtotal(aggregate: &Aggregate, scan: &Scan, cache: usize) -> Option<Subtotal> {
+    use AggregateKind::{Average, Count, Max, Min, Sum};
+    let kind = aggregate.kind;
+    if aggregate.is_distinct
+        || !aggregate.order.is_empty()
+        || !matches!(kind, Count | Sum | Average | Min | Max)
+    {
+        return None;
+    }
+    let (argument, is_decimal) = match &aggregate.arguments[..] {
+        [] => return Some(Subtotal { kind, column: None, is_decimal: false, cache }),
+        [Expr::Cast(argument, SqlType::Decimal)] if matches!(kind, Sum | Average) => (&**argument, true),
+        [argument] => (argument, false),
+        _ => return None,
+    };
+    let column = scan.columns.iter().position(|load| *argument == Expr::Slot(load.slot))?;
+    let load = scan.columns[column];
+    let is_number = load.column_type.is_integer() || load.column_type == Type::Timestamp && !is_decimal;
+    (is_number && !is_masked(scan, column)).then_some(Subtotal {
+        kind,
+        column: Some(load),
+        is_decimal,
+        cache,
+    })
+}
