@@ -22,7 +22,8 @@
 //!
 //! A long run meets two faults of SQLite 3.40, and reports them as differences. A constant that is not true
 //! in the ON of a join before a RIGHT JOIN takes all rows away (seed 23), and EXISTS forgets a DISTINCT
-//! before an OFFSET (seed 82).
+//! before an OFFSET (seed 82). It also meets `IN ((SELECT …))`, which is a subquery here and a list of one
+//! value there (seed 196).
 
 mod expressions;
 mod generator;
