@@ -1,5 +1,5 @@
-//! Frozen views of all partitions that queries share for a moment, so that the ten panels of a dashboard cost
-//! one freeze. It never knows what is asked of them.
+//! Frozen views of all partitions that queries share for a moment, so that ten of them cost one freeze; and
+//! whose turn it is among those that freeze one partition at a time. It never knows what is asked of them.
 
 use crate::{limits, os::clock};
 use parking_lot::Mutex;

@@ -1,5 +1,5 @@
-//! Gets rows out of partitions and their columns into slots: by key, by index, or by a walk over all. It is
-//! the only part of the executor that knows how rows are kept, and never knows what becomes of them.
+//! Gets rows out of partitions and their columns into slots: by key, by index, or by a walk over all. Of the
+//! executor only it, `columns` and `summary` know how rows are kept. It never knows what becomes of them.
 
 use super::{Context, Flow, Partitions, columns::keep_within, pass, row_set::RowSet, summary::Classes};
 use crate::{

@@ -167,8 +167,8 @@ impl<'p, 'r> Classes<'p, 'r> {
     }
 }
 
-/// Makes each time the number of its period, and NULL the one before the first. To divide by a constant takes
-/// a tenth of the time.
+/// Makes each time the number of its period, and NULL the one before the first. The length is a constant so
+/// that the compiler multiplies instead of dividing.
 fn count_periods<const LENGTH_US: i64>(times: &mut [i64]) {
     times.iter_mut().for_each(|time| *time = time.div_euclid(LENGTH_US) - i64::from(*time == i64::MIN));
 }

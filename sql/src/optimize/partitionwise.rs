@@ -9,7 +9,6 @@ use crate::{
 };
 
 /// What is known of a node that gives the same rows when it is run for each partition.
-#[derive(Default)]
 struct Locality {
     /// The slots that hold a key of the partition, or NULL.
     keys: Slots,
