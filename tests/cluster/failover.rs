@@ -64,7 +64,8 @@ fn a_call_with_a_key_has_one_answer_and_a_minority_gives_none() {
     (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].kill());
     let alone = &cluster.nodes[leader];
     let read = alone.connect().call("CARDS.select", &[Value::Integer(1)]).unwrap();
-    assert_eq!(read.status, Status::ServerUnavailable, "it might be out of date");
+    // It might be out of date. A read that runs in one block with a comparison of the copies shares its fate.
+    assert!(matches!(read.status, Status::ServerUnavailable | Status::ResponseUnknown), "{:?}", read.status);
     let refused = enter(alone, "c");
     assert_eq!((refused.status, &refused.json()["error"]["code"]), (503, &"no_leader".into()));
     assert_eq!(http::get(alone.http, "/api/v1/health").unwrap().status, 503);

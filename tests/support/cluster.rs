@@ -36,12 +36,14 @@ impl Cluster {
         self.leader();
     }
 
-    /// Waits until all nodes keep up and there is no other member; the one that leads.
+    /// Waits until all nodes keep up and there is no other member; the one that leads. All have to be in its
+    /// term, for a leader that was paused tells of the past until it has heard from the others.
     pub(crate) fn leader(&mut self) -> usize {
         self.nodes.iter_mut().for_each(Server::wait_until_well);
-        let leads = |report: ClusterReport| {
-            report.nodes[0].view.role == Role::Leader
-                && [report.caught_up(), report.nodes.len()] == [self.nodes.len(); 2]
+        let leads = |own: ClusterReport| {
+            own.nodes[0].view.role == Role::Leader
+                && [own.caught_up(), own.nodes.len()] == [self.nodes.len(); 2]
+                && self.nodes.iter().all(|node| report(node).term == own.term)
         };
         let leader = wait::until(|| self.nodes.iter().position(|node| leads(report(node))));
         leader.unwrap_or_else(|| panic!("{:#?}", self.nodes.iter().map(report).collect::<Vec<_>>()))
