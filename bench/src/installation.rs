@@ -21,7 +21,8 @@ pub(crate) fn python(name: &str, requirements: &str) -> anyhow::Result<PathBuf> 
         let list = directory.join("requirements.txt");
         fs::write(&list, requirements)?;
         let mut pip = Command::new(directory.join("bin/python"));
-        pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"]).arg(list);
+        pip.args(["-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check", "-r"])
+            .arg(list);
         run(&mut pip)
     })
 }

@@ -1,5 +1,5 @@
-//! Every test of the workspace, in one `cargo test`: what it prints is passed on, and the names of failed
-//! tests are kept for the summary.
+//! Every test of the workspace, in one `cargo test`: what it prints is passed on, and which tests
+//! failed, and why, is kept for the summary.
 
 use crate::steps::{Steps, cargo, shown};
 use anyhow::{Context as _, Result, bail};
@@ -13,6 +13,9 @@ const TOOLS_REQUIRED: (&str, &str) = ("TOLLGATE_TEST_TOOLS", "required");
 
 /// Many tests wait, for a timeout or for another program. With one for each processor, these are often idle.
 const TESTS_A_PROCESSOR: usize = 2;
+
+/// Its place, its message, and both sides of an assertion.
+const PANIC_LINES: usize = 4;
 
 pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
     steps.step("tests", |workspace, failures| {
@@ -28,11 +31,13 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
         }
         let mut child = command.spawn().context("cannot start cargo")?;
         let output = child.stdout.take().expect("its output is piped");
+        let mut panics = Panics::default();
         for line in BufReader::new(output).split(b'\n') {
             let line = line.context("reading what cargo test prints")?;
             let line = String::from_utf8_lossy(&line);
             println!("{line}");
             failures.extend(failed_test(&line).map(|name| format!("{name} failed")));
+            failures.extend(panics.pick(&line).map(|line| format!("  {line:.300}")));
         }
         ended(&shown(&command), child.wait().context("waiting for cargo")?.success(), failures)
     });
@@ -44,6 +49,21 @@ fn ended(command: &str, success: bool, failures: &[String]) -> Result<()> {
         bail!("{command} failed");
     }
     Ok(())
+}
+
+/// Picks the first lines of each panic from what failed tests have printed. The log of a long run is often
+/// cut off in the middle, where these are.
+#[derive(Default)]
+struct Panics {
+    lines_left: usize,
+}
+
+impl Panics {
+    fn pick<'a>(&mut self, line: &'a str) -> Option<&'a str> {
+        let is_first = line.starts_with("thread '") && line.contains(" panicked at ");
+        self.lines_left = if is_first { PANIC_LINES } else { self.lines_left.saturating_sub(1) };
+        (self.lines_left > 0).then_some(line)
+    }
 }
 
 /// The name in `test NAME ... FAILED`.
@@ -60,6 +80,13 @@ mod tests {
         assert_eq!(failed_test("test tidy::lines_are_short ... FAILED"), Some("tidy::lines_are_short"));
         assert_eq!(failed_test("test tidy::lines_are_short ... ok"), None);
         assert_eq!(failed_test("test result: FAILED. 1 passed; 1 failed"), None);
+    }
+
+    #[test]
+    fn the_beginning_of_a_panic_is_picked() {
+        let lines = ["before", "thread 'a' (7) panicked at a.rs:1:1:", "unequal", "left", "right", "after"];
+        let mut panics = Panics::default();
+        assert_eq!(lines.iter().filter_map(|line| panics.pick(line)).collect::<Vec<_>>(), lines[1..5]);
     }
 
     #[test]

@@ -59,7 +59,12 @@ fn main() -> ExitCode {
         "ci" => {
             steps.cargo("formatting", &["fmt", "--all", "--check"]);
             tools::install_beside(&mut steps, |steps| {
-                steps.cargo("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
+                // Clippy builds the schema for its macros once more, and that copy decides nothing.
+                let quick = "--config=profile.dev.package.tollgate-schema.opt-level=0";
+                steps.cargo(
+                    "lints",
+                    &["clippy", quick, "--workspace", "--all-targets", "--", "-D", "warnings"],
+                );
             });
             run_tests(&mut steps, &arguments);
         }

@@ -143,7 +143,8 @@ pub(crate) fn install_python(directory: &Path, packages: &[&str]) -> Result<()> 
     once(directory, &packages.join(" "), || {
         succeed(Command::new("python3").args(["-m", "venv"]).arg(directory))?;
         let mut pip = Command::new(directory.join("bin/python"));
-        pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check"]);
+        // Most modules are never imported, and the others are compiled when they are.
+        pip.args(["-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check"]);
         succeed(pip.args(packages))
     })
 }

@@ -100,7 +100,10 @@ fn build_go_clients(workspace: &Workspace) -> Result<()> {
     let directory = workspace.tools().join("kafka-go");
     fs::create_dir_all(&directory).with_context(|| format!("making {}", directory.display()))?;
     let mut go = Command::new("go");
-    go.args(["build", "-mod=readonly", "-o"]).arg(&directory).args(["./franz", "./sarama"]);
+    // To optimise them takes longer than they ever run.
+    go.args(["build", "-mod=readonly", "-gcflags=all=-N -l", "-o"])
+        .arg(&directory)
+        .args(["./franz", "./sarama"]);
     go.current_dir(workspace.root.join("tests/kafka/go")).env("CGO_ENABLED", "0");
     succeed(&mut go)
 }
