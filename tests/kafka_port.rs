@@ -3,7 +3,7 @@
 use crate::support::{
     Server, http,
     kafka_client::{self, KafkaClient, batch},
-    wait,
+    line, wait,
 };
 use bytes::Bytes;
 use std::io::Write as _;
@@ -23,6 +23,7 @@ use tollgate::wire::kafka::protocol::{
     sync_group::SyncGroupRequest,
 };
 use tollgate_engine::records::{Batch, Batches, Compression};
+use tollgate_schema::value::Value;
 
 /// Of Fetch: the last one that names topics.
 const FETCH_VERSION: i16 = 12;
@@ -236,4 +237,29 @@ fn whoever_is_cut_off_is_told_of_in_the_log() {
         let count = format!("tollgate_connections_refused_total{{{labels}}} 1\n");
         assert!(metrics.contains(&count), "{metrics}");
     }
+}
+
+#[test]
+fn topics_follow_a_stream_that_is_made_anew_and_a_table_that_gets_a_column() {
+    let server = Server::start();
+    let sql = |text: &str| line::succeed(&mut server.connect(), "@AdHoc", &[text.into()]);
+    let mut client = KafkaClient::connect(&server);
+    for word in ["old", "new"] {
+        sql("CREATE STREAM words PARTITION ON COLUMN n EXPORT TO TOPIC said (n INTEGER NOT NULL, w VARCHAR)");
+        sql(&format!("INSERT INTO words VALUES (5, '{word}')"));
+        let parts = fetched(client.ask(FETCH_VERSION, &fetch("said", 4, 10_000)));
+        let bytes: Vec<u8> = parts.iter().flat_map(|part| part.records.0.concat()).collect();
+        assert!(String::from_utf8_lossy(&bytes).contains(&format!("5,{word}")), "{bytes:?}");
+        sql("DROP STREAM words CASCADE");
+    }
+
+    sql("CREATE TABLE t (id INTEGER NOT NULL, PRIMARY KEY (id)); PARTITION TABLE t ON COLUMN id;
+        CREATE TOPIC rows_in EXECUTE PROCEDURE t.insert");
+    sql("ALTER TABLE t ADD COLUMN n INTEGER DEFAULT 4");
+    let records = batch(&["1".to_string(), "2,30".to_string()], Compression::None, None);
+    assert_eq!(client.produce("rows_in", 0, records.into()).error, ErrorCode::None);
+    let call =
+        http::post(server.http, "/api/v1/procedures/T.insert", "application/json", r#"{"parameters": [3]}"#);
+    assert_eq!(call.unwrap().status, 200);
+    assert_eq!(sql("SELECT SUM(n) FROM t"), Some(Value::BigInt(38)));
 }

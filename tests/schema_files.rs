@@ -1,8 +1,13 @@
 //! Tables that a configuration brings, without a line of Rust.
 
-use crate::support::{Server, Settings, http, wait};
+use crate::support::{
+    Server, Settings, http,
+    kafka_client::{self, KafkaClient},
+    wait,
+};
 use std::fs;
 use tollgate::tools::client::Connection;
+use tollgate_engine::records::Compression;
 use tollgate_schema::value::Value;
 
 /// Makes the schema beside the configuration before the first start.
@@ -150,6 +155,7 @@ fn without_the_compiled_schemas_their_names_are_free_and_groups_of_a_stream_stay
 fn data_with_the_metro_is_served_without_its_procedures_and_with_them_again() {
     let mut server = Server::with(&Settings { keys: "compiled_schemas = true\n", ..Settings::default() });
     sql(&mut server.connect(), "INSERT INTO stations (station_id, name) VALUES (1, 'Davis')");
+    sql(&mut server.connect(), "ALTER TABLE cards ADD COLUMN colour INTEGER");
     for (before, now) in [(true, false), (false, true)] {
         server.kill();
         server.change_config(&format!("compiled_schemas = {before}"), &format!("compiled_schemas = {now}"));
@@ -157,5 +163,8 @@ fn data_with_the_metro_is_served_without_its_procedures_and_with_them_again() {
         assert_eq!(sql(&mut server.connect(), "SELECT name FROM stations"), [["Davis".into()]]);
         let answer = server.connect().call("RechargeCard", &[1, 1, 1].map(Value::Integer)).unwrap();
         assert_eq!(answer.is_success(), now, "{}", answer.status_text);
+        let record = kafka_client::batch(&["1,1,1".to_string()], Compression::None, None);
+        let refusal = KafkaClient::connect(&server).produce("RECHARGE", 0, record.into()).error_message;
+        assert_eq!(refusal.is_some_and(|text| text.contains("RECHARGE takes no records")), !now);
     }
 }

@@ -2,7 +2,7 @@
 //! named here does not run. The tables are those of the data, which may change while a server runs:
 //! [`SharedRegistry`] follows them.
 
-mod compiled;
+pub(crate) mod compiled;
 mod shared;
 
 pub use shared::SharedRegistry;

@@ -21,7 +21,7 @@ use tollgate_schema::{
     ddl::{self, DdlError, DdlWarning, Declarations},
     dynamic,
     record::decode_row,
-    store::{Frozen, NextCatalog, Preparation, ReplacedTables, Store},
+    store::{Frozen, NextCatalog, Preparation, ReplacedTables, RowCounts, Store},
     task::{TaskDef, TaskScope},
     value::Value,
 };
@@ -209,8 +209,9 @@ impl SchemaChange {
     }
 
     /// To be run in that partition after its last view, again and again: takes in so many of the rows that
-    /// were written, and answers how many are left. Calls wait about a microsecond for each.
-    pub fn take_in_written(&self, partition: u16, rows: usize) -> PreparationStep {
+    /// it lacks, and answers how many are left: the written ones, then the unlisted. Calls wait about a
+    /// microsecond for each.
+    pub fn take_in_written(&self, partition: u16, rows: RowCounts) -> PreparationStep {
         self.step(partition, Step::TakeInWritten(rows))
     }
 
@@ -290,7 +291,7 @@ impl Task for SchemaChange {
 #[derive(Clone, Copy)]
 enum Step {
     Follow,
-    TakeInWritten(usize),
+    TakeInWritten(RowCounts),
 }
 
 /// A short part of the preparation that is done inside a partition.
@@ -304,11 +305,13 @@ impl Task for PreparationStep {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         let [store] = stores else { return Err(Abort::Internal("the step is one partition's".to_string())) };
         let mut preparation = lock(&self.preparation);
-        let answer = match self.step {
-            Step::Follow => Ok(usize::from(preparation.follow(store))),
-            Step::TakeInWritten(rows) => preparation.take_in_written(store, rows),
-        };
-        answer.map(|rows| vec![rows as i64]).map_err(|error| Abort::Row(error.message(&self.after)))
+        match self.step {
+            Step::Follow => Ok(vec![preparation.follow(store).into()]),
+            Step::TakeInWritten(rows) => match preparation.take_in_written(store, rows) {
+                Ok(left) => Ok(vec![left.written as i64, left.unlisted as i64]),
+                Err(error) => Err(Abort::Row(error.message(&self.after))),
+            },
+        }
     }
 }
 
@@ -383,10 +386,13 @@ impl Task for Replaced {
 }
 
 /// A compiled table must not be taken for a new version of a user's own, which would be given its columns.
+/// One that has only got more columns is the same.
 fn refuse_namesakes(declared: &Catalog, data: &Catalog) -> Result<(), SchemaChangeError> {
     let differs = |table: &&TableDef| {
-        let stored = data.find(&table.name).map(|id| ddl::table_text(data, data.table(id)));
-        !table.is_internal() && stored.is_some_and(|stored| stored != ddl::table_text(declared, table))
+        let stored = data.find(&table.name).map(|id| data.table(id));
+        !table.is_internal()
+            && stored.is_some()
+            && crate::registry::compiled::difference(table, stored).is_some()
     };
     declared.tables.iter().find(differs).map_or(Ok(()), |table| {
         Err(SchemaChangeError::Declaration(format!(

@@ -16,7 +16,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tollgate_schema::{
     ddl, record,
     row::RowBuf,
-    store::{Frozen, Preparation, Store},
+    store::{Frozen, Preparation, RowCounts, Store},
     value::Value,
 };
 
@@ -147,7 +147,8 @@ impl Work {
             self.batch(table, per_batch);
             next += BATCH;
             let step = now();
-            let left = preparation.take_in_written(&mut self.store, ROWS_PER_STEP).expect("all rows fit");
+            let counts = RowCounts { written: ROWS_PER_STEP, unlisted: 0 };
+            let left = preparation.take_in_written(&mut self.store, counts).expect("all rows fit").written;
             longest = longest.max(milliseconds(step));
             if left <= FEW || steps == STEPS_MAX {
                 let all = milliseconds(began);

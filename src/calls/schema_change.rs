@@ -34,7 +34,12 @@ use tollgate_procedures::{
     schema_change::{PreparationStep, Replaced, SchemaChange, SchemaChangeError},
     tasks::{RunShortTaskEverywhere, RunTaskInPartition, Task},
 };
-use tollgate_schema::{catalog::Catalog, ddl::DdlWarning, ring::Ring, store::Store};
+use tollgate_schema::{
+    catalog::Catalog,
+    ddl::DdlWarning,
+    ring::Ring,
+    store::{RowCounts, Store},
+};
 
 /// Who works on tables and has to agree to a change of them.
 pub(crate) trait SchemaUser: Send + Sync {
@@ -204,25 +209,43 @@ impl SchemaChanges {
         };
         let (planner, mut change) = beside(rounds).await??;
         let follows = self.run_steps(hold, |partition| change.follow(partition)).await?;
-        let follows_all = follows.iter().all(|&answer| answer == 1);
+        let follows_all = follows.iter().all(|answer| answer[0] == 1);
         let last_views = move || planner.take_in_round(&mut change, &mut || ()).map(|rows| (rows, change));
         let (rows_by_views, change) = on_thread(last_views).await??;
         let rows_left = self.take_in_written(&change, hold).await?;
         Ok((rows_left + if follows_all { 0 } else { rows_by_views }, change))
     }
 
-    /// Has the partitions take in the rows that they remember, step by step. How many are left.
+    /// Has the partitions take in the rows that they lack, step by step. How many are left.
+    ///
+    /// Written rows are taken in as fast as they come. The others can wait, so while there are calls they are
+    /// copied in one partition at a time and at a pace that leaves the processors to those.
     async fn take_in_written(&self, change: &SchemaChange, hold: &LongestHold) -> Result<usize, CallError> {
         let mut backlogs = vec![Backlog::default(); usize::from(self.router.ring().partitions())];
+        let mut unlisted_steps = vec![0; backlogs.len()];
         let (mut fewest, mut futile_steps) = (usize::MAX, 0);
+        let mut has_calls = self.memory.board.watch_calls();
         loop {
-            let step = |partition| change.take_in_written(partition, backlogs[usize::from(partition)].step);
-            let left = self.run_steps(hold, step).await?;
-            backlogs.iter_mut().zip(&left).for_each(|(backlog, &left)| backlog.after_step(left));
-            let left = left.iter().sum();
+            let began = clock::now();
+            let step = |partition| {
+                let place = usize::from(partition);
+                let rows = RowCounts { written: backlogs[place].step, unlisted: unlisted_steps[place] };
+                change.take_in_written(partition, rows)
+            };
+            let answers = self.run_steps(hold, step).await?;
+            let [written, unlisted]: [Vec<usize>; 2] =
+                [0, 1].map(|column| answers.iter().map(|answer| answer[column] as usize).collect());
+            backlogs.iter_mut().zip(&written).for_each(|(backlog, &left)| backlog.after_step(left));
+            let left = written.iter().chain(&unlisted).sum();
             (fewest, futile_steps) = if left < fewest { (left, 0) } else { (fewest, futile_steps + 1) };
             if left <= ROWS_PER_STEP || futile_steps == FUTILE_STEPS_MAX {
                 return Ok(left);
+            }
+            unlisted_steps.fill(ROWS_PER_STEP);
+            if let Some(turn) = unlisted.iter().position(|&rows| rows > 0).filter(|_| has_calls()) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                unlisted_steps.fill(0);
+                unlisted_steps[turn] = rows_due(began.elapsed());
             }
         }
     }
@@ -233,7 +256,7 @@ impl SchemaChanges {
         &self,
         hold: &LongestHold,
         step: impl Fn(PartitionId) -> PreparationStep,
-    ) -> Result<Vec<usize>, CallError> {
+    ) -> Result<Vec<Vec<i64>>, CallError> {
         let (registry, mut calls, mut steps) = (self.router.registry(), Calls::new(&self.router), Vec::new());
         for partition in 0..self.router.ring().partitions() {
             let ticket = registry.tasks().put(hold.of(step(partition)));
@@ -244,8 +267,7 @@ impl SchemaChanges {
         // socket.
         tokio::task::yield_now().await;
         let mut answers = calls.submit(RunOn::Owner).await?.answers().await?;
-        let rows = |(place, _)| answers.take(place).map(|rows: Vec<i64>| rows[0] as usize);
-        steps.into_iter().map(rows).collect()
+        steps.into_iter().map(|(place, _)| answers.take(place)).collect()
     }
 
     /// Brings into the data what the server's schemas declare and it does not have yet. Nobody else calls
@@ -424,6 +446,12 @@ const ROWS_LEFT: usize = 200;
 /// The smallest step. A partition's calls wait for each.
 const ROWS_PER_STEP: usize = 500;
 
+/// How many unlisted rows a node with calls copies for so much time: 200,000 a second, which takes about a
+/// tenth of a processor. One stall of the disk is not followed by a long step.
+fn rows_due(time: Duration) -> usize {
+    (time.as_micros() / 5).clamp(1, 4 * ROWS_PER_STEP as u128) as usize
+}
+
 /// After so many steps in a row that have gained nothing the transaction does the rest, however much that is:
 /// some rows can only be taken in together.
 const FUTILE_STEPS_MAX: usize = 1000;
@@ -536,6 +564,11 @@ mod tests {
         let mut backlog = Backlog::default();
         [10_000, 9_700, 60_000].into_iter().for_each(|left| backlog.after_step(left));
         assert!(backlog.step < 2 * ROWS_PER_STEP);
+    }
+
+    #[test]
+    fn unlisted_rows_are_copied_by_the_clock_and_in_short_steps() {
+        assert_eq!([0, 3, 400].map(|ms| rows_due(Duration::from_millis(ms))), [1, 600, 2_000]);
     }
 
     #[test]

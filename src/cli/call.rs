@@ -81,7 +81,9 @@ fn is_null(text: &str) -> bool {
 /// Each text as the type its parameter declares.
 fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>> {
     let parameters = &procedure.parameters;
-    if texts.len() != parameters.len() {
+    // The server knows which of a table's last columns may be left out.
+    let is_row = [".insert", ".upsert"].iter().any(|end| procedure.name.ends_with(end));
+    if texts.len() > parameters.len() || texts.len() < parameters.len() && !is_row {
         let usage: Vec<String> =
             parameters.iter().map(|p| format!("{} {}", p.name, p.declared_type)).collect();
         bail!(

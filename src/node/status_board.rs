@@ -73,6 +73,13 @@ pub struct RecoveryFacts {
 }
 
 impl StatusBoard {
+    /// Tells each time whether calls have written something since the time before.
+    pub(crate) fn watch_calls(&self) -> impl FnMut() -> bool {
+        let syncs = || self.log.lock().syncs;
+        let mut known = syncs();
+        move || std::mem::replace(&mut known, syncs()) != known
+    }
+
     pub fn new(executors: usize) -> StatusBoard {
         StatusBoard { executors: (0..executors).map(|_| Mutex::default()).collect(), ..Default::default() }
     }

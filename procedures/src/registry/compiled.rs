@@ -6,7 +6,7 @@ use tollgate_schema::{
 };
 
 /// Why it can't: the first thing that the code relies on and that is otherwise.
-pub(super) fn difference(compiled: &TableDef, stored: Option<&TableDef>) -> Option<String> {
+pub(crate) fn difference(compiled: &TableDef, stored: Option<&TableDef>) -> Option<String> {
     let Some(stored) = stored else { return Some("it would be gone".to_string()) };
     let way = |table: &TableDef| match table.kind {
         TableKind::Table(organisation) => (0, Some(organisation)),

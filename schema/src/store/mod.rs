@@ -60,6 +60,7 @@ pub use stream::StreamSlice;
 pub use sweep::SweepPlace;
 pub use timeline::Timeline;
 pub use totals::{Measure, Summands};
+pub use written::RowCounts;
 
 use thiserror::Error;
 

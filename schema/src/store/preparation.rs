@@ -25,7 +25,7 @@ use super::{
     table::{Body, Table},
     view::View,
     view_plan::ViewPlan,
-    written::WrittenRow,
+    written::{RowCounts, WrittenRow},
 };
 use crate::{
     catalog::{Catalog, TableDef, TableId, TableKind, ViewDef},
@@ -118,7 +118,7 @@ impl Preparation {
     /// the thread may let others have the processor.
     pub fn catch_up(&mut self, view: Frozen, pause: &mut dyn FnMut()) -> Result<usize, CatalogChangeError> {
         // Another change came in between: then this one is refused, or that one undone.
-        if **view.catalog() != *self.before {
+        if !self.begins_from(view.catalog()) {
             return Ok(0);
         }
         let views = view.into_tables(self.tables.iter().map(|prepared| prepared.id));
@@ -154,7 +154,7 @@ impl Preparation {
     /// tables: of histories, and of those that sums are counted over, views tell it until the end. Before a
     /// first view was taken in, this may be called only if none is [needed](Preparation::needs_views).
     pub fn follow(&mut self, store: &mut Store) -> bool {
-        if **store.catalog() != *self.before {
+        if !self.begins_from(store.catalog()) {
             return false;
         }
         if !self.needs_views() && self.tables.iter().all(|prepared| prepared.seen.is_none()) {
@@ -172,17 +172,21 @@ impl Preparation {
     }
 
     /// Takes in so many of the rows that the store remembers, while it stands still. How many are left.
-    pub fn take_in_written(&mut self, store: &mut Store, count: usize) -> Result<usize, CatalogChangeError> {
-        if self.follows != Follows::Yes || **store.catalog() != *self.before {
-            return Ok(0);
+    pub fn take_in_written(
+        &mut self,
+        store: &mut Store,
+        counts: RowCounts,
+    ) -> Result<RowCounts, CatalogChangeError> {
+        let mut left = RowCounts::default();
+        if self.follows != Follows::Yes || !self.begins_from(store.catalog()) {
+            return Ok(left);
         }
-        let mut left = 0;
         for place in 0..self.tables.len() {
             let id = self.tables[place].id;
             if !self.tables[place].can_follow() {
                 continue;
             }
-            let Some((rows, unlisted)) = store.take_some_written(id, count) else { continue };
+            let Some((rows, unlisted)) = store.take_some_written(id, counts) else { continue };
             let mut in_the_way = Vec::new();
             self.take_in_one(
                 place,
@@ -192,7 +196,8 @@ impl Preparation {
             )?;
             if let Some(written) = store.written_mut(id) {
                 in_the_way.into_iter().for_each(|row| _ = written.push(row));
-                left += written.count() + unlisted;
+                left.written += written.count();
+                left.unlisted += unlisted;
             }
         }
         Ok(left)
@@ -204,7 +209,7 @@ impl Preparation {
             let id = self.tables[place].id;
             let written = match self.follows {
                 Follows::Yes if self.tables[place].can_follow() => {
-                    store.take_some_written(id, usize::MAX).map(|(rows, _)| rows)
+                    store.take_some_written(id, RowCounts::ALL).map(|(rows, _)| rows)
                 }
                 _ => None,
             };
@@ -250,9 +255,14 @@ impl Preparation {
         self.tables.iter().any(|prepared| prepared.id == table)
     }
 
+    /// Calls wait for the answer, so whole catalogues are compared only if they are two.
+    fn begins_from(&self, catalog: &Arc<Catalog>) -> bool {
+        Arc::ptr_eq(&self.before, catalog) || self.before == *catalog
+    }
+
     /// Whether it is for that change, and was not used yet.
-    fn is_for(&self, before: &Catalog, after: &Catalog, now_us: i64) -> bool {
-        !self.is_used && *self.before == *before && *self.after == *after && self.now_us == now_us
+    fn is_for(&self, before: &Arc<Catalog>, after: &Catalog, now_us: i64) -> bool {
+        !self.is_used && self.begins_from(before) && *self.after == *after && self.now_us == now_us
     }
 
     fn take_tables(&mut self) -> BTreeMap<TableId, StoredTable> {

@@ -14,6 +14,19 @@ pub(super) struct WrittenRow {
     pub(super) has_new_tail: bool,
 }
 
+/// How many rows of a table a copy lacks, or is to take in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RowCounts {
+    /// Those that were written since the copy began.
+    pub written: usize,
+    /// Those on pages that it has not come to yet.
+    pub unlisted: usize,
+}
+
+impl RowCounts {
+    pub const ALL: RowCounts = RowCounts { written: usize::MAX, unlisted: usize::MAX };
+}
+
 /// Rows in the order in which they were written; some of them more than once.
 #[derive(Debug, Default)]
 pub(super) struct WrittenRows {
@@ -100,15 +113,16 @@ impl Store {
         self.written_mut(table).expect("it was just made").unlisted_page = Some(0);
     }
 
-    /// Takes out about so many written rows, each once, and says how many at most are left beside the list.
-    /// `None`: nothing is remembered.
+    /// Takes out so many written rows, each once, and the unlisted ones of whole pages. Says how many at most
+    /// are left beside the list. `None`: nothing is remembered.
     pub(super) fn take_some_written(
         &mut self,
         table: TableId,
-        count: usize,
+        counts: RowCounts,
     ) -> Option<(Vec<WrittenRow>, usize)> {
         let written = self.written_mut(table)?;
-        let mut rows = written.take(count);
+        let mut rows = written.take(counts.written);
+        let count = rows.len().saturating_add(counts.unlisted);
         let (listed, mut unlisted_page) = (written.count(), written.unlisted_page);
         let all = &self.table(table).rows().rows;
         // Listed rows go first, or their list would grow for as long as there are others.

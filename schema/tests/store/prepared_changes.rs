@@ -8,7 +8,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableId},
     ddl, dynamic, record,
     row::RowBuf,
-    store::{CatalogChangeError, Preparation, Store, UniqueKey, WriteError},
+    store::{CatalogChangeError, Preparation, RowCounts, Store, UniqueKey, WriteError},
     value::Value,
 };
 
@@ -160,7 +160,8 @@ impl Run {
     fn take_in_written(&mut self, preparation: &mut Preparation) {
         for _ in 0..self.random.random_range(0..9) {
             self.work(10);
-            preparation.take_in_written(&mut self.store, 7).expect("all rows fit");
+            let counts = RowCounts { written: 7, unlisted: self.random.random_range(0..2) };
+            preparation.take_in_written(&mut self.store, counts).expect("all rows fit");
         }
         self.work(5);
     }
@@ -328,8 +329,9 @@ fn a_row_waits_until_its_key_is_free() {
     update(&mut store, 1, 1);
     update(&mut store, 2, 3);
     update(&mut store, 1, 2);
-    assert_eq!(preparation.take_in_written(&mut store, 1), Ok(2), "the key is another row's");
-    assert_eq!(preparation.take_in_written(&mut store, 1), Ok(1));
+    let rows = |written| RowCounts { written, unlisted: 0 };
+    assert_eq!(preparation.take_in_written(&mut store, rows(1)), Ok(rows(2)), "the key is another row's");
+    assert_eq!(preparation.take_in_written(&mut store, rows(1)), Ok(rows(1)));
     let mut expected = copy(&store);
     expected.change_catalog(&after, NOW_US).expect("all rows fit");
     store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows fit");
@@ -389,8 +391,12 @@ fn a_table_of_many_pages_gets_a_column_without_a_view_while_it_is_written() {
         (0..4_000).for_each(|_| write(&mut store));
         let mut preparation = Preparation::new(&before, &after, NOW_US).unwrap();
         assert!(!preparation.needs_views() && preparation.follow(&mut store));
+        let only_written = RowCounts { unlisted: 0, ..RowCounts::ALL };
+        assert!(preparation.take_in_written(&mut store, only_written).unwrap().unlisted > 1_000);
         for step in 0..steps {
-            let left = preparation.take_in_written(&mut store, [20, 400][step as usize % 2]).unwrap();
+            let count = [20, 400][step as usize % 2];
+            let left = preparation.take_in_written(&mut store, RowCounts { written: count, unlisted: count });
+            let left = left.map(|left| left.written + left.unlisted).unwrap();
             assert!((step > 0 || left > 1_000) && (step != 27 || left == 0), "{left} after step {step}");
             (0..150).for_each(|_| write(&mut store));
         }

@@ -34,6 +34,10 @@ impl CsvReader {
         let mut rest = Some(without_line_end(value));
         for (number, field) in fields.iter().enumerate() {
             let Some(bytes) = rest else {
+                // Columns may have been added since the producer was written. The procedure knows.
+                if fields[number..].iter().all(|field| field.wanted.omittable) {
+                    return Ok(());
+                }
                 let (name, position) = (field.name.clone(), field.position);
                 return Err(DecodeError::Missing { name, position, got: number });
             };

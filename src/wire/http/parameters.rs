@@ -109,7 +109,8 @@ fn in_order<'a>(
     given: &[&'a RawValue],
 ) -> Result<Vec<Option<&'a RawValue>>, ApiError> {
     let expected = &procedure.parameters;
-    if let Some(missing) = expected.get(given.len()) {
+    // Whether the last ones may be left out is for the procedure to say, as on the Volt port.
+    if let Some(missing) = expected.iter().skip(given.len()).find(|parameter| !parameter.omittable) {
         let reason = format!("is missing: {} takes {} parameters", procedure.name, expected.len());
         return Err(ApiError::parameter(&missing.name, reason));
     }

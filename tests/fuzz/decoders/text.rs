@@ -288,8 +288,9 @@ pub(super) const HTTP_BODY: Decoder = Decoder {
         let parameters = http::parameters_of_body(body, procedure);
         if let Ok(parameters) = &parameters {
             let mut reader = ParamReader::new(parameters).expect("it was just written");
-            assert_eq!(reader.total(), procedure.parameters.len());
-            assert_eq!(reader.by_ref().filter_map(Result::ok).count(), procedure.parameters.len());
+            let given = reader.total();
+            assert!(procedure.parameters[given..].iter().all(|left_out| left_out.omittable));
+            assert_eq!(reader.by_ref().filter_map(Result::ok).count(), given);
             assert_eq!(reader.finish(), Ok(()));
         }
         said(parameters)

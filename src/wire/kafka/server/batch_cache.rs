@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 64 << 20;
 /// What is held beside each batch, about.
 const OVERHEAD_BYTES: usize = 200;
 
-/// A partition of a topic, by the topic's number.
+/// A partition of a topic, by the topic's serial: its number comes from its name, which may be used again.
 pub(super) type Place = (i64, i32);
 
 /// Record batches by stream, partition and offset, within a budget of memory.

@@ -222,7 +222,7 @@ async fn start(
                 return None;
             }
             let pieces =
-                if one.mask.is_some() { Vec::new() } else { encoded(front, &topic, part, offset, room) };
+                if one.mask.is_some() { Vec::new() } else { encoded(front, stream, part, offset, room) };
             if !pieces.is_empty() {
                 let answer = there(part, front.end(&topic, part), pieces);
                 budget.bytes = budget.bytes.saturating_sub(bytes_of(&answer));
@@ -265,7 +265,7 @@ async fn finish(
             Reading::Rows(pending) => match pending.slice().await {
                 Ok(slice) => {
                     let Content::Stream(stream) = &topic.content else { unreachable!("its rows are read") };
-                    Ok(rows(front, topic, stream, one, &slice, &mut budget.to_encode).await)
+                    Ok(rows(front, stream, one, &slice, &mut budget.to_encode).await)
                 }
                 Err(refusal) => Err(CallError::from(refusal)),
             },
@@ -298,9 +298,15 @@ fn there(partition_index: i32, end: i64, records: Vec<Bytes>) -> PartitionData {
 }
 
 /// Batches that were encoded before, one behind the other from an offset on.
-fn encoded(front: &KafkaFront, topic: &Topic, part: i32, mut offset: i64, bytes_max: usize) -> Vec<Bytes> {
+fn encoded(
+    front: &KafkaFront,
+    stream: &StreamTopic,
+    part: i32,
+    mut offset: i64,
+    bytes_max: usize,
+) -> Vec<Bytes> {
     let (mut pieces, mut bytes) = (Vec::new(), 0);
-    while let Some(piece) = front.encoded.get((topic.number(), part), offset) {
+    while let Some(piece) = front.encoded.get((stream.serial, part), offset) {
         bytes += piece.batch.len();
         if bytes > bytes_max && !pieces.is_empty() {
             break;
@@ -350,7 +356,6 @@ fn log(request: &FetchPartition, page: LogPage) -> PartitionData {
 /// answer.
 async fn rows(
     front: &KafkaFront,
-    topic: &Topic,
     stream: &StreamTopic,
     Wanted { request, mask, .. }: &Wanted,
     slice: &StreamSlice,
@@ -389,7 +394,7 @@ async fn rows(
             place(&mut batch, base_offset, LEADER_EPOCH);
             let piece = Piece { next_offset, batch: batch.into() };
             if mask.is_none() {
-                front.encoded.put((topic.number(), request.partition), base_offset, piece.clone());
+                front.encoded.put((stream.serial, request.partition), base_offset, piece.clone());
             }
             base_offset = next_offset;
             pieces.push(piece.batch);

@@ -156,6 +156,7 @@ async fn take(
             let text = format!("{} is written by procedures only", topic.name);
             return Err(Refused::new(ErrorCode::TopicAuthorizationFailed, text));
         }
+        Content::MissingProcedure(reason) => return Err(Refused::new(ErrorCode::PolicyViolation, reason)),
         Content::Log { .. } => {
             let (compacts, counts_append_time) = {
                 let settings = topic.settings.read();

@@ -66,6 +66,9 @@ pub(super) enum Content {
     Stream(Box<StreamTopic>),
     /// Records become calls.
     Procedure(ProcedureTopic),
+    /// Records are refused, for this server lacks the procedure: the text says so. The topic keeps its name
+    /// and its dead letters for a server that has it.
+    MissingProcedure(String),
     /// Records are kept as they came.
     Log {
         /// Clients may change and delete it.
@@ -75,6 +78,8 @@ pub(super) enum Content {
 
 pub(super) struct StreamTopic {
     pub(super) table: TableId,
+    /// No other one has it, not even one that is declared under the same name later.
+    pub(super) serial: i64,
     /// Where the stream's parts end.
     pub(super) ends: Arc<StreamEnds>,
     /// Knows the numbers of its schemas, if there are any, unless it is still to be told them.
@@ -171,7 +176,9 @@ impl StreamTopic {
             let _ = encoder.set(draft.clone());
         }
         let register_not_before = tokio::sync::Mutex::new(clock::now());
-        StreamTopic { table, ends, encoder, draft, register_not_before }
+        static NEXT_SERIAL: AtomicI64 = AtomicI64::new(0);
+        let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
+        StreamTopic { table, serial, ends, encoder, draft, register_not_before }
     }
 
     /// What writes its messages; `None`: its schemas are not registered.
@@ -216,7 +223,9 @@ impl Topics {
         configured: &[TopicConfig],
         partitions: u16,
     ) -> Result<(), TopicError> {
-        let declared = self.declared(registry, configured, partitions)?;
+        // Another version of the server may have brought it into the data.
+        let is_inherited = |def: &TopicDef| !registry.declared().topics.contains(def);
+        let declared = self.declared(registry, configured, partitions, &is_inherited)?;
         let before = std::mem::take(&mut self.known.write().declared);
         for name in before.keys().filter(|name| declared.iter().all(|now| now.topic.name != **name)) {
             if let Some(topic) = self.named(name) {
@@ -226,6 +235,9 @@ impl Topics {
         for DeclaredTopic { topic, made_of } in declared {
             let name = topic.name.clone();
             if before.get(&name) != Some(&made_of) {
+                if let Content::MissingProcedure(reason) = &topic.content {
+                    tracing::warn!("{reason}");
+                }
                 self.put(topic);
             }
             self.known.write().declared.insert(name, made_of);
@@ -240,24 +252,34 @@ impl Topics {
         configured: &[TopicConfig],
         partitions: u16,
     ) -> Result<(), TopicError> {
-        self.declared(registry, configured, partitions).map(drop)
+        let is_there = |def: &TopicDef| {
+            self.known
+                .read()
+                .declared
+                .get(&def.name)
+                .is_some_and(|made_of| made_of.starts_with(&format!("{def:?}")))
+        };
+        for DeclaredTopic { topic, .. } in self.declared(registry, configured, partitions, &is_there)? {
+            let runs_now =
+                self.named(&topic.name).is_some_and(|now| matches!(now.content, Content::Procedure(_)));
+            if runs_now && matches!(topic.content, Content::MissingProcedure(_)) {
+                let reason = "it would lose its procedure: drop the topic first".to_string();
+                return Err(TopicError { topic: topic.name, reason });
+            }
+        }
+        Ok(())
     }
 
+    /// `may_lack_procedure`: whether that is no fault in a topic of the schema, though nothing declares it.
     fn declared(
         &self,
         registry: &Registry,
         configured: &[TopicConfig],
         partitions: u16,
+        may_lack_procedure: &dyn Fn(&TopicDef) -> bool,
     ) -> Result<Vec<DeclaredTopic>, TopicError> {
         let mut all: Vec<DeclaredTopic> = Vec::new();
-        // The data may still have the topics of the schemas that are left out, whose procedures are not
-        // there.
-        let is_left_out = |def: &TopicDef| {
-            registry.lacks_compiled_schemas()
-                && matches!(&def.source, TopicSource::Procedure(name) if registry.missing(name).is_some())
-        };
-        let of_schema = registry.catalog().topics.iter().filter(|def| !is_left_out(def));
-        let of_schema = of_schema.map(|def| (def.clone(), None));
+        let of_schema = registry.catalog().topics.iter().map(|def| (def.clone(), None));
         let of_config = configured.iter().map(|config| (def_of(config), Some(config)));
         for (def, config) in of_schema.chain(of_config) {
             let failed = |reason: String| TopicError { topic: def.name.clone(), reason };
@@ -269,21 +291,30 @@ impl Topics {
             if made || all.iter().any(|declared| is_taken(&declared.topic)) {
                 return Err(failed("there is a topic of that name".to_string()));
             }
-            let (content, mut count) = self.content_of(registry, &def, partitions).map_err(failed)?;
+            let missing = missing_procedure(registry, &def, may_lack_procedure(&def));
+            let (content, mut count) = match missing.filter(|_| config.is_none()) {
+                Some(reason) => (Content::MissingProcedure(reason), partitions.into()),
+                None => self.content_of(registry, &def, partitions).map_err(failed)?,
+            };
             count = config.and_then(|config| config.partitions).unwrap_or(count);
-            let takes_dead_letters = matches!(content, Content::Procedure(_));
+            let takes_dead_letters = matches!(def.source, TopicSource::Procedure(_));
             let mut settings = Settings::of_declared(&def);
             for (name, value) in config.into_iter().flat_map(|config| &config.settings) {
                 settings.set(name, Some(value)).map_err(failed)?;
             }
             let works_on = match &content {
-                Content::Stream(stream) => format!("{:?}", registry.catalog().table(stream.table)),
-                Content::Procedure(topic) => {
-                    let policy = registry.get(topic.procedure).procedure.policy.as_ref();
-                    let events =
-                        policy.map(|policy| (&policy.kafka, &policy.event.parameters, &policy.event.tokens));
-                    format!("{} {events:?}", topic.procedure)
+                Content::Stream(stream) => {
+                    format!("{} {:?}", stream.table, registry.catalog().table(stream.table))
                 }
+                Content::Procedure(topic) => {
+                    let procedure = &registry.get(topic.procedure).procedure;
+                    let events = procedure
+                        .policy
+                        .as_ref()
+                        .map(|policy| (&policy.kafka, &policy.event.parameters, &policy.event.tokens));
+                    format!("{} {:?} {events:?}", topic.procedure, procedure.parameters)
+                }
+                Content::MissingProcedure(reason) => reason.clone(),
                 Content::Log { .. } => String::new(),
             };
             let made_of = format!("{def:?} {config:?} {works_on}");
@@ -341,6 +372,16 @@ impl Topics {
         let known = self.known.read();
         known.by_name.values().any(|topic| is_same(&topic.name, &topic.id, name, id))
     }
+}
+
+/// Why a topic takes no records, if its procedure is declared and can't run, or `may_be_unknown` and is.
+fn missing_procedure(registry: &Registry, def: &TopicDef, may_be_unknown: bool) -> Option<String> {
+    let TopicSource::Procedure(name) = &def.source else { return None };
+    let is_unknown = may_be_unknown && registry.find(name).is_none();
+    let reason = registry
+        .missing(name)
+        .or_else(|| is_unknown.then(|| format!("this server has no procedure {name}")))?;
+    Some(format!("topic {} takes no records: {reason}", def.name))
 }
 
 /// Whether two topics would be taken for one: by their names, or by the numbers that their logs have.
@@ -495,6 +536,19 @@ mod tests {
         assert!(Arc::ptr_eq(&kept, &topics.named("s").expect("it is still declared")));
         let taken = registry("CREATE OPAQUE TOPIC made;");
         assert!(topics.check(&taken, &[], 2).is_err());
+    }
+
+    #[test]
+    fn a_topic_of_the_data_may_lack_its_procedure_and_a_new_one_may_not() {
+        let over = |ddl: &str| Registry::new().over(registry(ddl).catalog().clone());
+        let old = "CREATE TOPIC old EXECUTE PROCEDURE Gone;";
+        let topics = declared_by(&over(old), &[], 2).expect("the server starts");
+        assert!(matches!(topics.named("old").unwrap().content, Content::MissingProcedure(_)));
+        assert!(topics.named("old.errors").is_some());
+        assert!(topics.check(&over(&format!("{old} CREATE OPAQUE TOPIC new;")), &[], 2).is_ok());
+        let typo = over(&format!("{old} CREATE TOPIC new EXECUTE PROCEDURE Nobody;"));
+        assert_eq!(topics.check(&typo, &[], 2).unwrap_err().topic, "new");
+        assert!(topics.check(&over("CREATE TOPIC old EXECUTE PROCEDURE Nobody;"), &[], 2).is_err());
     }
 
     #[test]
