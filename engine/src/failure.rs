@@ -14,6 +14,8 @@ pub enum FailureKind {
     Parameter,
     /// The rules of a table forbid what it would have written.
     Constraint,
+    /// One of its statements in SQL failed, for example by a division by zero.
+    Statement,
     /// It took too long and was ended.
     Interrupted,
     /// The procedure's code failed.
@@ -63,6 +65,7 @@ impl Failure {
             Abort::Parameter(error) => Failure::new(FailureKind::Parameter, error.to_string()),
             Abort::Write(error) => Failure::new(FailureKind::Constraint, error.message(catalog)),
             Abort::Row(text) => Failure::new(FailureKind::Constraint, text),
+            Abort::Statement(text) => Failure::new(FailureKind::Statement, text),
             Abort::Interrupted(text) => Failure::new(FailureKind::Interrupted, text),
             Abort::Internal(_) => Failure::new(FailureKind::Internal, abort.to_string()),
         }
@@ -74,6 +77,7 @@ impl Failure {
             FailureKind::Aborted => "USER ABORT",
             FailureKind::Parameter => "PARAMETER ERROR",
             FailureKind::Constraint => "CONSTRAINT VIOLATION",
+            FailureKind::Statement => "SQL ERROR",
             FailureKind::Interrupted => "TRANSACTION INTERRUPTED",
             FailureKind::Internal => "UNEXPECTED FAILURE",
             FailureKind::KeyReused | FailureKind::Unavailable | FailureKind::OutcomeUnknown => {

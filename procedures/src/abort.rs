@@ -18,6 +18,9 @@ pub enum Abort {
     /// A row whose values do not fit its table.
     #[error("{0}")]
     Row(String),
+    /// A statement in SQL could not compute a value.
+    #[error("{0}")]
+    Statement(String),
     /// The transaction was ended from outside, for it took too long.
     #[error("{0}")]
     Interrupted(String),

@@ -289,6 +289,9 @@ pub fn datum_of(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, String> {
 
 impl From<SqlError> for Abort {
     fn from(error: SqlError) -> Abort {
-        Abort::Row(error.to_string())
+        match error.kind {
+            ErrorKind::Constraint(_) => Abort::Row(error.to_string()),
+            _ => Abort::Statement(error.to_string()),
+        }
     }
 }

@@ -110,13 +110,15 @@ pub(crate) async fn run(
     request: Request,
 ) -> Result<Vec<Answer>, Refusal> {
     caller.require(Permission::SqlRead, "ask by SQL")?;
-    let (request, mut attempts) = (Arc::new(request), 1);
+    let (began, timeout) = (clock::now(), request.timeout);
+    let (mut request, mut attempts) = (Arc::new(request), 1);
     loop {
         match attempt(shared, caller, request.clone()).await {
             Err(Refusal { reason: Reason::Statement(error), has_written: false, .. })
                 if error.kind == ErrorKind::Conflict && attempts < limits::SQL_ATTEMPTS_MAX =>
             {
                 attempts += 1;
+                Arc::make_mut(&mut request).timeout = timeout.map(|all| all.saturating_sub(began.elapsed()));
             }
             outcome => return outcome,
         }

@@ -41,7 +41,9 @@ pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<Answer>, Rea
     };
     shared.views.forget();
     match (counts, error.lock().take()) {
-        (Err(CallError::Failed(failure)), Some(error)) if failure.kind == FailureKind::Constraint => {
+        (Err(CallError::Failed(failure)), Some(error))
+            if matches!(failure.kind, FailureKind::Constraint | FailureKind::Statement) =>
+        {
             Err(error.into())
         }
         (counts, _) => Ok(verbs

@@ -45,7 +45,8 @@ fn a_procedure_in_sql_is_one_transaction_and_answers_for_each_statement() {
     "#]]
     .assert_eq(&call(&mut server, "Pay", &["25", "7"]));
     // Its last statement fails, and the first two are undone.
-    assert!(call(&mut server, "Pay", &["35", "7"]).contains("division by zero"));
+    let failure = call(&mut server, "Pay", &["35", "7"]);
+    assert!(failure.contains("SQL ERROR") && failure.contains("division by zero"), "{failure}");
     assert_eq!(server.sql("SELECT id, cents FROM alerts"), "ID | CENTS\n  7 | 25\n");
 
     let mut params = Vec::new();

@@ -17,8 +17,12 @@ use tollgate_schema::{
 /// megabytes, and keeps its hash table near the processor.
 const CLASSES_MAX: usize = if cfg!(test) { 5 } else { 1 << 17 };
 
-/// The value of a [`Subtotal`].
+/// The amounts of so many classes stay in the processor's cache.
+const CLASSES_NEAR: usize = 1 << 12;
+
+/// The value of a [`Subtotal`]. None lies across two lines of the cache.
 #[derive(Clone, Copy, Default)]
+#[repr(align(32))]
 pub(super) struct Amount {
     /// Of the values that are not NULL.
     pub(super) count: i64,
@@ -96,6 +100,9 @@ impl<'p, 'r> Classes<'p, 'r> {
         self.classify(rows);
         for (subtotal, amounts) in self.summary.subtotals.iter().zip(&mut self.amounts) {
             amounts.resize(self.firsts.len(), Amount::default());
+            if amounts.len() > CLASSES_NEAR {
+                self.classes.iter().for_each(|class| prefetch_line(&raw const amounts[*class as usize]));
+            }
             add_up(subtotal, rows, (&self.classes, &mut self.column), amounts);
         }
     }

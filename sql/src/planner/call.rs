@@ -237,7 +237,7 @@ impl<'a> Planner<'a> {
         for (position, argument) in arguments.into_iter().enumerate() {
             let to = match (function.parameter(position), argument.sql_type) {
                 (Pattern::Unit, _) => {
-                    exprs.push(Expr::Literal(Datum::Integer(unit_of(&argument)? as i64)));
+                    exprs.push(self.unit(argument)?);
                     continue;
                 }
                 (Pattern::Type(to), _) => to,
@@ -258,6 +258,16 @@ impl<'a> Planner<'a> {
             _ => first,
         };
         Ok(Typed::new(Expr::Call(Arc::new(function), exprs), sql_type))
+    }
+
+    /// A unit of time as functions get it. One that is a parameter is looked up when its value is there.
+    fn unit(&mut self, word: Typed) -> Result<Expr> {
+        if matches!(word.expr, Expr::Literal(_)) {
+            return Ok(Expr::Literal(Datum::Integer(unit_of(&word)? as i64)));
+        }
+        let find = |word: &[Datum]| Ok(Datum::Integer(time::find_unit(word[0].as_str())? as i64));
+        let find = Function::new("unit", "text -> bigint", find);
+        Ok(Expr::Call(Arc::new(find), vec![self.convert(word, SqlType::Text)?]))
     }
 
     /// The rows of a function, which takes the arguments away. `None`: no such function gives rows.

@@ -228,6 +228,7 @@ fn open_parameters_take_their_types_and_names_from_where_they_stand() {
         "- VARCHAR, ID INTEGER, - BIGINT, - TIMESTAMP, rows BIGINT",
     );
     check("UPDATE t SET worth = worth - ?, name = ? WHERE id IN ?", "- DECIMAL, NAME VARCHAR, - INTEGER[]");
+    check("SELECT DATE_TRUNC($1, at) FROM t", "- VARCHAR");
     check("INSERT INTO t (at, id) VALUES ($2, $1); DELETE FROM t WHERE id = $1", "ID INTEGER, AT TIMESTAMP");
     check(
         "INSERT INTO t (id, worth) SELECT ?, CAST(? AS FLOAT) FROM t WHERE name LIKE ?",

@@ -89,7 +89,7 @@ impl From<Failure> for ApiError {
             FailureKind::Aborted => (StatusCode::CONFLICT, "aborted"),
             FailureKind::Parameter => (StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter"),
             FailureKind::Constraint => (StatusCode::CONFLICT, "constraint_violation"),
-            FailureKind::Interrupted => (StatusCode::CONFLICT, "refused"),
+            FailureKind::Statement | FailureKind::Interrupted => (StatusCode::CONFLICT, "refused"),
             FailureKind::OutcomeUnknown => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
             FailureKind::Internal => return ApiError::internal(text),
             FailureKind::Unavailable => return ApiError::unavailable("unavailable", text),

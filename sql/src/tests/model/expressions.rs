@@ -106,7 +106,12 @@ impl Generator {
             8 => format!("{} IS {not}NULL", part(self)),
             9 => format!("{} {not}BETWEEN {} AND {}", part(self), part(self), part(self)),
             10 => {
-                format!("{} {not}IN ({}{})", part(self), self.list(3, part), self.pick(&["", "", ", NULL"]))
+                let (value, list) = (part(self), self.list(3, part));
+                let end = self.pick(&["", "", ", NULL"]);
+                format!(
+                    "{value} {not}IN ({list}{})",
+                    if list.starts_with("(SELECT") { ", NULL" } else { end }
+                )
             }
             11 => {
                 let pattern = self.pick(&["'a%'", "'%b'", "'_'", "'%'", "'b!%' ESCAPE '!'", "'_%_'", "'a'"]);
@@ -120,6 +125,10 @@ impl Generator {
     fn condition_with_query(&mut self, scope: &[Term], kind: Kind, not: &str) -> String {
         let (value, query) = (self.leaf(scope, kind), self.query(scope, &[kind]));
         match self.below(5) {
+            // SQLite 3.40 forgets a DISTINCT before an OFFSET right below EXISTS.
+            0 | 1 if query.contains("SELECT DISTINCT") => {
+                format!("{not}EXISTS ({})", either(&query, &format!("SELECT 1 FROM ({query})")))
+            }
             0 | 1 => format!("{not}EXISTS ({query})"),
             // SQLite has neither ANY nor ALL; it takes no aggregate into the subqueries that stand for them.
             2 if scope.iter().all(|term| term.is_column) => {

@@ -19,11 +19,7 @@
 //! | a constant NULL for a NOT NULL column is refused though no row is updated | it is not, so none is set |
 //! | a statement sees none of its own changes | it changes a copy of the table |
 //! | a subquery with several rows is no value | it takes the first, so there is never a second |
-//!
-//! A long run meets two faults of SQLite 3.40, and reports them as differences. A constant that is not true
-//! in the ON of a join before a RIGHT JOIN takes all rows away (seed 23), and EXISTS forgets a DISTINCT
-//! before an OFFSET (seed 82). It also meets `IN ((SELECT …))`, which is a subquery here and a list of one
-//! value there (seed 196).
+//! | `IN ((SELECT …))` is a subquery | it is a list of one value, so such a list gets a second one |
 
 mod expressions;
 mod generator;

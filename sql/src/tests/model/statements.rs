@@ -177,6 +177,9 @@ impl Generator {
             own.extend(terms);
             if self.one_in(3) {
                 on.extend(self.conditions(&own, &own));
+                // In SQLite 3.40 a part that is constant and not true empties a RIGHT JOIN further on.
+                let all = on.join(" AND ");
+                on = vec![either(&all, &format!("({all}) IS TRUE"))];
             }
             text += &match self.pick(&["", "", "", " LEFT", " LEFT", " LEFT", " RIGHT", " FULL", " CROSS"]) {
                 " CROSS" => format!(" CROSS JOIN {right}"),

@@ -142,7 +142,7 @@ fn code_of(reason: &Reason) -> Code {
         Reason::Schema(_) => code::INVALID_DEFINITION,
         Reason::Call(CallError::Failed(failure)) => match failure.kind {
             FailureKind::Constraint => code::CONSTRAINT_VIOLATION,
-            FailureKind::Aborted | FailureKind::Parameter => code::DATA_EXCEPTION,
+            FailureKind::Aborted | FailureKind::Parameter | FailureKind::Statement => code::DATA_EXCEPTION,
             FailureKind::Interrupted => code::QUERY_CANCELLED,
             FailureKind::Unavailable => code::INSUFFICIENT_RESOURCES,
             FailureKind::OutcomeUnknown => code::COMPLETION_UNKNOWN,

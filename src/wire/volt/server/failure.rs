@@ -25,6 +25,7 @@ impl From<Failure> for SystemError {
             FailureKind::Aborted => Status::UserAbort,
             FailureKind::Parameter
             | FailureKind::Constraint
+            | FailureKind::Statement
             | FailureKind::Interrupted
             | FailureKind::KeyReused => Status::GracefulFailure,
             FailureKind::OutcomeUnknown => Status::ResponseUnknown,

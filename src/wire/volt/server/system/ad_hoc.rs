@@ -146,7 +146,7 @@ impl From<Refusal> for SystemError {
             {
                 Failure::new(FailureKind::Constraint, error.message).into()
             }
-            Reason::Statement(error) => SystemError::graceful(format!("VOLTDB ERROR: SQL ERROR\n  {error}")),
+            Reason::Statement(error) => Failure::new(FailureKind::Statement, error.to_string()).into(),
             Reason::Schema(reason) => {
                 SystemError::graceful(format!("[Ad Hoc DDL Input:1]: DDL Error: \"{reason}\""))
             }
