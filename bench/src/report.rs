@@ -396,6 +396,7 @@ pub(crate) fn sql(figures: &Sql) -> String {
         .for_each(|(query, ms)| queries.row(vec![format!("`{query}`"), format!("{ms:.1}")]));
     let mut phases = Table::new(&[
         "panels",
+        "taps a second",
         "p50 ms",
         "p99 ms",
         "p99.9 ms",
@@ -407,15 +408,22 @@ pub(crate) fn sql(figures: &Sql) -> String {
     for phase in &figures.phases {
         let times =
             [phase.p50_ms, phase.p99_ms, phase.p999_ms, phase.max_ms, phase.disk_ms, phase.slowest_panel_ms];
-        let cells = [phase.panels.to_string()].into_iter().chain(times.map(|ms| format!("{ms:.1}")));
+        let cells = [phase.panels.to_string(), thousands(phase.taps_per_s)]
+            .into_iter()
+            .chain(times.map(|ms| format!("{ms:.1}")));
         phases.row(cells.chain([phase.refused_panels.to_string()]).collect());
     }
+    let [without, with] = [false, true].map(|has_panels| {
+        let phases = figures.phases.iter().filter(|phase| (phase.panels > 0) == has_panels);
+        crate::median::middle(phases.map(|phase| phase.p99_ms).collect(), f64::total_cmp)
+    });
     format!(
-        "{}\n{}\nThe latency of {} taps a second, half of the full rate, while panels ask these queries every 5 s:\n\n{}",
+        "{}\n{}\nThe latency of taps at half of the full rate, while panels ask these queries \
+         every 5 s:\n\n{}\nWith panels the median p99 is {:.2} times that without.\n",
         procedures.text(),
         queries.text(),
-        thousands(figures.taps_per_s),
-        phases.text()
+        phases.text(),
+        with / without
     )
 }
 
@@ -458,6 +466,7 @@ pub(crate) fn schema(schema: &Schema) -> String {
         "p99.9 ms",
         "max ms",
         "generator late ms",
+        "slowest sync of the disk ms",
     ]);
     for phase in &schema.phases {
         table.row(vec![
@@ -469,6 +478,7 @@ pub(crate) fn schema(schema: &Schema) -> String {
             format!("{:.2}", phase.p999_ms),
             format!("{:.2}", phase.max_ms),
             format!("{:.2}", phase.generator_late_ms),
+            format!("{:.2}", phase.disk_ms),
         ]);
     }
     format!(

@@ -46,11 +46,20 @@ pub(crate) fn secret() -> [u8; 32] {
 }
 
 /// How long the calling thread has had a processor.
-#[allow(unsafe_code, reason = "the standard library has no call for it")]
 pub(crate) fn thread_time() -> Duration {
+    processor_time(libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
+/// The same of all threads together.
+pub(crate) fn process_time() -> Duration {
+    processor_time(libc::CLOCK_PROCESS_CPUTIME_ID)
+}
+
+#[allow(unsafe_code, reason = "the standard library has no call for it")]
+fn processor_time(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: clock_gettime writes one timespec.
-    let outcome = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
+    let outcome = unsafe { libc::clock_gettime(clock, &raw mut time) };
     match outcome {
         0 => Duration::new(time.tv_sec as u64, time.tv_nsec as u32),
         _ => Duration::ZERO,

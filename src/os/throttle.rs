@@ -11,6 +11,53 @@ pub(crate) struct Throttle {
     /// Since the last rest, by the clock and on a processor.
     began: Instant,
     worked_before: Duration,
+    load: Load,
+    /// When calls were seen last.
+    last_calls: Option<Instant>,
+}
+
+/// Calls count as there for so long after they were seen. The busier a node is, the longer its rounds are,
+/// and the less often they show.
+const CALLS_LAST: Duration = Duration::from_millis(50);
+
+/// Whether the process's other threads leave no processor free. A thread that never has to wait is in their
+/// way all the same then, for they share the rest among them.
+#[derive(Clone, Copy)]
+struct Load {
+    processors: u32,
+    /// When it was measured last, and how long the others had had processors by then.
+    since: Instant,
+    others_before: Duration,
+    is_high: bool,
+}
+
+/// The load is measured over so much time, which is several of the scheduler's ticks.
+const LOAD_PERIOD: Duration = Duration::from_millis(10);
+
+impl Load {
+    fn new() -> Load {
+        let processors = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
+        Load { processors, since: clock::now(), others_before: others_time(), is_high: false }
+    }
+
+    fn is_high(&mut self) -> bool {
+        let elapsed = self.since.elapsed();
+        if elapsed >= LOAD_PERIOD {
+            let before = std::mem::replace(&mut self.others_before, others_time());
+            self.is_high = needs_all(self.processors, self.others_before.saturating_sub(before), elapsed);
+            self.since += elapsed;
+        }
+        self.is_high
+    }
+}
+
+fn others_time() -> Duration {
+    clock::process_time().saturating_sub(clock::thread_time())
+}
+
+/// Whether work of so much time would keep all processors but one three quarters busy.
+fn needs_all(processors: u32, work: Duration, elapsed: Duration) -> bool {
+    work > elapsed * (processors - 1) * 3 / 4
 }
 
 /// The clocks are read once in so many steps.
@@ -22,7 +69,14 @@ const REST: u32 = 4;
 
 impl Throttle {
     pub(crate) fn new() -> Throttle {
-        Throttle { steps: 0, rests: true, began: clock::now(), worked_before: clock::thread_time() }
+        Throttle {
+            steps: 0,
+            rests: true,
+            began: clock::now(),
+            worked_before: clock::thread_time(),
+            load: Load::new(),
+            last_calls: None,
+        }
     }
 
     /// For work that grows while it waits: it only lets others go first.
@@ -38,28 +92,32 @@ impl Throttle {
         }
         self.steps = 0;
         // Even the shortest nap lets those run who would wait for the end of this thread's time slice.
-        self.rest(Duration::from_micros(1), || true);
+        self.rest(Duration::from_micros(1), false, || true);
     }
 
     /// The same after a step of some tens of microseconds or more, for a thread that has
-    /// [short slices](super::threads::short_slices). `has_calls` is asked before a rest: the thread may have
-    /// waited for a stranger, or for the host of a virtual machine. Answers how long it has rested.
+    /// [short slices](super::threads::short_slices); it also rests while the [`Load`] is high. It rests only
+    /// if `has_calls` said so lately: it may have waited for a stranger, or for the host of a virtual
+    /// machine. Answers how long it has rested.
     pub(crate) fn long_step(&mut self, has_calls: impl FnOnce() -> bool) -> Duration {
-        self.rest(Duration::ZERO, has_calls)
+        let is_loaded = self.load.is_high();
+        self.rest(Duration::ZERO, is_loaded, has_calls)
     }
 
     /// Rests for at least so long, if enough work is done.
-    fn rest(&mut self, least: Duration, has_calls: impl FnOnce() -> bool) -> Duration {
+    fn rest(&mut self, least: Duration, is_loaded: bool, has_calls: impl FnOnce() -> bool) -> Duration {
         let worked = clock::thread_time().saturating_sub(self.worked_before);
         if worked < WORK {
             return Duration::ZERO;
         }
-        let due = rest(worked, self.began.elapsed());
-        let rest = if self.rests && !due.is_zero() && has_calls() { due } else { least };
+        let due = if is_loaded { worked * REST } else { rest(worked, self.began.elapsed()) };
+        self.last_calls = has_calls().then(clock::now).or(self.last_calls);
+        let is_in_the_way = self.last_calls.is_some_and(|seen| seen.elapsed() < CALLS_LAST);
+        let rest = if self.rests && !due.is_zero() && is_in_the_way { due } else { least };
         if !rest.is_zero() {
             std::thread::park_timeout(rest);
         }
-        *self = Throttle { rests: self.rests, ..Throttle::new() };
+        (self.began, self.worked_before) = (clock::now(), clock::thread_time());
         rest
     }
 }
@@ -80,5 +138,6 @@ mod tests {
         assert_eq!(rest(ms(8), ms(8)), ms(0));
         assert_eq!(rest(ms(8), ms(9)), ms(0));
         assert_eq!(rest(ms(8), ms(10)), ms(32));
+        assert!(needs_all(2, ms(8), ms(10)) && !needs_all(2, ms(7), ms(10)) && !needs_all(8, ms(40), ms(10)));
     }
 }

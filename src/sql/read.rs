@@ -67,11 +67,9 @@ pub(super) async fn run(job: Job, queries: Vec<Plans>, request: Arc<Request>) ->
 fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result<Vec<Answer>, Reason> {
     let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
     let answer = |partitions: Partitions<'_>| {
-        let syncs = || job.shared.board.log.lock().syncs;
-        let (mut throttle, mut known_syncs) = (Throttle::new(), syncs());
+        let (mut throttle, mut has_calls) = (Throttle::new(), job.shared.board.watch_calls());
         let watch = &mut || {
-            let has_calls = || std::mem::replace(&mut known_syncs, syncs()) != known_syncs;
-            job.watch.excuse(throttle.long_step(has_calls));
+            job.watch.excuse(throttle.long_step(&mut has_calls));
             job.watch.check()
         };
         answer_all(

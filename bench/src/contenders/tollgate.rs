@@ -8,15 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use tempfile::TempDir;
 
 use super::process::{Server, find_binary, free_port};
 use super::{Contender, Options, Shape};
 use crate::clock;
-use crate::load::callers::{self, Calls};
-use crate::load::connection::Connection;
 use crate::load::open_loop::Schedule;
+use crate::transit::judge::Outcome;
 use crate::transit::population::{Card, FARE_CENTS, Population, STATIONS, Station};
 use crate::wire::Codec;
 use crate::wire::http::{HttpCodec, post};
@@ -169,12 +168,25 @@ impl Tollgate {
         loader.finish()
     }
 
-    /// Sends JSON to a path of the HTTP port, which has to accept it.
+    /// Sends JSON to a path of the HTTP port, which has to accept it. It takes little memory: a load
+    /// generator's buffers are fresh huge pages, and ten of them stop a generator beside it for 50 ms.
     pub(crate) fn post(&self, path: &str, body: &str) -> anyhow::Result<()> {
-        let calls = Calls { per_second: None, seconds: 60.0, max_calls: 1 };
-        let connection = Connection::new(TcpStream::connect(self.http)?, Box::new(HttpCodec))?;
-        let answered = callers::run(&calls, &mut || post(path, body), &mut [connection], &mut |_, _| {})?;
-        answered.tally.first_failure.map_or(Ok(()), |failure| bail!("{path}: {failure}"))
+        let (mut socket, mut answer, mut piece) = (TcpStream::connect(self.http)?, Vec::new(), [0; 4096]);
+        socket.set_read_timeout(Some(Duration::from_secs(60)))?;
+        socket.write_all(&post(path, body))?;
+        loop {
+            let bytes = socket.read(&mut piece)?;
+            ensure!(bytes > 0, "{path}: the node closed the connection");
+            answer.extend_from_slice(&piece[..bytes]);
+            if let Some((_, reply)) = HttpCodec.decode_reply(&answer)? {
+                ensure!(
+                    reply.outcome != Outcome::Failed,
+                    "{path}: {}",
+                    String::from_utf8_lossy(reply.message)
+                );
+                return Ok(());
+            }
+        }
     }
 
     /// The longest that the last schema change has held up calls, in ms, by the node's own log.

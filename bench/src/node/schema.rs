@@ -42,6 +42,8 @@ pub(crate) struct Phase {
     pub(crate) longest_hold_ms: f64,
     /// How late the generator itself woke up at worst.
     pub(crate) generator_late_ms: f64,
+    /// The slowest sync of a file that is nobody's.
+    pub(crate) disk_ms: f64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,11 +102,12 @@ pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options
     machine::settle()?;
     let mut phases = Vec::new();
     for change in CHANGES {
-        let (load, change_s) = std::thread::scope(|scope| {
+        let (load, disk_ms, change_s) = std::thread::scope(|scope| {
             let thread = scope.spawn(|| change.make(&node, seconds));
             let is_over = || thread.is_finished();
-            let load = open_loop::run_until(&open, &is_over, &mut || stream.next_tap(), &mut connections)?;
-            anyhow::Ok((load, thread.join().expect("a change does not panic")?))
+            let taps = || open_loop::run_until(&open, &is_over, &mut || stream.next_tap(), &mut connections);
+            let (load, disk_ms) = machine::watch_disk(taps)?;
+            anyhow::Ok((load?, disk_ms, thread.join().expect("a change does not panic")?))
         })?;
         phases.push(Phase {
             change: change.text(),
@@ -115,6 +118,7 @@ pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options
             change_s,
             longest_hold_ms: if change == Change::None { 0.0 } else { node.schema_hold_ms()? },
             generator_late_ms: load.latest_wake_ns as f64 / 1e6,
+            disk_ms,
         });
     }
     let final_share =

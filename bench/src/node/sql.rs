@@ -38,7 +38,7 @@ const PROCEDURES: [(&str, &str); 3] = [
     ("ReadAndUpdate", "SQL: one row read and updated by its key"),
 ];
 
-/// The procedures take turns, because a machine's speed drifts.
+/// The procedures take turns, and so do the phases, because a machine's speed drifts.
 const TURNS: usize = 3;
 const CALLS_PER_TURN: u64 = 500_000;
 
@@ -63,8 +63,6 @@ pub(crate) struct Sql {
     pub(crate) procedures: Vec<(&'static str, f64)>,
     /// Each query, and the median of its milliseconds over HTTP on an idle node.
     pub(crate) queries: Vec<(&'static str, f64)>,
-    /// Half of what the node can do.
-    pub(crate) taps_per_s: f64,
     pub(crate) phases: Vec<Phase>,
 }
 
@@ -72,6 +70,8 @@ pub(crate) struct Sql {
 #[derive(Debug, Serialize)]
 pub(crate) struct Phase {
     pub(crate) panels: usize,
+    /// Half of what the node could do just before.
+    pub(crate) taps_per_s: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
     pub(crate) p999_ms: f64,
@@ -93,15 +93,20 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
         times.sort_by(f64::total_cmp);
         queries.push((query, times[times.len() / 2]));
     }
-    // The node was quicker while the histories were shorter.
     let full = Closed { window: node.shape().window, seconds: seconds / 5.0, max_calls: u64::MAX };
-    let taps_per_s = history::saturate(&full, &mut stream, &mut history::connections(&node)?)?.per_second();
-    machine::settle()?;
-    let open = Open { calls_per_s: (taps_per_s / 2.0).round(), seconds };
-    let phases = [0, PANELS, 0, PANELS, 0].into_iter().map(|panels| phase(&node, &mut stream, &open, panels));
-    let phases = phases.collect::<anyhow::Result<_>>()?;
+    let mut phases = Vec::new();
+    for _ in 0..TURNS {
+        // The node gets slower as histories grow and cards run empty, so its full rate is measured anew.
+        let taps_per_s =
+            history::saturate(&full, &mut stream, &mut history::connections(&node)?)?.per_second();
+        machine::settle()?;
+        let open = Open { calls_per_s: (taps_per_s / 2.0).round(), seconds };
+        for panels in [0, PANELS] {
+            phases.push(phase(&node, &mut stream, &open, panels)?);
+        }
+    }
     let procedures = procedures(&node, &mut stream)?;
-    Ok(Sql { name: "sql", taps: history.taps, procedures, queries, taps_per_s: open.calls_per_s, phases })
+    Ok(Sql { name: "sql", taps: history.taps, procedures, queries, phases })
 }
 
 /// The milliseconds until the answer is there.
@@ -132,6 +137,7 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &Open, panels: usize) ->
             threads.into_iter().flat_map(|thread| thread.join().expect("a panel does not panic")).collect();
         Ok(Phase {
             panels,
+            taps_per_s: open.calls_per_s,
             p50_ms: tally.latency_ms(0.5),
             p99_ms: tally.latency_ms(0.99),
             p999_ms: tally.latency_ms(0.999),
