@@ -11,7 +11,7 @@ pub(crate) struct Throttle {
     /// Since the last rest, by the clock and on a processor.
     began: Instant,
     worked_before: Duration,
-    load: Load,
+    load: ProcessorLoad,
     /// When calls were seen last.
     last_calls: Option<Instant>,
 }
@@ -23,7 +23,7 @@ const CALLS_LAST: Duration = Duration::from_millis(50);
 /// Whether the process's other threads leave no processor free. A thread that never has to wait is in their
 /// way all the same then, for they share the rest among them.
 #[derive(Clone, Copy)]
-struct Load {
+struct ProcessorLoad {
     processors: u32,
     /// When it was measured last, and how long the others had had processors by then.
     since: Instant,
@@ -34,10 +34,10 @@ struct Load {
 /// The load is measured over so much time, which is several of the scheduler's ticks.
 const LOAD_PERIOD: Duration = Duration::from_millis(10);
 
-impl Load {
-    fn new() -> Load {
+impl ProcessorLoad {
+    fn new() -> ProcessorLoad {
         let processors = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
-        Load { processors, since: clock::now(), others_before: others_time(), is_high: false }
+        ProcessorLoad { processors, since: clock::now(), others_before: others_time(), is_high: false }
     }
 
     fn is_high(&mut self) -> bool {
@@ -74,7 +74,7 @@ impl Throttle {
             rests: true,
             began: clock::now(),
             worked_before: clock::thread_time(),
-            load: Load::new(),
+            load: ProcessorLoad::new(),
             last_calls: None,
         }
     }
@@ -96,9 +96,9 @@ impl Throttle {
     }
 
     /// The same after a step of some tens of microseconds or more, for a thread that has
-    /// [short slices](super::threads::short_slices); it also rests while the [`Load`] is high. It rests only
-    /// if `has_calls` said so lately: it may have waited for a stranger, or for the host of a virtual
-    /// machine. Answers how long it has rested.
+    /// [short slices](super::threads::short_slices); it also rests while the [`ProcessorLoad`] is high. It
+    /// rests only if `has_calls` said so lately: it may have waited for a stranger, or for the host of a
+    /// virtual machine. Answers how long it has rested.
     pub(crate) fn long_step(&mut self, has_calls: impl FnOnce() -> bool) -> Duration {
         let is_loaded = self.load.is_high();
         self.rest(Duration::ZERO, is_loaded, has_calls)
