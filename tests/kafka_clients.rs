@@ -92,7 +92,9 @@ fn balance(connection: &mut Connection, card: i32) -> i64 {
 fn logins(start: Start<'_>, more: &[&str]) {
     let signer = Authority::new();
     let authority = signer.file().display().to_string();
-    let more_keys = "[[users]]\nname = 'alice'\npassword = 'alice-secret'\nroles = ['application']\n\
+    // Some clients try a wrong password for two seconds, in which ten refusals would lock the user out.
+    let more_keys = "[security]\nlogin_attempts = 1000\n\
+        [[users]]\nname = 'alice'\npassword = 'alice-secret'\nroles = ['application']\n\
         [[users]]\nname = 'admin'\npassword = 'admin-secret'\nroles = ['admin']\n";
     let (user, password) = ("admin".to_string(), "admin-secret".to_string());
     let credentials = Credentials { user, password, authorities: Some(signer.file()), certificate: None };

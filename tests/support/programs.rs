@@ -104,6 +104,8 @@ pub(crate) fn run(command: &mut Command) -> String {
     let output = command.stdin(Stdio::null()).output().unwrap_or_else(|e| panic!("{command:?}: {e}"));
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?} ended with {}\n{printed}\n{errors}", output.status);
+    // The summary of a test run has a panic's first lines, and a program says last why it failed.
+    let (status, reason) = (output.status, errors.trim_end().lines().last().unwrap_or_default());
+    assert!(status.success(), "{status}: {reason}\n{command:?}\n{printed}\n{errors}");
     printed
 }
