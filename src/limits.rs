@@ -209,6 +209,14 @@ pub const LOOKUP_BYTES_MAX: usize = 8 << 20;
 /// written.
 pub const SQL_ATTEMPTS_MAX: usize = 3;
 
+/// A statement goes on so long after its caller at the Volt port has stopped sending. He may still be
+/// reading, but mostly he has gone, and others wait for the statement's slot.
+pub const QUERY_AFTER_HANG_UP_MAX_MS: u64 = 1_000;
+
+/// A dashboard's query freezes about so many rows of a history at a time: some milliseconds of its work, and
+/// so few of all pages that calls hardly have to copy any.
+pub const QUERY_SLICE_ROWS: u64 = 200_000;
+
 /// Queries that freeze one partition after the other take turns, so that calls copy the pages of only one.
 /// One that has waited so long for another goes ahead.
 pub const QUERY_TURN_WAIT_MAX_MS: u64 = 1_000;

@@ -70,28 +70,42 @@ impl Stop {
 }
 
 /// Lets SIGINT end what a process is doing instead of the process.
-pub(crate) struct Interrupts(Arc<Mutex<Arc<Stop>>>);
+pub(crate) struct Interrupts(Arc<Mutex<Interruption>>);
+
+#[derive(Default)]
+struct Interruption {
+    has_come: bool,
+    stop: Arc<Stop>,
+}
 
 impl Interrupts {
     pub(crate) fn catch() -> io::Result<Interrupts> {
-        let present: Arc<Mutex<Arc<Stop>>> = Arc::default();
+        let present: Arc<Mutex<Interruption>> = Arc::default();
         let told = present.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let mut interrupt = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
         let watch = move || {
             while runtime.block_on(interrupt.recv()).is_some() {
-                told.lock().stop();
+                let mut interruption = told.lock();
+                interruption.has_come = true;
+                interruption.stop.stop();
             }
         };
         std::thread::Builder::new().name("signals".to_string()).spawn(watch)?;
         Ok(Interrupts(present))
     }
 
-    /// A stop that is told by SIGINT, until the next one is asked for.
-    pub(crate) fn next_stop(&self) -> Arc<Stop> {
-        let stop = Arc::new(Stop::default());
-        *self.0.lock() = stop.clone();
-        stop
+    /// A stop that is told by SIGINT, until the next one is asked for. `None`: a SIGINT has come, perhaps
+    /// between two things that are done, and nothing more is to be begun.
+    pub(crate) fn next_stop(&self) -> Option<Arc<Stop>> {
+        let mut interruption = self.0.lock();
+        interruption.stop = Arc::default();
+        (!interruption.has_come).then(|| interruption.stop.clone())
+    }
+
+    /// What was interrupted has ended.
+    pub(crate) fn forget(&self) {
+        self.0.lock().has_come = false;
     }
 }
 

@@ -61,7 +61,7 @@ impl Watch {
         if self.cancellation.0.load(Ordering::Relaxed) {
             return Err(SqlError::new(
                 ErrorKind::Cancellation,
-                "the query was ended because its caller asked for that",
+                "the query was ended because its caller asked for that, or has hung up",
             ));
         }
         if self.left().is_zero() { Err(self.timeout()) } else { Ok(()) }

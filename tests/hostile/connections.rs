@@ -101,6 +101,18 @@ fn half_closed_connections() {
     });
 }
 
+#[test]
+fn a_query_ends_when_its_caller_has_hung_up() {
+    let server = Server::start();
+    let endless = "SELECT COUNT(*) FROM generate_series(1, 99999) a, generate_series(1, 99999) b";
+    let (mut socket, mut answer) = (raw::log_in(&server), Vec::new());
+    socket.write_all(&raw::framed(&raw::call("@AdHoc", 1, &raw::one_text(endless)))).unwrap();
+    socket.shutdown(Shutdown::Write).unwrap();
+    socket.read_to_end(&mut answer).unwrap();
+    let answer = String::from_utf8_lossy(&answer);
+    assert!(answer.contains("has hung up"), "{answer}");
+}
+
 /// Callers ask for more and more, and read nothing: the server stops reading them, and keeps its memory.
 #[test]
 fn callers_that_never_read() {

@@ -89,8 +89,9 @@ impl Session {
     }
 
     /// What Ctrl-C tells from now on.
-    fn next_stop(&self) -> Arc<Stop> {
-        self.interrupts.as_ref().map_or_else(Arc::default, Interrupts::next_stop)
+    fn next_stop(&self) -> Result<Arc<Stop>> {
+        let stop = self.interrupts.as_ref().map_or_else(|| Some(Arc::default()), Interrupts::next_stop);
+        stop.context("interrupted: the rest is not run")
     }
 
     /// Does something on the connection. One that fails is not used again.
@@ -102,17 +103,17 @@ impl Session {
     }
 
     pub(super) fn call(&mut self, procedure: &str, values: &[Value]) -> Result<Vec<ResultTable>> {
+        let (procedure, values, stop) = (procedure.to_string(), values.to_vec(), self.next_stop()?);
         let mut connection = self.take_connection()?;
-        let (procedure, values, stop) = (procedure.to_string(), values.to_vec(), self.next_stop());
-        let ((sender, outcome), end) = (mpsc::channel(), stop.clone());
+        let ((sender, outcome), end, hang_up) = (mpsc::channel(), stop.clone(), connection.hang_up_handle()?);
         // After Ctrl-C the thread is left to itself, with its connection.
         std::thread::spawn(move || {
             let _ = sender.send(connection.call(&procedure, &values).map(|answer| (connection, answer)));
             end.stop();
         });
         stop.wait();
-        let given_up = "the answer is not waited for; a change may be made all the same";
-        let (connection, answer) = outcome.try_recv().ok().context(given_up)??;
+        let given_up = "interrupted: the answer is not waited for; a change may be made all the same";
+        let (connection, answer) = outcome.try_recv().inspect_err(|_| hang_up()).ok().context(given_up)??;
         self.connection = Some(connection);
         ensure!(answer.is_success(), "{}", answer.status_text);
         Ok(answer.tables)
@@ -227,7 +228,7 @@ impl Session {
                 ensure!(!piece.files().is_empty(), "FILE needs a file's name");
                 piece.files().into_iter().try_for_each(|name| self.run_file(&beside(file, name)))?;
             }
-            "\\IMPORT" => Load::of_words(&words(name), &self.server)?.run_in_shell(&self.next_stop())?,
+            "\\IMPORT" => Load::of_words(&words(name), &self.server)?.run_in_shell(&*self.next_stop()?)?,
             "\\EXPORT" => {
                 let path = *words(rest).first().context("\\export needs a file's name and a query")?;
                 let query = rest.trim_start_matches('\'')[path.len()..].trim_start_matches('\'');

@@ -24,6 +24,7 @@ pub(super) fn converse(session: &mut Session) -> Result<()> {
     (session.is_timing, session.interrupts) = (true, Some(Interrupts::catch()?));
     eprintln!("HELP lists the commands, Tab completes names, Ctrl-D ends.");
     while !session.has_ended {
+        session.interrupts.iter().for_each(Interrupts::forget);
         let draft = editor.helper_mut().expect("it was set");
         if std::mem::take(&mut session.has_new_schema) {
             // Whoever may not read the schema has keywords completed, and procedures.

@@ -7,7 +7,7 @@ use super::{
     socket::{self, FrameBuffer},
 };
 use crate::wire::volt::invocation::{HANDLE_PUSH_PROCEDURES, HANDLE_PUSH_TOPOLOGY, Invocation};
-use std::io::Write;
+use std::{io::Write, net::Shutdown};
 use tollgate_schema::{
     codec::{ParamWriter, frame::FRAME_BYTES_MAX, response::Response},
     value::Value,
@@ -38,6 +38,13 @@ impl Connection {
     /// Where it is connected to.
     pub fn server(&self) -> &ServerAddress {
         &self.server
+    }
+
+    /// What another thread calls to give up: the server then soon ends the queries of this connection.
+    pub fn hang_up_handle(&self) -> Result<impl FnOnce() + Send + use<>, ClientError> {
+        let socket = self.stream.socket().try_clone().map_err(|error| self.lost(error))?;
+        // It fails only if the connection has ended already.
+        Ok(move || drop(socket.shutdown(Shutdown::Write)))
     }
 
     /// Calls a procedure and waits for its answer, whatever its status.

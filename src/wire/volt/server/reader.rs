@@ -14,6 +14,7 @@ use bytes::BytesMut;
 use std::{
     io,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 use tokio::io::AsyncReadExt;
 use tollgate_schema::codec::frame;
@@ -61,8 +62,14 @@ pub(super) async fn read_calls(
             return Ok(());
         }
         buffer.reserve(whole.missing.clamp(limits::READ_BYTES / 4, GROWTH_BYTES_MAX));
-        if socket.read_buf(&mut buffer).await? == 0 {
-            sink.drained().await;
+        if socket.read_buf(&mut buffer).await.inspect_err(|_| sink.cancellation.cancel())? == 0 {
+            // The leader learns of it, too.
+            drop(relay);
+            let patience = Duration::from_millis(limits::QUERY_AFTER_HANG_UP_MAX_MS);
+            if tokio::time::timeout(patience, sink.drained()).await.is_err() {
+                sink.cancellation.cancel();
+                sink.drained().await;
+            }
             return Ok(());
         }
         full_reads = if buffer.len() == buffer.capacity() { full_reads + 1 } else { 0 };

@@ -3,6 +3,7 @@
 use crate::{
     limits,
     os::clock,
+    sql::Cancellation,
     status::{connections::ConnectionFacts, node::Shared},
     tls::WriteHalf,
 };
@@ -38,6 +39,8 @@ pub(super) struct ConnectionSink {
     spare: ArrayQueue<Vec<u8>>,
     shared: Arc<Shared>,
     facts: Arc<ConnectionFacts>,
+    /// Of all its statements, for when the peer has gone.
+    pub(super) cancellation: Cancellation,
 }
 
 /// Buffers a connection keeps, and how large at most: a thousand connections must not hold memory worth
@@ -67,6 +70,7 @@ impl ConnectionSink {
             spare: ArrayQueue::new(SPARES),
             shared,
             facts,
+            cancellation: Cancellation::default(),
         };
         (Arc::new(sink), outgoing)
     }

@@ -5,7 +5,7 @@
 use super::front::Front;
 use crate::{
     security::Caller,
-    sql::{self, Answer, Reason, Refusal, Request},
+    sql::{self, Answer, Cancellation, Reason, Refusal, Request},
     wire::volt::system::{ResultTables, SystemError},
 };
 use std::time::Duration;
@@ -26,8 +26,9 @@ pub(super) async fn answer(
     caller: &Caller,
     params: &[u8],
     timeout_ms: Option<i32>,
+    cancellation: &Cancellation,
 ) -> Result<ResultTables, SystemError> {
-    let mut request = read_params(params)?;
+    let mut request = Request { cancellation: cancellation.clone(), ..read_params(params)? };
     if let Some(ms) = timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|&ms| ms > 0) {
         request.timeout = Some(Duration::from_millis(ms));
     }

@@ -22,6 +22,7 @@ use crate::{
     calls::router::NAME_CHARS_SHOWN,
     os::clock,
     security::{Caller, Denial},
+    sql::Cancellation,
     status::connections::ConnectionFacts,
     wire::volt::{
         invocation::Invocation,
@@ -70,7 +71,7 @@ pub(crate) async fn answer_alone(
     let scope = Scope { front: front.clone(), local, subscriber: None };
     let outcome = match scope.begin(caller, &call) {
         Answer::Now(outcome) => outcome,
-        Answer::Later(slow) => slow.run(front, caller, local, &frame).await,
+        Answer::Later(slow) => slow.run(front, caller, local, &frame, &Cancellation::default()).await,
     };
     written(call.handle, outcome)
 }
@@ -132,7 +133,7 @@ impl SystemCalls {
                 let (front, local, sink) = (self.scope.front.clone(), self.scope.local, self.sink.clone());
                 let caller = caller.clone();
                 tokio::spawn(async move {
-                    let outcome = slow.run(&front, &caller, local, &frame).await;
+                    let outcome = slow.run(&front, &caller, local, &frame, &sink.cancellation).await;
                     sink.send(written(handle, outcome), &[Arrival::one(received_us)]);
                 });
             }
@@ -219,6 +220,7 @@ impl Slow {
         caller: &Caller,
         local: SocketAddr,
         frame: &Bytes,
+        cancellation: &Cancellation,
     ) -> Result<ResultTables, SystemError> {
         match self {
             Slow::Statistics(request) => {
@@ -238,7 +240,7 @@ impl Slow {
             }
             Slow::AdHoc => {
                 let call = Invocation::read(frame).expect("it was read before");
-                ad_hoc::answer(front, caller, call.params, call.query_timeout_ms).await
+                ad_hoc::answer(front, caller, call.params, call.query_timeout_ms, cancellation).await
             }
             Slow::ConfirmPause(pause) => {
                 let record = caller.begin_change(if pause { "@Pause" } else { "@Resume" }.to_string());
