@@ -12,7 +12,8 @@ use super::{
     failure::{Failure, FailureKind},
     long_calls::{LongCalls, ShortProcedures},
     partition::{
-        self, CallOutcome, Fatal, Observer, Partition, PartitionState, Publish, commit::PartitionEvent,
+        self, CallOutcome, Fatal, Observer, Partition, PartitionState, Publish, PublishSlice,
+        commit::PartitionEvent,
     },
     prefetch::{Prefetcher, UpcomingCall},
     replies::ReplyBatcher,
@@ -35,7 +36,7 @@ use tollgate_procedures::{
 use tollgate_schema::{
     codec::response::{self, Tables},
     ring::Ring,
-    store::{Scope, Store, WriteError},
+    store::{Scope, SlicePlace, Store, WriteError},
 };
 
 /// The partitions that one executor owns, with what they have to send.
@@ -584,6 +585,21 @@ impl Engine {
             if is_wanted && (freshness == Freshness::Local || partition.serves()) {
                 partition.freeze(publish.clone(), proof);
             }
+        }
+    }
+
+    /// Cuts every block and freezes the next slice of a walk over a history. Nothing is published unless the
+    /// partition is here and takes calls.
+    pub fn freeze_slice(
+        &mut self,
+        log: &mut dyn ReplicatedLog,
+        partition: PartitionId,
+        place: &SlicePlace,
+        publish: PublishSlice,
+    ) {
+        self.cut(log);
+        if let Some(partition) = self.partitions[usize::from(partition)].as_mut().filter(|it| it.serves()) {
+            partition.freeze_slice(place, publish);
         }
     }
 

@@ -8,7 +8,7 @@ use crate::limits;
 use std::ops::Bound;
 use tollgate_procedures::builtin::{self, exports};
 use tollgate_schema::{
-    catalog::{Catalog, TableDef, TableId, TableKind, Ttl},
+    catalog::{Catalog, Organisation, TableDef, TableId, TableKind, Ttl},
     dynamic,
     record::column_value,
     row::{RowBuf, RowRef},
@@ -168,6 +168,11 @@ impl Expiring {
             let late_us = now_us.saturating_sub(self.due_us);
             self.due_us = if late_us > 1_000_000 { now_us } else { self.due_us } + interval_us;
             self.go(store, now_us);
+            // At the default pace a table that gets more than a thousand rows a second would grow for ever.
+            let is_behind = self.expired.last_rows == u64::from(self.ttl.batch_size);
+            if is_behind && (self.ttl.batch_size, self.ttl.max_frequency) == Ttl::DEFAULT_PACE {
+                self.due_us = now_us + 1;
+            }
         }
     }
 
@@ -244,7 +249,10 @@ fn bounds(column_type: Type, cutoff: i64) -> Option<(Vec<u8>, Vec<u8>)> {
 /// Deletes a row that is there. A view that refuses (a sum that would overflow) keeps the row; it is tried
 /// again.
 fn delete(store: &mut Store, table: TableId, def: &TableDef, row: RowRef<'_>) -> bool {
-    let outcome = dynamic::delete_row(store, table, row);
+    let outcome = match def.kind {
+        TableKind::Table(Organisation::History { .. }) => store.expire(table, row),
+        _ => dynamic::delete_row(store, table, row),
+    };
     if let Err(error) = &outcome {
         tracing::debug!(table = %def.name, %error, "an expired row stays");
     }
@@ -279,6 +287,7 @@ mod tests {
         CREATE TABLE seconds (id INTEGER NOT NULL, at INTEGER, PRIMARY KEY (id))
             USING TTL 10 SECONDS ON COLUMN at BATCH_SIZE 40 MAX_FREQUENCY 2;
         CREATE INDEX seconds_at ON seconds (at);
+        CREATE TABLE unpaced (id INTEGER NOT NULL, at TIMESTAMP) USING TTL 10 SECONDS ON COLUMN at;
         CREATE STREAM told (id INTEGER NOT NULL);
         CREATE VIEW counted (id, rows) AS SELECT id, COUNT(*) FROM history GROUP BY id;
     ";
@@ -363,6 +372,19 @@ mod tests {
         }
         let kept = TABLES.map(|table| world.expired(table).1);
         assert!(kept.iter().all(|kept| *kept > 150), "NULL never expires: {kept:?}");
+    }
+
+    #[test]
+    fn without_a_pace_of_its_own_a_table_that_is_behind_has_a_go_at_each_tick() {
+        let mut world = World::new();
+        (0..2500).for_each(|id| world.add("UNPACED", id, Some(20 * SECOND_US)));
+        let left = [(); 4].map(|()| {
+            world.add("UNPACED", -1, Some(20 * SECOND_US));
+            world.now_us += SECOND_US / 20;
+            world.run();
+            world.expired("UNPACED").0
+        });
+        assert_eq!(left, [1501, 502, 0, 1], "once it has caught up, it waits for a second");
     }
 
     #[test]

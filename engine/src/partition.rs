@@ -38,7 +38,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableId},
     codec::response::{self, Tables},
     fingerprint::LegacyCatalogs,
-    store::{CatalogChangeError, EffectError, Frozen, Mark, Scope, Store},
+    store::{CatalogChangeError, EffectError, Frozen, HistorySlice, Mark, Scope, Store},
 };
 
 pub(crate) use ingest::Observer;
@@ -166,9 +166,13 @@ impl FrozenAt {
 /// Takes a frozen view once it is committed.
 pub type Publish = Arc<dyn Fn(FrozenAt) + Send + Sync>;
 
+/// Takes a slice of a history once it is committed; `None`: its walk can't go on.
+pub type PublishSlice = Box<dyn FnOnce(Option<HistorySlice>) + Send>;
+
 struct PendingFreeze {
-    frozen: FrozenAt,
-    publish: Publish,
+    /// Of the last block that its rows have.
+    index: u64,
+    publish: Box<dyn FnOnce() + Send>,
     /// The proof of leadership that it still waits for.
     proof: Option<u64>,
 }

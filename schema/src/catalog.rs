@@ -176,6 +176,11 @@ pub struct Ttl {
     pub max_frequency: u32,
 }
 
+impl Ttl {
+    /// `batch_size` and `max_frequency` of a clause that says neither, as in VoltDB.
+    pub const DEFAULT_PACE: (u32, u32) = (1000, 1);
+}
+
 /// `SELECT group…, aggregate… FROM source [WHERE …] GROUP BY group…`. The view's own columns are the groups,
 /// then the aggregates, in this order.
 #[derive(Clone, Debug, PartialEq)]

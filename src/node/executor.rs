@@ -24,8 +24,9 @@ use tollgate_engine::{
     expiry::Retention,
     high_watermarks::HighWatermarks,
     long_calls::ShortProcedures,
-    partition::{Fatal, Partition, PartitionState, Publish},
+    partition::{Fatal, Partition, PartitionState, Publish, PublishSlice},
 };
+use tollgate_schema::store::SlicePlace;
 
 /// What an executor is asked: a closed list.
 pub enum Input {
@@ -40,6 +41,12 @@ pub enum Input {
         partition: PartitionId,
         freshness: Freshness,
         publish: Publish,
+    },
+    /// The same for the next slice of a walk over a history.
+    FreezeSlice {
+        partition: PartitionId,
+        place: SlicePlace,
+        publish: PublishSlice,
     },
     /// Publish what operators are shown now, memory too, and say so.
     PublishFacts {
@@ -68,9 +75,10 @@ impl Input {
     fn partition(&self) -> Option<PartitionId> {
         match self {
             Input::Slice(request) => Some(request.wanted.partition),
-            Input::Freeze { partition, .. } | Input::Advance { partition } | Input::Compare { partition } => {
-                Some(*partition)
-            }
+            Input::Freeze { partition, .. }
+            | Input::FreezeSlice { partition, .. }
+            | Input::Advance { partition }
+            | Input::Compare { partition } => Some(*partition),
             _ => None,
         }
     }
@@ -247,6 +255,9 @@ impl Executor {
             Input::Home(partitions) => self.welcome(partitions)?,
             Input::Freeze { partition, freshness, publish } => {
                 self.engine.freeze(&mut *self.log, Target::Partition(partition), freshness, &publish);
+            }
+            Input::FreezeSlice { partition, place, publish } => {
+                self.engine.freeze_slice(&mut *self.log, partition, &place, publish);
             }
             Input::PublishFacts { done } => {
                 self.context.board.publish(self.number, &self.engine, true);

@@ -13,6 +13,7 @@ use tollgate_engine::{
     engine::{Engine, Freshness},
     partition::FrozenAt,
 };
+use tollgate_schema::store::{HistorySlice, SlicePlace};
 
 /// A handle to all executors of the node. Cheap to clone.
 #[derive(Clone)]
@@ -103,6 +104,20 @@ impl Executors {
         let freeze = Input::Freeze { partition, freshness, publish };
         self.tell(self.owner_of(partition), freeze).context("the executor is gone")?;
         view.recv_timeout(longest).with_context(|| format!("partition {partition} did not answer in time"))
+    }
+
+    /// The next slice of a walk over a history, committed. `None`: the walk can't go on.
+    pub fn freeze_slice(
+        &self,
+        partition: PartitionId,
+        place: SlicePlace,
+        longest: Duration,
+    ) -> anyhow::Result<Option<HistorySlice>> {
+        let (sender, slice) = crossbeam::channel::bounded(1);
+        let publish = Box::new(move |frozen| drop(sender.try_send(frozen)));
+        let freeze = Input::FreezeSlice { partition, place, publish };
+        self.tell(self.owner_of(partition), freeze).context("the executor is gone")?;
+        slice.recv_timeout(longest).with_context(|| format!("partition {partition} did not answer in time"))
     }
 
     /// What that finds in an executor's engine, leading or not. Calls wait meanwhile.

@@ -9,6 +9,7 @@ use crate::{
     os::{clock, throttle::Throttle},
     status::shared_views::Views,
 };
+use anyhow::Context as _;
 use parking_lot::{Mutex, MutexGuard};
 use std::{cell::Cell, sync::Arc, time::Duration};
 use tollgate_engine::call::PartitionId;
@@ -18,7 +19,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{
     catalog::Catalog,
-    store::{Frozen, Store},
+    store::{Frozen, HistorySlice, SlicePlace, Store},
 };
 use tollgate_sql::{Environment, ErrorKind, Freezer, Partitions, Query, Reach, ResultSet, SqlError};
 
@@ -84,8 +85,14 @@ fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result
         && request.may_be_stale
         && query.is_partitionwise()
     {
-        let in_turn = || answer(Partitions::InTurn(&Turns { job, query, turn: Cell::new(None) }));
-        return Ok(answers(beside_calls(in_turn)??, Duration::ZERO));
+        let in_turn =
+            |slice_rows| answer(Partitions::InTurn(&Turns { job, query, slice_rows, turn: Cell::new(None) }));
+        // Where rows move under a walk in slices, they are likely to do so again.
+        let results = beside_calls(|| match in_turn(limits::QUERY_SLICE_ROWS) {
+            Err(error) if error.kind == ErrorKind::Conflict => in_turn(u64::MAX),
+            outcome => outcome,
+        });
+        return Ok(answers(results??, Duration::ZERO));
     }
     let (views, age) = freeze(job, reach, request.may_be_stale)?;
     let views: Vec<&Frozen> = views.iter().map(|view| &view.rows).collect();
@@ -97,7 +104,16 @@ fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result
 struct Turns<'a> {
     job: &'a Job,
     query: &'a Query,
+    slice_rows: u64,
     turn: Cell<Option<MutexGuard<'a, ()>>>,
+}
+
+impl Turns<'_> {
+    /// Why a query ends for which a partition has frozen nothing.
+    fn failure(&self, error: &anyhow::Error) -> SqlError {
+        let conflict = || SqlError::new(ErrorKind::Conflict, format!("{error:#}; please try again"));
+        self.job.watch.check().err().unwrap_or_else(conflict)
+    }
 }
 
 impl Freezer for Turns<'_> {
@@ -115,16 +131,26 @@ impl Freezer for Turns<'_> {
         let patience = watch.left().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
         self.turn.set(shared.views.turn.try_lock_for(patience));
         watch.excuse(asked.elapsed());
-        let view = shared.executors.freeze_one(partition as PartitionId, watch.left()).or_else(|error| {
-            watch.check()?;
-            Err(SqlError::new(ErrorKind::Conflict, format!("{error:#}; please try again")))
-        })?;
+        let view = shared.executors.freeze_one(partition as PartitionId, watch.left());
+        let view = view.map_err(|error| self.failure(&error))?;
         // It may take seconds, and does not care what becomes of other tables meanwhile.
         let [planned, present] = [&self.job.catalog, view.rows.catalog()].map(|catalog| &catalog.tables);
         if self.query.tables().into_iter().map(usize::from).any(|id| planned.get(id) != present.get(id)) {
             self.job.check_catalog(view.rows.catalog())?;
         }
         Ok(view.rows)
+    }
+
+    fn slice_rows(&self) -> u64 {
+        self.slice_rows
+    }
+
+    fn freeze_slice(&self, partition: usize, place: SlicePlace) -> Result<HistorySlice, SqlError> {
+        let (Job { shared, watch, .. }, asked) = (self.job, clock::now());
+        let slice = shared.executors.freeze_slice(partition as PartitionId, place, watch.left());
+        let slice = slice.and_then(|slice| slice.context("rows have moved meanwhile"));
+        // It has waited for the calls before it to be committed.
+        slice.map_err(|error| self.failure(&error)).inspect(|_| watch.excuse(asked.elapsed()))
     }
 }
 

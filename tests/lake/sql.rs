@@ -1,7 +1,7 @@
 //! `POST /api/v1/sql` in each of its formats, and `POST /mcp`.
 
 use super::*;
-use crate::support::{Server, http};
+use crate::support::{Server, http, line};
 use serde_json::json;
 
 fn post(server: &Server, path: &str, accept: &str, body: &Json) -> http::Reply {
@@ -121,5 +121,41 @@ fn mcp(server: &Server) {
     assert_eq!((many["rows"].as_array().unwrap().len(), &many["row_count"]), (1000, &1024.into()));
     for text in ["DELETE FROM things", "SELECT 1; DELETE FROM things", "DROP TABLE things"] {
         assert!(call("query", json!({ "sql": text, "read_only": false })).is_err(), "{text}");
+    }
+}
+
+/// The history is long enough to be frozen in slices. In the second half its rows move, by updates and late
+/// insertions, and the query has to take another way.
+#[test]
+fn a_dashboard_counts_each_row_of_a_long_history_once_while_it_changes() {
+    let server = Server::with(&Settings { partitions: 1, ..Settings::default() });
+    let sql = |connection: &mut _, text: &str| line::succeed(connection, "@AdHoc", &[text.into()]);
+    let mut connection = server.connect();
+    sql(
+        &mut connection,
+        "CREATE TABLE visits (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, old INTEGER, room DECIMAL);
+        PARTITION TABLE visits ON COLUMN k; CREATE INDEX visits_of ON visits (k, at)",
+    );
+    let insert = |first: u32, count: u32, old: u32| {
+        let rows = format!("generate_series({first}, {}) AS s (n)", first + count - 1);
+        format!("INSERT INTO visits SELECT MOD(n, 9000), TO_TIMESTAMP(SECOND, n), {old}, 0 FROM {rows}")
+    };
+    (0..5).for_each(|part| _ = sql(&mut connection, &insert(part * 50_000, 50_000, 1)));
+    for moves in [false, true] {
+        std::thread::scope(|scope| {
+            let dashboard = scope.spawn(|| {
+                let query = json!({"sql": "SELECT SUM(old) FROM visits", "allow_stale": true});
+                for _ in 0..3 {
+                    let answer = ask(&server, &query);
+                    assert!(answer.body.contains("[[250000]]"), "{}", answer.body);
+                }
+            });
+            for round in (0..).take_while(|_| !dashboard.is_finished()) {
+                sql(&mut connection, &insert(if moves { 0 } else { 250_000 } + round * 200, 200, 0));
+                if moves {
+                    sql(&mut connection, &format!("UPDATE visits SET at = NOW WHERE k = {round}"));
+                }
+            }
+        });
     }
 }

@@ -1,7 +1,9 @@
 //! A partition and the replicated log: its open block leaves with a round, replies and views wait for their
 //! entry or for a proof of leadership, and other nodes' blocks are applied.
 
-use super::{Fatal, FrozenAt, OpenBlock, Partition, PartitionState, PendingBlock, PendingFreeze, Publish};
+use super::{
+    Fatal, FrozenAt, OpenBlock, Partition, PartitionState, PendingBlock, PendingFreeze, Publish, PublishSlice,
+};
 use crate::{
     block::{self, Block},
     limits,
@@ -14,6 +16,7 @@ use tollgate_cluster::{
     consensus::{ProofRequest, Tenure},
     replica::Position,
 };
+use tollgate_schema::store::SlicePlace;
 
 /// An event of the log, as far as it concerns one partition.
 pub(crate) enum PartitionEvent {
@@ -236,14 +239,17 @@ impl Partition {
 
     /// The rows as they stand now, which may not be committed yet. The open block must have been cut.
     pub fn view(&self) -> FrozenAt {
-        assert!(!self.has_block(), "a view stands at a block's end");
-        let last_block = self.pending.back().filter(|_| self.ahead);
         FrozenAt {
             partition: self.id,
-            position: last_block.map_or(self.applied, |block| block.position),
+            position: self.view_position(),
             timestamp_us: self.last_timestamp_us,
             rows: self.store.freeze(),
         }
+    }
+
+    fn view_position(&self) -> Position {
+        assert!(!self.has_block(), "a view stands at a block's end");
+        self.pending.back().filter(|_| self.ahead).map_or(self.applied, |block| block.position)
     }
 
     /// Has [`Partition::view`] published once it is committed (invariant 9) and the proof has come.
@@ -252,7 +258,19 @@ impl Partition {
             ProofRequest::Needless => None,
             ProofRequest::Number(number) => Some(number),
         };
-        self.freezes.push(PendingFreeze { frozen: self.view(), publish, proof });
+        let view = self.view();
+        self.publish_when_committed(Box::new(move || publish(view)), proof);
+    }
+
+    /// Has what [`Store::freeze_slice`](tollgate_schema::store::Store::freeze_slice) gives published once it
+    /// is committed.
+    pub(crate) fn freeze_slice(&mut self, place: &SlicePlace, publish: PublishSlice) {
+        let slice = self.store.freeze_slice(place);
+        self.publish_when_committed(Box::new(move || publish(slice)), None);
+    }
+
+    fn publish_when_committed(&mut self, publish: Box<dyn FnOnce() + Send>, proof: Option<u64>) {
+        self.freezes.push(PendingFreeze { index: self.view_position().index, publish, proof });
         self.publish_freezes();
     }
 
@@ -264,10 +282,9 @@ impl Partition {
 
     fn publish_freezes(&mut self) {
         let applied = self.applied.index;
-        let is_due =
-            |freeze: &mut PendingFreeze| freeze.proof.is_none() && freeze.frozen.position.index <= applied;
+        let is_due = |freeze: &mut PendingFreeze| freeze.proof.is_none() && freeze.index <= applied;
         for freeze in self.freezes.extract_if(.., is_due) {
-            (freeze.publish)(freeze.frozen);
+            (freeze.publish)();
         }
     }
 }

@@ -5,10 +5,10 @@
 //! 64 rows, oldest first. A page holds chunks of one size. A free chunk has no rows. A stored row is its
 //! fixed part, then the place of its tail if the table has tails.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 use super::{
-    cow::{CowPages, page_bytes},
+    cow::{CowPages, DIRECTORY_PAGES, page_bytes},
     pages::PageVisitor,
     prefetch::{LINE, pages_ahead, prefetch_line},
     tails::Tails,
@@ -70,11 +70,39 @@ pub(crate) struct ChunkPages {
     fixed_width: usize,
     row_width: usize,
     pub(crate) count: u64,
+    pub(crate) arrangement: Arrangement,
 }
+
+/// Two of them are equal if, between their moments, rows were only added or have expired, and none has moved
+/// to another chunk.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Arrangement(Arc<()>);
+
+impl Arrangement {
+    /// Makes it differ from its clones, at no cost if there are none.
+    pub(crate) fn end(&mut self) {
+        Arc::make_mut(&mut self.0);
+    }
+}
+
+impl PartialEq for Arrangement {
+    fn eq(&self, other: &Arrangement) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+/// A directory of pages among those of a history.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DirectoryNumber {
+    class: usize,
+    directory: usize,
+}
+
+type Pages = CowPages<[u8; PAGE_BYTES]>;
 
 #[derive(Debug)]
 struct ClassPages {
-    pages: CowPages<[u8; PAGE_BYTES]>,
+    pages: Pages,
     /// Rows.
     capacity: usize,
     /// Of a chunk, in bytes.
@@ -110,7 +138,8 @@ impl ChunkPages {
             let places = (PAGE_BYTES / size).min(1 << PLACE_BITS);
             ClassPages { pages: CowPages::default(), capacity, size, places }
         });
-        ChunkPages { classes, tails: has_tails.then(Tails::default), fixed_width, row_width, count: 0 }
+        let (tails, arrangement) = (has_tails.then(Tails::default), Arrangement::default());
+        ChunkPages { classes, tails, fixed_width, row_width, count: 0, arrangement }
     }
 
     /// The bytes of a chunk.
@@ -351,11 +380,38 @@ impl Chunks {
     }
 
     pub(crate) fn freeze(&self) -> ChunkPages {
+        self.frozen(|_, pages| pages.freeze())
+    }
+
+    /// The pages from a directory on that have room for about so many rows, and where the others begin. They
+    /// can only be [visited](ChunkPages::visit).
+    pub(crate) fn freeze_part(
+        &self,
+        from: DirectoryNumber,
+        rows: u64,
+    ) -> (ChunkPages, Option<DirectoryNumber>) {
+        let directory_rows = DIRECTORY_PAGES * PAGE_BYTES / self.pages.row_width;
+        let (mut left, mut next) = (rows.div_ceil(directory_rows as u64).max(1) as usize, None);
+        let part = self.frozen(|class, pages| {
+            let first = if class == from.class { from.directory } else { 0 };
+            let end = if class < from.class { 0 } else { pages.directories().min(first + left) };
+            left -= end - first;
+            if class >= from.class && end < pages.directories() {
+                next.get_or_insert(DirectoryNumber { class, directory: end });
+            }
+            if first < end { pages.freeze_part(first..end) } else { CowPages::default() }
+        });
+        (part, next)
+    }
+
+    /// `freeze` is asked for one class after the other.
+    fn frozen(&self, mut freeze: impl FnMut(usize, &Pages) -> Pages) -> ChunkPages {
         let classes = std::array::from_fn(|class| {
             let of = &self.pages.classes[class];
-            ClassPages { pages: of.pages.freeze(), ..*of }
+            ClassPages { pages: freeze(class, &of.pages), ..*of }
         });
-        ChunkPages { classes, tails: self.pages.tails.as_ref().map(Tails::freeze), ..self.pages }
+        let tails = self.pages.tails.as_ref().map(Tails::freeze);
+        ChunkPages { classes, tails, arrangement: self.pages.arrangement.clone(), ..self.pages }
     }
 
     /// Adds a row at the end of a chunk; whether there was room.
@@ -463,6 +519,7 @@ impl Chunks {
         let moved = rows[..half * stored].to_vec();
         let before = self.rows_before(id);
         let new = self.allocate(self.pages.capacity(id), older, before)?;
+        self.pages.arrangement.end();
         let chunk = self.bytes_mut(new);
         chunk[4] = half as u8;
         chunk[HEADER..HEADER + moved.len()].copy_from_slice(&moved);

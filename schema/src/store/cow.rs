@@ -9,6 +9,7 @@
 
 use std::{
     cell::UnsafeCell,
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -17,7 +18,7 @@ use std::{
 
 use super::prefetch::prefetch_line;
 
-const DIRECTORY_PAGES: usize = 256;
+pub(crate) const DIRECTORY_PAGES: usize = 256;
 
 /// What an allocation of `total` bytes, a power of two, leaves for a page's contents beside its reference
 /// counts. Allocators round up what is larger than 4 KiB and not a little smaller than a power of two.
@@ -33,7 +34,7 @@ pub(crate) struct CowPages<P> {
     dropped: usize,
     /// How many pages there are. Calls wait while memory is measured, so nobody counts them then.
     count: usize,
-    /// Never 0. Atomic so that a frozen copy may be read on several threads; only [`CowPages::freeze`] and
+    /// Never 0. Atomic so that a frozen copy may be read on several threads; only freezing and
     /// [`CowPages::share`] change it.
     epoch: AtomicU64,
 }
@@ -86,7 +87,7 @@ impl<T: Clone> Pointer<T> {
         // SAFETY: `owned_in == epoch` means that `own` or `new` saw the target with no other pointer in this
         // epoch. Since then no pointer to it was added: `Pointer` is cloned (`Directory::clone`) only by
         // `own`, on a directory that was not written to in this epoch, so that none of its pages is owned in
-        // it; and a directory is cloned only by `CowPages::freeze`, a page by itself only by
+        // it; and a directory is cloned only by `CowPages::share_directories`, a page by itself only by
         // `CowPages::share`, and both begin a new epoch. So this is the only pointer to the target, and it is
         // borrowed mutably.
         unsafe {
@@ -159,9 +160,25 @@ impl<P> Default for CowPages<P> {
 impl<P> CowPages<P> {
     /// A copy that keeps its contents while this one changes (and the other way round).
     pub(crate) fn freeze(&self) -> CowPages<P> {
-        self.epoch.fetch_add(1, Ordering::Relaxed);
-        let directories = self.directories.iter().map(Pointer::share).collect();
-        CowPages { directories, dropped: self.dropped, count: self.count, epoch: AtomicU64::new(1) }
+        self.share_directories(0..self.directories.len(), self.count)
+    }
+
+    /// The same of the pages of some directories only. Writes to the others copy nothing.
+    pub(crate) fn freeze_part(&self, directories: Range<usize>) -> CowPages<P> {
+        let pages = self.directories[directories.clone()].iter().flat_map(|all| &all.read().pages);
+        self.share_directories(directories, pages.flatten().count())
+    }
+
+    fn share_directories(&self, directories: Range<usize>, count: usize) -> CowPages<P> {
+        // The copy is in the new epoch, too: none of the pointers that it can reach is owned in that one.
+        let epoch = AtomicU64::new(self.epoch.fetch_add(1, Ordering::Relaxed) + 1);
+        let dropped = self.dropped + directories.start;
+        let directories = self.directories[directories].iter().map(Pointer::share).collect();
+        CowPages { directories, dropped, count, epoch }
+    }
+
+    pub(crate) fn directories(&self) -> usize {
+        self.directories.len()
     }
 
     /// A copy of a page that is there; costs one pointer.
@@ -223,7 +240,7 @@ impl<P> CowPages<P> {
     }
 
     /// Numbers that may have a page.
-    fn numbers(&self) -> std::ops::Range<u32> {
+    fn numbers(&self) -> Range<u32> {
         let start = self.dropped * DIRECTORY_PAGES;
         start as u32..(start + self.directories.len() * DIRECTORY_PAGES) as u32
     }
@@ -356,6 +373,16 @@ mod tests {
                 assert_eq!(copy.get(number), model[number as usize].as_ref());
             }
         }
+    }
+
+    #[test]
+    fn a_copy_that_is_left_alone_with_a_directory_does_not_own_its_pages() {
+        let mut pages = CowPages::<[u8; 1]>::default();
+        (0..2).for_each(|number| pages.set(number, [0]));
+        let mut copy = pages.freeze();
+        pages.page_mut(0)[0] = 1;
+        copy.page_mut(1)[0] = 2;
+        assert_eq!((pages.page(1), copy.page(0)), (&[0], &[0]));
     }
 
     #[test]

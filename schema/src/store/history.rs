@@ -283,6 +283,8 @@ impl HistoryRows {
 
     /// Adds a row before so many rows of its key that have the same time.
     pub(crate) fn insert_before(&mut self, row: RowRef<'_>, equals_after: usize) -> bool {
+        // It may be one that is put back, and in another chunk than it was in.
+        self.chunks.pages.arrangement.end();
         match self.head_of_row(row) {
             (NO_CHUNK, tag) => self.insert_first(tag, row),
             (head, tag) => self.insert_slowly(tag, head, row, equals_after),

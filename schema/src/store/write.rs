@@ -104,12 +104,24 @@ impl Store {
         self.assert_image(table, row);
         self.guard_table(table)?;
         match self.table(table).body {
-            Body::History(_) => self.delete_from_history(table, row),
+            Body::History(_) => {
+                // An update is a deletion and an insertion, perhaps into another chunk.
+                self.table_mut(table).history_mut().chunks.pages.arrangement.end();
+                self.delete_from_history(table, row)
+            }
             _ => match self.table(table).rows().find_like(row) {
                 Some(id) => self.delete(table, RowId(id)).map(|()| true),
                 None => Ok(false),
             },
         }
+    }
+
+    /// As [`Store::delete_equal`], for a row of a history that is too old: a walk in
+    /// [slices](Store::freeze_slice) goes on over that.
+    pub fn expire(&mut self, history: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
+        self.assert_image(history, row);
+        self.guard_table(history)?;
+        self.delete_from_history(history, row)
     }
 
     fn delete_from_history(&mut self, table: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {

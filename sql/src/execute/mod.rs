@@ -110,7 +110,11 @@ impl<'a> Context<'a> {
         environment: &'a mut Environment<'_>,
     ) -> Context<'a> {
         let mut slots = Vec::with_capacity(frame.slots);
-        slots.extend_from_slice(environment.parameters);
+        // Most are integers, whose copies are much cheaper than clones of any datum.
+        slots.extend(environment.parameters.iter().map(|datum| match datum {
+            Datum::Integer(number) => Datum::Integer(*number),
+            datum => datum.clone(),
+        }));
         slots.resize_with(frame.slots, Datum::default);
         Context {
             slots,

@@ -4,12 +4,15 @@
 use super::{Cache, Context, Flow, Sink, pass};
 use crate::{
     error::Result,
-    plan::{Node, Placement, visit_scans},
+    plan::{JoinKind, Node, Placement, visit_scans},
 };
-use std::{collections::BTreeSet, rc::Rc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 use tollgate_schema::{
-    catalog::Catalog,
-    store::{Frozen, Store},
+    catalog::{Catalog, TableId},
+    store::{Frozen, HistorySlice, SlicePlace, Store},
 };
 
 /// The partitions that a statement sees: one of them, or all in the order of their numbers.
@@ -19,8 +22,9 @@ pub enum Partitions<'a> {
     Stores(&'a [&'a mut Store]),
     /// Outside of any, without.
     Frozen(&'a [&'a Frozen]),
-    /// The same, but each is frozen when its turn comes and let go after it, so that calls copy few pages.
-    /// Only for a query that [is partitionwise](crate::Query::is_partitionwise).
+    /// The same, but each is frozen when its turn comes and let go after it, and a long history slice by
+    /// slice, so that calls copy few pages. Only for a query that
+    /// [is partitionwise](crate::Query::is_partitionwise).
     InTurn(&'a dyn Freezer),
 }
 
@@ -34,6 +38,13 @@ pub trait Freezer {
     /// # Errors
     /// Whatever ends the query: the partition does not answer, or has other tables by now.
     fn freeze(&self, partition: usize) -> Result<Frozen>;
+
+    /// A history with more rows in a partition is frozen in slices of about so many.
+    fn slice_rows(&self) -> u64;
+
+    /// # Errors
+    /// Whatever ends the query: the partition does not answer, or the walk can't go on.
+    fn freeze_slice(&self, partition: usize, place: SlicePlace) -> Result<HistorySlice>;
 }
 
 impl<'a> Partitions<'a> {
@@ -52,23 +63,16 @@ impl<'a> Partitions<'a> {
             Partitions::InTurn(freezer) => freezer.catalog(),
         }
     }
+}
 
-    /// A view of the node's replicated tables or of its others, if it has some and they are frozen in turn.
-    fn view_for(self, node: &Node, partition: usize, is_replicated: bool) -> Result<Option<Rc<Frozen>>> {
-        let Partitions::InTurn(freezer) = self else { return Ok(None) };
-        let mut tables = BTreeSet::new();
-        visit_scans(node, &mut |scan| {
-            tables.extend(
-                (matches!(scan.placement, Placement::Replicated) == is_replicated).then_some(scan.table),
-            );
-        });
-        if tables.is_empty() {
-            return Ok(None);
-        }
-        let mut view = freezer.freeze(partition)?;
-        view.narrow(&tables);
-        Ok(Some(Rc::new(view)))
-    }
+/// The node's replicated tables, or its others.
+fn tables(node: &Node, is_replicated: bool) -> BTreeSet<TableId> {
+    let mut tables = BTreeSet::new();
+    visit_scans(node, &mut |scan| {
+        tables
+            .extend((matches!(scan.placement, Placement::Replicated) == is_replicated).then_some(scan.table));
+    });
+    tables
 }
 
 /// Where a query is that takes one partition after the other.
@@ -78,12 +82,38 @@ pub(super) struct Turn {
     /// With [`Partitions::InTurn`]: the view of that partition, and one of replicated tables for all turns.
     pub(super) view: Option<Rc<Frozen>>,
     pub(super) replicated: Option<Rc<Frozen>>,
+    /// The histories that the view leaves out, for they are frozen in slices.
+    pub(super) first_slices: BTreeMap<TableId, SlicePlace>,
 }
 
 impl Context<'_> {
     /// Comes before a query with [`Partitions::InTurn`] runs.
     pub(crate) fn freeze_replicated(&mut self, query: &Node) -> Result<()> {
-        self.turn.replicated = self.partitions.view_for(query, 0, true)?;
+        let tables = tables(query, true);
+        if let (Partitions::InTurn(freezer), false) = (self.partitions, tables.is_empty()) {
+            let mut view = freezer.freeze(0)?;
+            view.narrow(&tables);
+            self.turn.replicated = Some(Rc::new(view));
+        }
+        Ok(())
+    }
+
+    /// Makes it the turn of a partition.
+    fn begin_turn(&mut self, input: &Node, partition: usize) -> Result<()> {
+        self.turn.partition = Some(partition);
+        let Partitions::InTurn(freezer) = self.partitions else { return Ok(()) };
+        let (mut view, mut tables) = (freezer.freeze(partition)?, tables(input, false));
+        // A slice has rows that are newer than the view. An outer join would take them for rows without a
+        // partner; an inner join only leaves them out.
+        let mut has_outer_join = false;
+        input.visit(&mut |node| {
+            has_outer_join |= matches!(node, Node::Join { kind, .. } if *kind != JoinKind::Inner);
+        });
+        let first_slice = |table: &TableId| Some((*table, view.first_slice(*table, freezer.slice_rows())?));
+        self.turn.first_slices = tables.iter().filter(|_| !has_outer_join).filter_map(first_slice).collect();
+        tables.retain(|table| !self.turn.first_slices.contains_key(table));
+        view.narrow(&tables);
+        self.turn.view = Some(Rc::new(view));
         Ok(())
     }
 }
@@ -96,8 +126,7 @@ pub(super) fn in_turn(
     sink: Sink<'_>,
 ) -> Result<Flow> {
     for partition in 0..context.partitions.len() {
-        context.turn.view = context.partitions.view_for(input, partition, false)?;
-        context.turn.partition = Some(partition);
+        context.begin_turn(input, partition)?;
         let flow = input.run(context, sink);
         (context.turn.partition, context.turn.view) = (None, None);
         for cache in caches {

@@ -1,7 +1,9 @@
 //! Gets rows out of partitions and their columns into slots: by key, by index, or by a walk over all. Of the
 //! executor only it, `columns` and `summary` know how rows are kept. It never knows what becomes of them.
 
-use super::{Context, Flow, Partitions, columns::keep_within, pass, row_set::RowSet, summary::Classes};
+use super::{
+    Context, Flow, Freezer, Partitions, columns::keep_within, pass, row_set::RowSet, summary::Classes,
+};
 use crate::{
     Datum, SqlError,
     cast::arithmetic,
@@ -14,7 +16,7 @@ use tollgate_schema::{
     mask::Mask,
     ring::Ring,
     row::{self, RowRef},
-    store::{RowCow, RowId, Store, TablePages, key},
+    store::{RowCow, RowId, SlicePlace, Store, key},
     types::Type,
     value::{ArithmeticOp, Decimal, NULL_DECIMAL, NULL_FLOAT},
 };
@@ -258,29 +260,37 @@ impl Scan {
         };
         let view = match context.partitions {
             Partitions::Stores(stores) if is_table => {
-                return self.walk_pages(stores[partition].pages(self.table), context, &mut visit);
+                let pages = stores[partition].pages(self.table);
+                return self.walk_pages(|take| pages.visit(&mut |rows| take(rows)), context, &mut visit);
             }
             Partitions::Stores(stores) => {
                 return walk_rows(stores[partition].scan(self.table), context, &mut visit);
             }
             Partitions::Frozen(views) => views[partition],
-            Partitions::InTurn(_) => in_turn.as_deref().expect("the query is partitionwise"),
+            Partitions::InTurn(freezer) => match context.turn.first_slices.get(&self.table).cloned() {
+                Some(first) => {
+                    let slices = |take: PageTaker<'_>| show_slices(freezer, partition, first, take);
+                    return self.walk_pages(slices, context, &mut visit);
+                }
+                None => in_turn.as_deref().expect("the query is partitionwise"),
+            },
         };
         if is_table {
-            self.walk_pages(view.pages(self.table), context, &mut visit)
+            self.walk_pages(|take| view.pages(self.table).visit(&mut |rows| take(rows)), context, &mut visit)
         } else {
             walk_rows(view.scan(self.table), context, &mut visit)
         }
     }
 
+    /// `show_pages` shows one page after the other.
     fn walk_pages(
         &self,
-        pages: TablePages<'_>,
+        show_pages: impl FnOnce(PageTaker<'_>) -> Walk,
         context: &mut Context<'_>,
         mut visit: impl FnMut(&mut Context<'_>, RowRef<'_>) -> Result<Flow>,
     ) -> Result<Flow> {
         let (mut classes, mut numbers) = (self.summary.as_ref().map(Classes::new), Vec::new());
-        let mut take = |rows: &mut Vec<_>| {
+        let mut take = |rows: &mut Vec<RowRef<'_>>| {
             let count = rows.len();
             keep_within(&self.ranges, rows, &mut numbers);
             // A row that is shown counts then.
@@ -294,7 +304,7 @@ impl Scan {
             classes.add(rows);
             if classes.is_full() { classes.give(context, &mut visit) } else { Ok(Flow::More) }
         };
-        let ended = pages.visit(&mut |rows| match take(rows) {
+        let ended = show_pages(&mut |rows| match take(rows) {
             Ok(Flow::More) => Ok(()),
             end => Err(end),
         });
@@ -443,6 +453,23 @@ impl Scan {
         rows.sort_unstable();
         Ok(rows)
     }
+}
+
+/// An error is why a walk has ended before its last page.
+type Walk = std::result::Result<(), Result<Flow>>;
+
+/// Takes the rows of a page, and keeps none.
+type PageTaker<'t> = &'t mut dyn FnMut(&mut Vec<RowRef<'_>>) -> Walk;
+
+/// Shows the pages of one slice after the other, and lets each go before the next is frozen.
+fn show_slices(freezer: &dyn Freezer, partition: usize, first: SlicePlace, take: PageTaker<'_>) -> Walk {
+    let mut next = Some(first);
+    while let Some(place) = next {
+        let slice = freezer.freeze_slice(partition, place).map_err(Err)?;
+        slice.visit(&mut |rows| take(rows))?;
+        next = slice.next;
+    }
+    Ok(())
 }
 
 /// Streams and views are not read by pages.

@@ -17,6 +17,9 @@ use tollgate_schema::{
 /// megabytes, and keeps its hash table near the processor.
 const CLASSES_MAX: usize = if cfg!(test) { 5 } else { 1 << 17 };
 
+/// The same with so many bytes in the first rows of the classes.
+const FIRSTS_BYTES_MAX: usize = 16 << 20;
+
 /// The amounts of so many classes stay in the processor's cache.
 const CLASSES_NEAR: usize = 1 << 12;
 
@@ -29,9 +32,6 @@ pub(super) struct Amount {
     /// Their sum, the least or the greatest.
     pub(super) number: i128,
 }
-
-/// So many rows ahead of the one that is given, memory is asked for one.
-const ROWS_AHEAD: usize = 8;
 
 /// The numbers of classes by their keys. It is a hash table of our own because its places can be asked for
 /// ahead, for all rows of a page at once.
@@ -69,15 +69,16 @@ impl ClassNumbers {
     }
 }
 
-/// The rows so far, in classes of those that are alike.
-pub(super) struct Classes<'p, 'r> {
+/// The rows so far, in classes of those that are alike. It keeps copies, so that a page can be let go.
+pub(super) struct Classes<'p> {
     summary: &'p Summary,
     /// The key of a class is its columns next to each other, in 64 bits.
     numbers: ClassNumbers,
-    /// What a string is in a key.
-    strings: FxHashMap<Option<&'r [u8]>, u32>,
-    /// The first row of each class.
-    firsts: Vec<RowRef<'r>>,
+    /// What a string is in a key; NULL is 0.
+    strings: FxHashMap<Box<[u8]>, u32>,
+    /// The first row of each class: the lengths of its two parts, and the parts of all in a row.
+    firsts: Vec<(u32, u32)>,
+    firsts_bytes: Vec<u8>,
     /// For each subtotal, those of all classes.
     amounts: Vec<Vec<Amount>>,
     /// For each row of the page: one of its columns, its keys, and its class.
@@ -86,16 +87,16 @@ pub(super) struct Classes<'p, 'r> {
     classes: Vec<u32>,
 }
 
-impl<'p, 'r> Classes<'p, 'r> {
-    pub(super) fn new(summary: &'p Summary) -> Classes<'p, 'r> {
-        let (strings, firsts, column, keys, classes) = Default::default();
+impl<'p> Classes<'p> {
+    pub(super) fn new(summary: &'p Summary) -> Classes<'p> {
+        let (strings, firsts, firsts_bytes, column, keys, classes) = Default::default();
         let numbers = ClassNumbers { places: Vec::new() };
         let amounts = vec![Vec::new(); summary.subtotals.len()];
-        Classes { summary, numbers, strings, firsts, amounts, column, keys, classes }
+        Classes { summary, numbers, strings, firsts, firsts_bytes, amounts, column, keys, classes }
     }
 
     /// Takes in rows of a page.
-    pub(super) fn add(&mut self, rows: &[RowRef<'r>]) {
+    pub(super) fn add(&mut self, rows: &[RowRef<'_>]) {
         self.read_keys(rows);
         self.classify(rows);
         for (subtotal, amounts) in self.summary.subtotals.iter().zip(&mut self.amounts) {
@@ -107,15 +108,16 @@ impl<'p, 'r> Classes<'p, 'r> {
         }
     }
 
-    fn read_keys(&mut self, rows: &[RowRef<'r>]) {
+    fn read_keys(&mut self, rows: &[RowRef<'_>]) {
         self.keys.clear();
         self.keys.resize(rows.len(), 0);
         for SummaryKey { load, period, bits } in &self.summary.keys {
             if let row::Slot::Tail { ordinal } = load.place {
                 self.column.clear();
                 self.column.extend(rows.iter().map(|row| {
-                    let next = self.strings.len() as u32;
-                    i64::from(*self.strings.entry(row.tail_value(ordinal as usize)).or_insert(next))
+                    let Some(string) = row.tail_value(ordinal as usize) else { return 0 };
+                    let (known, next) = (self.strings.get(string).copied(), self.strings.len() as u32 + 1);
+                    i64::from(known.unwrap_or_else(|| *self.strings.entry(string.into()).or_insert(next)))
                 }));
             } else {
                 read_column(load, rows, &mut self.column);
@@ -133,7 +135,7 @@ impl<'p, 'r> Classes<'p, 'r> {
         }
     }
 
-    fn classify(&mut self, rows: &[RowRef<'r>]) {
+    fn classify(&mut self, rows: &[RowRef<'_>]) {
         self.numbers.make_room(self.firsts.len() + rows.len());
         self.keys
             .iter()
@@ -143,30 +145,35 @@ impl<'p, 'r> Classes<'p, 'r> {
             let number = self.numbers.number(*key);
             if *number == FREE {
                 *number = self.firsts.len() as u32;
-                self.firsts.push(*row);
+                self.firsts.push((row.fixed.len() as u32, row.tail.len() as u32));
+                self.firsts_bytes.extend_from_slice(row.fixed);
+                self.firsts_bytes.extend_from_slice(row.tail);
             }
             *class = *number;
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.firsts.len() >= CLASSES_MAX
+        self.firsts.len() >= CLASSES_MAX || self.firsts_bytes.len() >= FIRSTS_BYTES_MAX
     }
 
     /// Shows a row of each class, with its subtotals in their caches, and forgets all.
     pub(super) fn give(
         &mut self,
         context: &mut Context<'_>,
-        mut visit: impl FnMut(&mut Context<'_>, RowRef<'r>) -> Result<Flow>,
+        mut visit: impl FnMut(&mut Context<'_>, RowRef<'_>) -> Result<Flow>,
     ) -> Result<Flow> {
-        for (class, row) in self.firsts.iter().enumerate() {
-            self.firsts.get(class + ROWS_AHEAD).iter().for_each(|ahead| prefetch_line(ahead.fixed.as_ptr()));
+        let mut rest = &self.firsts_bytes[..];
+        for (class, lengths) in self.firsts.iter().enumerate() {
+            let [fixed, tail] = <[u32; 2]>::from(*lengths)
+                .map(|length| rest.split_off(..length as usize).expect("the row was copied"));
             for (subtotal, amounts) in self.summary.subtotals.iter().zip(&self.amounts) {
                 context.caches[subtotal.cache] = Cache::Amount(amounts[class]);
             }
-            pass!(visit(context, *row));
+            pass!(visit(context, RowRef { fixed, tail }));
         }
         self.firsts.clear();
+        self.firsts_bytes.clear();
         self.numbers.places.clear();
         self.strings.clear();
         self.amounts.iter_mut().for_each(Vec::clear);

@@ -15,7 +15,7 @@ use tollgate_schema::{
     catalog::Catalog,
     ddl,
     ring::Ring,
-    store::{Frozen, Scope, Store},
+    store::{Frozen, HistorySlice, Scope, SlicePlace, Store},
 };
 
 /// 2024-05-06 07:08:09.
@@ -124,6 +124,14 @@ impl Freezer for Vec<&mut Store> {
 
     fn freeze(&self, partition: usize) -> Result<Frozen, SqlError> {
         Ok(self[partition].freeze())
+    }
+
+    fn slice_rows(&self) -> u64 {
+        1
+    }
+
+    fn freeze_slice(&self, partition: usize, place: SlicePlace) -> Result<HistorySlice, SqlError> {
+        Ok(self[partition].freeze_slice(&place).expect("nothing changes"))
     }
 }
 

@@ -10,10 +10,7 @@ use super::{
     },
     column_names, columns,
 };
-
-/// VoltDB's defaults for a TTL clause that says neither.
-const TTL_BATCH_SIZE: u32 = 1000;
-const TTL_MAX_FREQUENCY: u32 = 1;
+use crate::catalog::Ttl;
 
 pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let name = tokens.name("a table's name")?;
@@ -111,7 +108,7 @@ pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause, DdlError> {
     tokens.expect_word("ON")?;
     tokens.expect_word("COLUMN")?;
     let column = tokens.name("a column's name")?;
-    let (mut batch_size, mut max_frequency) = (TTL_BATCH_SIZE, TTL_MAX_FREQUENCY);
+    let (mut batch_size, mut max_frequency) = Ttl::DEFAULT_PACE;
     loop {
         if tokens.accept_word("BATCH_SIZE") {
             batch_size = positive(tokens)?;
