@@ -381,13 +381,10 @@ pub(crate) fn consoles(figures: &Consoles) -> String {
 }
 
 pub(crate) fn sql(figures: &Sql) -> String {
-    let mut procedures = Table::new(&["procedure", "calls a second", "of Rust's"]);
-    for (label, rate) in &figures.procedures {
-        procedures.row(vec![
-            label.to_string(),
-            thousands(*rate),
-            format!("{:.2}", rate / figures.procedures[0].1),
-        ]);
+    let mut procedures = Table::new(&["procedure", "in Rust, calls a second", "in SQL", "of Rust's"]);
+    for (label, [rust, sql]) in &figures.procedures {
+        let share = format!("{:.2}", sql / rust);
+        procedures.row(vec![label.to_string(), thousands(*rust), thousands(*sql), share]);
     }
     let mut queries = Table::new(&[&format!("query over {} taps", thousands(figures.taps as f64)), "ms"]);
     figures

@@ -195,7 +195,8 @@ impl Body {
             call.checkpoint.pass();
             Ok(())
         };
-        let (parameters, now_us, ring) = (&self.read(call.parameters)?, call.now_us, call.ring);
+        let (parameters, now_us, ring) = (&mut SmallVec::new(), call.now_us, call.ring);
+        self.read(call.parameters, parameters)?;
         let environment =
             &mut Environment { parameters, now_us, ring, memory_bytes: MEMORY_BYTES_MAX, watch };
         let (mut size, mut bytes_left) = (ChangeSize::default(), ANSWER_BYTES_MAX);
@@ -213,21 +214,29 @@ impl Body {
         Ok(())
     }
 
-    fn read(&self, bytes: &[u8]) -> Result<SmallVec<[Datum; 8]>, ParameterError> {
+    /// `data` gets the parameters: to return them would copy all that it has room for.
+    fn read(&self, bytes: &[u8], data: &mut SmallVec<[Datum; 8]>) -> Result<(), ParameterError> {
         let mut reader = ParamReader::new(bytes)?;
         if reader.total() != self.parameters.len() {
             return Err(ParameterError::count(&self.name, self.parameters.len(), reader.total()));
         }
-        let mut data = SmallVec::new();
         for (position, (parameter, sql_type)) in self.parameters.iter().enumerate() {
+            // Most are integers, which need no way through a parameter and a value.
+            let mut ahead = reader;
+            let fits = |number: &i64| match sql_type {
+                SqlType::Integer => number.unsigned_abs() <= i32::MAX as u64,
+                other => *other == SqlType::BigInt,
+            };
+            if let Some(number) = ahead.take_integer().filter(fits) {
+                reader = ahead;
+                data.push(Datum::Integer(number));
+                continue;
+            }
             let raw = reader.next_param()?.expect("they were counted");
-            data.push(
-                datum_of(&raw, *sql_type)
-                    .map_err(|reason| ParameterError::value(&parameter.name, position, reason))?,
-            );
+            let refused = |reason| ParameterError::value(&parameter.name, position, reason);
+            data.push(datum_of(&raw, *sql_type).map_err(refused)?);
         }
-        reader.finish()?;
-        Ok(data)
+        Ok(reader.finish()?)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{
     },
     expression::Expr,
     limits::{CHANGED_BYTES_MAX, CHANGED_ROWS_MAX},
-    plan::{Node, Placement, Scan, SortKey, visit_scans, visit_scans_in},
+    plan::{Load, Node, Path, Placement, Scan, SortKey, visit_scans, visit_scans_in},
 };
 use smallvec::SmallVec;
 use std::{collections::BTreeSet, fmt};
@@ -75,6 +75,8 @@ pub(crate) struct Change {
     pub(crate) limit: Expr,
     /// It deletes groups of a view over a stream.
     pub(crate) is_of_view: bool,
+    /// See [`Change::sets_numbers_by_key`].
+    pub(crate) is_in_place: bool,
 }
 
 /// A row that is to be changed.
@@ -154,6 +156,12 @@ impl Write {
         match &self.action {
             Action::Insert(insert) => self.insert(insert, stores, environment, size),
             Action::Change(change) => {
+                if change.is_in_place
+                    && let [store] = stores
+                    && let Some(rows) = self.update_in_place(change, store, environment, size)?
+                {
+                    return Ok(rows);
+                }
                 let rows = self.find(change, stores, environment)?;
                 self.apply(rows, stores, size)
             }
@@ -204,6 +212,40 @@ impl Write {
             }
         }
         Ok(homes.len() as u64)
+    }
+
+    /// What most procedures do, without a copy of the row's strings. `None`: nothing is done, for a value is
+    /// NULL or does not fit.
+    #[inline]
+    fn update_in_place(
+        &self,
+        change: &Change,
+        store: &mut Store,
+        environment: &mut Environment<'_>,
+        size: &mut ChangeSize,
+    ) -> Result<Option<u64>> {
+        let (mut fixed, mut found, mut all_fit) = (SmallVec::<[u8; 128]>::new(), None, true);
+        let stores = [store];
+        change.scan.visit(
+            &mut Context::new(self.frame, Partitions::Stores(&stores), environment),
+            |context, stored| {
+                let stored = stored.expect("a table's rows are stored");
+                fixed.extend_from_slice(stored.row.fixed);
+                for (column, value) in &change.assignments {
+                    all_fit &= put_number(&value.value(context)?, &change.scan.columns[*column], &mut fixed);
+                }
+                found = Some((stored.id.expect("it was found by its key"), stored.row.tail.len()));
+                Ok(Flow::Enough)
+            },
+        )?;
+        let ([store], Some((id, tail_bytes)), true) = (stores, found, all_fit) else {
+            return Ok(all_fit.then_some(0));
+        };
+        // As a `FoundRow` counts, with the row before and after.
+        (size.rows, size.bytes) = (size.rows + 1, size.bytes + 2 * (fixed.len() + tail_bytes));
+        self.check(*size, store.catalog().table(self.table))?;
+        store.update_fixed(self.table, id, &fixed).map_err(|error| refusal(error.into(), store.catalog()))?;
+        Ok(Some(1))
     }
 
     /// The rows to change, within the LIMIT.
@@ -311,6 +353,21 @@ impl Insert {
 }
 
 impl Change {
+    /// Whether it finds one row by its primary key, and sets only integers and timestamps that are no part of
+    /// that key or the partitioning column.
+    pub(crate) fn sets_numbers_by_key(&self, table: &TableDef) -> bool {
+        let is_number = |(column, _): &(usize, Expr)| {
+            let column_type = table.columns[*column].column_type;
+            (column_type.is_integer() || column_type == Type::Timestamp)
+                && table.partition_column != Some(*column)
+                && table.primary_key.iter().all(|key| !key.columns.contains(column))
+        };
+        (self.scan.access.path, self.scan.access.list) == (Path::PrimaryKey, None)
+            && matches!(self.limit, Expr::Literal(Datum::Null))
+            && !self.assignments.is_empty()
+            && self.assignments.iter().all(is_number)
+    }
+
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
         let own =
             self.assignments.iter().map(|(_, value)| value).chain(self.order.iter().map(|key| &key.expr));
@@ -340,20 +397,9 @@ impl Change {
     fn updated(&self, old: RowRef<'_>, table: &TableDef, context: &mut Context<'_>) -> Result<RowBuf> {
         let (mut new, mut others) = (old.to_buf(), Vec::new());
         for (column, value) in &self.assignments {
-            let load = &self.scan.columns[*column];
-            match (value.value(context)?, load.place, load.column_type) {
-                (
-                    Datum::Integer(number),
-                    row::Slot::Fixed { offset },
-                    column_type @ (Type::TinyInt | Type::SmallInt | Type::Integer | Type::BigInt),
-                )
-                | (Datum::Timestamp(number), row::Slot::Fixed { offset }, column_type @ Type::Timestamp)
-                    if fits(number, column_type) =>
-                {
-                    let width = column_type.fixed_width().expect("it fits");
-                    new.fixed[offset as usize..][..width].copy_from_slice(&number.to_le_bytes()[..width]);
-                }
-                (datum, ..) => others.push((*column, datum.to_value())),
+            let datum = value.value(context)?;
+            if !put_number(&datum, &self.scan.columns[*column], &mut new.fixed) {
+                others.push((*column, datum.to_value()));
             }
         }
         if !others.is_empty() {
@@ -382,6 +428,24 @@ impl Change {
             rows.truncate(count);
         }
     }
+}
+
+/// Puts an integer or a timestamp into the fixed part of a row. False: the datum is none that the column can
+/// hold.
+#[inline]
+fn put_number(datum: &Datum, column: &Load, fixed: &mut [u8]) -> bool {
+    let (number, column_type) = match (datum, column.column_type) {
+        (Datum::Integer(number), column_type) if column_type.is_integer() => (*number, column_type),
+        (Datum::Timestamp(micros), Type::Timestamp) => (*micros, Type::Timestamp),
+        _ => return false,
+    };
+    let (row::Slot::Fixed { offset }, Some(width), true) =
+        (column.place, column_type.fixed_width(), fits(number, column_type))
+    else {
+        return false;
+    };
+    fixed[offset as usize..][..width].copy_from_slice(&number.to_le_bytes()[..width]);
+    true
 }
 
 /// The partition of a row whose partitioning column is to have that value.

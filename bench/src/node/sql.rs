@@ -17,13 +17,13 @@ use crate::wire::volt::{self, Parameter};
 use crate::wire::{Codec, Parsed, Reply};
 use crate::{clock, machine};
 
-/// Each takes a card, an amount and a station. The second one does what RechargeCard does.
+/// They do what TopUp and RechargeCard do.
 const DDL: &str = "
-    CREATE PROCEDURE ReadAndUpdate PARTITION ON TABLE cards COLUMN card_id AS BEGIN
+    CREATE PROCEDURE TopUpBySql PARTITION ON TABLE cards COLUMN card_id AS BEGIN
+        UPDATE cards SET balance = balance + $2 WHERE card_id = $1;
         SELECT balance FROM cards WHERE card_id = $1;
-        UPDATE cards SET balance = balance + $2 WHERE card_id = $1 AND $3 >= 0;
     END;
-    CREATE PROCEDURE RechargeBySql PARTITION ON TABLE cards COLUMN card_id AS BEGIN
+    CREATE PROCEDURE RechargeCardBySql PARTITION ON TABLE cards COLUMN card_id AS BEGIN
         UPDATE cards SET balance = balance + $2
         WHERE card_id = $1 AND card_type = 0 AND $2 > 0 AND EXISTS (SELECT 1 FROM stations WHERE station_id = $3);
         INSERT INTO card_alert_export
@@ -32,15 +32,15 @@ const DDL: &str = "
         FROM cards c LEFT JOIN stations s ON s.station_id = $3 WHERE card_id = $1;
     END;";
 
-const PROCEDURES: [(&str, &str); 3] = [
-    ("RechargeCard", "Rust: RechargeCard"),
-    ("RechargeBySql", "SQL: the same, a join and an alert included"),
-    ("ReadAndUpdate", "SQL: one row read and updated by its key"),
+/// The names in Rust, how many of card, amount and station they take, and what they do.
+const PROCEDURES: [(&str, usize, &str); 2] = [
+    ("TopUp", 2, "one row read and updated by its key"),
+    ("RechargeCard", 3, "RechargeCard: a join, an update and an alert"),
 ];
 
 /// The procedures take turns, and so do the phases, because a machine's speed drifts.
-const TURNS: usize = 3;
-const CALLS_PER_TURN: u64 = 500_000;
+const TURNS: usize = 5;
+const CALLS_PER_TURN: u64 = 1_000_000;
 
 const QUERIES: [&str; 6] = [
     "SELECT station_id, COUNT(*) FROM card_events GROUP BY station_id",
@@ -59,8 +59,8 @@ const REFRESH: Duration = Duration::from_secs(5);
 pub(crate) struct Sql {
     pub(crate) name: &'static str,
     pub(crate) taps: u64,
-    /// What each procedure is, and its calls a second when the node is saturated.
-    pub(crate) procedures: Vec<(&'static str, f64)>,
+    /// What each procedure does, and its calls a second when the node is saturated: in Rust, and in SQL.
+    pub(crate) procedures: Vec<(&'static str, [f64; 2])>,
     /// Each query, and the median of its milliseconds over HTTP on an idle node.
     pub(crate) queries: Vec<(&'static str, f64)>,
     pub(crate) phases: Vec<Phase>,
@@ -85,6 +85,7 @@ pub(crate) struct Phase {
 
 /// `seconds`: of each phase with taps.
 pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow::Result<Sql> {
+    let procedures = procedures(history, options)?;
     let Filled { node, mut stream, .. } = history.fill(history.start(options)?)?;
     machine::settle()?;
     let mut queries = Vec::new();
@@ -105,7 +106,6 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
             phases.push(phase(&node, &mut stream, &open, panels)?);
         }
     }
-    let procedures = procedures(&node, &mut stream)?;
     Ok(Sql { name: "sql", taps: history.taps, procedures, queries, phases })
 }
 
@@ -149,27 +149,40 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &Open, panels: usize) ->
     })
 }
 
-fn procedures(node: &Tollgate, stream: &mut TapStream) -> anyhow::Result<Vec<(&'static str, f64)>> {
+/// On a node of their own, which has TopUp: `examples/top_up.rs`.
+fn procedures(history: &History, options: &Options) -> anyhow::Result<Vec<(&'static str, [f64; 2])>> {
+    let tollgate_binary = options.tollgate_binary.with_file_name("examples/top_up");
+    let path = tollgate_binary.display();
+    ensure!(tollgate_binary.exists(), "{path} is missing: cargo build --release --example top_up");
+    let node = history.start(&Options { tollgate_binary, ..options.clone() })?;
     node.sql(DDL)?;
+    let mut stream = TapStream::new(history.seed, history.population);
     let plan = Closed { window: node.shape().window, seconds: 10.0, max_calls: CALLS_PER_TURN };
-    let mut rates = PROCEDURES.map(|(_, label)| (label, 0.0));
+    let mut rates = PROCEDURES.map(|(_, _, label)| (label, [0.0; 2]));
     for _ in 0..TURNS {
-        for ((name, _), (_, rate)) in PROCEDURES.into_iter().zip(&mut rates) {
-            let connect = |_| Connection::new(node.connect()?, Box::new(RechargeCodec(name)));
-            let mut connections =
-                (0..node.shape().connections).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
-            *rate += history::saturate(&plan, stream, &mut connections)?.per_second() / TURNS as f64;
+        for ((name, parameters, _), (_, rates)) in PROCEDURES.into_iter().zip(&mut rates) {
+            for (ending, rate) in ["", "BySql"].into_iter().zip(rates) {
+                let codec = || Box::new(RechargeCodec { procedure: format!("{name}{ending}"), parameters });
+                let connect = |_| Connection::new(node.connect()?, codec());
+                let mut connections =
+                    (0..node.shape().connections).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
+                *rate += history::saturate(&plan, &mut stream, &mut connections)?.per_second() / TURNS as f64;
+            }
         }
     }
     Ok(rates.to_vec())
 }
 
-/// Calls the procedure of that name with a tap's card and station, for a cent.
-struct RechargeCodec(&'static str);
+/// Calls a procedure with so many of these: a tap's card, a cent, the tap's station.
+struct RechargeCodec {
+    procedure: String,
+    parameters: usize,
+}
 
 impl Codec for RechargeCodec {
     fn encode(&mut self, handle: u64, tap: &Tap, out: &mut Vec<u8>) {
-        volt::encode_call(self.0, handle, &[tap.card_id, 1, tap.station_id].map(Parameter::Integer), out);
+        let parameters = [tap.card_id, 1, tap.station_id].map(Parameter::Integer);
+        volt::encode_call(&self.procedure, handle, &parameters[..self.parameters], out);
     }
 
     fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)> {

@@ -279,7 +279,9 @@ impl<'a> Planner<'a> {
             .for_each(|expr| expr.add_slots(&mut needed));
         scan.choose_columns(&needed);
         let (limit, is_of_view) = (self.count(syntax.limit)?, table.is_view());
-        Ok((id, verb, Action::Change(Box::new(Change { scan, assignments, order, limit, is_of_view }))))
+        let mut change = Change { scan, assignments, order, limit, is_of_view, is_in_place: false };
+        change.is_in_place = change.sets_numbers_by_key(table);
+        Ok((id, verb, Action::Change(Box::new(change))))
     }
 }
 

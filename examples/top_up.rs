@@ -1,0 +1,25 @@
+//! The metro with one procedure more, which reads and updates one row. `bench sql` measures the same
+//! procedure in SQL beside it.
+
+use tollgate::prelude::*;
+use tollgate_procedures::transit::{self, metro, metro::Tables};
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator::new();
+
+/// Adds cents to a card, and answers with its balance.
+fn top_up(tx: &mut Tx<'_>, card_id: i32, amount: i32) -> Result<i32, Abort> {
+    let card = tx.read().cards().find(card_id).ok_or_else(|| Abort::user("there is no such card"))?;
+    let balance = tx.read().cards().at(card).balance().checked_add(amount);
+    let balance = balance.ok_or_else(|| Abort::user("the balance would be too large"))?;
+    tx.cards().update_at(card, |card| card.set_balance(balance))?;
+    Ok(balance)
+}
+
+fn main() -> std::process::ExitCode {
+    let mut procedures = transit::procedures();
+    procedures.push(Procedure::single("TopUp", ["card_id", "amount"], top_up).bounded().touching(["cards"]));
+    let registry = Registry::new().schema("metro", metro::DDL, procedures);
+    let registry = registry.and_then(|registry| registry.pack(&transit::pack()));
+    tollgate::main(registry.expect("the metro's schema and rules are sound"))
+}
