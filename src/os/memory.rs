@@ -133,7 +133,8 @@ impl MemoryThread {
         }
         let (stop, stopped) = crossbeam::channel::bounded(1);
         let run = move || {
-            Frontier { first, done: first, ahead_bytes, memory_max, data_dir }.run(&stopped, activity)
+            Frontier { first, done: first, last_arena: 0, ahead_bytes, memory_max, data_dir }
+                .run(&stopped, activity)
         };
         let thread = std::thread::Builder::new().name("memory".to_string()).spawn(run);
         Ok(Some(MemoryThread { stop, thread: thread.context("the memory thread could not be started")? }))
@@ -156,6 +157,9 @@ pub(crate) fn provide(bytes: u64) -> u64 {
     let end = populate(first, first.saturating_add(usize::try_from(bytes).unwrap_or(usize::MAX)));
     bytes.min((end - first) as u64)
 }
+
+/// As much as mimalloc reserves by itself. They are only addresses until they are touched.
+const ARENA_BYTES: usize = 1 << 30;
 
 /// mimalloc takes no less at once: its `MI_ARENA_MIN_SIZE`.
 const RESERVE_BYTES_MIN: usize = 32 << 20;
@@ -209,6 +213,8 @@ struct Frontier {
     first: usize,
     /// Pages up to here were asked for.
     done: usize,
+    /// Where the arena begins that it has reserved last.
+    last_arena: usize,
     ahead_bytes: usize,
     memory_max: u64,
     data_dir: PathBuf,
@@ -228,9 +234,21 @@ impl Frontier {
             before = now;
             if steps > 0 {
                 let bytes = self.room_bytes().min(steps * STEP_BYTES);
-                self.done = populate(self.done, target.min(self.done.saturating_add(bytes)));
+                let end = target.min(self.done.saturating_add(bytes));
+                self.done = populate(self.done, end);
+                if self.done < end && self.last_arena <= highest {
+                    self.go_on_in_new_arena();
+                }
             }
         }
+    }
+
+    /// The allocator reserves its next arena when the last is full. Until then there would be no pages to ask
+    /// for, and with each gibibyte of growth executors would wait for theirs.
+    fn go_on_in_new_arena(&mut self) {
+        // If there is none, or it does not lie ahead, the next would be no better.
+        let start = reserve_at(ARENA_BYTES).filter(|start| *start >= self.done);
+        (self.done, self.last_arena) = start.map_or((self.done, usize::MAX), |start| (start, start));
     }
 
     fn room_bytes(&self) -> usize {
