@@ -13,6 +13,7 @@ use tollgate::wire::kafka::protocol::{
     consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
     create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
     delete_topics::DeleteTopicsRequest,
+    describe_log_dirs::DescribeLogDirsRequest,
     fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
     join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
@@ -92,6 +93,45 @@ fn a_reader_that_waits_for_dead_letters_gets_them() {
     let metrics = http::get(server.http, "/metrics").expect("an answer").body;
     let ends = metrics.lines().filter(|line| line.contains("_current_offset{topic=\"RECHARGE.errors\""));
     assert_eq!(ends.filter(|line| line.ends_with(" 1")).count(), 1, "one partition has one");
+}
+
+#[test]
+fn records_and_dead_letters_go_with_a_dropped_topic() {
+    let mut server = Server::start();
+    let sql = |server: &Server, text: &str| line::succeed(&mut server.connect(), "@AdHoc", &[text.into()]);
+    let topics = "CREATE OPAQUE PARTITIONED TOPIC plain; CREATE TOPIC calls EXECUTE PROCEDURE RechargeCard";
+    let produce = |server: &Server, topic| {
+        let records = batch(&["no number,1,1".into()], Compression::None, None);
+        KafkaClient::connect(server).produce(topic, 0, records.into()).base_offset
+    };
+    let first = |server: &Server, topic| {
+        let answer = KafkaClient::connect(server).ask(FETCH_VERSION, &fetch(topic, 1, 0));
+        fetched(answer).iter().map(|partition| (partition.error, batches(partition).len())).next().unwrap()
+    };
+    let bytes = |server: &Server| {
+        let request = DescribeLogDirsRequest { topics: None };
+        let directory = ask!(KafkaClient::connect(server), 2, DescribeLogDirs, request).results.remove(0);
+        directory.topics.iter().flat_map(|topic| &topic.partitions).map(|log| log.partition_size).sum::<i64>()
+    };
+    sql(&server, topics);
+    assert_eq!([produce(&server, "plain"), produce(&server, "calls")], [0, 0]);
+    assert_eq!([first(&server, "plain"), first(&server, "calls.errors")], [(ErrorCode::None, 1); 2]);
+    assert!(bytes(&server) > 0);
+    sql(&server, "DROP TOPIC plain; DROP TOPIC calls");
+    server.kill();
+    server.restart();
+    sql(&server, topics);
+    let gone = (ErrorCode::OffsetOutOfRange, 0);
+    assert_eq!([first(&server, "plain"), first(&server, "calls.errors")], [gone; 2]);
+    wait::until(|| (bytes(&server) == 0).then_some(())).expect("their memory is freed");
+    assert_eq!(produce(&server, "plain"), 1, "offsets go on");
+    sql(&server, &format!("DROP TOPIC Plain; DROP TOPIC calls; {topics}"));
+    let mut request = fetch("plain", 1, 0);
+    if let Request::Fetch(request) = &mut request {
+        request.topics[0].partitions[0].fetch_offset = 1;
+    }
+    let answer = fetched(KafkaClient::connect(&server).ask(FETCH_VERSION, &request));
+    assert_eq!(answer[0].error, ErrorCode::OffsetOutOfRange, "one that is made anew at once is empty, too");
 }
 
 fn commit(client: &mut KafkaClient, group: &str, topic: &str, committed_offset: i64) {

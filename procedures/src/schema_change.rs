@@ -4,6 +4,7 @@
 
 use crate::{
     abort::Abort,
+    builtin::logs,
     procedure::Kind,
     registry::{Registry, RegistryError},
     rights::Grant,
@@ -39,6 +40,8 @@ pub struct SchemaChange {
     prepared: Vec<Prepared>,
     /// Rules that it brings.
     rules: NewRules,
+    /// The numbers of the topics whose records go with it.
+    emptied_logs: Vec<i64>,
 }
 
 /// Of one partition. A step inside the partition has it for a moment; nobody else does then.
@@ -109,6 +112,18 @@ impl SchemaChange {
         self.rules.deployments.fill(deployment.clone());
     }
 
+    /// The records of each topic that its text drops go with it. `logs_of` gives the numbers under which
+    /// those of a name are kept.
+    pub fn delete_records(&mut self, text: &str, logs_of: impl Fn(&str) -> [i64; 2]) {
+        let dropped = ddl::dropped_topics(text);
+        let stays = |name: &str| {
+            self.after.topics.iter().any(|topic| topic.name == name)
+                && !dropped.contains(&name.to_ascii_uppercase())
+        };
+        let names = self.before.topics.iter().map(|topic| topic.name.as_str());
+        self.emptied_logs = names.filter(|name| !stays(name)).flat_map(logs_of).collect();
+    }
+
     /// What `former` declares of tables is not done again.
     fn by_pack_over(
         registry: &Registry,
@@ -147,8 +162,13 @@ impl SchemaChange {
             let message = format!("{message}; {} are allowed", ddl::DDL_BYTES_MAX);
             return Err(DdlError { line: 1, column: 1, message }.into());
         }
+        // The log has the catalogue as DDL. One that can't be read would keep every node from starting.
+        ddl::parse(&ddl::render(&after)).map_err(|error| {
+            SchemaChangeError::Declaration(format!("the schema could not be read again: {}", error.message))
+        })?;
         let next = NextCatalog::from(&*after);
-        Ok(SchemaChange { before, after, next, declared, now_us, prepared: Vec::new(), rules })
+        let (prepared, emptied_logs) = Default::default();
+        Ok(SchemaChange { before, after, next, declared, now_us, prepared, rules, emptied_logs })
     }
 
     /// What the registry's schemas declare and the data does not have yet; `None` if there is nothing.
@@ -283,6 +303,7 @@ impl Task for SchemaChange {
                 keep_declared(store, declared, self.now_us)?;
             }
             self.rules.keep(store, partition == 0, self.now_us)?;
+            self.emptied_logs.iter().try_for_each(|topic| logs::empty(store, *topic, self.now_us))?;
         }
         Ok(vec![0])
     }

@@ -7,6 +7,7 @@ use super::{
     router::{CallRouter, Refusal},
 };
 use crate::{
+    format::topic_identity::{dead_letters_of, declared_id, number_of},
     node::{
         executors::{Executors, FREEZE_MAX},
         mailbox::RunOn,
@@ -119,7 +120,10 @@ impl SchemaChanges {
     pub(crate) async fn by_ddl(self: &Arc<Self>, text: &str) -> Result<Vec<String>, SchemaRefusal> {
         let (text, four_eyes) = (text.to_string(), self.memory.config.four_eyes);
         let plan = move |registry: &Registry, now_us| {
-            let (change, warnings) = SchemaChange::by_ddl(registry, &text, now_us)?;
+            let (mut change, warnings) = SchemaChange::by_ddl(registry, &text, now_us)?;
+            change.delete_records(&text, |topic| {
+                [topic, &dead_letters_of(topic)].map(|name| number_of(&declared_id(name)))
+            });
             if four_eyes && change.after().packs != registry.catalog().packs {
                 let reason = "this server wants four eyes on a change of rules, and DDL has no author: deploy the pack";
                 return Err(SchemaRefusal::User(reason.to_string()));

@@ -17,9 +17,11 @@ use crate::{
 use bytes::{Bytes, BytesMut};
 use std::ops::Bound;
 use tollgate_schema::{
+    dynamic,
     store::{Store, key},
     typed::{Access, stored},
     types::{Type, VALUE_BYTES_MAX},
+    value::Value,
 };
 
 /// A batch, and a log's entry: no longer than this.
@@ -137,6 +139,8 @@ message! {
         topic: i64,
         part: i32,
         bytes: i64,
+        /// Whether it has batches from before its beginning, which [`LogTrim`] deletes.
+        is_untrimmed: bool,
     }
 }
 
@@ -226,6 +230,22 @@ pub fn written(store: &mut Store) -> Vec<LogEnd> {
 /// Moves a log's beginning up to its end, for records that are not kept.
 pub fn keep_none(tx: &mut Tx<'_>, (topic, part): (i64, i32)) -> Result<(), Abort> {
     tx.tollgate_logs().update(topic, part, |log| log.set_first_offset(log.next_offset()))?;
+    Ok(())
+}
+
+/// The same for all logs of a topic in a partition. That is quick however long they are, for their batches
+/// are only out of reach, until [`LogTrim`] deletes them.
+pub(crate) fn empty(store: &mut Store, topic: i64, now_us: i64) -> Result<(), Abort> {
+    let mut rows = Vec::new();
+    for row in store.scan(TollgateLogs::ID) {
+        let log = TollgateLogsRef::from(stored(row));
+        let (end, bytes) = (Value::BigInt(log.next_offset()), Value::BigInt(log.bytes()));
+        let row = [Value::BigInt(topic), Value::Integer(log.part()), end.clone(), end, bytes];
+        rows.extend((log.topic() == topic).then_some(row));
+    }
+    for row in rows {
+        dynamic::upsert(store, TollgateLogs::ID, &row, &[], now_us)?;
+    }
     Ok(())
 }
 
@@ -358,7 +378,12 @@ fn drop_topic(tx: &mut Tx<'_>, LogDrop { topic }: LogDrop) -> Result<bool, Abort
 
 fn sizes(tx: &mut Tx<'_>, _: LogSizes) -> Result<Vec<LogSize>, Abort> {
     let logs = tx.read().tollgate_logs().scan();
-    let logs = logs.map(|log| LogSize { topic: log.topic(), part: log.part(), bytes: log.bytes() });
+    let logs = logs.map(|log| {
+        let (topic, part) = (log.topic(), log.part());
+        let first = behind(tx, topic, part, i64::MIN).next();
+        let is_untrimmed = first.is_some_and(|batch| batch.next_offset() <= log.first_offset());
+        LogSize { topic, part, bytes: log.bytes(), is_untrimmed }
+    });
     let mut logs: Vec<_> = logs.collect();
     logs.sort_unstable_by_key(|log| (log.topic, log.part));
     Ok(logs)

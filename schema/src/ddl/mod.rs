@@ -32,7 +32,7 @@ pub use render::{pack_text, public_statements, render, table_clauses, table_text
 pub use script::{FindFile, Piece, PieceKind, Source, call_of, in_their_places, pieces};
 
 use crate::catalog::{Catalog, INTERNAL_PREFIX};
-use statement::{Name, Statement};
+use statement::{DropKind, Name, Statement};
 
 /// A DDL text is at most this long: it arrives over the wire too.
 pub const DDL_BYTES_MAX: usize = 1 << 20;
@@ -94,6 +94,16 @@ pub fn warnings(text: &str) -> Vec<DdlWarning> {
         _ => None,
     }));
     warnings
+}
+
+/// The topics that a text of DDL drops by their names, in upper case, also if it makes them anew.
+pub fn dropped_topics(text: &str) -> Vec<String> {
+    let statements = read::script(text, false).map(|(statements, _)| statements).unwrap_or_default();
+    let name = |statement| match statement {
+        Statement::Drop(drop) if drop.kind == DropKind::Topic => Some(drop.name.text.to_ascii_uppercase()),
+        _ => None,
+    };
+    statements.into_iter().filter_map(name).collect()
 }
 
 /// The table, stream or view that a statement makes or changes.

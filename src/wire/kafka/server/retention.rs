@@ -14,7 +14,7 @@ use crate::{
     os::clock,
 };
 use std::{sync::Arc, time::Duration};
-use tollgate_procedures::builtin::logs::LogTrim;
+use tollgate_procedures::builtin::logs::{LogSize, LogSizes, LogTrim};
 
 /// How often each log is looked at.
 const EVERY: Duration = Duration::from_secs(1);
@@ -30,6 +30,11 @@ pub(super) async fn run(front: &Arc<KafkaFront>) {
         every.tick().await;
         removal::go_on(front).await;
         groups.look(front).await;
+        if look.is_multiple_of(COMPACT_EVERY)
+            && let Err(error) = delete_dropped(front).await
+        {
+            tracing::debug!(%error, "the records of dropped topics were not deleted this time");
+        }
         for topic in front.topics.all() {
             let mut kept = keep(front, &topic).await;
             if look.is_multiple_of(COMPACT_EVERY) && kept.is_ok() {
@@ -40,6 +45,21 @@ pub(super) async fn run(front: &Arc<KafkaFront>) {
             }
         }
     }
+}
+
+/// Deletes the batches that `DROP TOPIC` has put out of reach.
+async fn delete_dropped(front: &KafkaFront) -> Result<(), CallError> {
+    for partition in (0..front.shared.config.partitions).map(Some) {
+        let router = &front.shared.router;
+        while let Some(LogSize { topic, part, .. }) =
+            own::call(router, partition, LogSizes {}).await?.into_iter().find(|log| log.is_untrimmed)
+        {
+            let call =
+                LogTrim { topic, part, before_offset: 0, before_us: i64::MIN + 1, bytes_kept: i64::MAX };
+            own::call(router, partition, call).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn compact(front: &Arc<KafkaFront>, topic: &Topic) -> Result<(), CallError> {

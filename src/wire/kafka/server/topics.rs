@@ -37,15 +37,18 @@ struct Known {
     by_name: BTreeMap<String, Arc<Topic>>,
     by_id: FxHashMap<TopicId, Arc<Topic>>,
     /// What those that the schema and the configuration declare were made of, by name.
-    declared: BTreeMap<String, String>,
+    declared: BTreeMap<String, Declaration>,
 }
 
 /// A topic that the schema or the configuration declares.
 struct DeclaredTopic {
     topic: Topic,
-    /// All that it is made of, as text: another one makes another topic.
-    made_of: String,
+    made_of: Declaration,
 }
+
+/// All that a topic is made of: its statement, and as text its configuration and what it works on. Another
+/// one makes another topic. `None`: it takes the dead letters of another.
+type Declaration = Option<(TopicDef, String)>;
 
 /// A topic.
 pub(super) struct Topic {
@@ -253,11 +256,8 @@ impl Topics {
         partitions: u16,
     ) -> Result<(), TopicError> {
         let is_there = |def: &TopicDef| {
-            self.known
-                .read()
-                .declared
-                .get(&def.name)
-                .is_some_and(|made_of| made_of.starts_with(&format!("{def:?}")))
+            let known = self.known.read();
+            known.declared.get(&def.name).is_some_and(|made_of| made_of.iter().any(|(known, _)| known == def))
         };
         for DeclaredTopic { topic, .. } in self.declared(registry, configured, partitions, &is_there)? {
             let runs_now =
@@ -317,14 +317,14 @@ impl Topics {
                 Content::MissingProcedure(reason) => reason.clone(),
                 Content::Log { .. } => String::new(),
             };
-            let made_of = format!("{def:?} {config:?} {works_on}");
+            let made_of = Some((def.clone(), format!("{config:?} {works_on}")));
             let topic = Topic::new(&def.name, id, count, content, settings);
             all.push(DeclaredTopic { topic, made_of });
             if takes_dead_letters {
                 let name = dead_letters_of(&def.name);
                 let (id, content) = (declared_id(&name), Content::Log { made: false });
                 let topic = Topic::new(&name, id, i32::from(partitions), content, Settings::default());
-                all.push(DeclaredTopic { topic, made_of: String::new() });
+                all.push(DeclaredTopic { topic, made_of: None });
             }
         }
         Ok(all)
