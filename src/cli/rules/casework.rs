@@ -231,9 +231,8 @@ fn erasure(answer: &Json) -> String {
     let mut text: String =
         counts("deleted").map(|(table, rows)| format!("{table}: {rows} deleted\n")).collect();
     text += "a search of the pack's tables finds nothing more\n";
-    text.extend(
-        counts("left_in_streams")
-            .map(|(stream, rows)| format!("{stream}: {rows} stay until the stream lets them go\n")),
-    );
+    text.extend(counts("left_in_streams").map(|(stream, rows)| {
+        format!("{stream}: {rows} stay: in a stream until it lets them go, in a view until it is dropped\n")
+    }));
     text + "the log, snapshots and backups keep what they have until they are replaced"
 }

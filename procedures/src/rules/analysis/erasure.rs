@@ -23,7 +23,7 @@ use bytes::Bytes;
 use rustc_hash::FxHashSet;
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_schema::{
-    catalog::{PackDef, TableId},
+    catalog::{GroupExpr, PackDef, TableId, TableKind},
     dynamic,
     fingerprint::fingerprint,
     nearest::did_you_mean,
@@ -60,7 +60,8 @@ pub struct Traces {
     pub rows: Vec<Trace>,
     /// How many of them each table has.
     pub in_tables: BTreeMap<String, u64>,
-    /// Rows that can't be deleted, since consumers go by their offsets.
+    /// Rows that can't be deleted: those of streams, since consumers go by their offsets, and groups of views
+    /// over streams that lie in several partitions or count different values.
     pub in_streams: BTreeMap<String, u64>,
 }
 
@@ -125,6 +126,25 @@ impl Search<'_, '_> {
                 self.table(id, |row| {
                     columns.iter().any(|column| is_key(&column_value(table, row, *column), &key))
                 })?;
+                if table.is_stream() {
+                    self.groups(id, &columns)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A view over a stream keeps its groups when the stream has let their rows go.
+    fn groups(&mut self, stream: TableId, columns: &[usize]) -> Result<(), Abort> {
+        let key = self.key.clone();
+        for (id, table) in (0..).zip(&self.past.catalog().tables) {
+            let TableKind::View(view) = &table.kind else { continue };
+            let is_of_key =
+                |group: &GroupExpr| matches!(group, GroupExpr::Column(at) if columns.contains(at));
+            let groups: Vec<usize> =
+                (0..view.groups.len()).filter(|at| is_of_key(&view.groups[*at])).collect();
+            if view.source == stream && !groups.is_empty() {
+                self.table(id, |row| groups.iter().any(|at| is_key(&column_value(table, row, *at), &key)))?;
             }
         }
         Ok(())
@@ -184,16 +204,17 @@ impl Search<'_, '_> {
             past.catalog().is_replicated(table) || table == past.tables.number(TollgateLists::ID);
         let (views, definition) =
             (if is_everywhere { &past.views[..1] } else { past.views }, past.catalog().table(table));
+        let stays =
+            definition.is_stream() || definition.is_view() && !past.catalog().has_deletable_groups(table);
         for (partition, view) in (0..).zip(views) {
             for row in rows_of(view, table) {
                 self.progress.step()?;
                 if !names_it(row) {
                     continue;
                 }
-                let counts =
-                    if definition.is_stream() { &mut traces.in_streams } else { &mut traces.in_tables };
+                let counts = if stays { &mut traces.in_streams } else { &mut traces.in_tables };
                 *counts.entry(definition.name.clone()).or_default() += 1;
-                if !definition.is_stream() {
+                if !stays {
                     let [fixed, tail] = [row.fixed, row.tail].map(Bytes::copy_from_slice);
                     traces.rows.push(Trace {
                         partition: (!is_everywhere).then_some(partition),

@@ -331,7 +331,10 @@ fn links_are_followed_to_a_depth_of_two() {
 
 #[test]
 fn an_erasure_leaves_the_key_in_no_table_and_others_as_they_were() {
-    let pack = wallet_with(&[]);
+    let end = "  reasons         VARCHAR(1024)      NOT NULL\n);";
+    let view =
+        "CREATE VIEW alerted (who, n) AS SELECT wallet_id, COUNT(*) FROM wallet_alerts GROUP BY wallet_id;";
+    let pack = wallet_with(&[(end, &format!("{end} {view}"))]);
     let mut world = World::new(&pack);
     world.live(1, 0..100, true);
     let tables = |world: &World| -> Vec<_> {
@@ -351,6 +354,7 @@ fn an_erasure_leaves_the_key_in_no_table_and_others_as_they_were() {
         world.label("challenge", id.to_string(), "failed");
     }
     world.suppress("jane", &[]).unwrap();
+    world.0.call("WALLET_ALERTS.insert", ("jane", "a", "rule", "reason")).unwrap();
     let views = world.0.freeze();
     let found = erasure::search(
         &Past::new(&views),
@@ -360,7 +364,7 @@ fn an_erasure_leaves_the_key_in_no_table_and_others_as_they_were() {
         &mut Nobody,
     )
     .unwrap();
-    assert_eq!(found.in_tables.len(), 7, "{:?}", found.in_tables);
+    assert_eq!(found.in_tables.len(), 8, "{:?}", found.in_tables);
     world.0.call_own(&erasure::Erase { fingerprint: found.fingerprint, traces: found.rows }).unwrap();
     assert!(tables(&world) == before);
 }
