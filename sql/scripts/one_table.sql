@@ -130,6 +130,10 @@ SELECT card_id FROM cards ORDER BY balance + 0 LIMIT 1, 2;
 SELECT TOP 1 card_id FROM cards ORDER BY balance DESC;
 > CARD_ID INTEGER
 > 3
+-- with 1
+SELECT TOP ? card_id FROM cards ORDER BY balance DESC;
+> CARD_ID INTEGER
+> 3
 SELECT card_id FROM cards ORDER BY card_id OFFSET 3 ROWS FETCH FIRST 1 ROW ONLY;
 > CARD_ID INTEGER
 > 4

@@ -194,8 +194,8 @@ fn enclose_first_items(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     all
 }
 
-/// Says `IN ?`, `IS DISTINCT FROM`, `STARTS WITH`, `VARCHAR(n BYTES)`, `NOT MIGRATING` and `VALUES ?, ?` in
-/// the parser's words.
+/// Says `IN ?`, `IS DISTINCT FROM`, `STARTS WITH`, `VARCHAR(n BYTES)`, `NOT MIGRATING`, `TOP ?` and
+/// `VALUES ?, ?` in the parser's words.
 fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     let mut rewritten = Vec::with_capacity(rest.len());
     while let Some(first) = rest.first() {
@@ -231,6 +231,9 @@ fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
                         .chain([Token::RParen])
                         .collect(),
                 )
+            }
+            _ if is(0, "TOP") && is_parameter(1) => {
+                (2, vec![first.token.clone(), Token::LParen, token(1).clone(), Token::RParen])
             }
             _ if is(0, "STARTS") && is(1, "WITH") => (2, vec![Token::CaretAt]),
             Token::Number(..)

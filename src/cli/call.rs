@@ -13,7 +13,7 @@ use clap::Args;
 use serde_json::json;
 use std::process::ExitCode;
 use tollgate_procedures::parameter::CSV_NULL;
-use tollgate_schema::value::Value;
+use tollgate_schema::{types::Type, value::Value};
 
 /// Call a procedure and print its result tables
 #[derive(Args)]
@@ -96,6 +96,12 @@ fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>
     }
     let convert = |(parameter, text): (&declared::Declared, &String)| match text.as_str() {
         text if is_null(text) => Ok(Value::Null),
+        // Microseconds, as on the other ways in.
+        text if parameter.declared_type == Type::Timestamp
+            && let Ok(micros) = text.parse() =>
+        {
+            Ok(Value::BigInt(micros))
+        }
         text => parameter.parse(text).map_err(|reason| anyhow::anyhow!("parameter {reason}")),
     };
     parameters.iter().zip(texts).map(convert).collect()
@@ -114,7 +120,6 @@ fn guess(text: &str) -> Value {
 mod tests {
     use super::*;
     use declared::Declared;
-    use tollgate_schema::types::Type;
 
     #[test]
     fn arguments_take_the_declared_types() {
@@ -132,6 +137,7 @@ mod tests {
             [Value::TinyInt(-1), Value::Timestamp(1_000_000)]
         );
         assert_eq!(convert(&procedure, &texts(&["NULL", r"\N"])).unwrap(), [Value::Null, Value::Null]);
+        assert_eq!(convert(&procedure, &texts(&["1", "7"])).unwrap()[1], Value::BigInt(7));
         let error = convert(&procedure, &texts(&["1"])).unwrap_err().to_string();
         assert_eq!(error, "P takes 2 parameters and 1 were given; they are (count TINYINT, since TIMESTAMP)");
         let error = convert(&procedure, &texts(&["300", "0"])).unwrap_err().to_string();

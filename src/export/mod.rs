@@ -98,7 +98,8 @@ pub(crate) struct ExportedStreams(pub(crate) Arc<Config>);
 
 impl SchemaUser for ExportedStreams {
     fn check(&self, registry: &Registry) -> Result<(), String> {
-        check(&self.0.export, registry.catalog()).map_err(|error| format!("{error:#}"))
+        let checked = check(&self.0.export, registry.catalog());
+        checked.map_err(|error| format!("the configuration exports it, and after this change {error:#}"))
     }
 
     fn follow(&self, _registry: &Registry) {}

@@ -36,6 +36,7 @@ def psycopg_3():
             cursor = connection.cursor(binary=binary)
             same(cursor.execute(ALL).fetchall(), [ANN, BOB])
             names = [column.name for column in cursor.description]
+            same((cursor.description[3].precision, cursor.description[3].scale), (38, 12))
             matches = " AND ".join(f"{name} = {mark}" for name in names)
             same(cursor.execute(f"SELECT id FROM accounts WHERE {matches}", ANN).fetchall(), [(1,)])
             values = (True, date(1999, 12, 31), timedelta(days=3, seconds=5), [1, None, 3], ["a b", 'c"'])

@@ -7,6 +7,8 @@ use sqlparser::{
 
 use super::{DDL_BYTES_MAX, DdlError, DdlWarning, Position, statement::Name};
 
+pub(super) const NAME_BYTES_MAX: usize = 128;
+
 /// VoltDB's lexical rules: names of letters, digits, `_` and `$`, double quotes around names, `--` and `/*
 /// */`.
 #[derive(Debug)]
@@ -193,7 +195,6 @@ impl<'a> Tokens<'a> {
 
     /// A name whose case is kept.
     pub(super) fn name_as_written(&mut self, of_what: &str) -> Result<Name, DdlError> {
-        const NAME_BYTES_MAX: usize = 128;
         let at = self.at();
         let Token::Word(Word { value, .. }) = self.peek() else {
             return Err(self.expected(of_what));

@@ -16,6 +16,8 @@ pub(super) struct Field {
     pub(super) type_oid: u32,
     /// -1: it varies.
     pub(super) type_bytes: i16,
+    /// -1: there is none.
+    pub(super) type_modifier: i32,
 }
 
 /// Messages that have nothing but their type.
@@ -113,7 +115,7 @@ impl Replies {
                 out.extend([0; 6]);
                 out.extend(field.type_oid.to_be_bytes());
                 out.extend(field.type_bytes.to_be_bytes());
-                out.extend((-1_i32).to_be_bytes());
+                out.extend(field.type_modifier.to_be_bytes());
                 out.extend((formats.of(position) as i16).to_be_bytes());
             }
         });

@@ -57,7 +57,8 @@ impl Transaction {
     pub(super) fn check_writable(&self, settings: &Settings) -> Result<()> {
         let message = if self.is_open() {
             "nothing was written: a write cannot be rolled back, so it is refused inside a transaction block. Turn \
-             autocommit on; for several writes as one, send them in one message or make a procedure of them"
+             autocommit on (in Spark: isolationLevel NONE); for several writes as one, send them in one \
+             message or make a procedure of them"
         } else if settings.get("default_transaction_read_only") == "on" {
             "nothing was written: default_transaction_read_only is on"
         } else {

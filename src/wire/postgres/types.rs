@@ -109,5 +109,8 @@ pub(super) fn bytes_of(oid: u32) -> i16 {
 
 pub(super) fn field(column: &Column) -> Field {
     let type_oid = column.declared.map_or_else(|| oid_of(column.sql_type), |declared| of_column(declared).0);
-    Field { name: column.name.clone(), type_oid, type_bytes: bytes_of(type_oid) }
+    // Every decimal has the same digits. Spark would else take it for one with 20 before the point.
+    let type_modifier =
+        if column.sql_type == SqlType::Decimal { of_column(Type::Decimal).1 as i32 } else { -1 };
+    Field { name: column.name.clone(), type_oid, type_bytes: bytes_of(type_oid), type_modifier }
 }

@@ -24,7 +24,15 @@ impl Builder {
             _ => None,
         });
         let create = create.expect("the catalogue has the table");
+        let ttl_before = create.ttl.as_ref().map(|ttl| ttl.column.text.clone());
         apply(create, table, alter, self.keeps_numbers)?;
+        if let Some(column) = create.ttl.as_ref().map(|ttl| &ttl.column.text)
+            && ttl_before.as_ref() == Some(column)
+            && create.columns.iter().all(|kept| kept.name.text != *column)
+        {
+            let message = format!("rows expire by {column}: first ALTER TABLE {} DROP TTL", table.name);
+            return Err(DdlError::at(alter.name.at, message));
+        }
         self.read_again(&statements, alter)
     }
 

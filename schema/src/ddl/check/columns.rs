@@ -3,6 +3,7 @@
 use super::super::{
     DdlError, Position,
     statement::{Column, Default, Literal, LiteralKind, Name},
+    tokens::NAME_BYTES_MAX,
 };
 use crate::{
     catalog::{ColumnDef, KeyDef, TableDef},
@@ -148,6 +149,11 @@ pub(super) fn generated_key_name(table: &TableDef, primary: bool, key_columns: &
     for column in key_columns {
         name.push('_');
         name.push_str(&table.columns[*column].name);
+    }
+    // The catalogue is kept as DDL, so the name must be one that can be read again.
+    if name.len() > NAME_BYTES_MAX {
+        let ending = format!("_{:08X}", crc32c::crc32c(name.as_bytes()));
+        name.replace_range(NAME_BYTES_MAX - ending.len().., &ending);
     }
     name
 }

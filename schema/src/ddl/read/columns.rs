@@ -119,6 +119,7 @@ pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
         "DECIMAL" | "NUMERIC" => Type::Decimal,
         "TIMESTAMP" => Type::Timestamp,
         "VARCHAR" | "STRING" | "CHARACTER" | "CHAR" => VARCHAR_DEFAULT,
+        "TEXT" => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
         "VARBINARY" => Type::Varbinary { max: 2048 },
         _ => return Err(tokens.expected(TYPES)),
     };

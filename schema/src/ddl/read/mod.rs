@@ -78,6 +78,7 @@ fn statement(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
 }
 
 fn create(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+    refuse_habits(tokens)?;
     if tokens.accept_word("TABLE") {
         table::create_table(tokens)
     } else if tokens.accept_word("STREAM") {
@@ -107,6 +108,24 @@ fn create(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     } else {
         Err(tokens.expected("TABLE, STREAM, VIEW, INDEX, TOPIC, PROCEDURE, TASK, ROLE or PACK"))
     }
+}
+
+/// Says what to write instead of a CREATE that other databases take.
+fn refuse_habits(tokens: &Tokens<'_>) -> Result<(), DdlError> {
+    let word = |token: &Token| {
+        if let Token::Word(word) = token { word.value.to_ascii_uppercase() } else { String::new() }
+    };
+    let words: Vec<String> = tokens.statement().take(4).map(word).collect();
+    let advice = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [_, "IF", "NOT", ..] | ["UNIQUE", "INDEX", "IF", "NOT"] => {
+            "leave IF NOT EXISTS out: to create what is there just so succeeds, and changes nothing"
+        }
+        ["OR", "REPLACE", ..] => "instead of OR REPLACE, put a DROP before it: both are one change",
+        ["INDEX", "ON", ..] | ["UNIQUE", "INDEX", "ON", ..] => "an index needs a name, before ON",
+        ["TABLE", _, "AS", ..] => "a table needs its columns in brackets; INSERT … SELECT fills it then",
+        _ => return Ok(()),
+    };
+    Err(DdlError::at(tokens.at(), advice))
 }
 
 /// `PARTITION TABLE t ON COLUMN c`, or `PARTITION PROCEDURE p ON TABLE …`.

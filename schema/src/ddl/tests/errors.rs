@@ -250,6 +250,16 @@ fn errors_of_streams_topics_and_procedures() {
         "CREATE TOPIC USING STREAM s; CREATE TOPIC USING STREAM s",
         expect!["line 2, column 56: S is published as topic s already"],
     );
+    check(
+        "CREATE TABLE IF NOT EXISTS u (a TEXT)",
+        expect![
+            "line 2, column 8: leave IF NOT EXISTS out: to create what is there just so succeeds, and changes nothing"
+        ],
+    );
+    check(
+        "CREATE TABLE u (a TEXT); CREATE INDEX ON u (a)",
+        expect!["line 2, column 33: an index needs a name, before ON"],
+    );
     check("CREATE TOPIC t", expect!["line 2, column 14: expected USING STREAM, EXECUTE PROCEDURE or OPAQUE"]);
     check("CREATE TOPIC t EXECUTE PROCEDURE u.insert", expect!["line 2, column 34: there is no table U"]);
     check(

@@ -369,3 +369,12 @@ exec;';",
     change(&mut catalog, "DROP PACK p").unwrap();
     assert_eq!(catalog.packs, []);
 }
+
+#[test]
+fn keys_of_long_columns_get_names_that_can_be_read_again() {
+    let (a, b) = ("a".repeat(120), "b".repeat(120));
+    let text =
+        format!("CREATE TABLE t ({a} INTEGER, {b} INTEGER, c INTEGER, UNIQUE ({a}, {b}), UNIQUE ({a}, c))");
+    let catalog = parse(&text).unwrap();
+    assert_eq!(parse(&render(&catalog)), Ok(catalog));
+}

@@ -128,6 +128,10 @@ DROP INDEX w",
         &format!("{SHOPS}CREATE INDEX i ON shops (LOWER(city)); ALTER TABLE shops DROP city"),
         expect!["line 3, column 52: the index I depends on it: SHOPS has no column CITY"],
     );
+    check_error(
+        "CREATE TABLE t (a INTEGER, at TIMESTAMP NOT NULL) USING TTL 1 DAYS ON COLUMN at;\nALTER TABLE t DROP at",
+        expect!["line 2, column 13: rows expire by AT: first ALTER TABLE T DROP TTL"],
+    );
 }
 
 #[test]
