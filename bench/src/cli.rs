@@ -47,7 +47,7 @@ pub(crate) enum Command {
     Snapshot(SnapshotArgs),
     /// Decisions a second with ten consoles open, beside none
     Consoles(SnapshotArgs),
-    /// Procedures in SQL beside the same in Rust (build `--example top_up` first), queries over all taps, and taps while a dashboard asks
+    /// Procedures in SQL beside the same in Rust, queries over all taps, and taps while a dashboard asks
     Sql(SnapshotArgs),
     /// Slowest replies while the schema is changed under load
     Schema(SchemaArgs),
