@@ -113,7 +113,6 @@ class PythonClient:
         if options.ca:
             self.settings |= {"ssl_cafile": options.ca}
         # Before version 3 a client gives up unless it is logged in within two seconds.
-        self.impatient = dict(self.settings)
         if VERSION < (3, 0):
             self.settings["api_version_auto_timeout_ms"] = 30_000
         self.the_admin = None
@@ -224,7 +223,10 @@ class PythonClient:
         on: it authenticates with bare tokens, for which the protocol has no error. Version 3.0 loses the
         error when the connection's end comes right behind it."""
         said = Log("kafka")
-        often = self.impatient | {"reconnect_backoff_ms": 50, "reconnect_backoff_max_ms": 200}
+        often = self.settings | {"reconnect_backoff_ms": 50, "reconnect_backoff_max_ms": 200}
+        if VERSION < (2, 1):
+            # It says nothing before it gives up.
+            del often["api_version_auto_timeout_ms"]
         threading.Thread(target=said.of, args=(lambda: KafkaProducer(**often),), daemon=True).start()
         words = {
             2: ["SaslAuthenticationFailedError"],
