@@ -110,7 +110,8 @@ impl Throttle {
         if worked < WORK {
             return Duration::ZERO;
         }
-        let due = if is_loaded { worked * REST } else { rest(worked, self.began.elapsed()) };
+        let elapsed = self.began.elapsed();
+        let due = if is_loaded { rest_under_load(worked, elapsed) } else { rest(worked, elapsed) };
         self.last_calls = has_calls().then(clock::now).or(self.last_calls);
         let is_in_the_way = self.last_calls.is_some_and(|seen| seen.elapsed() < CALLS_LAST);
         let rest = if self.rests && !due.is_zero() && is_in_the_way { due } else { least };
@@ -128,6 +129,11 @@ fn rest(worked: Duration, elapsed: Duration) -> Duration {
     if waited > worked / 8 { worked * REST } else { Duration::ZERO }
 }
 
+/// The longer a thread has waited for its processor, the nearer the node is to falling behind its calls.
+fn rest_under_load(worked: Duration, elapsed: Duration) -> Duration {
+    elapsed.clamp(worked, worked * REST) * REST
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,6 +144,7 @@ mod tests {
         assert_eq!(rest(ms(8), ms(8)), ms(0));
         assert_eq!(rest(ms(8), ms(9)), ms(0));
         assert_eq!(rest(ms(8), ms(10)), ms(32));
+        assert_eq!([1, 2, 50].map(|elapsed| rest_under_load(ms(1), ms(elapsed))), [ms(4), ms(8), ms(16)]);
         assert!(needs_all(2, ms(8), ms(10)) && !needs_all(2, ms(7), ms(10)) && !needs_all(8, ms(40), ms(10)));
     }
 }
