@@ -162,11 +162,11 @@ impl SchemaChange {
             let message = format!("{message}; {} are allowed", ddl::DDL_BYTES_MAX);
             return Err(DdlError { line: 1, column: 1, message }.into());
         }
+        let next = NextCatalog::from(&*after);
         // The log has the catalogue as DDL. One that can't be read would keep every node from starting.
-        ddl::parse(&ddl::render(&after)).map_err(|error| {
+        ddl::parse(next.ddl()).map_err(|error| {
             SchemaChangeError::Declaration(format!("the schema could not be read again: {}", error.message))
         })?;
-        let next = NextCatalog::from(&*after);
         let (prepared, emptied_logs) = Default::default();
         Ok(SchemaChange { before, after, next, declared, now_us, prepared, rules, emptied_logs })
     }

@@ -172,7 +172,7 @@ pub struct Ttl {
     pub unit_us: i64,
     /// Rows deleted in one go, per partition.
     pub batch_size: u32,
-    /// Goes per second.
+    /// Goes per second. At [`Ttl::DEFAULT_PACE`] a table that is behind has more.
     pub max_frequency: u32,
 }
 

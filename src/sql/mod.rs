@@ -38,8 +38,8 @@ pub(crate) struct Request {
     /// How long the caller lets each group of statements read. [`limits::QUERY_MAX_MS`] holds besides.
     pub(crate) timeout: Option<Duration>,
     /// Whether a query that walks over tables may see them as they were up to [`limits::VIEW_AGE_MAX_MS`]
-    /// ago, in views that it shares with others, or each partition at a moment of its own. What was written
-    /// by SQL is always seen.
+    /// ago, in views that it shares with others, or each partition at a moment of its own, a long history
+    /// with some of the rows that were added since. What was written by SQL is always seen.
     pub(crate) may_be_stale: bool,
     /// A text with anything but queries is refused, and none of it is done.
     pub(crate) is_read_only: bool,

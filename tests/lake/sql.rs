@@ -1,4 +1,4 @@
-//! `POST /api/v1/sql` in each of its formats, and `POST /mcp`.
+//! `POST /api/v1/sql` in each of its formats and for dashboards, and `POST /mcp`.
 
 use super::*;
 use crate::support::{Server, http, line};

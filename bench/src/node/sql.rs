@@ -1,5 +1,5 @@
-//! `bench sql`: what SQL costs. Procedures in SQL beside one in Rust, queries over all taps, and the latency
-//! of taps while a dashboard asks.
+//! `bench sql`: what SQL costs. Procedures in SQL beside the same in Rust, queries over all taps, and the
+//! latency of taps while a dashboard asks.
 
 use std::time::Duration;
 

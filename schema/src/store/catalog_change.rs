@@ -127,6 +127,13 @@ pub struct NextCatalog {
     fingerprint: u32,
 }
 
+impl NextCatalog {
+    /// As the log has it.
+    pub fn ddl(&self) -> &str {
+        &self.ddl
+    }
+}
+
 impl From<&Arc<Catalog>> for NextCatalog {
     fn from(catalog: &Arc<Catalog>) -> NextCatalog {
         NextCatalog {

@@ -98,11 +98,11 @@ pub(crate) struct DirectoryNumber {
     directory: usize,
 }
 
-type Pages = CowPages<[u8; PAGE_BYTES]>;
+type ChunkPage = [u8; PAGE_BYTES];
 
 #[derive(Debug)]
 struct ClassPages {
-    pages: Pages,
+    pages: CowPages<ChunkPage>,
     /// Rows.
     capacity: usize,
     /// Of a chunk, in bytes.
@@ -405,7 +405,10 @@ impl Chunks {
     }
 
     /// `freeze` is asked for one class after the other.
-    fn frozen(&self, mut freeze: impl FnMut(usize, &Pages) -> Pages) -> ChunkPages {
+    fn frozen(
+        &self,
+        mut freeze: impl FnMut(usize, &CowPages<ChunkPage>) -> CowPages<ChunkPage>,
+    ) -> ChunkPages {
         let classes = std::array::from_fn(|class| {
             let of = &self.pages.classes[class];
             ClassPages { pages: freeze(class, &of.pages), ..*of }
