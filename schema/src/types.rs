@@ -34,6 +34,7 @@ pub const VARCHAR_DEFAULT: Type = Type::Varchar { max: 2048, in_bytes: false };
 
 impl Type {
     /// Bytes in the fixed part of a row, or `None` for a type stored in the tail.
+    #[inline]
     pub const fn fixed_width(self) -> Option<usize> {
         match self {
             Type::TinyInt => Some(1),

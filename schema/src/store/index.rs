@@ -342,6 +342,16 @@ impl Index {
         EntryRange { entries, to }
     }
 
+    /// The entries that are not below the encoding of their first columns. `finger` spares a search when it is
+    /// what a call with a bound nearby has left.
+    #[inline]
+    pub(crate) fn entries_from(&self, from: &[u8], finger: &mut usize) -> EntryIter<'_> {
+        match &self.entries {
+            Entries::Fixed(leaves) => EntryIter::Fixed(leaves.range_near(from, finger)),
+            _ => self.range(Bound::Included(from), Bound::Unbounded).entries,
+        }
+    }
+
     /// The entries below a bound, or all, the last one first.
     pub(crate) fn entries_before(&self, end: Option<&[u8]>) -> EntriesBack<'_> {
         match &self.entries {
@@ -376,25 +386,31 @@ impl Index {
         history: &'a HistoryRows,
         entry: &[u8],
     ) -> impl Iterator<Item = RowRef<'a>> {
-        let Finds::ByClustering { key, time } = self.finds else { unreachable!("the rows have numbers") };
-        let (mut key_bytes, mut time_us) = (&[][..], 0);
-        let mut rest = entry;
-        for (position, column) in self.entry_columns.iter().enumerate() {
-            let length = key::measure(&[*column], rest).expect("an entry is well formed");
-            let (value, after) = rest.split_at(length);
-            if position == key {
-                key_bytes = value;
-            }
-            if position == time {
-                let bits = u64::from_be_bytes(value.try_into().expect("a timestamp is eight bytes"));
-                time_us = bits as i64 ^ i64::MIN;
-            }
-            rest = after;
-        }
+        let (key_bytes, time_us) = self.clustering_of(entry);
         let probe = history.keying.probe_encoded(key_bytes);
         let at_time = history.up_to(probe, time_us);
         let at_time = at_time.take_while(move |row| history.time.of(row.fixed) == time_us);
         at_time.filter(move |row| key::equals(*row, &self.entry_columns, entry))
+    }
+
+    /// The key, in its encoding, and the time by which an entry finds the rows of a history.
+    #[inline]
+    pub(crate) fn clustering_of<'e>(&self, mut entry: &'e [u8]) -> (&'e [u8], i64) {
+        let Finds::ByClustering { key, time } = self.finds else { unreachable!("the rows have numbers") };
+        let (mut key_bytes, mut time_us) = (&[][..], 0);
+        for (position, column) in self.entry_columns.iter().enumerate() {
+            let length = column.width().or_else(|| key::measure(&[*column], entry));
+            let value;
+            (value, entry) = entry.split_at(length.expect("an entry is well formed"));
+            if position == key {
+                key_bytes = value;
+            }
+            if position == time {
+                time_us =
+                    i64::from_be_bytes(value.try_into().expect("a timestamp is eight bytes")) ^ i64::MIN;
+            }
+        }
+        (key_bytes, time_us)
     }
 
     /// The rows of a history between the bounds of an index that is its clustering, in the index's order.
@@ -534,20 +550,30 @@ pub(crate) struct EntryRange<'a> {
     to: Bound<Vec<u8>>,
 }
 
-#[derive(Debug)]
-enum EntryIter<'a> {
+/// Entries of an index, up to the last one.
+#[derive(Clone, Debug)]
+pub(crate) enum EntryIter<'a> {
     Fixed(LeavesRange<'a>),
     Variable(btree_set::Range<'a, Box<[u8]>>),
+}
+
+impl<'a> Iterator for EntryIter<'a> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        match self {
+            EntryIter::Fixed(entries) => entries.next(),
+            EntryIter::Variable(entries) => entries.next().map(|entry| &**entry),
+        }
+    }
 }
 
 impl<'a> Iterator for EntryRange<'a> {
     type Item = &'a [u8];
 
     fn next(&mut self) -> Option<&'a [u8]> {
-        let entry = match &mut self.entries {
-            EntryIter::Fixed(entries) => entries.next()?,
-            EntryIter::Variable(entries) => entries.next()?,
-        };
+        let entry = self.entries.next()?;
         is_below(entry, self.to.as_ref().map(Vec::as_slice)).then_some(entry)
     }
 }

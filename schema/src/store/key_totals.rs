@@ -4,7 +4,10 @@
 
 use std::collections::VecDeque;
 
-use super::{timeline::LocalTimeline, totals::Measure};
+use super::{
+    timeline::{Finger, LocalTimeline},
+    totals::Measure,
+};
 use crate::row::RowRef;
 
 /// The totals of all rows up to a time, plus an offset that is the same for all points of a key.
@@ -39,12 +42,14 @@ struct Cursor {
     point: Point,
     /// No row lies after the point and before this time, so that an edge in between costs nothing.
     next_us: i64,
-    finger: usize,
+    finger: Finger,
+    /// A guess at how many checkpoints are not later than the point.
+    checkpoints: usize,
 }
 
 impl Cursor {
     fn at(point: &Point) -> Cursor {
-        Cursor { point: point.clone(), next_us: point.time_us, finger: 0 }
+        Cursor { point: point.clone(), next_us: point.time_us, finger: Finger::default(), checkpoints: 0 }
     }
 
     fn retreat(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, edge_us: i64) {
@@ -70,6 +75,17 @@ pub(super) struct KeyTotals {
 /// Rows from one checkpoint to the next: a checkpoint takes half a byte for each.
 fn spacing(measure: &Measure) -> i64 {
     2 * (size_of::<Point>() + totals_bytes(measure)) as i64
+}
+
+/// How many checkpoints are not later than that time. Mostly the guess is right, and spares a search.
+fn count_up_to(checkpoints: &VecDeque<Point>, time_us: i64, guess: usize) -> usize {
+    let counts = |point: &Point| point.time_us <= time_us;
+    match checkpoints.get(guess.wrapping_sub(1)).is_some_and(counts)
+        && !checkpoints.get(guess).is_some_and(counts)
+    {
+        true => guess,
+        false => checkpoints.partition_point(counts),
+    }
 }
 
 fn totals_bytes(measure: &Measure) -> usize {
@@ -119,7 +135,7 @@ impl KeyTotals {
         }
         let (cursor, checkpoints, spacing) =
             (&mut self.cursors[edge], &mut self.checkpoints, spacing(measure));
-        let mut place = checkpoints.partition_point(|point| point.time_us <= edge_us);
+        let mut place = count_up_to(checkpoints, edge_us, cursor.checkpoints);
         let (floor, from_us) = (&checkpoints[place - 1], cursor.point.time_us);
         let is_nearer = from_us.abs_diff(edge_us) < edge_us.abs_diff(floor.time_us);
         if from_us > edge_us && is_nearer && cursor.point.rows - floor.rows <= 2 * spacing {
@@ -145,6 +161,7 @@ impl KeyTotals {
             point.count(measure, row);
         });
         leave_checkpoint(point);
+        cursor.checkpoints = place;
         self.rows = self.rows.max(point.rows - checkpoints[0].rows);
     }
 
@@ -159,10 +176,10 @@ impl KeyTotals {
 
     /// Corrects the totals for a row that came (1) or went (-1).
     pub(super) fn change(&mut self, measure: &Measure, time_us: i64, row: RowRef<'_>, sign: i64) {
-        let place = self.checkpoints.partition_point(|point| point.time_us < time_us);
-        if place == 0 {
+        if time_us <= self.checkpoints[0].time_us {
             return;
         }
+        let place = count_up_to(&self.checkpoints, time_us - 1, self.checkpoints.len());
         self.rows = (self.rows + sign).max(0);
         let mut summands = Point::zero(measure, time_us);
         summands.count(measure, row);

@@ -36,6 +36,8 @@ pub(crate) struct Leaves {
     /// Bytes of the first column, which choose a finger.
     finger_bytes: usize,
     fingers: Box<[u32; FINGERS]>,
+    /// The leaf that the directory gave last. Where the first column is a time, fingers are soon outdated.
+    latest: u32,
 }
 
 #[derive(Debug)]
@@ -54,17 +56,18 @@ fn pad(entry: &[u8]) -> Padded {
     padded
 }
 
-/// `a < b`, of two entries. Most fit two words, and a call of `memcmp` takes longer than to compare these.
+/// `a < b`, of two entries. Most differ in their first two words, which are quicker than a call of `memcmp`.
 #[inline(always)]
 fn is_less(a: &[u8], b: &[u8]) -> bool {
     // The words may overlap: where the first ones are equal, so is what they share with the last ones.
     let number = |entry: &[u8]| {
+        let entry = &entry[..entry.len().min(16)];
         let (first, last) =
             (u64::from_be_bytes(*entry.first_chunk()?), u64::from_be_bytes(*entry.last_chunk()?));
-        (entry.len() <= 16).then_some(u128::from(first) << 64 | u128::from(last))
+        Some(u128::from(first) << 64 | u128::from(last))
     };
     match (number(a), number(b)) {
-        (Some(a), Some(b)) => a < b,
+        (Some(first), Some(second)) if first != second || a.len() <= 16 => first < second,
         _ => a < b,
     }
 }
@@ -79,6 +82,13 @@ impl Leaf {
     #[inline]
     fn is_last(&self) -> bool {
         self.high[ENTRY_MAX] == 0xFF
+    }
+
+    /// Whether an entry surely belongs here.
+    #[inline]
+    fn covers(&self, entry: &[u8]) -> bool {
+        let is_below = is_less(entry, &self.high[..entry.len()]) || self.is_last();
+        is_below && self.len > 0 && !is_less(entry, self.entry(0, entry.len()))
     }
 
     /// The first place whose entry is not before. The search has no branch to guess.
@@ -131,6 +141,7 @@ impl Leaves {
             directory: BTreeMap::new(),
             finger_bytes,
             fingers: Box::new([0; FINGERS]),
+            latest: 0,
         };
         let first = leaves.allocate(ABOVE_ALL);
         leaves.directory.insert([0; ENTRY_MAX + 1], first);
@@ -169,15 +180,13 @@ impl Leaves {
     #[inline]
     fn leaf_of(&mut self, entry: &[u8]) -> usize {
         let finger = self.finger(entry);
-        let number = self.fingers[finger] as usize;
-        let leaf = &self.leaves[number];
-        let is_below = is_less(entry, &leaf.high[..self.width]) || leaf.is_last();
-        if is_below && leaf.len > 0 && !is_less(entry, leaf.entry(0, self.width)) {
-            return number;
+        if !self.leaves[self.fingers[finger] as usize].covers(entry) {
+            if !self.leaves[self.latest as usize].covers(entry) {
+                self.latest = self.floor(entry).1;
+            }
+            self.fingers[finger] = self.latest;
         }
-        let (_, number) = self.floor(entry);
-        self.fingers[finger] = number;
-        number as usize
+        self.fingers[finger] as usize
     }
 
     /// The last leaf that begins at or before that entry, and where it begins.
@@ -326,15 +335,26 @@ impl Leaves {
             let length = bound.len().min(ENTRY_MAX);
             start[..length].copy_from_slice(&bound[..length]);
         }
-        let (low, number) =
-            self.directory.range(..=start).next_back().expect("the first leaf stands at zeros");
-        let leaf = &self.leaves[*number as usize];
-        let place = leaf.partition_point(self.width, is_before);
-        LeavesRange {
-            leaves: self,
-            later: self.directory.range::<Padded, _>((Bound::Excluded(low), Bound::Unbounded)),
-            entries: &leaf.bytes[place * self.width..leaf.len * self.width],
+        let (_, number) = self.directory.range(..=start).next_back().expect("the first leaf stands at zeros");
+        self.range_in(*number as usize, is_before)
+    }
+
+    /// The entries that are not below a bound, which is no longer than they are. `leaf` is a guess at the
+    /// number of their first leaf, and is left for the next call.
+    #[inline]
+    pub(crate) fn range_near(&self, from: &[u8], leaf: &mut usize) -> LeavesRange<'_> {
+        let from = &pad(from)[..self.width];
+        if !self.leaves.get(*leaf).is_some_and(|leaf| leaf.covers(from)) {
+            *leaf = self.floor(from).1 as usize;
         }
+        self.range_in(*leaf, |entry| is_less(entry, from))
+    }
+
+    #[inline]
+    fn range_in(&self, leaf: usize, is_before: impl Fn(&[u8]) -> bool) -> LeavesRange<'_> {
+        let leaf = &self.leaves[leaf];
+        let place = leaf.partition_point(self.width, is_before);
+        LeavesRange { leaves: self, leaf, entries: &leaf.bytes[place * self.width..leaf.len * self.width] }
     }
 
     /// The entries below a bound, or all, the last one first.
@@ -358,19 +378,20 @@ impl Leaves {
 #[derive(Clone, Debug)]
 pub(crate) struct LeavesRange<'a> {
     leaves: &'a Leaves,
-    later: btree_map::Range<'a, Padded, u32>,
-    /// Of the present leaf, still to come.
+    leaf: &'a Leaf,
+    /// What is still to come of it.
     entries: &'a [u8],
 }
 
 impl<'a> Iterator for LeavesRange<'a> {
     type Item = &'a [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         let width = self.leaves.width;
         while self.entries.is_empty() {
-            let leaf = &self.leaves.leaves[*self.later.next()?.1 as usize];
-            self.entries = &leaf.bytes[..leaf.len * width];
+            self.leaf = &self.leaves.leaves[*self.leaves.directory.get(&self.leaf.high)? as usize];
+            self.entries = &self.leaf.bytes[..self.leaf.len * width];
         }
         let (entry, rest) = self.entries.split_at(width);
         self.entries = rest;

@@ -75,6 +75,12 @@ impl<'a> RowPrefetch<'a> {
         }
     }
 
+    /// Adds a key of a history, in its encoding.
+    #[inline]
+    pub(super) fn add_history(&mut self, history: &'a HistoryRows, key: &[u8], newest_rows: usize) {
+        self.histories.push((history, history.keying.probe_encoded(key).tag, newest_rows));
+    }
+
     /// Adds the key of a row that is about to be written, if it is one integer.
     #[inline]
     pub(super) fn add_row(&mut self, store: &'a Store, table: TableId, fixed: &[u8]) {
@@ -123,6 +129,12 @@ pub(super) const LINE: usize = 64;
 const STRING_LINES_MAX: usize = 4;
 
 impl Store {
+    /// Asks for the place where a keyed table looks for a key, or adds it.
+    #[inline]
+    pub fn prefetch_key(&self, table: TableId, KeyTag(tag): KeyTag) {
+        prefetch_entry(self.table(table).rows().ids(), tag);
+    }
+
     /// Asks for the strings of a row whose fixed part is here.
     #[inline]
     pub fn prefetch_strings(&self, table: TableId, row: RowId) {

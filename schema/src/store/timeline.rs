@@ -1,14 +1,12 @@
 //! The rows of one key in the order of their time, whether they lie together or an index leads to them, in
 //! one partition or in all. Knows nothing of what is computed of them.
 
-use std::ops::Bound;
-
 use super::{
-    History, Store,
+    History, RowPrefetch, Store,
     history::TimeColumn,
     index::{EntriesBack, Index},
     key::{self, KeyColumn},
-    table::Table,
+    table::{Body, Table},
     totals::{Measure, TimelineColumns},
 };
 use crate::{
@@ -37,6 +35,22 @@ pub(super) struct LocalTimeline<'a, 'k> {
     /// In the encoding of [`key`].
     pub(super) key: &'k [u8],
 }
+
+/// What a scan leaves for one that goes on where it has ended.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Finger {
+    /// A guess at the chunk of a history, or the leaf of an index.
+    place: usize,
+    /// The rows of so many more entries have been asked for.
+    prefetched: usize,
+}
+
+/// The rows of a smaller table are in the cache anyway.
+const PREFETCH_ROWS_MIN: u64 = 10_000;
+/// Few, for each edge of each partition reads ahead, and all of that has to stay in the cache.
+const PREFETCH_ENTRIES: usize = 8;
+/// So many rows of a key are asked for to reach one of them.
+const PREFETCH_DEPTH: usize = 16;
 
 impl<'a> Timeline<'a> {
     /// Shows the rows that are not later than that, newest first, for as long as `visit` returns true. Among
@@ -125,24 +139,36 @@ impl<'a> LocalTimeline<'a, '_> {
     }
 
     /// Shows the rows in `(after_us, until_us]` with their times, by rising time. Answers the time of the
-    /// next row, or `i64::MAX`. `finger` spares the search when a scan goes on where the last one ended.
+    /// next row, or `i64::MAX`.
     pub(super) fn scan(
         &self,
         after_us: i64,
         until_us: i64,
-        finger: &mut usize,
+        finger: &mut Finger,
         mut visit: impl FnMut(i64, RowRef<'a>),
     ) -> i64 {
         let Some(index) = self.index else {
             let history = self.table.history();
-            return history.scan(history.keying.probe_encoded(self.key), after_us, until_us, finger, visit);
+            return history.scan(
+                history.keying.probe_encoded(self.key),
+                after_us,
+                until_us,
+                &mut finger.place,
+                visit,
+            );
         };
         let Some(first_us) = after_us.checked_add(1) else { return i64::MAX };
-        for entry in index.range(Bound::Included(&with_time(self.key, first_us)), Bound::Unbounded) {
+        let mut entries = index.entries_from(&with_time(self.key, first_us), &mut finger.place);
+        while let Some(entry) = entries.next() {
             let Some(time_us) = self.time_of(entry) else { break };
             if time_us > until_us {
                 return time_us;
             }
+            if finger.prefetched == 0 {
+                finger.prefetched = PREFETCH_ENTRIES;
+                self.prefetch(index, [entry].into_iter().chain(entries.clone()).take(PREFETCH_ENTRIES));
+            }
+            finger.prefetched -= 1;
             self.visit_entry(index, entry, |row| {
                 visit(time_us, row);
                 true
@@ -151,7 +177,26 @@ impl<'a> LocalTimeline<'a, '_> {
         i64::MAX
     }
 
+    /// Asks for the rows of entries together. They lie anywhere, and one by one each takes several waits.
+    fn prefetch(&self, index: &Index, entries: impl Iterator<Item = &'a [u8]>) {
+        let entries = entries.take_while(|entry| entry.starts_with(self.key));
+        match &self.table.body {
+            Body::History(history) if history.count() >= PREFETCH_ROWS_MIN => {
+                let mut rows = RowPrefetch::default();
+                entries.for_each(|entry| {
+                    rows.add_history(history, index.clustering_of(entry).0, PREFETCH_DEPTH)
+                });
+                rows.run();
+            }
+            Body::Rows(rows) => {
+                entries.filter_map(|entry| index.row_id(entry)).for_each(|id| rows.rows.pages.prefetch(id));
+            }
+            _ => {}
+        }
+    }
+
     /// `None` for an entry of another key.
+    #[inline]
     fn time_of(&self, entry: &[u8]) -> Option<i64> {
         Some(i64::from_be_bytes(*entry.strip_prefix(self.key)?.first_chunk()?) ^ i64::MIN)
     }
