@@ -110,6 +110,7 @@ pub fn value_of(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
         (RawParam::TinyInt(number), Type::TinyInt) if number != i8::MIN => Value::TinyInt(number),
         (RawParam::Integer(number), Type::Integer) if number != i32::MIN => Value::Integer(number),
         (RawParam::BigInt(number), Type::BigInt) if number != i64::MIN => Value::BigInt(number),
+        (RawParam::Timestamp(micros), Type::Timestamp) if micros != i64::MIN => Value::Timestamp(micros),
         _ => converted(raw, to)?,
     })
 }

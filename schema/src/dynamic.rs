@@ -4,7 +4,7 @@ use std::borrow::{Borrow, Cow};
 
 use crate::{
     catalog::{Organisation, TableDef, TableId, TableKind},
-    record::{self, RowError},
+    record::{self, ColumnWriter, RowError},
     row::{Layout, RowBuf, RowRef, Slot},
     store::{
         RowId, Store, WriteError,
@@ -48,12 +48,41 @@ pub fn insert(
     values: &[impl Borrow<Value>],
     now_us: i64,
 ) -> Result<(), DynamicError> {
-    let row = encode(store, table, values, now_us)?;
+    insert_image(store, table, now_us, |table, row| {
+        record::encode_row(table, values, now_us, &mut row.fixed, &mut row.tail)
+    })
+}
+
+/// The same for one who has no list of values: `fill` is asked for each column, by its position.
+#[inline]
+pub fn insert_columns(
+    store: &mut Store,
+    table: TableId,
+    now_us: i64,
+    fill: impl FnMut(usize, ColumnWriter<'_>) -> Result<(), RowError>,
+) -> Result<(), DynamicError> {
+    insert_image(store, table, now_us, |table, row| {
+        record::encode_columns(table, &mut row.fixed, &mut row.tail, fill)
+    })
+}
+
+#[inline]
+fn insert_image(
+    store: &mut Store,
+    table: TableId,
+    now_us: i64,
+    encode: impl FnOnce(&TableDef, &mut RowBuf) -> Result<(), RowError>,
+) -> Result<(), DynamicError> {
+    let mut row = std::mem::take(&mut store.spare_row);
+    row.fixed.clear();
+    row.tail.clear();
+    encode(store.catalog().table(table), &mut row)?;
     if store.catalog().table(table).is_stream() {
         store.append(table, row.as_ref(), now_us)?;
     } else {
         store.insert(table, row.as_ref())?;
     }
+    store.spare_row = row;
     Ok(())
 }
 

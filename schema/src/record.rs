@@ -47,14 +47,26 @@ pub fn encode_row(
             given: values.len(),
         });
     }
+    encode_columns(table, fixed, tail, |position, column| match values.get(position) {
+        Some(value) => column.put_value(value.borrow()),
+        None => column.put_default(now_us),
+    })
+}
+
+/// Appends a row's image to `fixed` and `tail`; `fill` is asked for each column, by its position. On an error
+/// nothing is appended.
+#[inline]
+pub fn encode_columns(
+    table: &TableDef,
+    fixed: &mut Vec<u8>,
+    tail: &mut Vec<u8>,
+    mut fill: impl FnMut(usize, ColumnWriter<'_>) -> Result<(), RowError>,
+) -> Result<(), RowError> {
     let before = (fixed.len(), tail.len());
-    for &position in &table.layout.order {
-        let column = &table.columns[usize::from(position)];
-        let result = match values.get(usize::from(position)) {
-            Some(value) => encode(table, column, value.borrow(), fixed, tail),
-            None => encode(table, column, &default_value(column, now_us), fixed, tail),
-        };
-        if let Err(error) = result {
+    for position in table.layout.order.iter().map(|position| usize::from(*position)) {
+        if let Err(error) =
+            fill(position, ColumnWriter { table, column: &table.columns[position], fixed, tail })
+        {
             fixed.truncate(before.0);
             tail.truncate(before.1);
             return Err(error);
@@ -62,6 +74,39 @@ pub fn encode_row(
     }
     debug_assert_eq!(fixed.len(), before.0 + table.layout.fixed_width);
     Ok(())
+}
+
+/// Takes the value of one column, converts it to the column's type and checks it.
+#[derive(Debug)]
+pub struct ColumnWriter<'a> {
+    table: &'a TableDef,
+    pub column: &'a ColumnDef,
+    fixed: &'a mut Vec<u8>,
+    tail: &'a mut Vec<u8>,
+}
+
+impl ColumnWriter<'_> {
+    #[inline(always)]
+    pub fn put_value(self, value: &Value) -> Result<(), RowError> {
+        encode(self.table, self.column, value, self.fixed, self.tail)
+    }
+
+    /// A VARCHAR takes it without a copy in between.
+    #[inline]
+    pub fn put_text(self, text: &str) -> Result<(), RowError> {
+        let Type::Varchar { max, in_bytes } = self.column.column_type else {
+            return self.put_value(&Value::from(text));
+        };
+        check_text_length(text, max, in_bytes).map_err(|error| refused(self.table, self.column, error))?;
+        write_tail(text.as_bytes(), self.tail);
+        Ok(())
+    }
+
+    /// `now_us`: the transaction's time.
+    pub fn put_default(self, now_us: i64) -> Result<(), RowError> {
+        let default = default_value(self.column, now_us);
+        self.put_value(&default)
+    }
 }
 
 /// Checks a value and appends it to the part of the row it belongs to.
@@ -80,7 +125,7 @@ pub(crate) fn encode(
         converted = convert(value, column.column_type).map_err(|error| refused(table, column, error))?;
         &converted
     };
-    if *value == Value::Null && !column.nullable {
+    if value.is_null() && !column.nullable {
         return Err(RowError::NotNull { table: table.name.clone(), column: column.name.clone() });
     }
     match (value, column.column_type) {
@@ -96,11 +141,13 @@ pub(crate) fn encode(
     Ok(())
 }
 
+#[cold]
 fn refused(table: &TableDef, column: &ColumnDef, error: ConvertError) -> RowError {
     RowError::Convert { table: table.name.clone(), column: column.name.clone(), error }
 }
 
 /// Whether [`convert`] can be spared: numbers that may be a NULL in disguise go through it.
+#[inline(always)]
 fn is_of_type(value: &Value, column_type: Type) -> bool {
     match (value, column_type) {
         (Value::Null, _)
@@ -132,6 +179,7 @@ pub(crate) fn write(value: &Value, column_type: Type, fixed: &mut Vec<u8>, tail:
     }
 }
 
+#[inline]
 fn write_tail(bytes: &[u8], tail: &mut Vec<u8>) {
     tail.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     tail.extend_from_slice(bytes);

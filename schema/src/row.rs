@@ -166,6 +166,7 @@ impl<'a> RowRef<'a> {
 
     /// The tail's value number `ordinal`, `None` for NULL. The tail must be well formed: see
     /// [`Layout::split`].
+    #[inline]
     pub fn tail_value(&self, ordinal: usize) -> Option<&'a [u8]> {
         let mut rest = self.tail;
         for _ in 0..ordinal {
@@ -180,6 +181,7 @@ impl<'a> RowRef<'a> {
 }
 
 /// The first value of a well-formed tail and the tail after it.
+#[inline]
 pub(crate) fn split_tail_value(tail: &[u8]) -> (Option<&[u8]>, &[u8]) {
     let (length, rest) = tail.split_at(4);
     match u32::from_le_bytes(length.try_into().expect("four bytes")) {

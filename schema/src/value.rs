@@ -56,7 +56,14 @@ pub const NULL_FLOAT: f64 = -1.7E308;
 pub const NULL_DECIMAL: i128 = i128::MIN;
 
 impl Value {
+    /// Whether it is NULL. It is quicker than to compare with [`Value::Null`].
+    #[inline]
+    pub fn is_null(&self) -> bool {
+        matches!(self, Value::Null)
+    }
+
     /// The number of an integer of any width.
+    #[inline]
     pub fn as_integer(&self) -> Option<i64> {
         match self {
             Value::TinyInt(number) => Some(i64::from(*number)),

@@ -3,10 +3,11 @@
 //! answer that it got.
 
 use super::{
+    cells::{Cell, ListForm, push_hex},
     facts::StoredFacts,
     language::{Facts, Observations},
     own_tables::Partitions,
-    policy::{Case, Fill, Hits, Judgement, Policy, Rule, Told},
+    policy::{Case, Fill, Hits, Judgement, Policy, Positions, Rule, Told},
     stored::{Circumstances, DecisionId, StoredDecision},
 };
 use crate::{
@@ -21,10 +22,9 @@ use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 use std::{borrow::Cow, sync::Arc};
 use tollgate_schema::{
-    catalog::ColumnDef,
     codec::{ParamReader, RawParam},
     dynamic,
-    record::{column_value, default_value},
+    record::column_value,
     store::Store,
     typed::Access,
     types::{Type, VARCHAR_DEFAULT},
@@ -46,20 +46,17 @@ impl Policy {
     /// The procedure that decides by it.
     pub(crate) fn procedure(self: &Arc<Policy>) -> Procedure {
         let header = self.answer_header();
-        let home = self.home();
         let policy = self.clone();
         let (kind, code) = if self.is_local {
             let decide = move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
-                let decided = policy.decide_here(tx, parameters)?;
-                policy.write_answer(&header, &decided, results);
-                Ok(())
+                policy.decide_here(tx, parameters, |decided| policy.write_answer(&header, decided, results))
             };
-            (Kind::Single { parameter: home }, Code::Single(Box::new(decide)))
+            (Kind::Single { parameter: self.home() }, Code::Single(Box::new(decide)))
         } else {
             let decide = move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
-                let decided = policy.decide_everywhere(tx, parameters, home)?;
-                policy.write_answer(&header, &decided, results);
-                Ok(())
+                policy.decide_everywhere(tx, parameters, |decided| {
+                    policy.write_answer(&header, decided, results)
+                })
             };
             (Kind::Multi, Code::Multi(Box::new(decide)))
         };
@@ -95,23 +92,30 @@ impl Policy {
     ) -> Result<Vec<Value>, ParameterError> {
         let event = self.read_event(parameters, now_us)?;
         let id = event.id;
-        let decision = self.decision(event, self.fallback(reason), Vec::new(), now_us);
+        let decision =
+            self.decision(event, self.fallback(reason), Vec::new(), Circumstances::default(), now_us);
         let decided = Decided { id: id.unwrap_or_default(), decision };
         let value = |told| match told {
             Told::Id if id.is_none() => Value::Null,
-            told => decided.tell(told).into_owned(),
+            told => decided.tell(told, ListForm::Json, &mut String::new()).into_value(),
         };
         Ok(self.answer_columns().map(|(_, told)| value(told)).collect())
     }
 
-    fn decide_here(&self, tx: &mut Tx<'_>, parameters: &[u8]) -> Result<Decided<'_>, Abort> {
+    /// `answer` is shown the decision, which is too large to be passed around.
+    fn decide_here(
+        &self,
+        tx: &mut Tx<'_>,
+        parameters: &[u8],
+        answer: impl FnOnce(&Decided<'_>),
+    ) -> Result<(), Abort> {
         let event = self.read_event(parameters, tx.now_us())?;
         if let Some(known) = self.repeated(tx, &event)? {
-            return Ok(known);
+            answer(&known);
+            return Ok(());
         }
-        let (id, now_us) = (event.id.unwrap_or_else(|| random_id(tx)), tx.now_us());
-        let (decision, hits) = self.assess(tx.store(), &[], event, now_us);
-        let decided = Decided { id, decision };
+        let (id, now_us, mut hits) = (self.id_for(tx, &event), tx.now_us(), Positions::new());
+        let decided = Decided { id, decision: self.assess(tx.store(), &[], event, now_us, &mut hits) };
         self.keep(&mut Partitions::one(&mut [tx.store_mut()], self, now_us), &decided, &hits)?;
         let judgement = &decided.decision.judgement;
         tx.decided(Decision {
@@ -120,30 +124,43 @@ impl Policy {
             score: judgement.score.map_or(0, |score| score.max(0) as u16 * 10),
             hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
         });
-        Ok(decided)
+        answer(&decided);
+        Ok(())
     }
 
     fn decide_everywhere(
         &self,
         tx: &mut MultiTx<'_>,
         parameters: &[u8],
-        home: usize,
-    ) -> Result<Decided<'_>, Abort> {
-        let event = self.read_event(parameters, tx.now_us())?;
+        answer: impl FnOnce(&Decided<'_>),
+    ) -> Result<(), Abort> {
+        let (event, home) = (self.read_event(parameters, tx.now_us())?, self.home());
         let Some(home) = tx.ring().partition_of_value(&event.values[home]) else {
             let name = &self.event.names[home];
             return Err(ParameterError::value(name, home, "must not be NULL".to_string()).into());
         };
         let home = usize::from(home);
         if let Some(known) = self.repeated(&mut tx.partition(home), &event)? {
-            return Ok(known);
+            answer(&known);
+            return Ok(());
         }
-        let (id, now_us) = (event.id.unwrap_or_else(|| random_id(&mut tx.partition(home))), tx.now_us());
-        let stores: Vec<&Store> = tx.stores().iter().map(|store| &**store).collect();
-        let (decision, hits) = self.assess(stores[home], &stores, event, now_us);
-        let decided = Decided { id, decision };
+        let (id, now_us, mut hits) =
+            (self.id_for(&mut tx.partition(home), &event), tx.now_us(), Positions::new());
+        let stores: SmallVec<[&Store; 16]> = tx.stores().iter().map(|store| &**store).collect();
+        let decided = Decided { id, decision: self.assess(stores[home], &stores, event, now_us, &mut hits) };
+        drop(stores);
         self.keep(&mut Partitions::all(tx, self), &decided, &hits)?;
-        Ok(decided)
+        answer(&decided);
+        Ok(())
+    }
+
+    /// The id of the decision about an event that is new.
+    fn id_for(&self, tx: &mut Tx<'_>, event: &Event) -> DecisionId {
+        event.id.unwrap_or_else(|| {
+            let id = random_id(tx);
+            self.own_tables.prefetch_decision(tx.store(), &id);
+            id
+        })
     }
 
     fn read_event(&self, parameters: &[u8], now_us: i64) -> Result<Event, ParameterError> {
@@ -155,34 +172,41 @@ impl Policy {
             let expected = table.parameters.len();
             return Err(ParameterError::count(&self.procedure, expected, reader.total()));
         }
-        let mut values = Vec::with_capacity(table.names.len());
-        for (position, parameter) in table.parameters.iter().enumerate() {
-            let raw = reader.next_param()?.unwrap_or(RawParam::Omitted);
+        let mut values: Vec<Value> = table.names.iter().map(|_| Value::Null).collect();
+        for (position, (parameter, value)) in table.parameters.iter().zip(&mut values).enumerate() {
             let refused = |reason| ParameterError::value(&parameter.name, position, reason);
-            let mut value = value_of(&raw, parameter.column_type).map_err(refused)?;
-            if value == Value::Null {
-                value = table.defaults[position].clone();
+            // Most are integers, which need no detour.
+            if matches!(parameter.column_type, Type::BigInt)
+                && let Some(number) = reader.take_integer()
+            {
+                *value = Value::BigInt(number);
+            } else {
+                let raw = reader.next_param()?.unwrap_or(RawParam::Omitted);
+                *value = value_of(&raw, parameter.column_type).map_err(refused)?;
+            }
+            if value.is_null() {
                 if position == table.time {
-                    value = Value::Timestamp(now_us);
-                } else if !parameter.nullable {
+                    *value = Value::Timestamp(now_us);
+                } else if parameter.nullable {
+                    value.clone_from(&table.defaults[position]);
+                } else {
                     return Err(refused("must not be NULL".to_string()));
                 }
             }
             if let Some(above) = table.above[position]
-                && value != Value::Null
-                && compare(&value, &Value::BigInt(above)).is_le()
+                && !value.is_null()
+                && compare(value, &Value::BigInt(above)).is_le()
             {
                 return Err(refused(format!("must be greater than {above}")));
             }
-            values.push(value);
         }
         reader.finish()?;
         table.check_tokens(&values)?;
         if !table.is_time_given {
-            values.push(Value::Timestamp(now_us));
+            values[table.time] = Value::Timestamp(now_us);
         }
         let Value::Timestamp(at_us) = values[table.time] else { unreachable!("its column is a TIMESTAMP") };
-        let identity = table.id.map(|id| &values[id]).filter(|id| **id != Value::Null);
+        let identity = table.id.map(|id| &values[id]).filter(|id| !id.is_null());
         let id = identity.map(|identity| match identity {
             Value::Varchar(text) => self.decision_id(text),
             other => self.decision_id(&other.to_string()),
@@ -196,7 +220,7 @@ impl Policy {
     }
 
     /// The decision about the same event, if it came before.
-    fn repeated(&self, tx: &mut Tx<'_>, event: &Event) -> Result<Option<Decided<'static>>, Abort> {
+    fn repeated(&self, tx: &mut Tx<'_>, event: &Event) -> Result<Option<Box<Decided<'static>>>, Abort> {
         let Some(id) = event.id else { return Ok(None) };
         let read = tx.read();
         let Some(known) = read.tollgate_decisions().get(&id) else { return Ok(None) };
@@ -215,14 +239,16 @@ impl Policy {
                 "{id_name} {id} was decided before, with another {name}: a new event needs an id of its own"
             )));
         }
-        Ok(Some(Decided { id, decision: known }))
+        Ok(Some(Box::new(Decided { id, decision: known })))
     }
 
+    #[inline(always)]
     fn decision<'a>(
         &'a self,
         event: Event,
         judgement: Judgement<'a>,
         seen: Vec<u8>,
+        circumstances: Circumstances<'a>,
         now_us: i64,
     ) -> StoredDecision<'a> {
         StoredDecision {
@@ -235,19 +261,21 @@ impl Policy {
             columns: Cow::from(&self.event.columns),
             seen,
             judgement,
-            circumstances: Circumstances::default(),
+            circumstances,
         }
     }
 
-    /// Judges an event, by the rules in the shadow too, and writes nothing. With the decision come the
-    /// positions of the rules that count.
+    /// Judges an event, by the rules in the shadow too, and writes nothing. `counted` gets the positions of the
+    /// rules that count.
+    #[inline(always)]
     fn assess(
         &self,
         home: &Store,
         all: &[&Store],
         event: Event,
         now_us: i64,
-    ) -> (StoredDecision<'_>, Vec<u16>) {
+        counted: &mut Positions,
+    ) -> StoredDecision<'_> {
         let facts = StoredFacts::new(self, home, all, &event.values, now_us);
         let is_muted = self.muting(home, &event.values, now_us);
         let (judgement, hits, seen) = self.evaluate(&event.values, event.at_us, &facts, is_muted);
@@ -261,11 +289,12 @@ impl Policy {
         };
         let mut observations = Vec::with_capacity(256);
         seen.encode(&mut observations);
-        let decision = self.decision(event, judgement, observations, now_us);
-        (StoredDecision { circumstances, ..decision }, hits.counted)
+        *counted = hits.counted;
+        self.decision(event, judgement, observations, circumstances, now_us)
     }
 
     /// Observes and judges: what decisions, shadows, back-tests and timers have in common.
+    #[inline(always)]
     pub(super) fn evaluate(
         &self,
         event: &[Value],
@@ -290,8 +319,8 @@ impl Policy {
     ) -> Result<bool, Abort> {
         let (home, now_us) = (partitions.place_of(&values[self.home()]), partitions.now_us);
         let stores = partitions.stores();
-        let (mut decision, hits) =
-            self.assess(stores[home], &stores, Event { values, at_us, id: None }, now_us);
+        let (event, mut hits) = (Event { values, at_us, id: None }, Positions::new());
+        let mut decision = self.assess(stores[home], &stores, event, now_us, &mut hits);
         decision.judgement.outcome = outcome;
         let decided = Decided { id, decision };
         let has_changed = self.draw_consequences(partitions, &decided, &hits)?;
@@ -369,16 +398,16 @@ impl Policy {
         fills: &[Fill],
         decided: &Decided<'_>,
     ) -> Result<(), Abort> {
-        let now_us = tx.now_us();
-        let mut values = SmallVec::<[Cow<'_, Value>; 16]>::new();
-        for (fill, column) in fills.iter().zip(&tx.store().catalog().table(table).columns) {
-            values.push(match fill {
-                Fill::Value(position) => Cow::Borrowed(&decided.decision.event[*position]),
-                Fill::Told(told) => Cow::Owned(decided.as_column(*told, column)),
-                Fill::Default => Cow::Owned(default_value(column, now_us)),
-            });
-        }
-        Ok(dynamic::insert(tx.store_mut(), table, &values, now_us)?)
+        let (now_us, mut scratch) = (tx.now_us(), String::new());
+        Ok(dynamic::insert_columns(tx.store_mut(), table, now_us, |position, column| {
+            match fills.get(position) {
+                Some(Fill::Value(value)) => column.put_value(&decided.decision.event[*value]),
+                Some(Fill::Told(told)) => {
+                    decided.tell(*told, ListForm::Text, &mut scratch).put_into(*told, column)
+                }
+                Some(Fill::Default) | None => column.put_default(now_us),
+            }
+        })?)
     }
 
     /// The columns of an answer. What only the front end knows is left out.
@@ -404,9 +433,13 @@ impl Policy {
     }
 
     fn write_answer(&self, header: &TableHeader, decided: &Decided<'_>, results: &mut Results<'_>) {
+        let mut scratch = String::new();
         results.one_row(header, |row| {
             for (_, told) in self.answer_columns() {
-                row.put_value(&decided.tell(told));
+                match decided.tell(told, ListForm::Json, &mut scratch) {
+                    Cell::Text(text) => row.put_str(text),
+                    Cell::Value(value) => row.put_value(&value),
+                };
             }
         });
     }
@@ -427,61 +460,6 @@ pub(super) struct Decided<'a> {
     pub(super) decision: StoredDecision<'a>,
 }
 
-impl Decided<'_> {
-    /// Lists of texts are JSON arrays.
-    fn tell(&self, told: Told) -> Cow<'_, Value> {
-        let list =
-            |texts: &[Cow<'_, str>]| Value::from(serde_json::to_string(texts).expect("texts are JSON"));
-        Cow::Owned(match told {
-            Told::Value(value) => return Cow::Borrowed(&self.decision.event[value]),
-            Told::Reasons => list(&self.decision.judgement.reasons),
-            Told::Advice => list(&self.decision.judgement.advice),
-            Told::Rules => list(&self.decision.judgement.rules),
-            told => self.tell_plain(told),
-        })
-    }
-
-    /// In a row, several texts are one. Texts for people are cut to the column's width: an event must not
-    /// fail because it hits many rules. The stored decision has all of them.
-    fn as_column(&self, told: Told, column: &ColumnDef) -> Value {
-        match (self.tell_plain(told), column.column_type) {
-            (Value::Null, _) if !column.nullable => Value::from(""),
-            (Value::Varchar(mut text), Type::Varchar { max, in_bytes })
-                if told.is_list() || told == Told::Customer =>
-            {
-                let end = match in_bytes {
-                    true => text.floor_char_boundary(max as usize),
-                    false => text.char_indices().nth(max as usize).map_or(text.len(), |(at, _)| at),
-                };
-                text.truncate(end);
-                Value::Varchar(text)
-            }
-            (value, _) => value,
-        }
-    }
-
-    fn tell_plain(&self, told: Told) -> Value {
-        let StoredDecision { judgement, .. } = &self.decision;
-        let text = |text: &Option<Cow<'_, str>>| text.as_deref().map_or(Value::Null, Value::from);
-        match told {
-            Told::Value(value) => self.decision.event[value].clone(),
-            Told::Id => Value::from(hex(&self.id)),
-            Told::At => Value::Timestamp(self.decision.decided_us),
-            Told::Score => judgement.score.map_or(Value::Null, Value::from),
-            Told::Level => text(&judgement.level),
-            Told::Action => Value::from(&*judgement.action),
-            Told::Severity => text(&judgement.severity),
-            Told::Reasons => Value::from(judgement.reasons.join("; ")),
-            Told::Advice => Value::from(judgement.advice.join("; ")),
-            Told::Rules => Value::from(judgement.rules.join(" ")),
-            Told::Customer => text(&judgement.customer),
-            Told::Coverage => Value::from(i16::from(judgement.coverage)),
-            Told::Ruleset => Value::from(self.decision.ruleset.to_string()),
-            Told::ReplyMillis => Value::Null,
-        }
-    }
-}
-
 /// The id of the decision about an event of that table, by the event's own id.
 pub fn decision_id(table: &str, event: &str) -> DecisionId {
     let mut hash = Sha256::new();
@@ -494,6 +472,7 @@ pub fn decision_id(table: &str, event: &str) -> DecisionId {
 
 /// As it is shown, and asked for.
 pub fn hex(id: &DecisionId) -> String {
-    let digits = id.map(|byte| [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]));
-    str::from_utf8(digits.as_flattened()).expect("digits are ASCII").to_owned()
+    let mut text = String::new();
+    push_hex(id, &mut text);
+    text
 }

@@ -4,11 +4,11 @@ use super::{
     language::Facts,
     lists::MADE,
     own_tables::text_of,
-    policy::{EntityPath, Policy},
+    policy::{EntityPath, HistoryPath, Policy},
 };
 use tollgate_schema::{
     row::RowRef,
-    store::{Store, Timeline, key},
+    store::{History, Store, Timeline, key},
     types::Type,
     value::{NULL_BIGINT, Value},
 };
@@ -39,6 +39,21 @@ impl<'a> StoredFacts<'a> {
     /// The partitions that may have rows of an entity.
     fn stores(&self, entity: &EntityPath) -> &'a [&'a Store] {
         if entity.is_home { &[] } else { self.all }
+    }
+
+    /// The rows of a history up to a time, if the event names their entity and they lie together.
+    #[inline]
+    fn rows_together(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'a>> {
+        let path = &self.policy.entities[entity];
+        let HistoryPath { table, index, .. } = path.histories[history];
+        if !self.stores(path).is_empty() || index.is_some() {
+            return None;
+        }
+        let rows = match Key::new(&self.event[path.value], path.key_type)? {
+            Key::Integer(key) => self.home.history(table, key),
+            Key::Text(key) => self.home.history_bytes(table, &key),
+        };
+        Some(rows.up_to(until_us))
     }
 }
 
@@ -76,7 +91,7 @@ pub(super) fn encoded(value: &Value, column_type: Type) -> Vec<u8> {
 
 impl Facts for StoredFacts<'_> {
     fn is_known(&self, entity: usize) -> bool {
-        self.event[self.policy.entities[entity].value] != Value::Null
+        !self.event[self.policy.entities[entity].value].is_null()
     }
 
     fn row(&self, entity: usize) -> Option<RowRef<'_>> {
@@ -100,17 +115,24 @@ impl Facts for StoredFacts<'_> {
         until_us: i64,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        let path = &self.policy.entities[entity];
-        let table = path.histories[history].table;
-        if self.stores(path).is_empty() && path.histories[history].index.is_none() {
-            let rows = match Key::new(&self.event[path.value], path.key_type) {
-                Some(Key::Integer(key)) => self.home.history(table, key),
-                Some(Key::Text(key)) => self.home.history_bytes(table, &key),
-                None => return,
-            };
-            rows.up_to(until_us).visit(visit);
+        if let Some(rows) = self.rows_together(entity, history, until_us) {
+            rows.visit(visit);
         } else if let Some(timeline) = self.timeline(entity, history) {
             timeline.visit(until_us, visit);
+        }
+    }
+
+    #[inline]
+    fn visit_history_without_strings<'a>(
+        &'a self,
+        entity: usize,
+        history: usize,
+        until_us: i64,
+        visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+        match self.rows_together(entity, history, until_us) {
+            Some(rows) => rows.visit_without_strings(visit),
+            None => self.visit_history(entity, history, until_us, visit),
         }
     }
 
@@ -128,9 +150,10 @@ impl Facts for StoredFacts<'_> {
         let (Some(lists), Some(text)) = (self.policy.lists_table, text_of(value)) else { return false };
         let list = &self.policy.lists[list];
         let mut key = Vec::with_capacity(64);
+        key::push_text(Some(list.name.as_bytes()), &mut key);
+        let name_bytes = key.len();
         let mut is_there = |entry: &str| {
-            key.clear();
-            key::push_text(Some(list.name.as_bytes()), &mut key);
+            key.truncate(name_bytes);
             key::push_text(Some(entry.as_bytes()), &mut key);
             self.home.find(lists.table, &key).is_some_and(|found| {
                 let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);

@@ -27,6 +27,7 @@
 pub mod analysis;
 pub mod answer;
 pub mod cases;
+mod cells;
 mod compile;
 mod compiled_catalog;
 pub(crate) mod conflicts;

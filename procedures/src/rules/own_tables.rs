@@ -18,7 +18,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableId},
     ring::Ring,
     row::RowRef,
-    store::{Store, key},
+    store::{KeyTag, Store, key},
     types::Type,
     value::Value,
 };
@@ -39,6 +39,11 @@ impl OwnTables {
 
     pub(super) fn tx<'a>(&'a self, store: &'a mut Store, now_us: i64) -> Tx<'a> {
         Tx::new(store, &self.0, now_us, now_us as u64)
+    }
+
+    /// Asks for the place of a decision that will be kept: ids are spread over all of memory.
+    pub(super) fn prefetch_decision(&self, store: &Store, id: &DecisionId) {
+        store.prefetch_key(self.number(TollgateDecisions::ID), KeyTag::of_encoded(&IndexKey::of(id).0));
     }
 
     pub(super) fn decision(
@@ -157,6 +162,7 @@ pub(super) fn text_of(value: &Value) -> Option<Cow<'_, str>> {
     match value {
         Value::Null => None,
         Value::Varchar(text) => Some(text.into()),
+        Value::BigInt(number) => Some(itoa::Buffer::new().format(*number).to_owned().into()),
         other => Some(other.to_string().into()),
     }
 }

@@ -16,10 +16,13 @@ use super::{
     timers::FollowUp,
 };
 use crate::{parameter::Parameter, transaction::Outcome};
+use rustc_hash::FxBuildHasher;
+use smallvec::SmallVec;
 use std::{
     borrow::Cow,
     cmp::Reverse,
     fmt,
+    hash::BuildHasher as _,
     sync::atomic::{AtomicU64, Ordering},
 };
 use tollgate_schema::{catalog::TableId, types::Type, value::Value};
@@ -276,10 +279,13 @@ pub(super) enum Precedence {
 /// The positions of the rules whose conditions held.
 #[derive(Default)]
 pub(super) struct Hits {
-    pub(super) counted: Vec<u16>,
+    pub(super) counted: Positions,
     /// They are suppressed or demoted.
     pub(super) muted: Vec<u16>,
 }
+
+/// Of rules. Few of many hit.
+pub(super) type Positions = SmallVec<[u16; 24]>;
 
 /// See [`Policy::rule_positions`]. Rules were compiled in their order.
 pub(super) fn rule_positions(rules: &[Rule]) -> Vec<u16> {
@@ -426,6 +432,7 @@ impl Policy {
     }
 
     /// Judges an event of which everything is known: what comes of it, and the rules that hit.
+    #[inline(always)]
     pub(super) fn judge(
         &self,
         case: &Case<'_>,
@@ -469,6 +476,7 @@ impl Policy {
         self.entities.first().map_or(0, |entity| entity.value)
     }
 
+    #[inline]
     pub(super) fn rule_position(&self, condition: ExpressionId) -> usize {
         usize::from(self.rule_positions[condition.position()])
     }
@@ -592,11 +600,16 @@ pub(super) const GROUPS_MAX: usize = 32;
 
 /// Each text once, in its order; empty ones say nothing.
 fn distinct<'a>(texts: impl Iterator<Item = Cow<'a, str>>) -> Vec<Cow<'a, str>> {
-    let mut found = Vec::new();
-    for text in texts {
-        if !text.is_empty() && !found.contains(&text) {
+    // A bit for each hash spares most comparisons.
+    let (mut found, mut hashes) = (Vec::new(), 0_u128);
+    let most = texts.size_hint().1.unwrap_or(0);
+    for text in texts.filter(|text| !text.is_empty()) {
+        let bit = 1 << (FxBuildHasher.hash_one(text.as_bytes()) % 128);
+        if hashes & bit == 0 || !found.contains(&text) {
+            found.reserve(most - found.len());
             found.push(text);
         }
+        hashes |= bit;
     }
     found
 }

@@ -124,7 +124,7 @@ impl StoredDecision<'_> {
         let mut writer = ParamWriter::new(out);
         writer.put_i8(VERSION).put_str(&self.pack).put_str(&self.policy);
         writer.put_i64(self.ruleset.0).put_i64(self.decided_us).put_i64(self.at_us);
-        let has_circumstances = self.circumstances != Circumstances::default();
+        let has_circumstances = !self.circumstances.is_empty();
         writer.put_i16(self.event.len() as i16 + i16::from(has_circumstances));
         for value in &self.event {
             writer.put_value(value);
@@ -137,11 +137,14 @@ impl StoredDecision<'_> {
         };
         writer.put_bytes(&self.seen);
         writer.put_i8(judgement.outcome as i8).put_str(&judgement.action);
-        writer.put_value(&Value::from(judgement.score));
+        match judgement.score {
+            Some(score) => writer.put_i16(score),
+            None => writer.put_null(),
+        };
         for text in [&judgement.level, &judgement.severity, &judgement.customer] {
             match text {
                 Some(text) => writer.put_str(text),
-                None => writer.put_value(&Value::Null),
+                None => writer.put_null(),
             };
         }
         writer.put_i8(judgement.coverage);
@@ -192,6 +195,10 @@ impl StoredDecision<'_> {
 }
 
 impl Circumstances<'_> {
+    fn is_empty(&self) -> bool {
+        self.muted.is_empty() && self.row_values.is_empty() && self.shadow.is_none()
+    }
+
     fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(64);
         let mut writer = ParamWriter::new(&mut bytes);
@@ -213,6 +220,7 @@ impl Circumstances<'_> {
     }
 }
 
+#[inline]
 fn write_texts(writer: &mut ParamWriter<'_>, texts: &[Cow<'_, str>]) {
     writer.put_i16(texts.len() as i16);
     for text in texts {

@@ -227,9 +227,11 @@ impl<'a> ParamWriter<'a> {
 
     #[inline]
     fn put<const N: usize>(&mut self, code: i8, bytes: [u8; N]) -> &mut Self {
+        // One append asks for room once.
+        let mut both = [code as u8; 17];
+        both[1..=N].copy_from_slice(&bytes);
         self.count += 1;
-        self.out.push(code as u8);
-        self.out.extend_from_slice(&bytes);
+        self.out.extend_from_slice(&both[..=N]);
         self
     }
 
@@ -281,15 +283,18 @@ impl<'a> ParamWriter<'a> {
 
     #[inline]
     pub fn put_str(&mut self, v: &str) -> &mut Self {
-        self.put(code::STRING, []);
-        value::put_bytes(self.out, v.as_bytes());
-        self
+        self.put_string(code::STRING, v.as_bytes())
     }
 
     #[inline]
     pub fn put_bytes(&mut self, v: &[u8]) -> &mut Self {
-        self.put(code::VARBINARY, []);
-        value::put_bytes(self.out, v);
+        self.put_string(code::VARBINARY, v)
+    }
+
+    #[inline]
+    fn put_string(&mut self, code: i8, bytes: &[u8]) -> &mut Self {
+        let length = i32::try_from(bytes.len()).expect("no value is longer than any message");
+        self.put(code, length.to_be_bytes()).out.extend_from_slice(bytes);
         self
     }
 
@@ -318,6 +323,7 @@ impl<'a> ParamWriter<'a> {
         self
     }
 
+    #[inline]
     pub fn put_value(&mut self, value: &Value) -> &mut Self {
         match value {
             Value::Null => self.put_null(),

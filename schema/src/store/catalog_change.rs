@@ -458,10 +458,9 @@ fn with_indexes(old: StoredTable, fates: Vec<IndexFate>, definition: &TableDef) 
 fn add_row(table: &mut Table, id: TableId, row: RowRef<'_>) -> Result<(), CatalogChangeError> {
     let is_added = match &mut table.body {
         Body::Rows(rows) => {
-            if rows.keying.is_some() && rows.find_like(row).is_some() {
-                return Err(WriteError::Duplicate { table: id, key: UniqueKey::Primary }.into());
-            }
-            rows.insert(row).is_some()
+            let vacancy =
+                rows.vacancy(row).ok_or(WriteError::Duplicate { table: id, key: UniqueKey::Primary })?;
+            rows.insert(vacancy, row).is_some()
         }
         Body::History(history) => history.insert(row),
         _ => unreachable!("only tables are written anew"),

@@ -163,6 +163,11 @@ impl ChunkPages {
     }
 
     #[inline]
+    pub(crate) fn fixed_width(&self) -> usize {
+        self.fixed_width
+    }
+
+    #[inline]
     pub(crate) fn capacity(&self, id: ChunkId) -> usize {
         self.classes[id.class()].capacity
     }
@@ -352,9 +357,11 @@ impl ChunkPages {
         let count = wanted.min(usize::from(self.bytes(id)[4]));
         let end = rows.as_ptr_range().end;
         prefetch_line(end.wrapping_add(self.row_width - 1));
-        for line in 0..=(count * self.row_width).div_ceil(LINE) {
-            prefetch_line(end.wrapping_sub((line * LINE).min(count * self.row_width)));
+        let first = end.wrapping_sub(count * self.row_width);
+        for line in 0..=count * self.row_width / LINE {
+            prefetch_line(first.wrapping_add(line.wrapping_mul(LINE)));
         }
+        prefetch_line(end);
         (older, wanted - count)
     }
 

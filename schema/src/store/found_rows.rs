@@ -14,11 +14,17 @@ pub(crate) struct FoundRows {
     ids: IdTable,
     /// `None` for a heap.
     pub(crate) keying: Option<Keying>,
+    /// Memory for the key of a new row.
+    scratch: Vec<u8>,
 }
+
+/// The tag of a row that may be added: no other row has its primary key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Vacancy(u32);
 
 impl FoundRows {
     pub(crate) fn new(width: usize, has_tails: bool, keying: Option<Keying>) -> FoundRows {
-        FoundRows { rows: Rows::new(width, has_tails), ids: IdTable::default(), keying }
+        FoundRows { rows: Rows::new(width, has_tails), ids: IdTable::default(), keying, scratch: Vec::new() }
     }
 
     pub(crate) fn keying(&self) -> &Keying {
@@ -63,11 +69,20 @@ impl FoundRows {
         }
     }
 
+    /// `None` if another row has the primary key of this one.
+    #[inline]
+    pub(crate) fn vacancy(&mut self, row: RowRef<'_>) -> Option<Vacancy> {
+        let Some(keying) = &self.keying else { return Some(Vacancy(image_tag(row))) };
+        let probe = keying.probe_row(row, &mut self.scratch);
+        let found = self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id)));
+        found.is_none().then_some(Vacancy(probe.tag))
+    }
+
     /// Adds a row and says its number, `None` when there is none left.
     #[inline]
-    pub(crate) fn insert(&mut self, row: RowRef<'_>) -> Option<u32> {
+    pub(crate) fn insert(&mut self, Vacancy(tag): Vacancy, row: RowRef<'_>) -> Option<u32> {
         let id = self.rows.insert(row)?;
-        self.ids.insert(self.tag(row), id);
+        self.ids.insert(tag, id);
         Some(id)
     }
 

@@ -95,12 +95,24 @@ impl<'a> History<'a> {
     /// out to be long asks for all rows of a chunk at once.
     #[inline]
     pub fn visit(self, mut visit: impl FnMut(RowRef<'a>) -> bool) {
+        self.visit_stored(|stored| visit(self.pages.row(stored)));
+    }
+
+    /// The same with empty tails: to find a row's strings takes longer than all else.
+    #[inline]
+    pub fn visit_without_strings(self, mut visit: impl FnMut(RowRef<'a>) -> bool) {
+        let width = self.pages.fixed_width();
+        self.visit_stored(|stored| visit(RowRef { fixed: &stored[..width], tail: &[] }));
+    }
+
+    #[inline(always)]
+    fn visit_stored(self, mut visit: impl FnMut(&'a [u8]) -> bool) {
         let History { pages, mut rows, mut older, .. } = self;
         let (width, mut visited_bytes) = (pages.row_width(), 0);
         loop {
             visited_bytes += rows.len();
             while let Some(at) = rows.len().checked_sub(width) {
-                if !visit(pages.row(&rows[at..])) {
+                if !visit(&rows[at..]) {
                     return;
                 }
                 rows = &rows[..at];

@@ -50,7 +50,11 @@ pub(crate) fn bytes_hash(bytes: &[u8]) -> u64 {
     for chunk in &mut chunks {
         hash = fold(hash ^ u64::from_le_bytes(chunk.try_into().expect("eight bytes")));
     }
-    let last = chunks.remainder().iter().rfold(0, |last, byte| last << 8 | u64::from(*byte));
+    let rest = chunks.remainder();
+    let last = match bytes.last_chunk() {
+        Some(word) => u64::from_le_bytes(*word).unbounded_shr(64 - 8 * rest.len() as u32),
+        None => rest.iter().rfold(0, |last, byte| last << 8 | u64::from(*byte)),
+    };
     fold(fold(hash ^ last))
 }
 

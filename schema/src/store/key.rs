@@ -52,11 +52,11 @@ pub fn push_text(value: Option<&[u8]>, key: &mut Vec<u8>) {
     };
     key.reserve(value.len() + 3);
     key.push(1);
-    for piece in value.split_inclusive(|byte| *byte == 0) {
-        key.extend_from_slice(piece);
-        if piece.last() == Some(&0) {
-            key.push(0xFF);
-        }
+    // Texts hardly ever have a zero, and a search that does not end early looks at many bytes at once.
+    if value.iter().fold(false, |has_zero, byte| has_zero | (*byte == 0)) {
+        key.extend(value.iter().flat_map(|byte| [*byte, 0xFF].into_iter().take(1 + usize::from(*byte == 0))));
+    } else {
+        key.extend_from_slice(value);
     }
     key.extend_from_slice(&[0, 0]);
 }

@@ -99,10 +99,10 @@ impl Loader {
         let rows = self.store.table_mut(table).rows_mut();
         while !bytes.is_empty() {
             let (row, rest) = split_row(shape, bytes).map_err(|error| error.to_string())?;
-            if rows.keying.is_some() && rows.find_like(row).is_some() {
-                return Err(format!("table {table} has two rows with one primary key"));
-            }
-            rows.insert(row).ok_or_else(|| format!("table {table} is full"))?;
+            let vacancy = rows
+                .vacancy(row)
+                .ok_or_else(|| format!("table {table} has two rows with one primary key"))?;
+            rows.insert(vacancy, row).ok_or_else(|| format!("table {table} is full"))?;
             bytes = rest;
         }
         Ok(())

@@ -51,6 +51,8 @@ pub struct Store {
     /// Whether changes leave undo and effects behind: not while effects are applied and changes undone.
     pub(super) is_recording: bool,
     pub(super) guard: Guard,
+    /// Memory in which a new row is put together.
+    pub(crate) spare_row: RowBuf,
 }
 
 impl Store {
@@ -84,6 +86,7 @@ impl Store {
             effects_base: 0,
             is_recording: true,
             guard: Guard::default(),
+            spare_row: RowBuf::default(),
         }
     }
 

@@ -602,19 +602,10 @@ impl PreparedTable {
     ) -> Result<u32, WriteError> {
         let mut number = NO_ID;
         if let Some(table) = &mut self.table {
-            table.check_unique(self.id, row, None)?;
-            let id = match &mut table.body {
-                Body::Rows(rows) => rows.insert(row),
-                Body::History(history) => {
-                    let is_added = match order {
-                        Some(Order::AsBefore) => history.insert_after(row, equals_before),
-                        _ => history.insert_in_order(row),
-                    };
-                    is_added.then_some(0)
-                }
-                _ => unreachable!("only tables are prepared"),
-            };
-            number = id.ok_or(WriteError::Full { table: self.id })?;
+            number = table.insert_by(self.id, row, |history| match order {
+                Some(Order::AsBefore) => history.insert_after(row, equals_before),
+                _ => history.insert_in_order(row),
+            })?;
             table.add_to_indexes(row, number);
         }
         for (id, view) in &mut self.views {

@@ -129,27 +129,43 @@ impl Table {
         stream
     }
 
-    /// Whether a row may be there beside the others; `but` is the row it replaces.
+    /// Adds a row, but not to indexes and views. Answers its number; a history's rows all have 0.
     #[inline]
-    pub(crate) fn check_unique(
-        &self,
+    pub(crate) fn insert(&mut self, id: TableId, row: RowRef<'_>) -> Result<u32, WriteError> {
+        self.insert_by(id, row, |history| history.insert(row))
+    }
+
+    /// The same for one who knows where a history's row belongs. `place` says whether there was room.
+    #[inline]
+    pub(crate) fn insert_by(
+        &mut self,
         id: TableId,
         row: RowRef<'_>,
-        but: Option<u32>,
-    ) -> Result<(), WriteError> {
-        if let Body::Rows(FoundRows { keying: Some(_), .. }) = &self.body
-            && self.rows().find_like(row).is_some_and(|other| Some(other) != but)
-        {
+        place: impl FnOnce(&mut HistoryRows) -> bool,
+    ) -> Result<u32, WriteError> {
+        let number = match &mut self.body {
+            Body::History(history) => {
+                check_indexes(&self.indexes, id, row, None)?;
+                place(history).then_some(0)
+            }
+            Body::Rows(rows) => {
+                let vacancy = rows.vacancy(row);
+                let vacancy = vacancy.ok_or(WriteError::Duplicate { table: id, key: UniqueKey::Primary })?;
+                check_indexes(&self.indexes, id, row, None)?;
+                rows.insert(vacancy, row)
+            }
+            _ => panic!("rows are inserted into tables only, not into {id}"),
+        };
+        number.ok_or(WriteError::Full { table: id })
+    }
+
+    /// Whether a row may take the place of the one with that number.
+    #[inline]
+    pub(crate) fn check_replacement(&self, id: TableId, row: RowRef<'_>, old: u32) -> Result<(), WriteError> {
+        if self.rows().keying.is_some() && self.rows().find_like(row).is_some_and(|other| other != old) {
             return Err(WriteError::Duplicate { table: id, key: UniqueKey::Primary });
         }
-        for index in &self.indexes {
-            if let Some(key) = index.unique
-                && index.holds(row, but)
-            {
-                return Err(WriteError::Duplicate { table: id, key });
-            }
-        }
-        Ok(())
+        check_indexes(&self.indexes, id, row, Some(old))
     }
 
     #[inline]
@@ -193,4 +209,16 @@ impl Table {
             }
         }
     }
+}
+
+/// Whether unique indexes let a row be there beside the others; `but` is the row it replaces.
+#[inline]
+fn check_indexes(
+    indexes: &[Index],
+    table: TableId,
+    row: RowRef<'_>,
+    but: Option<u32>,
+) -> Result<(), WriteError> {
+    let violated = indexes.iter().find_map(|index| index.unique.filter(|_| index.holds(row, but)));
+    violated.map_or(Ok(()), |key| Err(WriteError::Duplicate { table, key }))
 }

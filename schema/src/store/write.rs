@@ -242,13 +242,7 @@ impl Store {
     #[inline]
     pub(super) fn add(&mut self, table: TableId, row: RowRef<'_>) -> Result<u32, WriteError> {
         let of = &mut self.tables[usize::from(table)];
-        of.check_unique(table, row, None)?;
-        let id = match &mut of.body {
-            Body::History(history) => history.insert(row).then_some(0),
-            Body::Rows(rows) => rows.insert(row),
-            _ => panic!("rows are inserted into tables only, not into {table}"),
-        };
-        let id = id.ok_or(WriteError::Full { table })?;
+        let id = of.insert(table, row)?;
         if !of.views.is_empty()
             && let Err(error) = self.change_views(table, row, false)
         {
@@ -270,7 +264,7 @@ impl Store {
         old: RowRef<'_>,
         new: RowRef<'_>,
     ) -> Result<(), WriteError> {
-        self.table(table).check_unique(table, new, Some(id))?;
+        self.table(table).check_replacement(table, new, id)?;
         if !self.table(table).views.is_empty() {
             self.each_view(table, |view| view.replace(old, new), |view| view.replace(new, old))?;
         }

@@ -117,6 +117,7 @@ fn varchar(value: &Value, max: u32, in_bytes: bool) -> Result<Value, ConvertErro
 }
 
 /// Whether the text fits VARCHAR(max), in characters or in bytes.
+#[inline]
 pub fn check_text_length(text: &str, max: u32, in_bytes: bool) -> Result<(), ConvertError> {
     let wanted = Type::Varchar { max, in_bytes };
     if text.len() > VALUE_BYTES_MAX as usize {

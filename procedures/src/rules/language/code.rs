@@ -208,14 +208,17 @@ pub(super) struct Code {
 }
 
 impl Code {
+    #[inline]
     pub(super) fn node(&self, id: NodeId) -> &Node {
         &self.nodes[id.0 as usize]
     }
 
+    #[inline]
     pub(super) fn facet(&self, id: NodeId) -> &Facet {
         &self.facets[id.0 as usize]
     }
 
+    #[inline]
     pub(super) fn kind(&self, id: NodeId) -> Kind {
         self.facet(id).kind
     }

@@ -1,7 +1,6 @@
 //! Sums, counts and the like over a column of up to 64 rows at once. A bit says of each row whether it
 //! counts.
 
-use arrayvec::ArrayVec;
 use rustc_hash::FxHashSet;
 use smallvec::SmallVec;
 use tollgate_schema::row::RowRef;
@@ -42,6 +41,7 @@ pub(super) enum Computation {
 
 impl Computation {
     /// Where rows have the column that it sums up.
+    #[inline]
     pub(super) fn summand(self) -> Option<usize> {
         match self {
             Computation::IntegerSum { offset, .. } | Computation::DecimalSum { offset, .. } => Some(offset),
@@ -89,55 +89,80 @@ pub(super) struct RunningTotals<'r, 'a> {
     passed: u64,
     /// The column that was asked for last.
     summand: Option<usize>,
-    /// Before each row, and behind the last. Empty if the numbers are too large.
+    /// Before each row, and behind the last.
     totals: &'r mut Totals,
+    /// The numbers are too large for them.
+    overflows: bool,
 }
 
-pub(super) type Totals = ArrayVec<i128, { ROWS_MAX + 1 }>;
+pub(super) type Totals = [i128; ROWS_MAX + 1];
 
 impl<'r, 'a> RunningTotals<'r, 'a> {
-    /// `passed`: a bit for each row that counts. `totals`: memory.
+    /// `passed`: a bit for each row that counts. `totals`: memory that begins with a zero.
     #[inline]
     pub(super) fn new(rows: &'r [RowRef<'a>], passed: u64, totals: &'r mut Totals) -> RunningTotals<'r, 'a> {
-        RunningTotals { rows, passed, summand: None, totals }
+        RunningTotals { rows, passed, summand: None, totals, overflows: false }
     }
 
-    /// As [`Computation::of`]. `window`: a bit for each of some rows that follow each other.
-    #[inline]
-    pub(super) fn of(&mut self, computation: Computation, scope: &Scope<'a>, window: u64) -> Observed {
+    /// As [`Computation::of`]. `window`: a bit for each of some rows that follow each other. The most common
+    /// answers are written in place: to move one waits until its parts are stored.
+    #[inline(always)]
+    pub(super) fn answer(
+        &mut self,
+        computation: &Computation,
+        scope: &Scope<'a>,
+        window: u64,
+        answer: &mut Observed,
+    ) {
         let mask = self.passed & window;
-        let (kind, is_average) = match computation {
-            Computation::Size => return Observed::Integer(i64::from(mask.count_ones())),
-            Computation::IntegerSum { offset, width, is_average } => {
-                self.add_up(offset, |row| i128::from(row.integer(offset, width)));
-                (Kind::Integer, is_average)
+        if let Computation::Size = computation {
+            return *answer = Observed::Integer(i64::from(mask.count_ones()));
+        }
+        let sum = computation.summand().and_then(|offset| self.sum(offset, computation, mask));
+        match (computation, sum) {
+            (Computation::IntegerSum { is_average: false, .. }, Some(sum)) if i64::try_from(sum).is_ok() => {
+                *answer = Observed::Integer(sum as i64);
             }
-            Computation::DecimalSum { offset, is_average } => {
-                self.add_up(offset, |row| decimal_at(row, offset));
-                (Kind::Decimal, is_average)
+            (Computation::IntegerSum { is_average, .. }, Some(sum)) => {
+                *answer = result(sum, Kind::Integer, *is_average, i64::from(mask.count_ones()));
             }
-            _ => return computation.of(scope, self.rows, mask),
-        };
-        let end = (u64::BITS - mask.leading_zeros()) as usize;
-        let Some(total) = self.totals.get(end) else { return computation.of(scope, self.rows, mask) };
-        let sum = total.saturating_sub(self.totals[end.min(mask.trailing_zeros() as usize)]);
-        result(sum, kind, is_average, i64::from(mask.count_ones()))
+            (Computation::DecimalSum { is_average, .. }, Some(sum)) => {
+                *answer = result(sum, Kind::Decimal, *is_average, i64::from(mask.count_ones()));
+            }
+            _ => *answer = computation.of(scope, self.rows, mask),
+        }
     }
 
-    #[inline]
-    fn add_up(&mut self, offset: usize, number: impl Fn(&RowRef<'_>) -> i128) {
-        if self.summand.replace(offset) == Some(offset) {
-            return;
+    /// `None` if the numbers are too large.
+    #[inline(always)]
+    fn sum(&mut self, offset: usize, computation: &Computation, mask: u64) -> Option<i128> {
+        if self.summand.replace(offset) != Some(offset) {
+            self.add_up(offset, *computation);
         }
-        let (mut total, mut passed) = (0_i128, self.passed);
-        self.totals.clear();
-        self.totals.push(total);
-        for row in self.rows {
-            let number = std::hint::select_unpredictable(passed & 1 == 1, number(row), 0);
-            let Some(sum) = total.checked_add(number) else { return self.totals.clear() };
-            (total, passed) = (sum, passed >> 1);
-            self.totals.push(total);
+        let end = (u64::BITS - mask.leading_zeros()) as usize;
+        let start = end.min(mask.trailing_zeros() as usize);
+        self.totals[end].checked_sub(self.totals[start]).filter(|_| !self.overflows)
+    }
+
+    /// There is a loop for each width.
+    fn add_up(&mut self, offset: usize, computation: Computation) {
+        match computation {
+            Computation::IntegerSum { width: 8, .. } => self.add(|row| row.integer(offset, 8).into()),
+            Computation::IntegerSum { width: 4, .. } => self.add(|row| row.integer(offset, 4).into()),
+            Computation::IntegerSum { width, .. } => self.add(|row| row.integer(offset, width).into()),
+            _ => self.add(|row| decimal_at(row, offset)),
         }
+    }
+
+    #[inline(always)]
+    fn add(&mut self, number: impl Fn(&RowRef<'_>) -> i128) {
+        let (mut total, mut passed, mut overflows) = (0_i128, self.passed, false);
+        for (place, row) in self.totals[1..].iter_mut().zip(self.rows) {
+            let (sum, overflow) =
+                total.overflowing_add(std::hint::select_unpredictable(passed & 1 == 1, number(row), 0));
+            (*place, total, passed, overflows) = (sum, sum, passed >> 1, overflows | overflow);
+        }
+        self.overflows = overflows;
     }
 }
 

@@ -20,6 +20,7 @@ pub struct ExpressionId(pub(super) u32);
 
 impl ExpressionId {
     /// How many expressions were compiled before it.
+    #[inline]
     pub fn position(self) -> usize {
         self.0 as usize
     }

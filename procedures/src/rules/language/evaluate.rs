@@ -44,6 +44,7 @@ pub(super) struct Scope<'a> {
 const NO_ROW: RowRef<'static> = RowRef { fixed: &[], tail: &[] };
 
 impl<'a> Scope<'a> {
+    #[inline]
     pub(super) fn new(
         code: &'a Code,
         event: &'a [Value],
@@ -72,10 +73,12 @@ impl<'a> Scope<'a> {
         if self.code.facet(id).levels > 0 { Absence::Row } else { Absence::Event }
     }
 
+    #[inline]
     fn variable(&self, position: u16) -> &'a Value {
         self.event.get(usize::from(position)).unwrap_or(&Value::Null)
     }
 
+    #[inline]
     fn observed(&self, question: u16) -> &'a Observed {
         self.observed.get(usize::from(question)).unwrap_or(&Observed::Missing)
     }
@@ -148,15 +151,20 @@ impl<'a> Scope<'a> {
     pub(super) fn integer(&self, id: NodeId) -> Outcome<i64> {
         match self.code.node(id) {
             Node::Integer(number) => Ok(*number),
-            Node::Observed(question) => match self.observed(*question) {
-                Observed::Integer(number) => Ok(*number),
-                _ => Err(Absence::Event),
-            },
+            Node::Observed(question) => self.observed_integer(*question),
             Node::Variable(position) => match self.variable(*position) {
                 Value::BigInt(number) | Value::Timestamp(number) => Ok(*number),
                 other => other.as_integer().ok_or(Absence::Event),
             },
             _ => self.computed_integer(id),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn observed_integer(&self, question: u16) -> Outcome<i64> {
+        match self.observed(question) {
+            Observed::Integer(number) => Ok(*number),
+            _ => Err(Absence::Event),
         }
     }
 
@@ -347,7 +355,7 @@ impl<'a> Scope<'a> {
                     Node::Variable(position) => Cow::Borrowed(self.variable(*position)),
                     _ => Cow::Owned(self.scalar(*value)?.into_value()),
                 };
-                if *value == Value::Null {
+                if value.is_null() {
                     return Err(Absence::Event);
                 }
                 Ok(Scalar::Truth(self.source.is_listed(usize::from(*list), &value)))

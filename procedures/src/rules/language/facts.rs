@@ -26,6 +26,18 @@ pub trait Facts {
         visit: impl FnMut(RowRef<'a>) -> bool,
     );
 
+    /// The same for one who looks at no string: the rows' tails may be empty.
+    #[inline]
+    fn visit_history_without_strings<'a>(
+        &'a self,
+        entity: usize,
+        history: usize,
+        until_us: i64,
+        visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+        self.visit_history(entity, history, until_us, visit);
+    }
+
     /// Where a store has exactly the rows that [`Facts::visit_history`] shows, so that it can keep running
     /// totals of them. Without it every window is walked.
     fn timeline(&self, _entity: usize, _history: usize) -> Option<Timeline<'_>> {

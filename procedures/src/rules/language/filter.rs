@@ -238,6 +238,7 @@ fn bits(rows: &[RowRef<'_>], test: impl Fn(&RowRef<'_>) -> bool) -> u64 {
     rows.iter().enumerate().fold(0, |found, (place, row)| found | u64::from(test(row)) << place)
 }
 
+#[inline]
 pub(super) fn decimal_at(row: &RowRef<'_>, offset: usize) -> i128 {
     i128::from(row.integer(offset + 8, 8)) << 64 | i128::from(row.integer(offset, 8) as u64)
 }

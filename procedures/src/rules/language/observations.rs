@@ -1,6 +1,5 @@
 //! What was observed for one event: enough, with the event's values, to judge it again at any time.
 
-use smallvec::SmallVec;
 use tollgate_schema::value::Decimal;
 
 use super::{
@@ -14,7 +13,7 @@ use super::{
 /// them, or one compiled of the same texts and names, understands them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observations {
-    pub(super) values: SmallVec<[Observed; VALUES_INLINE]>,
+    pub(super) values: Vec<Observed>,
 }
 
 /// Bytes that are no observations of the program they were given to.
@@ -25,23 +24,10 @@ pub struct ObservationsError {
     pub questions: usize,
 }
 
-/// So many values need no memory of their own.
-const VALUES_INLINE: usize = 8;
-
 const MISSING: u8 = 0;
 const PRESENT: u8 = 1;
 
 impl Observations {
-    /// So many questions without an answer.
-    pub(super) fn missing(questions: usize) -> Observations {
-        let values = if questions <= VALUES_INLINE {
-            SmallVec::from_buf_and_len([const { Observed::Missing }; VALUES_INLINE], questions)
-        } else {
-            SmallVec::from_elem(Observed::Missing, questions)
-        };
-        Observations { values }
-    }
-
     /// Appends them to `bytes`. Equal observations have equal bytes.
     pub fn encode(&self, bytes: &mut Vec<u8>) {
         for value in &self.values {
@@ -49,10 +35,7 @@ impl Observations {
                 Observed::Missing => bytes.push(MISSING),
                 // A truth is told by the first byte alone.
                 Observed::Truth(truth) => bytes.push(PRESENT + u8::from(*truth)),
-                Observed::Integer(number) => {
-                    bytes.push(PRESENT);
-                    write_integer(*number, bytes);
-                }
+                Observed::Integer(number) => write_integer(*number, bytes),
                 Observed::Float(number) => {
                     bytes.push(PRESENT);
                     bytes.extend_from_slice(&number.to_le_bytes());
@@ -75,7 +58,7 @@ impl Observations {
 
     fn read(code: &Code, mut bytes: &[u8]) -> Result<Observations, ObservationsError> {
         let questions = code.questions.len();
-        let mut values = SmallVec::with_capacity(questions);
+        let mut values = Vec::with_capacity(questions);
         for (question, node) in code.questions.iter().enumerate() {
             let error = ObservationsError { question, questions };
             values.push(read(code.kind(*node), &mut bytes).ok_or(error)?);
@@ -85,9 +68,14 @@ impl Observations {
     }
 }
 
-/// Seven bits a byte, the lowest first; small numbers of either sign are short.
+/// [`PRESENT`], then seven bits a byte, the lowest first; small numbers of either sign are short.
+#[inline(always)]
 fn write_integer(number: i64, bytes: &mut Vec<u8>) {
     let mut rest = (number << 1 ^ number >> 63) as u64;
+    if rest < 0x80 {
+        return bytes.extend_from_slice(&[PRESENT, rest as u8]);
+    }
+    bytes.push(PRESENT);
     while rest >= 0x80 {
         bytes.push(rest as u8 | 0x80);
         rest >>= 7;
@@ -96,7 +84,6 @@ fn write_integer(number: i64, bytes: &mut Vec<u8>) {
 }
 
 fn write_bytes(value: &[u8], bytes: &mut Vec<u8>) {
-    bytes.push(PRESENT);
     write_integer(value.len() as i64, bytes);
     bytes.extend_from_slice(value);
 }

@@ -1,6 +1,6 @@
 //! Compiled expressions: what they observe of the store for an event, and how they judge it afterwards.
 
-use std::{borrow::Cow, fmt::Write as _, sync::Arc};
+use std::{borrow::Cow, sync::Arc};
 
 use tollgate_schema::value::Value;
 
@@ -47,6 +47,7 @@ impl Judgement {
     }
 
     /// The conditions that hold, in the order in which they were compiled.
+    #[inline]
     pub fn hits(&self) -> impl Iterator<Item = ExpressionId> {
         self.0.holding.iter().copied().map(ExpressionId)
     }
@@ -135,15 +136,15 @@ impl Program {
     /// Looks at everything that the expressions ask of the store about an event. `event`: its values in the
     /// order of [`Names::variables`](super::Names); `at_us`: its time.
     pub fn observe(&self, event: &[Value], at_us: i64, facts: &impl Facts) -> Observations {
-        let mut seen = Observations::missing(self.code.questions.len());
-        self.plan.observe(&self.code, event, at_us, facts, &mut seen.values);
+        let mut seen = Observations { values: Vec::with_capacity(self.code.questions.len()) };
+        self.observe_into(&mut seen, event, at_us, facts);
         seen
     }
 
     /// The same into observations of an earlier event, whose memory is used again.
     pub fn observe_into(&self, seen: &mut Observations, event: &[Value], at_us: i64, facts: &impl Facts) {
         seen.values.clear();
-        seen.values.resize(self.code.questions.len(), Observed::Missing);
+        seen.values.extend(self.code.questions.iter().map(|_| Observed::Missing));
         self.plan.observe(&self.code, event, at_us, facts, &mut seen.values);
     }
 
@@ -190,7 +191,7 @@ impl Program {
             match piece {
                 TemplatePiece::Text(piece) => text.push_str(piece),
                 TemplatePiece::Value(node) => match scope.scalar(*node) {
-                    Ok(value) => write!(text, "{value}").expect("a String takes all text"),
+                    Ok(value) => value.append_to(&mut text),
                     Err(_) => text.push_str(UNKNOWN),
                 },
             }
@@ -249,6 +250,7 @@ impl Program {
     }
 
     /// Where everything is known that will ever be.
+    #[inline]
     pub(super) fn judging<'a>(&'a self, event: &'a [Value], at_us: i64, seen: &'a Observations) -> Scope<'a> {
         Scope::new(&self.code, event, at_us, &seen.values, &NoFacts)
     }

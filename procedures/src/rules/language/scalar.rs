@@ -1,6 +1,10 @@
 //! A single value inside of the language, and how it is shown to people. Knows no expressions.
 
-use std::{borrow::Cow, cmp::Ordering, fmt};
+use std::{
+    borrow::Cow,
+    cmp::Ordering,
+    fmt::{self, Write as _},
+};
 
 use tollgate_schema::{
     timestamp,
@@ -126,6 +130,16 @@ impl<'a> Scalar<'a> {
             Scalar::Text(text) => Value::Varchar(text.into_owned()),
             Scalar::Binary(bytes) => Value::Varbinary(bytes.into_owned()),
             Scalar::Time(micros) => Value::Timestamp(micros),
+        }
+    }
+
+    /// As it is displayed. Reasons mostly show integers and texts, for which a formatter is slow.
+    #[inline]
+    pub(super) fn append_to(&self, out: &mut String) {
+        match self {
+            Scalar::Integer(number) => out.push_str(itoa::Buffer::new().format(*number)),
+            Scalar::Text(text) => out.push_str(text),
+            other => write!(out, "{other}").expect("a String takes all text"),
         }
     }
 

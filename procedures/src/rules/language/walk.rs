@@ -6,8 +6,8 @@ use arrayvec::ArrayVec;
 use tollgate_schema::row::RowRef;
 
 use super::{
-    code::{Aggregate, Code, End, Place, Step, Window},
-    column_sums::{Accumulator, Computation, RunningTotals, Totals},
+    code::{Aggregate, Code, End, Node, NodeId, Place, Step, Window},
+    column_sums::{Accumulator, Computation, RunningTotals},
     evaluate::Scope,
     facts::Facts,
     filter::{Filter, ROWS_MAX},
@@ -34,6 +34,8 @@ pub(super) struct Walk {
     answers: usize,
     /// Aggregates of other forms: question and place among [`Code::aggregates`].
     others: Vec<(usize, usize)>,
+    /// Whether some answer may look at a string of a row.
+    reads_strings: bool,
 }
 
 #[derive(Debug)]
@@ -66,12 +68,14 @@ impl Walk {
             groups: Vec::new(),
             answers: 0,
             others: Vec::new(),
+            reads_strings: false,
         }
     }
 
     /// Answers one more question on the way.
     pub(super) fn add(&mut self, code: &Code, question: usize, place: usize) {
         let aggregate = &code.aggregates[place];
+        aggregate.visit_row_parts(|part| self.reads_strings |= reads_strings(code, part));
         let Some((filters, computation)) = computation(code, aggregate) else {
             self.others.push((question, place));
             return;
@@ -122,38 +126,31 @@ impl Walk {
             }
         }
 
-        let mut rows: ArrayVec<RowRef<'a>, ROWS_MAX> = ArrayVec::new();
+        let mut rows = Rows::default();
         // Only long histories have to remember what came before.
         let mut long: Option<Vec<Accumulator>> = None;
         let mut earlier_rows = 0;
-        facts.visit_history(self.entity, self.history, ranges.all.until_us, |row| {
-            if row.integer(self.time_offset, 8) <= ranges.all.after_us {
-                return false;
-            }
-            if rows.len() == ROWS_MAX {
-                let sums = long.get_or_insert_with(|| vec![Accumulator::default(); self.answers]);
-                let goes_on =
-                    self.add_up(scope, &rows, &ranges, &mut selected, sums) | tally(&mut others, &rows);
-                rows.clear();
-                earlier_rows += ROWS_MAX;
-                if !goes_on {
-                    return false;
-                }
-            }
-            rows.push(row);
-            true
-        });
+        let mut make_room = |rows: &mut Rows<'a>| {
+            let sums = long.get_or_insert_with(|| vec![Accumulator::default(); self.answers]);
+            let goes_on =
+                self.add_up(scope, rows, &ranges, &mut selected, sums) | tally(&mut others, &rows.rows);
+            rows.clear();
+            earlier_rows += ROWS_MAX;
+            goes_on
+        };
+        self.gather(facts, ranges.all, &mut rows, &mut make_room);
 
-        tally(&mut others, &rows);
+        tally(&mut others, &rows.rows);
         match &mut long {
             None => {
                 let selected = selected.masks();
                 ranges.select(&rows, selected);
-                let mut memory = Totals::new();
+                let mut memory = [0; ROWS_MAX + 1];
                 for group in &self.groups {
-                    let mut totals = RunningTotals::new(&rows, group.passed(scope, &rows), &mut memory);
+                    let passed = group.passed(scope, &rows.rows);
+                    let mut totals = RunningTotals::new(&rows.rows, passed, &mut memory);
                     for Answer { question, window, computation, .. } in &group.answers {
-                        answers[question - first] = totals.of(*computation, scope, selected[*window]);
+                        totals.answer(computation, scope, selected[*window], &mut answers[question - first]);
                     }
                 }
             }
@@ -177,21 +174,46 @@ impl Walk {
                 }
             }
         }
-        earlier_rows + rows.len()
+        earlier_rows + rows.rows.len()
+    }
+
+    /// Collects the rows of a range. `make_room` takes them when there are too many, and says whether older
+    /// ones still matter; it is out of line, so that the loop keeps all that it needs in registers.
+    #[inline]
+    fn gather<'a>(
+        &self,
+        facts: &'a impl Facts,
+        Range { after_us, until_us }: Range,
+        rows: &mut Rows<'a>,
+        make_room: &mut dyn FnMut(&mut Rows<'a>) -> bool,
+    ) {
+        let time_offset = self.time_offset;
+        let take = move |row: RowRef<'a>| {
+            let time_us = row.integer(time_offset, 8);
+            let is_taken = time_us > after_us && (!rows.rows.is_full() || make_room(rows));
+            if is_taken {
+                rows.push(row, time_us);
+            }
+            is_taken
+        };
+        match self.reads_strings {
+            true => facts.visit_history(self.entity, self.history, until_us, take),
+            false => facts.visit_history_without_strings(self.entity, self.history, until_us, take),
+        }
     }
 
     /// Adds rows of a long history. Whether older ones can still change anything.
     fn add_up<'a>(
         &self,
         scope: &Scope<'a>,
-        rows: &[RowRef<'a>],
+        rows: &Rows<'a>,
         ranges: &Ranges<'_>,
         selected: &mut Selected,
         sums: &mut [Accumulator],
     ) -> bool {
         let selected = selected.masks();
         let oldest_us = ranges.select(rows, selected);
-        let mut goes_on = false;
+        let (rows, mut goes_on) = (&rows.rows, false);
         let mut sums = sums.iter_mut();
         for group in &self.groups {
             let passed = group.passed(scope, rows);
@@ -225,7 +247,36 @@ impl Group {
     }
 }
 
+/// The rows at hand, newest first.
+#[derive(Default)]
+struct Rows<'a> {
+    rows: ArrayVec<RowRef<'a>, ROWS_MAX>,
+    times_us: ArrayVec<i64, ROWS_MAX>,
+}
+
+impl<'a> Rows<'a> {
+    #[inline(always)]
+    fn push(&mut self, row: RowRef<'a>, time_us: i64) {
+        let pushed = self.rows.try_push(row).is_ok() && self.times_us.try_push(time_us).is_ok();
+        assert!(pushed, "there is room for a row");
+    }
+
+    fn clear(&mut self) {
+        self.rows.clear();
+        self.times_us.clear();
+    }
+}
+
+/// Whether a node may look at a string of a row.
+fn reads_strings(code: &Code, node: NodeId) -> bool {
+    let mut reads =
+        matches!(code.node(node), Node::Column { place: Place::Tail { .. }, .. } | Node::Aggregate(_));
+    code.visit_parts(node, |part| reads = reads || code.facet(part).levels > 0 && reads_strings(code, part));
+    reads
+}
+
 /// Takes rows one by one. Whether older ones matter.
+#[inline]
 fn tally<'a>(tallies: &mut [(usize, Tally<'a>, bool)], rows: &[RowRef<'a>]) -> bool {
     let mut goes_on = false;
     for (_, tally, is_open) in tallies {
@@ -282,11 +333,9 @@ impl<'w> Ranges<'w> {
 
     /// Finds the rows of each window. The time of the oldest row.
     #[inline]
-    fn select(&self, rows: &[RowRef<'_>], selected: &mut [u64]) -> i64 {
-        // A search of a fixed length has no branch to guess. Places behind the last row are in no window.
-        let mut times = [i64::MIN; ROWS_MAX];
-        times.iter_mut().zip(rows).for_each(|(time, row)| *time = row.integer(self.walk.time_offset, 8));
-        let oldest_us = times[..rows.len()].last().copied().unwrap_or(i64::MAX);
+    fn select(&self, rows: &Rows<'_>, selected: &mut [u64]) -> i64 {
+        let times = &rows.times_us[..];
+        let oldest_us = times.last().copied().unwrap_or(i64::MAX);
         for (window, selected) in selected.iter_mut().enumerate() {
             let range = self.of(window);
             *selected = first_bits(times.partition_point(|time| *time > range.after_us));
@@ -310,18 +359,21 @@ struct Selected {
 const WINDOWS_FEW: usize = 8;
 
 impl Selected {
+    #[inline]
     fn new(windows: usize) -> Selected {
         let many = if windows <= WINDOWS_FEW { Vec::new() } else { vec![0; windows] };
         Selected { few: [0; WINDOWS_FEW], many, windows }
     }
 
+    #[inline]
     fn masks(&mut self) -> &mut [u64] {
         if self.windows <= WINDOWS_FEW { &mut self.few[..self.windows] } else { &mut self.many }
     }
 }
 
+#[inline]
 fn first_bits(count: usize) -> u64 {
-    if count >= ROWS_MAX { u64::MAX } else { (1 << count) - 1 }
+    !u64::MAX.unbounded_shl(count as u32)
 }
 
 /// The places of the bits that are set, the lowest first.

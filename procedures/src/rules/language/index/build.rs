@@ -98,7 +98,7 @@ fn feature(code: &Code, value: NodeId, comparisons: Vec<(u32, Constant)>, words:
     }
     // Where one range ends and another begins, the case stays allowed.
     changes.sort_by_key(|change| (change.segment, change.case, change.is_allowed));
-    Feature::new(value, code.kind(value), constants, cases, changes)
+    Feature::new(code, value, constants, cases, changes)
 }
 
 /// All constants that a value is compared with, and what comes next after those that end a segment.

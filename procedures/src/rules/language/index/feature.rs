@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::thresholds::Thresholds;
 use crate::rules::language::{
     cases::float_key,
-    code::NodeId,
+    code::{Code, Node, NodeId},
     evaluate::{Outcome, Scope},
     scalar::Kind,
 };
@@ -18,6 +18,8 @@ use crate::rules::language::{
 pub(super) struct Feature {
     value: NodeId,
     kind: Kind,
+    /// If the value is an integer that was observed, as counts and sums are: its question.
+    question: Option<u16>,
     keys: Keys,
     /// Cases that compare it with anything.
     cases: Vec<u64>,
@@ -85,8 +87,8 @@ impl Feature {
     /// `cases`: a bit for each that compares the value. `changes`: which of them are allowed, in the order of
     /// segments; before the first change none is.
     pub(super) fn new(
+        code: &Code,
         value: NodeId,
-        kind: Kind,
         constants: Constants,
         cases: Vec<u64>,
         changes: Vec<Change>,
@@ -115,14 +117,20 @@ impl Feature {
                 segments.push(Segment { set, changes: (kept as u32, next as u32) });
             }
         }
-        Feature { value, kind, keys: Keys::new(constants), cases, sets, segments, changes }
+        let kind = code.kind(value);
+        let question = match code.node(value) {
+            Node::Observed(question) if kind == Kind::Integer => Some(*question),
+            _ => None,
+        };
+        Feature { value, kind, question, keys: Keys::new(constants), cases, sets, segments, changes }
     }
 
     /// The segment that today's value lies in.
     #[inline(always)]
     pub(super) fn segment(&self, scope: &Scope<'_>) -> Outcome<usize> {
-        match (&self.keys, self.kind) {
-            (Keys::Small(keys), Kind::Integer) => Ok(keys.reached_by(scope.integer(self.value)?)),
+        match (&self.keys, self.question, self.kind) {
+            (Keys::Small(keys), Some(question), _) => Ok(keys.reached_by(scope.observed_integer(question)?)),
+            (Keys::Small(keys), None, Kind::Integer) => Ok(keys.reached_by(scope.integer(self.value)?)),
             _ => self.segment_of_any_kind(scope),
         }
     }

@@ -36,7 +36,7 @@ impl Thresholds {
     #[inline(always)]
     pub(super) fn reached_by(&self, value: i64) -> usize {
         let above = (value.wrapping_sub(self.lowest) as u64 >> self.shift) as usize;
-        let above = above.min(self.buckets.len() - 2) + 1;
+        let above = above.min(self.buckets.len().wrapping_sub(2)).wrapping_add(1);
         let (least, most) = self.buckets[std::hint::select_unpredictable(value < self.lowest, 0, above)];
         let (least, most) = (least as usize, most as usize);
         if least == most {

@@ -1,0 +1,153 @@
+//! What a decision tells, as the cells of its answer and of its rows. Texts are borrowed, or put together in
+//! memory that the caller lends. Never knows: how the decision came about.
+
+use super::{decide::Decided, policy::Told, stored::DecisionId};
+use std::{borrow::Cow, fmt::Write as _};
+use tollgate_schema::{
+    record::{ColumnWriter, RowError},
+    types::Type,
+    value::Value,
+};
+
+pub(super) enum Cell<'a> {
+    Text(&'a str),
+    Value(Cow<'a, Value>),
+}
+
+/// How several texts become one.
+#[derive(Clone, Copy)]
+pub(super) enum ListForm {
+    /// An array, for answers.
+    Json,
+    /// One after the other, for rows.
+    Text,
+}
+
+/// Most texts that are put together fit into so many bytes.
+const SCRATCH_BYTES: usize = 512;
+
+impl Decided<'_> {
+    #[inline]
+    pub(super) fn tell<'a>(&'a self, told: Told, form: ListForm, scratch: &'a mut String) -> Cell<'a> {
+        let judgement = &self.decision.judgement;
+        let value = |value| Cell::Value(Cow::Owned(value));
+        let text = |text: &'a Option<Cow<'_, str>>| text.as_deref().map_or(value(Value::Null), Cell::Text);
+        match told {
+            Told::Value(position) => Cell::Value(Cow::Borrowed(&self.decision.event[position])),
+            Told::Id => composed(scratch, |out| push_hex(&self.id, out)),
+            Told::At => value(Value::Timestamp(self.decision.decided_us)),
+            Told::Score => value(judgement.score.into()),
+            Told::Level => text(&judgement.level),
+            Told::Action => Cell::Text(&judgement.action),
+            Told::Severity => text(&judgement.severity),
+            Told::Reasons => composed(scratch, |out| form.push(&judgement.reasons, "; ", out)),
+            Told::Advice => composed(scratch, |out| form.push(&judgement.advice, "; ", out)),
+            Told::Rules => composed(scratch, |out| form.push(&judgement.rules, " ", out)),
+            Told::Customer => text(&judgement.customer),
+            Told::Coverage => value(i16::from(judgement.coverage).into()),
+            Told::Ruleset => composed(scratch, |out| {
+                write!(out, "{}", self.decision.ruleset).expect("a String takes all text")
+            }),
+            Told::ReplyMillis => value(Value::Null),
+        }
+    }
+}
+
+fn composed(scratch: &mut String, compose: impl FnOnce(&mut String)) -> Cell<'_> {
+    scratch.clear();
+    scratch.reserve(SCRATCH_BYTES);
+    compose(scratch);
+    Cell::Text(scratch)
+}
+
+impl Cell<'_> {
+    pub(super) fn into_value(self) -> Value {
+        match self {
+            Cell::Text(text) => text.into(),
+            Cell::Value(value) => value.into_owned(),
+        }
+    }
+
+    /// Texts for people are cut to the column's width: an event must not fail because it hits many rules. The
+    /// stored decision has all of them.
+    #[inline]
+    pub(super) fn put_into(self, told: Told, writer: ColumnWriter<'_>) -> Result<(), RowError> {
+        match (self, writer.column.column_type) {
+            (Cell::Value(value), _) if value.is_null() && !writer.column.nullable => writer.put_text(""),
+            (Cell::Value(value), _) => writer.put_value(&value),
+            (Cell::Text(text), Type::Varchar { max, in_bytes })
+                if told.is_list() || told == Told::Customer =>
+            {
+                let end = match in_bytes || text.len() <= max as usize {
+                    true => text.floor_char_boundary(max as usize),
+                    false => text.char_indices().nth(max as usize).map_or(text.len(), |(at, _)| at),
+                };
+                writer.put_text(&text[..end])
+            }
+            (Cell::Text(text), _) => writer.put_text(text),
+        }
+    }
+}
+
+impl ListForm {
+    /// `separator`: of the form without brackets.
+    fn push(self, texts: &[Cow<'_, str>], separator: &str, out: &mut String) {
+        if let ListForm::Text = self {
+            let separators = std::iter::once("").chain(std::iter::repeat(separator));
+            return separators.zip(texts).for_each(|(separator, text)| out.extend([separator, text]));
+        }
+        out.push('[');
+        for (place, text) in texts.iter().enumerate() {
+            if place > 0 {
+                out.push(',');
+            }
+            push_json_text(text, out);
+        }
+        out.push(']');
+    }
+}
+
+/// Few texts need an escape, and a search that does not end early looks at many bytes at once.
+#[inline]
+fn push_json_text(text: &str, out: &mut String) {
+    let is_special = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
+    if text.bytes().fold(false, |has_one, byte| has_one | is_special(byte)) {
+        return out.push_str(&serde_json::to_string(text).expect("a text is JSON"));
+    }
+    out.push('"');
+    out.push_str(text);
+    out.push('"');
+}
+
+/// Appends the 32 digits by which a decision is shown.
+pub(super) fn push_hex(id: &DecisionId, out: &mut String) {
+    let mut digits = [0; 32];
+    for (pair, byte) in digits.chunks_exact_mut(2).zip(id) {
+        pair.copy_from_slice(&[byte >> 4, byte & 15]);
+    }
+    digits.iter_mut().for_each(|digit| *digit += if *digit < 10 { b'0' } else { b'a' - 10 });
+    out.push_str(str::from_utf8(&digits).expect("digits are ASCII"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn lists_and_ids_are_what_libraries_write(
+            texts in prop::collection::vec("[a-c\"\\\\\\x00-\\x20\\x7Fé]{0,3}|[a-z ]{0,40}", 0..4),
+            id: DecisionId,
+        ) {
+            let texts: Vec<Cow<'_, str>> = texts.into_iter().map(Cow::from).collect();
+            let [mut json, mut joined, mut digits] = [const { String::new() }; 3];
+            ListForm::Json.push(&texts, "; ", &mut json);
+            ListForm::Text.push(&texts, "; ", &mut joined);
+            push_hex(&id, &mut digits);
+            prop_assert_eq!(json, serde_json::to_string(&texts).unwrap());
+            prop_assert_eq!(joined, texts.join("; "));
+            prop_assert_eq!(digits, format!("{:032x}", u128::from_be_bytes(id)));
+        }
+    }
+}
