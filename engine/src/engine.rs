@@ -382,6 +382,7 @@ impl Engine {
             let store: &mut Store = partition.store_mut();
             marks.push(store.mark());
             store.guard(Scope::All);
+            store.guard_tokens(registered.token_columns.as_ref());
             stores.push(store);
         }
         let parameters = batch.parameters(call);

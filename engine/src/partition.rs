@@ -323,6 +323,7 @@ impl Partition {
         };
         let mark = self.store.mark();
         self.store.guard(Scope::One);
+        self.store.guard_tokens(registered.token_columns.as_ref());
         let number = running.begin(Some(self.id), registered.id);
         let tx = Tx::new(&mut self.store, &registered.tables, timestamp_us, timestamp_us as u64);
         let mut tx = tx.interrupted_by(&running.interrupt, number).asking(registered.asked.as_deref());

@@ -28,6 +28,7 @@ use tollgate_schema::{
     catalog::{Catalog, PackDef, ProcedureDecl, TableId},
     ddl::{self, DdlError},
     nearest::did_you_mean,
+    store::TokenColumns,
 };
 
 /// Position of a procedure in [`Registry::procedures`]; the same in every run of one binary, never stored.
@@ -74,6 +75,8 @@ pub struct Registered {
     pub reads_tables: Vec<TableId>,
     /// The policy that its code asks.
     pub asked: Option<Arc<Policy>>,
+    /// What it must not write in clear. A pack's own procedures see to that themselves.
+    pub token_columns: Option<Arc<TokenColumns>>,
     origin: Origin,
     /// Never 0, and no other entry of any registry has it, so what is known of it holds for its catalogue,
     /// too.
@@ -160,6 +163,7 @@ pub struct Registry {
     /// Policies that compiled procedures ask, by the procedures' names.
     asked: FxHashMap<String, Arc<Policy>>,
     policies: Policies,
+    token_columns: Option<Arc<TokenColumns>>,
     /// Why procedures in SQL can't run, by their names: every caller of one is told.
     sql_faults: FxHashMap<String, String>,
     tasks: Arc<Tasks>,
@@ -206,6 +210,7 @@ impl Registry {
             paths: FxHashMap::default(),
             asked: FxHashMap::default(),
             policies: Policies::default(),
+            token_columns: None,
             sql_faults: FxHashMap::default(),
             tasks: Arc::default(),
             warnings: Vec::new(),
@@ -351,9 +356,19 @@ impl Registry {
         let reads_tables = procedure.reads_tables.iter().filter_map(|table| self.catalog.find(table));
         let reads_tables = reads_tables.collect();
         let asked = self.asked.get(&procedure.name).cloned();
-        let tables = tables.into();
+        let (tables, token_columns) =
+            (tables.into(), self.token_columns.clone().filter(|_| origin != Origin::Pack));
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
-        self.procedures.push(Registered { id, procedure, tables, reads_tables, asked, origin, serial });
+        self.procedures.push(Registered {
+            id,
+            procedure,
+            tables,
+            reads_tables,
+            asked,
+            token_columns,
+            origin,
+            serial,
+        });
     }
 
     /// How many schemas there are, the server's own among them.
@@ -458,6 +473,7 @@ impl Registry {
             }
         }
         self.policies = catalog.policies();
+        self.token_columns = rules::tokens::columns(&self.policies, catalog);
         let histories = rules::histories::procedures(&self.policies, readers);
         for procedure in self.policies.procedures().into_iter().chain(histories) {
             procedures.insert(procedure.name.clone(), (Arc::new(procedure.bounded()), Origin::Pack));

@@ -1,14 +1,14 @@
 //! The messages of banks at a real server, and their numbers, which must be nowhere afterwards.
 
 use super::{deploy, folder, kafka::read, succeed_to_deploy};
-use crate::support::{Server, Settings, http, line, stream, wait};
+use crate::support::{Server, Settings, files, http, line, stream, wait};
 use rdkafka::{
     ClientConfig, Message as _,
     message::{Header, OwnedHeaders},
     producer::{BaseProducer, BaseRecord, Producer as _},
 };
 use serde_json::json;
-use std::{fs, path::Path};
+use std::fs;
 use tollgate_schema::value::Value;
 
 const PAN: &str = "4111111111111111";
@@ -54,19 +54,11 @@ fn token(server: &Server, number: &str) -> String {
     reply.json()["tokens"][0].as_str().expect("a token").to_string()
 }
 
-/// The texts in all files below a path.
-fn contents(path: &Path) -> String {
-    match fs::read_dir(path) {
-        Ok(entries) => entries.map(|entry| contents(&entry.expect("an entry").path())).collect(),
-        Err(_) => String::from_utf8_lossy(&fs::read(path).expect("a file")).into_owned(),
-    }
-}
-
 /// Ends the server. Finding the tokens shows that the numbers would be found, too.
 fn check_only_tokens_are_kept(server: &mut Server, numbers: &[&str]) {
     let tokens: Vec<String> = numbers.iter().map(|number| token(server, number)).collect();
     server.kill();
-    let kept = contents(&server.data_directory()) + &server.log();
+    let kept = files::contents(&server.data_directory()) + &server.log();
     for (number, token) in numbers.iter().zip(tokens) {
         assert_eq!((kept.contains(&token), kept.contains(&number[2..])), (true, false), "{number}");
     }
@@ -124,18 +116,30 @@ fn json_and_csv_have_tokens_too_and_nothing_runs_without_the_key() {
         PARTITION TABLE uses ON COLUMN pan; CREATE TOPIC lines EXECUTE PROCEDURE Uses;";
     let policy = "policy = 'Uses'\nevent = { table = 'uses', time = 'at', tokens = ['pan'] }\n\
         entities.card = 'pan'\notherwise.action = 'PASS'\nhttp = { path = '/uses', body = { pan = 'pan' } }";
-    let files = [("schema.sql", schema), ("uses.toml", policy)];
-    let refused = deploy(&Server::start(), "uses", &files, None);
+    let pack = [("schema.sql", schema), ("uses.toml", policy)];
+    let refused = deploy(&Server::start(), "uses", &pack, None);
     assert!(refused.status >= 400 && refused.body.contains("token_key_file"), "{}", refused.body);
 
     let mut server = start(&[]);
-    succeed_to_deploy(&server, "uses", &files, None);
+    succeed_to_deploy(&server, "uses", &pack, None);
     post(&server, "/uses", JSON, &json!({ "pan": PAN }).to_string(), 200);
     post(&server, "/uses", JSON, &format!(r#"{{"pan": {PAN}}}"#), 422);
     post(&server, "/uses", JSON, PAN, 400);
     produce(&server, "lines", &[PAN.to_string(), PAN.repeat(3)]);
     let query = format!("SELECT COUNT(*) FROM uses WHERE pan = '{}'", token(&server, PAN));
     assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &[query.into()]), Some(Value::BigInt(2)));
+    // Who goes round the policy has to bring the token.
+    let mut connection = server.connect();
+    for (number, is_taken) in [(PAN.to_string(), false), (token(&server, PAN), true)] {
+        let writes = [
+            ("USES.insert", vec![Value::from(&*number), Value::Timestamp(1)]),
+            ("@AdHoc", vec![format!("INSERT INTO uses VALUES ('{number}', NOW)").into()]),
+        ];
+        for (procedure, parameters) in writes {
+            let answer = format!("{:?}", connection.call(procedure, &parameters).unwrap());
+            assert_eq!(answer.contains("USES.PAN is kept as a token"), !is_taken, "{answer}");
+        }
+    }
     check_only_tokens_are_kept(&mut server, &[PAN]);
 
     server.change_config(KEY_LINE, "");

@@ -1,4 +1,7 @@
-//! The limit of open files, which many systems set lower than a test with a thousand sockets needs.
+//! Files: what a server has in them, and the limit of open ones, which many systems set lower than a test with
+//! a thousand sockets needs.
+
+use std::{fs, path::Path};
 
 /// Raises this process's limit, and with it that of the servers it starts from now on.
 pub(crate) fn allow_open(count: u64) {
@@ -23,4 +26,12 @@ pub(crate) fn allow_open_up_to(count: u64) -> u64 {
     let written = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) };
     assert_eq!(written, 0, "a process may raise its soft limit to its hard one");
     count
+}
+
+/// The texts in all files below a path. A file that goes meanwhile has none.
+pub(crate) fn contents(path: &Path) -> String {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| contents(&entry.path())).collect(),
+        Err(_) => String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned(),
+    }
 }

@@ -1,10 +1,10 @@
 //! Keyed tokens, which stand for card numbers and phones. A front end exchanges a number for its token before
 //! the call is given a partition, so nothing behind it sees the number; and the procedure takes only tokens,
-//! so a way in that forgot the exchange stores nothing.
+//! so a way in that forgot the exchange stores nothing. Nor do SQL and loaders: see [`columns`].
 //!
 //! Never knows: where the key comes from.
 
-use super::{Policy, hex, policy::EventTable};
+use super::{Policies, Policy, hex, policy::EventTable};
 use crate::{
     Registry,
     parameter::{ParameterError, is_null},
@@ -12,9 +12,11 @@ use crate::{
 use hmac::{Hmac, Mac};
 use regex::{Captures, Regex};
 use sha2::Sha256;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use tollgate_schema::{
+    catalog::Catalog,
     codec::{ParamReader, ParamWriter, RawParam},
+    store::TokenColumns,
     value::Value,
 };
 
@@ -147,6 +149,23 @@ pub(super) fn expand(cases: &str) -> String {
     let (call, key) = (Regex::new(r"\btoken\(([^()]*)\)").expect("it is a pattern"), TokenKey::of_cases());
     let token = |call: &Captures<'_>| key.token(&call[1]).unwrap_or_else(|| call[0].to_string());
     call.replace_all(cases, token).into_owned()
+}
+
+/// The columns that no other procedure may write in clear: those of events, and the keys of their entities'
+/// rows. `None`: there is none.
+pub(crate) fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumns>> {
+    let mut names = Vec::new();
+    for Policy { event, entities, .. } in policies.iter().map(|policy| &**policy) {
+        let of_events = event.tokens.iter().map(|value| (event.table, *value));
+        let keys =
+            entities.iter().filter(|path| path.is_token).filter_map(|path| Some((path.row?, path.value)));
+        let named = |(table, value): (_, usize)| {
+            (catalog.table(table).name.clone(), event.names[value].to_uppercase())
+        };
+        names.extend(of_events.chain(keys).map(named));
+    }
+    let is_token = |text: &[u8]| str::from_utf8(text).is_ok_and(is_token);
+    (!names.is_empty()).then(|| Arc::new(TokenColumns { names, is_token }))
 }
 
 /// Why a server must not run these policies: it has no key, or one of them would store in clear what another

@@ -1,6 +1,7 @@
 //! Which rows a procedure may write: those whose key belongs to the partition it runs in, and rows of
 //! replicated tables only when it runs in all of them. A row elsewhere would never be found again, for
-//! callers are sent by the key; and a replicated table would no longer be the same everywhere.
+//! callers are sent by the key; and a replicated table would no longer be the same everywhere. And which values:
+//! a column that is kept as a token takes nothing else.
 //!
 //! Off unless a procedure runs: what is applied, undone or expired was right when it was first written. It
 //! costs a tap a few instructions: the key is looked up in the ring once, and compared after that.
@@ -8,7 +9,11 @@
 use std::sync::Arc;
 
 use super::{Store, WriteError, shape::Belonging};
-use crate::{catalog::TableId, ring::Ring, row::RowRef};
+use crate::{
+    catalog::{TableDef, TableId},
+    ring::Ring,
+    row::{RowRef, Slot},
+};
 
 /// Where the procedure runs whose writes are guarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,8 +24,32 @@ pub enum Scope {
     All,
 }
 
+/// Text columns that take only tokens. They go by names, for a transaction may change the catalogue.
+#[derive(Debug)]
+pub struct TokenColumns {
+    /// Each with its table, in upper case.
+    pub names: Vec<(String, String)>,
+    pub is_token: fn(&[u8]) -> bool,
+}
+
+impl TokenColumns {
+    /// The position of a column that has something else.
+    fn in_clear(&self, table: &TableDef, row: RowRef<'_>) -> Option<usize> {
+        let of_table = self.names.iter().filter(|(name, _)| *name == table.name);
+        of_table.filter_map(|(_, column)| table.column(column)).find(|column| {
+            match table.layout.slots[*column] {
+                Slot::Tail { ordinal } => {
+                    row.tail_value(ordinal as usize).is_some_and(|text| !(self.is_token)(text))
+                }
+                Slot::Fixed { .. } => false,
+            }
+        })
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Guard {
+    tokens: Option<Arc<TokenColumns>>,
     home: Option<Home>,
     scope: Option<Scope>,
     /// The first write that was refused since the guard is on.
@@ -61,6 +90,12 @@ impl Store {
         self.guard.scope = Some(scope);
     }
 
+    /// Until [`Store::unguard`], rows that have anything but tokens in these columns are refused, too.
+    #[inline]
+    pub fn guard_tokens(&mut self, columns: Option<&Arc<TokenColumns>>) {
+        self.guard.tokens = columns.cloned();
+    }
+
     /// A procedure of one partition runs within a transaction of all. Answers the scope to go back to.
     pub fn narrow_guard(&mut self) -> Option<Scope> {
         let scope = self.guard.scope;
@@ -72,13 +107,18 @@ impl Store {
     /// if the procedure made nothing of the error.
     #[inline]
     pub fn unguard(&mut self) -> Option<WriteError> {
-        self.guard.scope = None;
+        (self.guard.scope, self.guard.tokens) = (None, None);
         self.guard.refused.take()
     }
 
     /// Whether a row of these values may be written.
     #[inline]
     pub(super) fn guard_row(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
+        if let Some(tokens) = &self.guard.tokens
+            && let Some(column) = tokens.in_clear(self.catalog.table(table), row)
+        {
+            return self.refuse(WriteError::NoToken { table, column: column as u16 });
+        }
         let (Some(scope), Some(home)) = (self.guard.scope, &mut self.guard.home) else { return Ok(()) };
         let error = match &self.shapes[usize::from(table)].belonging {
             Belonging::Integer { offset, width } if !home.has_integer(row.integer(*offset, *width)) => {

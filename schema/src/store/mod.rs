@@ -51,7 +51,7 @@ mod written;
 pub use catalog_change::{CatalogChangeError, NextCatalog, ReplacedTables};
 pub use effect::{EffectError, Malformed};
 pub use frozen::Frozen;
-pub use guard::Scope;
+pub use guard::{Scope, TokenColumns};
 pub use history::History;
 pub use pages::{PageNumber, PageVisitor, TablePages};
 pub use partition::{IndexRange, Store};
@@ -106,6 +106,8 @@ pub enum WriteError {
     /// A procedure of one partition wrote to a replicated table.
     #[error("table {table} is replicated: only a procedure of all partitions writes it")]
     Replicated { table: TableId },
+    #[error("column {column} of table {table} takes only tokens")]
+    NoToken { table: TableId, column: u16 },
 }
 
 /// Which of a table's unique keys.
@@ -151,6 +153,13 @@ impl WriteError {
             WriteError::Replicated { table } => {
                 let name = &catalog.table(table).name;
                 format!("{name} is replicated: only a procedure of all partitions writes it")
+            }
+            WriteError::NoToken { table, column } => {
+                let table = catalog.table(table);
+                let (table, column) = (&table.name, &table.columns[usize::from(column)].name);
+                format!(
+                    "{table}.{column} is kept as a token and takes nothing else: POST /api/v1/tokens makes them"
+                )
             }
             WriteError::NotNull { table, column } => {
                 let table = catalog.table(table);
