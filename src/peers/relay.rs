@@ -34,9 +34,9 @@ pub(crate) enum Service {
 
 /// The first message. The leader answers it with `true`.
 #[derive(Serialize, Deserialize)]
-struct Opening {
+pub(super) struct Opening {
     cluster: u64,
-    service: Service,
+    pub(super) service: Service,
     /// `None`: the node speaks for itself, or for many clients.
     voucher: Option<Voucher>,
 }

@@ -60,6 +60,7 @@ tests![
     block,
     round,
     peer_frame,
+    peer_greeting,
     log_segments,
     snapshot_file,
     raft_message,

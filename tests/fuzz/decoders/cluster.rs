@@ -3,6 +3,7 @@
 
 use super::{ACCEPTED, Decoder, said, sealed};
 use bytes::Bytes;
+use serde_json::json;
 use std::{path::Path, sync::Arc};
 use tollgate_cluster::{
     consensus::{Beat, Digest, Frame, Impediment},
@@ -81,6 +82,32 @@ pub(super) const PEER_FRAME: Decoder = Decoder {
         [Frame::Beat(beat), Frame::Digest(digest)].map(encode).into()
     },
     ..RAFT_MESSAGE
+};
+
+pub(super) const PEER_GREETING: Decoder = Decoder {
+    name: "peer_greeting",
+    target: |bytes| said(tollgate::peers::read_first_message(bytes)),
+    seeds: || {
+        let port = json!({ "host": "::1", "port": 3021 });
+        let retention = json!({ "stream_rows": 1, "sessions_us": 2, "exports": [] });
+        let profile = |member: u64| {
+            json!({
+                "member": member, "name": "a", "version": "1", "peers": port, "volt": port, "http": port,
+                "kafka": port, "kafka_advertised": port, "schemas_edition": u64::MAX,
+                "settings": { "retention": retention, "checksums": { "schema and packs": member } },
+            })
+        };
+        let sender = json!({
+            "cluster": 7, "cluster_start_ms": 1, "profile": profile(1), "others": [profile(2)], "names_in_use": ["a"],
+        });
+        let greeting = json!({ "protocol": 1, "purpose": { "snapshot": 3 }, "sender": sender });
+        let opening =
+            json!({ "cluster": 7, "service": "volt", "voucher": { "address": "[::1]:1", "user": null } });
+        [greeting, opening].map(|message| message.to_string().into_bytes()).into()
+    },
+    words: &[b"null", b"[]", b"{}", b"-1", b"18446744073709551615", b"\"frames\""],
+    held_fixed: 256 << 10,
+    held_times: 64,
 };
 
 fn write_file(disk: &FaultyDisk, path: &str, bytes: &[u8]) {

@@ -38,7 +38,7 @@ impl Decoder {
 /// What a target says when there is nothing wrong.
 pub const ACCEPTED: &str = "accepted";
 
-pub const DECODERS: [Decoder; 39] = [
+pub const DECODERS: [Decoder; 40] = [
     volt::FRAMES,
     volt::LOGIN,
     volt::CALL,
@@ -63,6 +63,7 @@ pub const DECODERS: [Decoder; 39] = [
     cluster::BLOCK,
     cluster::ROUND,
     cluster::PEER_FRAME,
+    cluster::PEER_GREETING,
     cluster::LOG_SEGMENTS,
     cluster::SNAPSHOT_FILE,
     cluster::RAFT_MESSAGE,
@@ -85,7 +86,7 @@ pub const DECODERS: [Decoder; 39] = [
 /// # Panics
 /// If there is none.
 pub fn find(name: &str) -> &'static Decoder {
-    static DECODERS: [Decoder; 39] = self::DECODERS;
+    static DECODERS: [Decoder; self::DECODERS.len()] = self::DECODERS;
     DECODERS.iter().find(|decoder| decoder.name == name).expect("a decoder of that name")
 }
 
