@@ -9,6 +9,7 @@
 pub mod consensus;
 pub mod disk;
 pub mod log;
+pub mod planted_bug;
 mod random;
 pub mod replica;
 pub mod snapshot;

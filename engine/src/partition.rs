@@ -28,6 +28,7 @@ use super::{
 use crate::limits;
 use tollgate_cluster::{
     consensus::{Digest, Tenure},
+    planted_bug::PlantedBug,
     replica::Position,
 };
 use tollgate_procedures::{
@@ -381,6 +382,9 @@ impl Partition {
         let Some(key) = batch.identity(call).filter(|_| !registered.procedure.read_only) else {
             return Ok(());
         };
+        if PlantedBug::SecondRun.is_planted() {
+            return Ok(());
+        }
         let (procedure, parameters) = (registered.procedure.name.as_str(), batch.parameters(call));
         let done = CommittedCall { procedure, key, parameters, timestamp_us };
         idempotency::keep(&mut self.store, done, reply, self.sessions_max)

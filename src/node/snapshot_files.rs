@@ -11,6 +11,7 @@ use tollgate_cluster::{
     consensus::Consensus,
     disk::{Disk, Pace},
     log::{Membership, SnapshotMeta},
+    planted_bug::PlantedBug,
     replica::{FOUNDING_INDEX, Position},
     snapshot::{self, Kept, Snapshot, SnapshotHead, SnapshotWriter},
 };
@@ -73,6 +74,7 @@ impl SnapshotDirectory {
         pace: &mut Pace<'_>,
     ) -> Result<Snapshot> {
         let Position { index, term } = view.position;
+        let index = index + u64::from(PlantedBug::SnapshotBeyondRows.is_planted());
         let head = SnapshotHead {
             group: u32::from(view.partition),
             meta: SnapshotMeta { index, term, members },
@@ -179,7 +181,8 @@ impl SnapshotFiles {
     fn keep(&mut self, head: &SnapshotHead) -> Result<()> {
         let (kept, cut_index) = &mut self.kept[head.group as usize];
         let cut = kept.finished(&*self.directory.disk, &self.directory.path, head.meta.clone())?;
-        *cut_index = cut.map(|cut| cut.index);
+        let is_early = PlantedBug::EarlyLogCut.is_planted();
+        *cut_index = if is_early { kept.newest_index() } else { cut.map(|cut| cut.index) };
         Ok(())
     }
 

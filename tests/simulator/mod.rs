@@ -9,10 +9,14 @@ mod damage;
 mod faults;
 mod member;
 mod oracle;
+#[cfg(debug_assertions)]
+mod planted_bugs;
 mod workload;
 mod world;
 
 use world::{Report, World};
+
+const THREE_NODES_SEEDS: u64 = 120;
 
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
@@ -36,7 +40,7 @@ fn run(members: usize, seed: u64) -> Report {
 #[test]
 fn one_node_loses_nothing_it_acknowledged() {
     let (mut crashes, mut snapshots, mut refused) = (0, 0, 0);
-    for seed in seeds(12) {
+    for seed in seeds(60) {
         let report = run(1, seed);
         crashes += report.crashes;
         snapshots += report.snapshots;
@@ -65,12 +69,12 @@ fn run_cluster(members: usize, usual_seeds: u64) {
 
 #[test]
 fn three_nodes_are_linearizable_and_end_equal() {
-    run_cluster(3, 40);
+    run_cluster(3, THREE_NODES_SEEDS);
 }
 
 #[test]
 fn five_nodes_are_linearizable_and_end_equal() {
-    run_cluster(5, 10);
+    run_cluster(5, 20);
 }
 
 #[test]

@@ -26,6 +26,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::log::{GroupAppend, RecoveredGroup, SnapshotMeta};
+use crate::planted_bug::PlantedBug;
 use crate::replica::{
     CommittedEntry, EntryKind, FOUNDING_INDEX, GroupConfig, MessageError, Outbox, Position, RaftMessage,
     Replica, StartError,
@@ -378,7 +379,7 @@ impl ReplicatedLog for Consensus {
         if self.tenure() != Some(tenure) {
             return None;
         }
-        if self.replica.is_sole_voter() {
+        if self.replica.is_sole_voter() || PlantedBug::ReadWithoutProof.is_planted() {
             return Some(ProofRequest::Needless);
         }
         self.proofs += 1;

@@ -17,6 +17,7 @@ use super::index::Location;
 use super::ledger::{GroupState, Ledger, SegmentState};
 use super::segment::{SparePool, segment_name};
 use crate::disk::{DiskFile, Pace};
+use crate::planted_bug::PlantedBug;
 
 /// When an append counts as done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -115,7 +116,7 @@ impl LogWriter {
             let must_sync = writer.config.durability == Durability::Sync
                 || batch.groups.iter().any(|part| writer.ledger.is_new_vote(part));
             writer.write_record(batch)?;
-            if must_sync { writer.sync_open() } else { Ok(()) }
+            if must_sync && !PlantedBug::NoSync.is_planted() { writer.sync_open() } else { Ok(()) }
         })
     }
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tollgate_cluster::{
     consensus::{ProofRequest, Tenure},
+    planted_bug::PlantedBug,
     replica::Position,
 };
 use tollgate_schema::store::SlicePlace;
@@ -65,7 +66,10 @@ impl Partition {
 
     /// The round with the open block stands at that position.
     pub(crate) fn proposed(&mut self, position: Position, reply_batcher: &mut ReplyBatcher) {
-        let OpenBlock { replies, is_compared, .. } = self.reopen(reply_batcher);
+        let OpenBlock { mut replies, is_compared, .. } = self.reopen(reply_batcher);
+        if PlantedBug::ReplyBeforeCommit.is_planted() {
+            reply_batcher.add(std::mem::take(&mut replies));
+        }
         let (end, grown) = (self.store.mark(), self.grown());
         self.pending.push_back(PendingBlock { position, end, grown, replies });
         self.freeze_if(is_compared);
@@ -123,7 +127,7 @@ impl Partition {
     /// The tenure is over: back to exactly the committed prefix (invariant 2).
     pub(crate) fn step_down(&mut self, reply_batcher: &mut ReplyBatcher) {
         (self.tenure, self.idle_ticks) = (None, 0);
-        if std::mem::take(&mut self.ahead) {
+        if std::mem::take(&mut self.ahead) && !PlantedBug::NoRollback.is_planted() {
             self.store.rollback_to(self.committed);
             self.begin_block();
             self.untold_logs.clear();
@@ -204,7 +208,9 @@ impl Partition {
         drop(self.store.take_replaced());
         self.begin_block();
         let grown = self.grown();
-        self.ends.iter().for_each(|ends| ends.tell(&grown));
+        if !PlantedBug::UntoldStreamEnd.is_planted() {
+            self.ends.iter().for_each(|ends| ends.tell(&grown));
+        }
         Ok(())
     }
 

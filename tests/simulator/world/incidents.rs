@@ -48,6 +48,9 @@ impl World {
         let lost = self.members[member].id;
         self.crash(member);
         self.report.wiped += 1;
+        if tollgate_cluster::planted_bug::PlantedBug::VoteAfterWipe.is_planted() {
+            return self.members[member].wipe(lost);
+        }
         self.members[member].wipe(100 + self.report.wiped);
         self.former.push((lost, self.members[member].name.clone()));
         if let Some(leader) = asked
