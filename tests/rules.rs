@@ -4,6 +4,7 @@
 mod assessment;
 mod cards;
 mod deployment;
+mod erasure;
 mod explanation;
 mod histories;
 mod hostile;

@@ -26,6 +26,14 @@ pub struct Executors {
 /// partition's blocks are committed: after a few log rounds.
 pub(crate) const FREEZE_MAX: Duration = Duration::from_secs(30);
 
+/// A follower's own rows, for a reader who takes them although they may be out of date.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LocalCopy {
+    /// They reach this entry, or will when the executors have applied what waits.
+    pub(crate) index: u64,
+    pub(crate) age: Duration,
+}
+
 /// The executor takes no more inputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the server is shutting down")]
@@ -104,6 +112,24 @@ impl Executors {
         let freeze = Input::Freeze { partition, freshness, publish };
         self.tell(self.owner_of(partition), freeze).context("the executor is gone")?;
         view.recv_timeout(longest).with_context(|| format!("partition {partition} did not answer in time"))
+    }
+
+    /// A committed view of one partition that is no older than the copy says.
+    pub(crate) fn freeze_copy(
+        &self,
+        partition: PartitionId,
+        copy: LocalCopy,
+        longest: Duration,
+    ) -> anyhow::Result<FrozenAt> {
+        let began = clock::now();
+        loop {
+            let view = self.freeze(partition, Freshness::Local, longest.saturating_sub(began.elapsed()))?;
+            if view.position.index >= copy.index {
+                return Ok(view);
+            }
+            anyhow::ensure!(began.elapsed() < longest, "partition {partition} has not caught up in time");
+            std::thread::park_timeout(Duration::from_millis(1));
+        }
     }
 
     /// The next slice of a walk over a history, committed. `None`: the walk can't go on.

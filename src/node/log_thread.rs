@@ -17,6 +17,8 @@ pub(crate) enum Request {
     Sync(Sender<()>),
     /// Sync likewise, and lend the log's files to somebody who copies them.
     Lend(Sender<LogFiles>),
+    /// See [`LogWriter::seal`].
+    Seal(Sender<u64>),
     Stop,
 }
 
@@ -59,6 +61,7 @@ pub(crate) fn run(
         if due.is_due(clock::now()) || !waiting.is_empty() {
             writer.sync()?;
             due.synced();
+            board.log.lock().stats = writer.stats();
         }
         for request in waiting {
             // Whoever asked may have gone.
@@ -66,6 +69,11 @@ pub(crate) fn run(
                 Request::Append(_) => unreachable!("it was written"),
                 Request::Sync(done) => drop(done.send(())),
                 Request::Lend(files) => drop(files.send(writer.lend()?)),
+                Request::Seal(answer) => {
+                    let segment = writer.seal()?;
+                    board.log.lock().stats = writer.stats();
+                    let _ = answer.send(segment);
+                }
                 Request::Stop => return Ok(()),
             }
         }

@@ -190,7 +190,11 @@ impl SnapshotFiles {
     pub fn report(&self, consensus: &mut Consensus) {
         // `None` is the least of options, and one partition without a snapshot holds back all.
         let newest_index = self.kept.iter().map(|(kept, _)| kept.newest_index()).min().flatten();
-        let cut_index = self.kept.iter().map(|&(_, cut_index)| cut_index).min().flatten();
-        newest_index.into_iter().for_each(|index| consensus.snapshots_reach(index, cut_index));
+        newest_index.into_iter().for_each(|index| consensus.snapshots_reach(index, self.cut_index()));
+    }
+
+    /// Where the oldest snapshot that is kept stands, if every partition has two.
+    pub fn cut_index(&self) -> Option<u64> {
+        self.kept.iter().map(|&(_, cut_index)| cut_index).min().flatten()
     }
 }

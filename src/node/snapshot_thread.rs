@@ -1,6 +1,9 @@
 //! The snapshot thread: when the log has grown enough, or when asked, it writes every partition's frozen rows
 //! to disk, then lets the log go that the snapshot before them made needless. Executors give it a few
-//! pointers and go on. It also takes in the snapshots that were fetched from another node.
+//! pointers and go on. It also takes in the snapshots that were fetched from another node, and has deleted
+//! rows leave the disk when that is wanted: [`scrub`].
+
+mod scrub;
 
 use super::{
     executor::{Input, News},
@@ -102,6 +105,8 @@ struct Snapshots {
     stop: Arc<Stop>,
     files: SnapshotFiles,
     growth: Growth,
+    /// Of the scrub that is under way.
+    seal: Option<scrub::Seal>,
 }
 
 /// How often the log's growth is looked at.
@@ -117,9 +122,13 @@ impl SnapshotThread {
     ) -> Result<SnapshotThread> {
         // Whatever ended the last process left it.
         snapshot::remove_unfinished(&*files.directory.disk, &files.directory.path)?;
-        source.replication.change(|consensus| files.report(consensus));
+        let scrub = scrub::read(&source.config.data_dir)?;
+        source.replication.change(|consensus| {
+            files.report(consensus);
+            consensus.note_scrub(scrub);
+        });
         let stop = Arc::new(Stop::default());
-        let mut snapshots = Snapshots { source, stop: stop.clone(), files, growth };
+        let mut snapshots = Snapshots { source, stop: stop.clone(), files, growth, seal: None };
         let thread = spawn("snapshot", move || {
             lower_priority();
             snapshots.run(&requests);
@@ -164,6 +173,9 @@ impl Snapshots {
                         || self.source.replication.read(Consensus::needs_snapshots);
                     if is_due && self.take().is_err() {
                         tracing::warn!("the log grows on until a snapshot succeeds");
+                    }
+                    if let Err(error) = self.scrub() {
+                        tracing::warn!("erased rows are still in this node's files: {error:#}");
                     }
                 }
             }
@@ -367,7 +379,8 @@ mod tests {
         });
         let place = SnapshotDirectory { disk: disk.clone(), path: directory.into(), legacy: Arc::default() };
         let files = SnapshotFiles::new(place, vec![None]);
-        let mut snapshots = Snapshots { source, stop: Arc::default(), files, growth: Growth::new(0) };
+        let mut snapshots =
+            Snapshots { source, stop: Arc::default(), files, growth: Growth::new(0), seal: None };
         let frozen = FrozenAt {
             partition: 0,
             position: Position { term: 2, index: 2 },

@@ -12,7 +12,7 @@ use crate::{
     config::Config,
     limits,
     node::{
-        executors::Executors,
+        executors::{Executors, LocalCopy},
         replication::{Leadership, Replication},
     },
     os::clock,
@@ -33,7 +33,7 @@ use tokio::{
     sync::{RwLock, RwLockReadGuard, watch},
     time::{sleep, timeout, timeout_at},
 };
-use tollgate_cluster::consensus::{ChangeRefusal, Consensus, MemberView, Role, TICK_MS};
+use tollgate_cluster::consensus::{ChangeRefusal, Consensus, CopyAge, MemberView, Role, TICK_MS};
 use tollgate_engine::{engine::Engine, expiry::Retention};
 
 const LEADER_WAIT_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
@@ -141,6 +141,13 @@ impl Cluster {
             let led = self.replication.wait_for(|now| now.is_serving || now.other.is_some());
             timeout_at((vacant_since + LEADER_WAIT_MAX).into(), led).await.map_err(|_| NoRoute::NoLeader)?;
         }
+    }
+
+    /// This node's own rows, if it does not lead and they are no older than that.
+    pub(crate) fn copy(&self, age_max: Duration) -> Option<LocalCopy> {
+        let CopyAge { index, age_us } = self.replication.read(|now| now.copy_age(clock::stopwatch_us()))?;
+        let copy = LocalCopy { index, age: Duration::from_micros(age_us) };
+        (copy.age <= age_max && self.replication.leadership().tenure.is_none()).then_some(copy)
     }
 
     /// The leader and a connection to it, for a client that is passed on whole. `None`: this node leads.

@@ -1,7 +1,10 @@
 //! Long work on frozen views: back-tests, reports, scheduled runs, erasures. A *job* has a thread of its own,
 //! gives way to decisions, tells how far it is, and ends when nobody listens any more or memory gets short.
 
-use super::deployment::in_force;
+mod erasure;
+
+pub(crate) use erasure::Erasure;
+
 use crate::{
     calls::own,
     node::executors::FREEZE_MAX,
@@ -16,7 +19,6 @@ use crate::{
 use anyhow::{Result, bail, ensure};
 use serde_json::{Value as Json, json};
 use std::{
-    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -26,12 +28,7 @@ use tollgate_procedures::{
     own_call::OwnCall,
     rules::{
         PolicyName,
-        analysis::{
-            Past, Period, Progress,
-            backtest::Backtest,
-            erasure::{self, Erase},
-            report,
-        },
+        analysis::{Past, Period, Progress, backtest::Backtest, report},
         schedules::ScheduleStep,
     },
     schema_change::SchemaChange,
@@ -42,9 +39,6 @@ const TELL_EVERY: Duration = Duration::from_millis(250);
 
 /// Entities or rows of one transaction. All partitions wait for it.
 const STEP: usize = 128;
-
-/// Who keeps paying while he is erased leaves new rows each time.
-const SEARCHES_MAX: usize = 4;
 
 /// What a job tells.
 pub(crate) enum News {
@@ -74,12 +68,7 @@ impl Progress for Job {
         if !self.done.is_multiple_of(64) || self.told.elapsed() < TELL_EVERY {
             return Ok(());
         }
-        self.told = clock::now();
-        if self.news.is_closed() {
-            return Err(Abort::user("nobody waits for it any more"));
-        }
-        // Who reads slowly only misses some progress.
-        let _ = self.news.try_send(News::Progress { what: self.what, done: self.done, of: self.of });
+        self.tell()?;
         let (usage, limit) =
             (usage::usage(&self.shared.config.data_dir), self.shared.config.limits.memory_bytes);
         if usage::room_bytes(usage, limit) < usage::memory_max(usage, limit) / 20 {
@@ -133,6 +122,17 @@ impl Job {
         }
     }
 
+    /// Says how far it is. An error: nobody listens.
+    fn tell(&mut self) -> Result<(), Abort> {
+        self.told = clock::now();
+        if self.news.is_closed() {
+            return Err(Abort::user("nobody waits for it any more"));
+        }
+        // Who reads slowly only misses some progress.
+        let _ = self.news.try_send(News::Progress { what: self.what, done: self.done, of: self.of });
+        Ok(())
+    }
+
     /// All partitions at one moment, and the rules of that moment.
     fn freeze(&self) -> Result<(Vec<Frozen>, Arc<Registry>)> {
         let views: Vec<Frozen> =
@@ -179,31 +179,5 @@ impl Job {
             keys.iter().try_for_each(|_| self.step())?;
         }
         Ok(json!({ "policy": policy.policy, "entities": keys.len(), "changed": changed }))
-    }
-
-    /// Deletes until a search finds nothing.
-    pub(crate) fn erase(&mut self, pack: &str, entity: &str, key: &str) -> Result<Json> {
-        let mut deleted: BTreeMap<String, u64> = BTreeMap::new();
-        for _ in 0..SEARCHES_MAX {
-            let (views, registry) = self.freeze()?;
-            let found = erasure::search(
-                &Past::new(&views),
-                registry.policies(),
-                in_force(&registry, pack)?,
-                (entity, key),
-                self,
-            )?;
-            drop(views);
-            if found.rows.is_empty() {
-                return Ok(json!({ "deleted": deleted, "left_in_streams": found.in_streams }));
-            }
-            self.begin("deleting", Some(found.rows.len() as u64));
-            for traces in found.rows.chunks(STEP) {
-                self.call(Erase { fingerprint: found.fingerprint, traces: traces.to_vec() })?;
-                traces.iter().try_for_each(|_| self.step())?;
-            }
-            found.in_tables.into_iter().for_each(|(table, rows)| *deleted.entry(table).or_default() += rows);
-        }
-        bail!("events about this {entity} keep coming: stop them, and erase it again")
     }
 }

@@ -15,7 +15,10 @@ mod write;
 pub(crate) use refusal::{Reason, Refusal};
 pub(crate) use watch::Cancellation;
 
-use crate::{calls::schema_change::SchemaRefusal, limits, os::clock, security::Caller, status::node::Shared};
+use crate::{
+    calls::schema_change::SchemaRefusal, limits, node::executors::LocalCopy, os::clock, security::Caller,
+    status::node::Shared,
+};
 use std::{sync::Arc, time::Duration};
 use tollgate_procedures::{rights::Permission, schema_change::SchemaChangeError};
 use tollgate_schema::{catalog::Catalog, ddl};
@@ -41,6 +44,8 @@ pub(crate) struct Request {
     /// ago, in views that it shares with others, or each partition at a moment of its own, a long history
     /// with some of the rows that were added since. What was written by SQL is always seen.
     pub(crate) may_be_stale: bool,
+    /// Its queries walk over that, and need no leader.
+    pub(crate) copy: Option<LocalCopy>,
     /// A text with anything but queries is refused, and none of it is done.
     pub(crate) is_read_only: bool,
     /// A query with more rows is refused.
@@ -59,6 +64,7 @@ impl Request {
             extension: None,
             timeout: None,
             may_be_stale: false,
+            copy: None,
             is_read_only: false,
             rows_max: limits::RESULT_ROWS_MAX,
             cancellation: Cancellation::default(),

@@ -6,12 +6,13 @@ use super::{Answer, Job, Reason, Request, watch::budget};
 use crate::{
     calls::{own, slots::beside_calls},
     limits,
+    node::executors::LocalCopy,
     os::{clock, throttle::Throttle},
     status::shared_views::Views,
 };
 use anyhow::Context as _;
 use parking_lot::{Mutex, MutexGuard};
-use std::{cell::Cell, sync::Arc, time::Duration};
+use std::{cell::Cell, ops::Range, sync::Arc, time::Duration};
 use tollgate_engine::call::PartitionId;
 use tollgate_procedures::{
     Abort,
@@ -48,7 +49,7 @@ pub(super) async fn run(job: Job, queries: Vec<Plans>, request: Arc<Request>) ->
         .fold(Reach::None, Reach::and);
     let walks = queries.iter().any(|plans| plans.indexed.walks());
     let queries: Arc<[Plans]> = queries.into();
-    if reach != Reach::None && !walks {
+    if reach != Reach::None && !walks && request.copy.is_none() {
         match look_up(&job, &queries, reach, request.rows_max).await? {
             Err(error) if error.kind == ErrorKind::Limit => {}
             outcome => return Ok(answers(outcome?, Duration::ZERO)),
@@ -83,6 +84,7 @@ fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result
     };
     if let [query] = queries[..]
         && request.may_be_stale
+        && request.copy.is_none()
         && query.is_partitionwise()
     {
         let in_turn =
@@ -94,7 +96,7 @@ fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result
         });
         return Ok(answers(results??, Duration::ZERO));
     }
-    let (views, age) = freeze(job, reach, request.may_be_stale)?;
+    let (views, age) = freeze(job, reach, request)?;
     let views: Vec<&Frozen> = views.iter().map(|view| &view.rows).collect();
     views.iter().try_for_each(|view| job.check_catalog(view.catalog()))?;
     Ok(answers(beside_calls(|| answer(Partitions::Frozen(&views)))??, age))
@@ -178,15 +180,26 @@ fn answer_all<'q>(
 }
 
 /// Views of the partitions that are needed, and their age.
-fn freeze(job: &Job, reach: Reach, may_be_stale: bool) -> Result<(Views, Duration), Reason> {
+fn freeze(job: &Job, reach: Reach, request: &Request) -> Result<(Views, Duration), Reason> {
     let (executors, left) = (&job.shared.executors, job.watch.left());
     let fresh = |views| (Arc::new(views), Duration::ZERO);
-    let views = match reach {
-        Reach::None => Ok(fresh(Vec::new())),
-        Reach::Any => executors.freeze_one(0, left).map(|view| fresh(vec![view])),
-        Reach::One(partition) => executors.freeze_one(partition, left).map(|view| fresh(vec![view])),
-        Reach::All if may_be_stale => job.shared.views.recent(&job.catalog, || executors.freeze_all(left)),
-        Reach::All => executors.freeze_all(left).map(fresh),
+    let of_copy = |copy: LocalCopy, partitions: Range<PartitionId>| {
+        let views = partitions.map(|partition| executors.freeze_copy(partition, copy, left));
+        Ok((Arc::new(views.collect::<anyhow::Result<_>>()?), copy.age))
+    };
+    let one = |partition| match request.copy {
+        Some(copy) => of_copy(copy, partition..partition + 1),
+        None => executors.freeze_one(partition, left).map(|view| fresh(vec![view])),
+    };
+    let views = match (reach, request.copy) {
+        (Reach::None, _) => Ok(fresh(Vec::new())),
+        (Reach::Any, _) => one(0),
+        (Reach::One(partition), _) => one(partition),
+        (Reach::All, Some(copy)) => of_copy(copy, 0..executors.partitions()),
+        (Reach::All, None) if request.may_be_stale => {
+            job.shared.views.recent(&job.catalog, || executors.freeze_all(left))
+        }
+        (Reach::All, None) => executors.freeze_all(left).map(fresh),
     };
     views.or_else(|error| {
         // Who waited for a partition for as long as he wanted to is told just that.

@@ -1,9 +1,12 @@
 //! Real processes that are one cluster: what clients see while nodes die and fall silent ([`failover`]), how
-//! nodes come and go ([`members`]), and that what the leader alone does goes on at its successor
-//! ([`duties`]).
+//! nodes come and go ([`members`]), that what the leader alone does goes on at its successor
+//! ([`duties`]), that transactions over partitions stay strictly serializable ([`bank`]), and what
+//! [`followers`] answer by themselves.
 
+mod bank;
 mod duties;
 mod failover;
+mod followers;
 mod members;
 
 use crate::support::{Server, cluster::Cluster, line, wait};

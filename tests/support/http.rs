@@ -25,6 +25,13 @@ pub(crate) fn get(server: SocketAddr, path: &str) -> io::Result<Reply> {
     exchange(server, &format!("GET {path} HTTP/1.1\r\nHost: {server}\r\nConnection: close\r\n\r\n"))
 }
 
+pub(crate) fn get_with(server: SocketAddr, path: &str, header: &str) -> io::Result<Reply> {
+    exchange(
+        server,
+        &format!("GET {path} HTTP/1.1\r\nHost: {server}\r\n{header}\r\nConnection: close\r\n\r\n"),
+    )
+}
+
 pub(crate) fn post(server: SocketAddr, path: &str, content_type: &str, body: &str) -> io::Result<Reply> {
     post_with(server, path, &format!("Content-Type: {content_type}"), body)
 }

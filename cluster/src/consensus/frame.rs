@@ -5,6 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::Scrub;
 use crate::replica::{MessageError, RaftMessage};
 
 /// A message between two members.
@@ -39,6 +40,8 @@ pub struct Beat {
     pub members: Vec<u64>,
     /// The newest that it has heard.
     pub pause: Pause,
+    /// How far its files are free of deleted rows.
+    pub scrub: Scrub,
 }
 
 /// An operator's word that writes are paused or resumed. The greater of two is the newer.

@@ -6,17 +6,19 @@
 //!
 //! In reading order: `frame` is what members send; `peer`, what is known of each; `leadership`, when this
 //! node leads and when it gives way; `members`, who joins and leaves; `snapshots`, how far the log is kept;
-//! `digests`, whether the copies are equal; `pause`, whether writes are paused; `view`, all of it for others
-//! to look at.
+//! `digests`, whether the copies are equal; `pause`, whether writes are paused; `scrub`, whether deleted rows
+//! have left the files; `copy`, how old a follower's rows are; `view`, all of it for others to look at.
 //!
 //! It never knows: addresses, what an entry means, threads, clocks.
 
+mod copy;
 mod digests;
 mod frame;
 mod leadership;
 mod members;
 mod pause;
 mod peer;
+mod scrub;
 mod snapshots;
 mod view;
 
@@ -33,9 +35,11 @@ use crate::replica::{
 };
 use peer::{Peer, RecentCommits};
 
+pub use copy::CopyAge;
 pub use frame::{Beat, Digest, Frame, FrameError, Impediment, Pause};
 pub use leadership::LeaderChange;
 pub use members::ChangeRefusal;
+pub use scrub::{Scrub, ScrubDebtor};
 pub use view::{ClusterView, MemberView, Role};
 
 /// The raft group of all partitions. The numbers below it were those of single partitions in the first
@@ -164,9 +168,11 @@ pub struct Consensus {
     proofs: u64,
     is_applying: bool,
     pause: Pause,
+    scrub: Scrub,
     /// By what they are about.
     warnings: BTreeMap<&'static str, String>,
     commits: RecentCommits,
+    leader_beats: copy::LeaderBeats,
     leadership: leadership::LeadershipState,
     snapshots: snapshots::SnapshotRetention,
     digests: digests::Digests,
@@ -203,8 +209,10 @@ impl Consensus {
             proofs: 0,
             is_applying: false,
             pause: Pause::default(),
+            scrub: Scrub::default(),
             warnings: BTreeMap::new(),
             commits: RecentCommits::at(recovered_index),
+            leader_beats: copy::LeaderBeats::default(),
             leadership: leadership::LeadershipState::default(),
             digests: digests::Digests::default(),
         })
@@ -222,10 +230,14 @@ impl Consensus {
 
     /// Takes a frame of a node that was introduced.
     pub fn receive(&mut self, from: u64, frame: Frame) -> Result<(), BadCopy> {
+        if let Frame::Beat(beat) = &frame {
+            self.note_beat(from, beat);
+        }
         let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
         match frame {
             Frame::Beat(beat) => {
                 self.pause = self.pause.max(beat.pause);
+                self.scrub.wanted_index = self.scrub.wanted_index.max(beat.scrub.wanted_index);
                 peer.hear(beat, self.ticks, self.now.wall_us);
             }
             Frame::Digest(digest) => self.compare(from, digest)?,
@@ -280,6 +292,7 @@ impl Consensus {
             is_receiving: self.snapshots.is_receiving(),
             is_applying: self.is_applying,
             pause: self.pause,
+            scrub: self.scrub,
             warnings: self.warnings.values().cloned().collect(),
             impediment: self.leadership.impediment(),
             members: self.tenure().map_or(Vec::new(), |_| self.replica.members().all()),
@@ -323,6 +336,7 @@ impl Consensus {
             }
         }
         self.note_leader();
+        self.note_progress();
         self.start_tenure_if_due(&mut actions.events);
         actions.fetch = self.snapshots.to_fetch.take().or(actions.fetch);
     }

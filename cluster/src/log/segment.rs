@@ -33,6 +33,8 @@ pub(super) fn parse_spare_name(name: &str) -> Option<u64> {
 struct Pool {
     /// Fully written spares by the number in their name.
     ready: Vec<u64>,
+    /// Spares that may hold old records, and wait to be removed.
+    discarded: Vec<u64>,
     next_number: u64,
 }
 
@@ -146,6 +148,22 @@ impl SparePool {
         self.sync_directory()?;
         self.pool().ready.push(number);
         Ok(())
+    }
+
+    /// No segment is made of the spares that there are now.
+    pub(super) fn discard_all(&self) {
+        let Pool { ready, discarded, .. } = &mut *self.pool();
+        discarded.append(ready);
+    }
+
+    /// Durable on return.
+    pub(super) fn remove_discarded(&self) -> Result<(), LogError> {
+        loop {
+            let Some(number) = self.pool().discarded.last().copied() else { return self.sync_directory() };
+            let path = self.path(number);
+            self.disk.remove(&path).map_err(LogError::io("remove", &path))?;
+            self.pool().discarded.retain(|other| *other != number);
+        }
     }
 
     /// Removes a segment no group needs. Durable on return.

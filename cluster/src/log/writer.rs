@@ -54,6 +54,8 @@ impl Default for LogConfig {
 pub struct LogStats {
     /// Segments that hold records.
     pub segments: usize,
+    /// The number of the oldest of them; 0 without any.
+    pub first_segment: u64,
     /// Bytes of records and headers in them.
     pub bytes: u64,
     /// Bytes appended since the log was opened. Only grows.
@@ -81,6 +83,8 @@ pub struct LogWriter {
     appended_bytes: u64,
     /// A group's start moved since segments were last looked through.
     reclaim_due: bool,
+    /// The segments up to this one do not become spares.
+    sealed_segment: u64,
     poisoned: bool,
     buffer: Vec<u8>,
     /// Also held by whoever reads the files: meanwhile none is written anew.
@@ -99,6 +103,7 @@ impl LogWriter {
             synced_sequence,
             appended_bytes: 0,
             reclaim_due: true,
+            sealed_segment: 0,
             poisoned: false,
             buffer: Vec::new(),
             lent: Arc::default(),
@@ -125,6 +130,21 @@ impl LogWriter {
         self.guarded(Self::sync_open)
     }
 
+    /// Goes on in a new file, and answers the number of the last segment before it. A spare keeps the records
+    /// that it had as a segment, so those segments are removed when nobody needs them, and the spares that
+    /// there are wait for [`SpareMaker::remove_discarded`].
+    pub fn seal(&mut self) -> Result<u64, LogError> {
+        self.guarded(|writer| {
+            writer.sync_open()?;
+            writer.sealed_segment = writer.ledger.segments.keys().next_back().copied().unwrap_or(0);
+            writer.spares.discard_all();
+            (writer.open, writer.reclaim_due) = (None, true);
+            writer.write_record(&LogBatch { groups: Vec::new() })?;
+            writer.sync_open()
+        })?;
+        Ok(self.sealed_segment)
+    }
+
     /// Makes everything durable and lends all files, for somebody to copy them.
     pub fn lend(&mut self) -> Result<LogFiles, LogError> {
         self.sync()?;
@@ -146,6 +166,7 @@ impl LogWriter {
     pub fn stats(&self) -> LogStats {
         LogStats {
             segments: self.ledger.segments.len(),
+            first_segment: self.ledger.segments.keys().next().copied().unwrap_or(0),
             bytes: self.ledger.segments.values().map(|segment| segment.used_bytes).sum(),
             appended_bytes: self.appended_bytes,
             spares: self.spares.ready_count(),
@@ -262,6 +283,7 @@ impl LogWriter {
             if !segment.mapped
                 && !is_lent
                 && usual_size
+                && number > self.sealed_segment
                 && self.spares.ready_count() < self.config.spares_kept
             {
                 self.spares.recycle(number)?;
@@ -297,6 +319,11 @@ impl SpareMaker {
     #[must_use]
     pub fn segment_bytes(&self) -> u64 {
         self.config.segment_bytes
+    }
+
+    /// Removes the spares that [`LogWriter::seal`] has set aside; the log's thread would take too long.
+    pub fn remove_discarded(&self) -> Result<(), LogError> {
+        self.spares.remove_discarded()
     }
 
     /// Makes one spare segment: writes it full of zeros and syncs it in steps. Unlike other errors of the

@@ -173,24 +173,37 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
     let stream = stream.ok_or_else(|| refused("stream", 0, &format!("there is no stream {name}")))?;
     let offset = u64::try_from(offset).map_err(|_| refused("offset", 1, "offsets begin at 0"))?;
     let limit = usize::try_from(limit).map_err(|_| refused("limit", 2, "must not be negative"))?;
-    let (first, next) = store.stream_bounds(stream);
+    write_page(
+        catalog.table(stream),
+        store.stream_bounds(stream),
+        store.stream_read(stream, offset, limit),
+        results,
+    );
+    Ok(())
+}
+
+/// The two tables that [`StreamPage`] reads. `rows`: with their offsets and times; as many are taken as a page
+/// holds.
+pub fn write_page<'a>(
+    stream: &TableDef,
+    (first, next): (u64, u64),
+    rows: impl Iterator<Item = (u64, i64, RowRef<'a>)>,
+    results: &mut Results<'_>,
+) {
     results.one_row(&bounds_header(&[]), |row| put_bounds(row, first, next));
-    let columns =
-        catalog.table(stream).visible().iter().map(|column| (column.name.as_str(), column.column_type));
+    let columns = stream.visible().iter().map(|column| (column.name.as_str(), column.column_type));
     let head = [("OFFSET", Type::BigInt), ("TIMESTAMP", Type::Timestamp)];
     results.table(&TableHeader::new(head.into_iter().chain(columns)), |table| {
-        for (offset, timestamp_us, row) in store.stream_read(stream, offset, limit.min(STREAM_READ_ROWS_MAX))
-        {
+        for (offset, timestamp_us, row) in rows.take(STREAM_READ_ROWS_MAX) {
             table.row(|cells| {
                 cells.put_i64(offset as i64).put_timestamp(timestamp_us);
-                put_row(cells, catalog.table(stream), row);
+                put_row(cells, stream, row);
             });
             if table.len() >= STREAM_READ_BYTES_MAX {
                 break;
             }
         }
     });
-    Ok(())
 }
 
 fn take<T: FromParameter>(

@@ -119,6 +119,7 @@ impl Policies {
             self.procedure(schedules::record),
             self.procedure(links::find).read_only(),
             Procedure::own_everywhere(erasure::erase).that_frees(),
+            Procedure::own_everywhere(erasure::erase_from_streams).that_frees(),
         ]
     }
 

@@ -37,6 +37,12 @@ pub(super) enum Casework {
         /// As [entities] calls it: account
         entity: String,
         key: String,
+        /// Streams drop all rows up to the last one about them, those about others too, once exports have them
+        #[arg(long)]
+        trim_streams: bool,
+        /// Leave the log and the snapshots as they are: for all but the last of many erasures
+        #[arg(long)]
+        keep_files: bool,
         #[command(flatten)]
         api: Api,
     },
@@ -161,10 +167,10 @@ impl Casework {
                 .print(&api.post(&policy.policy_path("run"), &json!({}))?, |answer| {
                     format!("{} judged, {} changed", answer["entities"], answer["changed"])
                 }),
-            Casework::Erase { pack, entity, key, api } => api.print(
-                &api.post(&path(&["packs", &pack, "erase"]), &json!({ "entity": entity, "key": key }))?,
-                erasure,
-            ),
+            Casework::Erase { pack, entity, key, trim_streams, keep_files, api } => {
+                let whom = json!({ "entity": entity, "key": key, "trim_streams": trim_streams, "keep_files": keep_files });
+                api.print(&api.post(&path(&["packs", &pack, "erase"]), &whom)?, erasure)
+            }
         }
     }
 }
@@ -231,8 +237,21 @@ fn erasure(answer: &Json) -> String {
     let mut text: String =
         counts("deleted").map(|(table, rows)| format!("{table}: {rows} deleted\n")).collect();
     text += "a search of the pack's tables finds nothing more\n";
+    if answer["trimmed_from_streams"] != 0 {
+        text += &format!("streams have dropped their oldest {} rows\n", answer["trimmed_from_streams"]);
+    }
     text.extend(counts("left_in_streams").map(|(stream, rows)| {
-        format!("{stream}: {rows} stay: in a stream until it lets them go, in a view until it is dropped\n")
+        format!(
+            "{stream}: {rows} stay. --trim-streams drops the rows of a stream that exports have taken; a view \
+             keeps its own until it is dropped\n"
+        )
     }));
-    text + "the log, snapshots and backups keep what they have until they are replaced"
+    let nodes = answer["left_on_nodes"].as_array().into_iter().flatten().filter_map(Json::as_str);
+    text.extend(nodes.map(|node| format!("node {node} is away, and replaces its files when it is back\n")));
+    text + match answer["are_files_replaced"] == true {
+        true => {
+            "what was deleted has left the log and the snapshots; backups and exports keep what they have"
+        }
+        false => "the log and the snapshots keep what was deleted, until an erasure without --keep-files",
+    }
 }

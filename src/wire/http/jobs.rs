@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     os::clock,
-    rules::jobs::{Job, News},
+    rules::jobs::{Erasure, Job, News},
     status::node::Shared,
 };
 use axum::{
@@ -79,19 +79,12 @@ async fn report(
     answer(&shared, &one, move |job| job.report(&pack, &period(wanted.since, wanted.until))).await
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Erasure {
-    entity: String,
-    key: String,
-}
-
 async fn erase(
     State((shared, one)): Jobs,
     Path(pack): Path<String>,
     JsonBody(whom): JsonBody<Erasure>,
 ) -> Result<Response, ApiError> {
-    answer(&shared, &one, move |job| job.erase(&pack, &whom.entity, &whom.key)).await
+    answer(&shared, &one, move |job| job.erase(&pack, &whom)).await
 }
 
 async fn run(

@@ -7,6 +7,7 @@ use super::{
     body,
     call::to_json,
     error::ApiError,
+    max_age::MaxAge,
     procedures::json_response,
     sql::{Statements, run},
 };
@@ -197,7 +198,7 @@ fn describe_table(catalog: &Catalog, arguments: &Json) -> Result<Json, String> {
 async fn query(shared: &Arc<Shared>, caller: &Caller, arguments: &Json) -> Result<Json, String> {
     let mut statements: Statements = read(arguments)?;
     (statements.read_only, statements.allow_stale) = (true, true);
-    let answers = run(shared, caller, statements).await.map_err(|error| error.message)?;
+    let answers = run(shared, caller, statements, MaxAge::default()).await.map_err(|error| error.message)?;
     // To free a million rows takes too long for the net thread.
     let shorten = move || match <[Answer; 1]>::try_from(answers) {
         Ok([Answer::Rows { rows, .. }]) => Ok(beginning(rows)),

@@ -8,7 +8,8 @@
 //! policies have, [`decisions`], what they decided, [`histories`], about whom, [`packs`], their rules, with
 //! [`lists`], [`jobs`] and [`casework`], which share [`arguments`]; [`health`], [`status`], [`metrics`],
 //! [`exports`], [`recovering`], [`admin`], [`cluster`] and [`backup`] for operators; [`relay`], requests that
-//! go on to the leader; [`schemas`], the schema registry; [`openapi`], all of it described; [`console`],
+//! go on to the leader, unless their [`max_age`] lets a follower answer;
+//! [`schemas`], the schema registry; [`openapi`], all of it described; [`console`],
 //! pages for people; [`error`], every refusal; [`pages`], which web pages may ask for any of it; [`body`] and
 //! [`connection`], what a peer may cost; [`spans`], which requests are traced.
 //!
@@ -34,6 +35,7 @@ mod health;
 mod histories;
 mod jobs;
 mod lists;
+mod max_age;
 mod mcp;
 mod metrics;
 mod openapi;

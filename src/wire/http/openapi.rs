@@ -210,6 +210,15 @@ fn of_type(declared: Type) -> Json {
     }
 }
 
+fn max_age() -> Json {
+    json!({
+        "name": "Max-Age-Ms",
+        "in": "header",
+        "description": "The request only reads, and a follower may answer it from rows that are at most so old",
+        "schema": { "type": "integer", "minimum": 0 },
+    })
+}
+
 fn fixed(path: &str, summary: &str) -> Json {
     let query = |name: &str, required: bool, schema: Json| json!({ "name": name, "in": "query", "required": required, "schema": schema });
     let integer = || json!({ "type": "integer", "minimum": 0 });
@@ -219,6 +228,7 @@ fn fixed(path: &str, summary: &str) -> Json {
             query("partition", true, integer()),
             query("offset", false, integer()),
             query("limit", false, json!({ "type": "integer", "minimum": 1 })),
+            max_age(),
         ],
         "/api/v1/decisions/about/{key}" => ["kind", "policy", "outcome", "before"]
             .map(|name| query(name, false, json!({ "type": "string" })))
@@ -257,7 +267,7 @@ fn sql(summary: &str) -> Json {
     let formats = json!({ "enum": ["json", "csv", "arrow", "parquet"] });
     json!({
         "summary": summary,
-        "parameters": [{ "name": "format", "in": "query", "description": "Goes before Accept", "schema": formats }],
+        "parameters": [{ "name": "format", "in": "query", "description": "Goes before Accept", "schema": formats }, max_age()],
         "requestBody": { "required": true, "content": { "application/json": { "schema": body } } },
         "responses": {
             "200": { "description": "JSON answers each statement, the others the last", "content": content },

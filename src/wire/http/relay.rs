@@ -2,7 +2,7 @@
 //! is lost before it answers, a read or a call with an idempotency key goes to its successor, which gives the
 //! one answer; any other is told that its outcome is unknown.
 
-use super::{body, error::ApiError, handlers::Handlers};
+use super::{body, error::ApiError, handlers::Handlers, max_age};
 use crate::{
     calls::router::Refusal,
     os::clock,
@@ -72,11 +72,15 @@ impl Relay {
     /// Has the leader answer, which may be this node.
     pub(super) async fn route(
         self: &Arc<Self>,
-        request: Request,
+        mut request: Request,
         voucher: &Voucher,
         here: &Handlers,
     ) -> Result<Response, ApiError> {
-        if is_about_this_node(&request) {
+        let copy = max_age::of_read(&request).and_then(|age_max| self.cluster.copy(age_max));
+        if let Some(copy) = copy {
+            request.extensions_mut().insert(copy);
+        }
+        if copy.is_some() || is_about_this_node(&request) {
             return Ok(here.answer(request, voucher).await);
         }
         let (parts, body) = request.into_parts();

@@ -6,6 +6,7 @@ use super::{
     arguments::{JsonBody, Options},
     call::to_json,
     error::ApiError,
+    max_age::{AGE_HEADER, MaxAge},
 };
 use crate::{
     calls::slots::{SlotError, beside_calls},
@@ -33,8 +34,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tollgate_schema::value::Decimal;
 use tollgate_sql::{Column, Conventions, Datum, ErrorKind, ResultSet, SqlType};
 
-/// How old the rows were that an answer shows, in milliseconds.
-const AGE_HEADER: &str = "tollgate-age-ms";
 /// Answers with fewer rows are not worth a thread of low priority.
 const MANY_ROWS: usize = 10_000;
 
@@ -129,10 +128,11 @@ async fn answer(
     Extension(caller): Extension<Caller>,
     Options(FormatChoice { format }): Options<FormatChoice>,
     headers: HeaderMap,
+    max_age: MaxAge,
     JsonBody(statements): JsonBody<Statements>,
 ) -> Result<Response, ApiError> {
     let format = format.map_or_else(|| AnswerFormat::of_accept(&headers), Ok)?;
-    let answers = run(&shared, &caller, statements).await?;
+    let answers = run(&shared, &caller, statements, max_age).await?;
     let (mut age_ms, mut row_count, mut has_written) = (0, 0, false);
     for answer in &answers {
         match answer {
@@ -176,6 +176,7 @@ pub(super) async fn run(
     shared: &Arc<Shared>,
     caller: &Caller,
     statements: Statements,
+    max_age: MaxAge,
 ) -> Result<Vec<Answer>, ApiError> {
     let Statements { sql, parameters, read_only, allow_stale, timeout_ms, conventions } = statements;
     let value = |(position, json): (usize, &Json)| {
@@ -194,7 +195,9 @@ pub(super) async fn run(
         },
         timeout: timeout_ms.map(Duration::from_millis),
         may_be_stale: allow_stale,
-        is_read_only: read_only,
+        copy: max_age.copy,
+        // A follower could not write, and what a request does must not depend on the node that it comes to.
+        is_read_only: read_only || max_age.limit.is_some(),
         // The memory of a query is what bounds them.
         rows_max: usize::MAX,
         ..Request::new(sql)

@@ -1,28 +1,39 @@
 //! `GET /api/v1/streams` and `GET /api/v1/streams/{name}`: committed rows of streams, read by the partition
-//! itself.
+//! itself, or in a follower's copy of it.
 
 use super::{
     call::{self, Reply, to_json},
     error::ApiError,
+    max_age::{AGE_HEADER, MaxAge},
     procedures::json_response,
     results::Named,
 };
-use crate::{calls::single::OneCall, security::Caller, status::node::Shared};
+use crate::{
+    calls::single::OneCall,
+    node::executors::{FREEZE_MAX, LocalCopy},
+    security::Caller,
+    status::node::Shared,
+};
 use axum::{
     extract::{Extension, Path, Query, State, rejection::QueryRejection},
     http::StatusCode,
-    response::Response,
+    response::{IntoResponse, Response},
 };
 use serde::{
     Deserialize, Serialize, Serializer,
     ser::{Error, SerializeSeq},
 };
 use std::sync::Arc;
-use tollgate_procedures::builtin::streams::{STREAM_READ_ROWS_MAX, StreamBounds, StreamPage, StreamRead};
-use tollgate_procedures::rights::Permission;
+use tollgate_procedures::builtin::streams::{
+    self, STREAM_READ_ROWS_MAX, StreamBounds, StreamPage, StreamRead,
+};
+use tollgate_procedures::{Results, rights::Permission};
 use tollgate_schema::{
     catalog::{TableDef, TableKind},
-    codec::{CodecError, RawParam, RowReader, TableReader},
+    codec::{
+        CodecError, RawParam, RowReader, TableReader,
+        response::{self, Tables},
+    },
     mask::Mask,
     nearest::did_you_mean,
 };
@@ -42,6 +53,7 @@ pub(super) async fn read(
     State(shared): State<Arc<Shared>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
+    MaxAge { copy, .. }: MaxAge,
     from: Result<Query<From>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let registry = shared.router.registry();
@@ -73,13 +85,41 @@ pub(super) async fn read(
     let offset = i64::try_from(from.offset.unwrap_or(0));
     let offset = offset.map_err(|_| ApiError::parameter("offset", "is beyond every stream"))?;
     let call = StreamRead { stream: &stream.name, offset, limit: limit as i32 };
-    let reply = call_builtin(&shared, StreamRead::NAME, partition, call.parameters()).await?;
+    let reply = match copy {
+        Some(copy) => read_copy(&shared, copy, partition, &call).await?,
+        None => call_builtin(&shared, StreamRead::NAME, partition, call.parameters()).await?,
+    };
     let name = stream.name.clone();
     // The rows are of the catalogue of now, in which more may be personal.
     let registry = shared.router.registry();
     let mask = caller.mask(registry.catalog(), id);
     let json = reply.written(move |reply| page(&name, partition, offset, reply, mask.as_ref())).await?;
-    json_response(StatusCode::OK, json)
+    let age_ms = copy.map_or(0, |copy| copy.age.as_millis());
+    Ok(([(AGE_HEADER, age_ms.to_string())], json_response(StatusCode::OK, json)?).into_response())
+}
+
+/// What the partition would answer if it ran calls here.
+async fn read_copy(
+    shared: &Shared,
+    copy: LocalCopy,
+    partition: u16,
+    call: &StreamRead<'_>,
+) -> Result<Reply, ApiError> {
+    let (executors, name, offset, limit) =
+        (shared.executors.clone(), call.stream.to_string(), call.offset as u64, call.limit as usize);
+    let read = move || {
+        let view = executors.freeze_copy(partition, copy, FREEZE_MAX);
+        let rows = view.map_err(|error| ApiError::unavailable("unavailable", format!("{error:#}")))?.rows;
+        let stream = rows.catalog().find(&name).filter(|id| rows.catalog().table(*id).is_clients_stream());
+        let stream = stream.ok_or_else(|| ApiError::not_found(format!("there is no stream {name}")))?;
+        let (mut tables, mut frame) = (Vec::new(), Vec::new());
+        let mut results = Results::new(&mut tables);
+        let (bounds, page) = (rows.stream_bounds(stream), rows.stream_read(stream, offset, limit));
+        streams::write_page(rows.catalog().table(stream), bounds, page, &mut results);
+        response::write_success(&mut frame, 0, Tables { count: results.tables(), bytes: &tables });
+        Ok(Reply::of_frame(frame))
+    };
+    tokio::task::spawn_blocking(read).await.map_err(|error| ApiError::internal(error.to_string()))?
 }
 
 /// What does not read as a query names no field by itself.

@@ -1,19 +1,21 @@
 //! Forgets somebody: finds the rows that a pack has about an entity, and deletes them. To search again, and
-//! find nothing, is the proof. Never knows: the log, snapshots and backups, which forget by their own
-//! retention.
+//! find nothing, is the proof. Never knows: the log, snapshots and backups.
 
 use super::{Past, Progress, rows_of};
 use crate::{
     abort::Abort,
+    builtin::exports,
     builtin::tables::{
         TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries, TollgateLabels, TollgateLedgers,
-        TollgateLedgersRef, TollgateLists, TollgateReviews, TollgateTimers,
+        TollgateLedgersRef, TollgateLists, TollgateReviews, TollgateSessions, TollgateSessionsRef,
+        TollgateTimers,
     },
     own_call::{message, own_call},
     rules::{
         self, Policies, Policy,
         compile::definitions_of,
         own_tables::{id_of, text_of},
+        parse_id,
         policy::EntityPath,
         stored::StoredDecision,
     },
@@ -29,6 +31,7 @@ use tollgate_schema::{
     nearest::did_you_mean,
     record::column_value,
     row::RowRef,
+    store::Store,
     value::Value,
 };
 
@@ -52,6 +55,32 @@ own_call! {
     }
 }
 
+message! {
+    /// The last row of a partition's stream that names the entity.
+    struct StreamTrace {
+        partition: u16,
+        stream: u16,
+        offset: u64,
+    }
+}
+
+message! {
+    /// An export that takes the rows of a stream.
+    struct Exporter {
+        export: String,
+        stream: String,
+    }
+}
+
+own_call! {
+    /// Lets streams forget their rows up to those, as far as exports have them. Answers how many went.
+    EraseFromStreams("@EraseFromStreams") -> u64 {
+        fingerprint: u32,
+        traces: Vec<StreamTrace>,
+        exporters: Vec<Exporter>,
+    }
+}
+
 /// What a search has found.
 #[derive(Default)]
 pub struct Traces {
@@ -60,9 +89,10 @@ pub struct Traces {
     pub rows: Vec<Trace>,
     /// How many of them each table has.
     pub in_tables: BTreeMap<String, u64>,
-    /// Rows that can't be deleted: those of streams, since consumers go by their offsets, and groups of views
-    /// over streams that lie in several partitions or count different values.
+    /// Rows that can't be deleted one by one: those of streams, since consumers go by their offsets, and
+    /// groups of views over streams that lie in several partitions or count different values.
     pub in_streams: BTreeMap<String, u64>,
+    pub stream_ends: Vec<StreamTrace>,
 }
 
 struct Search<'a, 'v> {
@@ -189,6 +219,13 @@ impl Search<'_, '_> {
             entry.holder() == key && ledgers.contains(entry.ledger())
                 || entry.decision().is_some_and(|id| ids.contains(id))
         })?;
+        self.table(self.past.tables.number(TollgateSessions::ID), |row| {
+            let session = TollgateSessionsRef::from(row);
+            let procedure = session.identity().split(|byte| *byte == 0).next();
+            let names_it = |text: &str| text == key || parse_id(text).is_some_and(|id| ids.contains(&id));
+            paths.iter().any(|(policy, _)| procedure == Some(policy.procedure.as_bytes()))
+                && texts_of(session.reply()).any(names_it)
+        })?;
         for table in [TollgateLabels::ID, TollgateTimers::ID, TollgateReviews::ID, TollgateDecisions::ID] {
             // All begin with the decision's id.
             self.table(self.past.tables.number(table), |row| {
@@ -207,11 +244,13 @@ impl Search<'_, '_> {
         let stays =
             definition.is_stream() || definition.is_view() && !past.catalog().has_deletable_groups(table);
         for (partition, view) in (0..).zip(views) {
-            for row in rows_of(view, table) {
+            let mut last_place = None;
+            for (place, row) in (0..).zip(rows_of(view, table)) {
                 self.progress.step()?;
                 if !names_it(row) {
                     continue;
                 }
+                last_place = Some(place);
                 let counts = if stays { &mut traces.in_streams } else { &mut traces.in_tables };
                 *counts.entry(definition.name.clone()).or_default() += 1;
                 if !stays {
@@ -224,9 +263,27 @@ impl Search<'_, '_> {
                     });
                 }
             }
+            if let Some(place) = last_place.filter(|_| definition.is_stream()) {
+                let offset = view.stream_bounds(table).0 + place;
+                traces.stream_ends.push(StreamTrace { partition, stream: table, offset });
+            }
         }
         Ok(())
     }
+}
+
+/// Whatever stands in a reply as a text does: a length, and so many bytes. The reply may be of any version of
+/// its policy.
+fn texts_of(reply: &[u8]) -> impl Iterator<Item = &str> {
+    (0..reply.len()).filter_map(|at| {
+        let (length, rest) = reply[at..].split_first_chunk()?;
+        str::from_utf8(rest.get(..u32::from_be_bytes(*length) as usize)?).ok()
+    })
+}
+
+fn check_schema(store: &Store, fingerprint: u32) -> Result<(), Abort> {
+    let is_same = store.fingerprint() == fingerprint;
+    is_same.then_some(()).ok_or_else(|| Abort::user("the schema was changed meanwhile; please try again"))
 }
 
 fn is_key(value: &Value, key: &str) -> bool {
@@ -235,12 +292,29 @@ fn is_key(value: &Value, key: &str) -> bool {
 
 pub(in crate::rules) fn erase(tx: &mut MultiTx<'_>, call: Erase) -> Result<(), Abort> {
     for (partition, store) in (0..).zip(tx.stores()) {
-        if store.fingerprint() != call.fingerprint {
-            return Err(Abort::user("the schema was changed meanwhile; please try again"));
-        }
+        check_schema(store, call.fingerprint)?;
         for trace in call.traces.iter().filter(|trace| trace.partition.is_none_or(|its| its == partition)) {
             dynamic::delete_row(store, trace.table, RowRef { fixed: &trace.fixed, tail: &trace.tail })?;
         }
     }
     Ok(())
+}
+
+pub(in crate::rules) fn erase_from_streams(
+    tx: &mut MultiTx<'_>,
+    call: EraseFromStreams,
+) -> Result<u64, Abort> {
+    let mut rows = 0;
+    for StreamTrace { partition, stream, offset } in call.traces {
+        let store = &mut *tx.stores()[usize::from(partition)];
+        check_schema(store, call.fingerprint)?;
+        let name = &store.catalog().table(stream).name;
+        let exporters = call.exporters.iter().filter(|exporter| exporter.stream == *name);
+        let positions =
+            exporters.map(|exporter| exports::position(store, &exporter.export, name).unwrap_or(0));
+        let (first_offset, before) = (positions.fold(offset + 1, u64::min), store.stream_bounds(stream).0);
+        store.trim_stream(stream, first_offset);
+        rows += first_offset.saturating_sub(before);
+    }
+    Ok(rows)
 }

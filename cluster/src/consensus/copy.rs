@@ -1,0 +1,44 @@
+//! How old a follower's copy is. A beat of the leader says what was committed when it left; once the follower
+//! has that much, its copy is no older than that beat.
+
+use super::{Beat, Consensus};
+
+/// Entries that this node's partitions have been given.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CopyAge {
+    /// The last of them.
+    pub index: u64,
+    /// So long ago the leader had committed no more.
+    pub age_us: u64,
+}
+
+/// Beats of leaders: what each had committed, and when it left by this node's steady clock.
+#[derive(Debug, Default)]
+pub(super) struct LeaderBeats {
+    reached: Option<(u64, u64)>,
+    awaited: Option<(u64, u64)>,
+}
+
+impl Consensus {
+    /// `None`: it has not been level with any leader since it started.
+    #[must_use]
+    pub fn copy_age(&self, steady_us: u64) -> Option<CopyAge> {
+        let (index, left_us) = self.leader_beats.reached?;
+        Some(CopyAge { index, age_us: steady_us.saturating_sub(left_us) })
+    }
+
+    /// A beat may have waited in a socket while this process stood still, and only the leader's clock tells.
+    pub(super) fn note_beat(&mut self, from: u64, beat: &Beat) {
+        // Only a member with a tenure names the members, and only it knows all that is committed.
+        if self.leader() == Some(from) && !beat.members.is_empty() {
+            let way_us = u64::try_from(self.now.wall_us.saturating_sub(beat.wall_us)).unwrap_or(0);
+            let left_us = self.now.steady_us.saturating_sub(way_us);
+            self.leader_beats.awaited.get_or_insert((beat.committed_index, left_us));
+        }
+    }
+
+    pub(super) fn note_progress(&mut self) {
+        let LeaderBeats { reached, awaited } = &mut self.leader_beats;
+        *reached = awaited.take_if(|(index, _)| *index <= self.replica.handed_out_index()).or(*reached);
+    }
+}

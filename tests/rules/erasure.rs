@@ -1,0 +1,95 @@
+//! Whoever is erased is in no file of any node afterwards, and everybody else still is.
+
+use super::succeed_to_deploy;
+use crate::support::{
+    Server, Settings,
+    cluster::{Cluster, ask},
+    files, http, wait,
+};
+use serde_json::json;
+
+const JANE: &str = "jane-who-is-forgotten";
+const JOHN: &str = "john-who-stays";
+
+const SCHEMA: &str = "
+    CREATE TABLE pays (user_id VARCHAR(64) NOT NULL, pay_id INTEGER NOT NULL, at TIMESTAMP NOT NULL, note VARCHAR(4000));
+    PARTITION TABLE pays ON COLUMN user_id;
+    CREATE INDEX pays_of_user ON pays (user_id, at);
+    CREATE STREAM told PARTITION ON COLUMN user_id (user_id VARCHAR(64) NOT NULL, action VARCHAR(8) NOT NULL);";
+
+const POLICY: &str = "
+    policy = 'pays'
+    event = { table = 'pays', time = 'at', id = 'pay_id' }
+    entities.user = 'user_id'
+    http.path = '/pay'
+    publish.stream = 'told'
+    otherwise.action = 'PASS'";
+
+fn deploy(server: &Server) {
+    succeed_to_deploy(server, "pays", &[("schema.sql", SCHEMA), ("pays.toml", POLICY)], None);
+}
+
+/// Leaves an event, a decision, a row of a stream and a kept reply. Answers what it was told.
+fn pay(server: &Server, user: &str, number: u32) -> String {
+    let body = json!({ "user_id": user, "pay_id": number, "note": "-".repeat(4000) });
+    let headers = format!("Content-Type: application/json\r\nIdempotency-Key: k{number}");
+    let post = || http::post_with(server.http, "/pay", &headers, &body.to_string()).ok();
+    wait::until(|| post().filter(|reply| reply.status == 200)).expect("a decision").body
+}
+
+fn has(server: &Server, text: &str) -> bool {
+    files::contents(&server.data_directory()).contains(text)
+}
+
+fn erase(server: &Server, options: &[&str]) -> String {
+    ask(server, &[&["rules", "erase", "pays", "user", JANE], options].concat())
+}
+
+#[test]
+fn a_node_alone_has_her_in_no_log_spare_or_snapshot() {
+    let mut server =
+        Server::with(&Settings { made: "[log]\nsegment_bytes = '1MiB'".to_string(), ..Settings::default() });
+    deploy(&server);
+    let snapshot =
+        |server: &Server| http::post(server.http, "/api/v1/admin/snapshot", "application/json", "{}");
+    // Segments fill up and become spares, with their old records in them.
+    for round in 0..3 {
+        (0..150).for_each(|number| drop(pay(&server, JANE, 1 + round * 150 + number)));
+        assert_eq!(snapshot(&server).unwrap().status, 200);
+    }
+    let first = pay(&server, JOHN, 0);
+    let printed = erase(&server, &["--keep-files"]);
+    assert!(printed.contains("TOLLGATE_SESSIONS: 450 deleted") && has(&server, JANE), "{printed}");
+    let printed = erase(&server, &["--trim-streams"]);
+    assert!(printed.contains("has left the log") && !printed.contains("stay."), "{printed}");
+    server.kill();
+    assert_eq!((has(&server, JANE), has(&server, JOHN)), (false, true));
+    server.restart();
+    assert_eq!(pay(&server, JOHN, 0), first);
+}
+
+#[test]
+fn a_node_that_was_away_forgets_her_when_it_is_back() {
+    let mut cluster = Cluster::start(&Settings::default());
+    deploy(&cluster.nodes[0]);
+    pay(&cluster.nodes[0], JANE, 1);
+    let first = pay(&cluster.nodes[0], JOHN, 2);
+    let leader = cluster.leader();
+    let [follower, away] = [1, 2].map(|offset| (leader + offset) % 3);
+    wait::until(|| has(&cluster.nodes[away], JANE).then_some(())).expect("every node has her");
+    cluster.nodes[away].kill();
+    let printed = erase(&cluster.nodes[follower], &["--trim-streams"]);
+    assert!(printed.contains(&format!("node {away} is away")), "{printed}");
+    for (place, node) in cluster.nodes.iter().enumerate() {
+        // A node that stands still for a moment is taken for one that is away.
+        let is_excused = printed.contains(&format!("node {place} is away"));
+        assert!(has(node, JOHN) && (is_excused || !has(node, JANE)), "node {place}");
+    }
+    // The wish outlasts those who have heard it.
+    cluster.nodes[leader].kill();
+    cluster.nodes[follower].kill();
+    cluster.nodes.iter_mut().for_each(Server::start_unwatched);
+    let is_gone = || cluster.nodes.iter().all(|node| has(node, JOHN) && !has(node, JANE));
+    wait::until(|| is_gone().then_some(())).expect("all nodes forget her");
+    assert_eq!(pay(&cluster.nodes[away], JOHN, 2), first);
+}
