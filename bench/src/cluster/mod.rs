@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::contenders::tollgate::{Purpose, Tollgate};
+use crate::contenders::tollgate::{Purpose, TRANSFER, Tollgate};
 use crate::contenders::{Contender, Options};
 use crate::load::closed_loop::Closed;
 use crate::load::connection::Connection;
@@ -164,9 +164,10 @@ impl Run<'_> {
     fn over_all_partitions(&mut self, trio: &Trio) -> anyhow::Result<()> {
         const TAPS_RATE: f64 = 100_000.0;
         let (leader, seconds) = (&trio.nodes[trio.leader()?], self.plan.seconds);
-        let result = self
-            .during(history::connections(leader)?, TAPS_RATE, || leader.rewrite_station(1_000.0, seconds))?;
-        self.note("100000 taps a second beside 1000 writes over all partitions", quantiles(&result));
+        leader.sql(TRANSFER)?;
+        let result =
+            self.during(history::connections(leader)?, TAPS_RATE, || leader.transfer(1_000.0, seconds))?;
+        self.note("100000 taps a second beside 1000 transfers between cards", quantiles(&result));
         let add_column =
             || leader.sql("ALTER TABLE cards ADD COLUMN note INTEGER DEFAULT 0").and(trio.leader().map(drop));
         let result = self.during(history::connections(leader)?, TAPS_RATE, add_column)?;

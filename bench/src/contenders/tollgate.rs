@@ -156,13 +156,14 @@ impl Tollgate {
         loader.finish()
     }
 
-    /// Writes a station as it is, again and again: each time is a transaction over all partitions.
-    pub(crate) fn rewrite_station(&self, per_second: f64, seconds: f64) -> anyhow::Result<()> {
+    /// Moves cents between cards by [`TRANSFER`], each time in a transaction over all partitions.
+    pub(crate) fn transfer(&self, per_second: f64, seconds: f64) -> anyhow::Result<()> {
         let (mut loader, schedule) =
             (Loader::new(self.connect()?), Schedule::new(clock::now_ns(), per_second));
         for call in 0..(per_second * seconds) as u64 {
             clock::pause(Duration::from_nanos(schedule.intended_ns(call).saturating_sub(clock::now_ns())));
-            loader.call("stations.upsert", &station_row(&STATIONS[0]))?;
+            let cards = [1, 2].map(|party| Parameter::Integer((call % 500 * 2 + party) as i32));
+            loader.call("Transfer", &cards)?;
             loader.socket.write_all(&std::mem::take(&mut loader.out))?;
         }
         loader.finish()
@@ -305,6 +306,11 @@ pub(crate) fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
         }
     }
 }
+
+/// Takes the card that pays, then the one that gets the cent.
+pub(crate) const TRANSFER: &str = "CREATE PROCEDURE Transfer AS BEGIN \
+    UPDATE cards SET balance = balance - 1 WHERE card_id = ?; \
+    UPDATE cards SET balance = balance + 1 WHERE card_id = ?; END";
 
 fn station_row(station: &Station) -> [Parameter<'_>; 4] {
     [
