@@ -124,6 +124,10 @@ pub(crate) async fn run(
                 if error.kind == ErrorKind::Conflict && attempts < limits::SQL_ATTEMPTS_MAX =>
             {
                 attempts += 1;
+                // A follower plans by the schema that its rows had at its last tick.
+                if request.copy.is_some() {
+                    tokio::time::sleep(Duration::from_millis(2 * limits::EXECUTOR_TICK_MS)).await;
+                }
                 Arc::make_mut(&mut request).timeout = timeout.map(|all| all.saturating_sub(began.elapsed()));
             }
             outcome => return outcome,

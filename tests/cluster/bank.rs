@@ -1,6 +1,7 @@
-//! Transactions over partitions, by clients of all nodes, while nodes are killed, paused and asked to hand over.
-//! Each transfer writes its number, so the order of commits is known, and the history can be checked for strict
-//! serializability: every read is the state after some number of transfers, and that order agrees with real time.
+//! Transactions over partitions, by clients of all nodes, while nodes are killed, paused and asked to hand
+//! over. Each transfer writes its number, so the order of commits is known, and the history can be checked
+//! for strict serializability: every read is the state after some number of transfers, and that order agrees
+//! with real time.
 
 use super::sql;
 use crate::support::{

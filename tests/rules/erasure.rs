@@ -1,6 +1,7 @@
 //! Whoever is erased is in no file of any node afterwards, and everybody else still is.
 
-use super::succeed_to_deploy;
+use super::{folder, succeed_to_deploy};
+use crate::security::secured;
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask},
@@ -61,11 +62,36 @@ fn a_node_alone_has_her_in_no_log_spare_or_snapshot() {
     let printed = erase(&server, &["--keep-files"]);
     assert!(printed.contains("TOLLGATE_SESSIONS: 450 deleted") && has(&server, JANE), "{printed}");
     let printed = erase(&server, &["--trim-streams"]);
-    assert!(printed.contains("has left the log") && !printed.contains("stay."), "{printed}");
+    assert!(printed.contains("has left the log") && !printed.contains("stay"), "{printed}");
     server.kill();
     assert_eq!((has(&server, JANE), has(&server, JOHN)), (false, true));
     server.restart();
     assert_eq!(pay(&server, JOHN, 0), first);
+}
+
+#[test]
+fn others_keep_their_decisions_and_their_points() {
+    // Only a server with users keeps an audit trail.
+    let server = Server::with(&Settings { partitions: 4, packs: vec![folder("wallet")], ..secured() });
+    let spend = |wallet: &str, id: u32, cents: u32| {
+        let body = json!({ "wallet_id": wallet, "spend_id": id.to_string(), "cents": cents, "device_id": id.to_string() });
+        let reply = server.request(&server.credentials, "POST", "/api/v1/wallet/spends", &body.to_string());
+        reply.unwrap().json()["action"].take()
+    };
+    let rules =
+        |words: &str| ask(&server, &["rules"].into_iter().chain(words.split(' ')).collect::<Vec<_>>());
+    (1..=3).for_each(|id| assert_eq!(spend("tom", id, 90_000), "BLOCK"));
+    // In another partition the same id is another event.
+    assert_eq!(spend("ruth", 3, 100), "PASS");
+    rules("ledger give wallet.heat ruth 10");
+    let printed = rules("erase wallet wallet ruth --keep-files");
+    assert!(
+        printed.contains("TOLLGATE_DECISIONS: 1 deleted") && printed.contains("audit trail: 1 stay"),
+        "{printed}"
+    );
+    assert!(ask(&server, &["explain", "3"]).contains("BLOCK"));
+    assert!(rules("erase wallet device 3 --keep-files").contains("SPENDS: 1 deleted"));
+    assert!(rules("ledger show wallet.heat tom").contains("tom has 70"));
 }
 
 #[test]

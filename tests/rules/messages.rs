@@ -113,8 +113,10 @@ fn transfers_are_judged_in_their_order_and_once() {
 #[test]
 fn json_and_csv_have_tokens_too_and_nothing_runs_without_the_key() {
     let schema = "CREATE TABLE uses (pan VARCHAR(36) NOT NULL, at TIMESTAMP NOT NULL);
-        PARTITION TABLE uses ON COLUMN pan; CREATE TOPIC lines EXECUTE PROCEDURE Uses;";
+        PARTITION TABLE uses ON COLUMN pan; CREATE TOPIC lines EXECUTE PROCEDURE Uses;
+        CREATE STREAM told PARTITION ON COLUMN pan (pan VARCHAR(36) NOT NULL);";
     let policy = "policy = 'Uses'\nevent = { table = 'uses', time = 'at', tokens = ['pan'] }\n\
+        publish.stream = 'told'\n\
         entities.card = 'pan'\notherwise.action = 'PASS'\nhttp = { path = '/uses', body = { pan = 'pan' } }";
     let pack = [("schema.sql", schema), ("uses.toml", policy)];
     let refused = deploy(&Server::start(), "uses", &pack, None);
@@ -134,10 +136,11 @@ fn json_and_csv_have_tokens_too_and_nothing_runs_without_the_key() {
         let writes = [
             ("USES.insert", vec![Value::from(&*number), Value::Timestamp(1)]),
             ("@AdHoc", vec![format!("INSERT INTO uses VALUES ('{number}', NOW)").into()]),
+            ("@AdHoc", vec![format!("INSERT INTO told VALUES ('{number}')").into()]),
         ];
         for (procedure, parameters) in writes {
             let answer = format!("{:?}", connection.call(procedure, &parameters).unwrap());
-            assert_eq!(answer.contains("USES.PAN is kept as a token"), !is_taken, "{answer}");
+            assert_eq!(answer.contains(".PAN is kept as a token"), !is_taken, "{answer}");
         }
     }
     check_only_tokens_are_kept(&mut server, &[PAN]);

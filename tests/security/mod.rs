@@ -43,7 +43,7 @@ fn user(name: &str) -> Credentials {
 }
 
 /// One partition, so that every row of a stream is in the first.
-fn secured() -> Settings {
+pub(crate) fn secured() -> Settings {
     Settings { partitions: 1, more: ADMIN, credentials: user("admin"), ..Settings::default() }
 }
 

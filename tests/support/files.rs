@@ -1,5 +1,5 @@
-//! Files: what a server has in them, and the limit of open ones, which many systems set lower than a test with
-//! a thousand sockets needs.
+//! Files: what a server has in them, and the limit of open ones, which many systems set lower than a test
+//! with a thousand sockets needs.
 
 use std::{fs, path::Path};
 

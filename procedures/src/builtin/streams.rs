@@ -182,8 +182,8 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
     Ok(())
 }
 
-/// The two tables that [`StreamPage`] reads. `rows`: with their offsets and times; as many are taken as a page
-/// holds.
+/// The two tables that [`StreamPage`] reads. `rows`: with their offsets and times; as many are taken as a
+/// page holds.
 pub fn write_page<'a>(
     stream: &TableDef,
     (first, next): (u64, u64),

@@ -265,8 +265,8 @@ impl Policy {
         }
     }
 
-    /// Judges an event, by the rules in the shadow too, and writes nothing. `counted` gets the positions of the
-    /// rules that count.
+    /// Judges an event, by the rules in the shadow too, and writes nothing. `counted` gets the positions of
+    /// the rules that count.
     #[inline(always)]
     fn assess(
         &self,

@@ -553,7 +553,7 @@ impl Policy {
             coverage,
             reasons,
             advice: distinct(hit().filter_map(|rule| rule.advise.as_ref().map(Cow::from))),
-            customer: customer.map(text),
+            customer: customer.map(|id| cut(text(id), TEXTS_BYTES_MAX)),
             rules: hit().map(|rule| Cow::from(&rule.name)).collect(),
         }
     }
@@ -598,18 +598,50 @@ impl Scoring {
 /// Groups of rules whose points are limited, in one policy.
 pub(super) const GROUPS_MAX: usize = 32;
 
-/// Each text once, in its order; empty ones say nothing.
+/// Of all reasons of a decision together, and of its text for the customer. They may repeat what the caller
+/// has sent, and a decision has to fit the row that keeps it.
+const TEXTS_BYTES_MAX: usize = 128 << 10;
+
+#[inline]
+fn cut(mut text: Cow<'_, str>, bytes: usize) -> Cow<'_, str> {
+    if text.len() > bytes {
+        let end = text.floor_char_boundary(bytes);
+        text.to_mut().truncate(end);
+    }
+    text
+}
+
+/// Each text once, in its order, as far as there is room; empty ones say nothing.
 fn distinct<'a>(texts: impl Iterator<Item = Cow<'a, str>>) -> Vec<Cow<'a, str>> {
     // A bit for each hash spares most comparisons.
-    let (mut found, mut hashes) = (Vec::new(), 0_u128);
+    let (mut found, mut hashes, mut room) = (Vec::new(), 0_u128, TEXTS_BYTES_MAX);
     let most = texts.size_hint().1.unwrap_or(0);
     for text in texts.filter(|text| !text.is_empty()) {
         let bit = 1 << (FxBuildHasher.hash_one(text.as_bytes()) % 128);
         if hashes & bit == 0 || !found.contains(&text) {
-            found.reserve(most - found.len());
+            found.reserve(most.saturating_sub(found.len()));
+            let Some(left) = room.checked_sub(text.len()) else {
+                found.extend(Some(cut(text, room)).filter(|text| !text.is_empty()));
+                break;
+            };
+            room = left;
             found.push(text);
         }
         hashes |= bit;
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn texts_are_told_once_and_as_far_as_they_fit() {
+        let numbers = || (0..300).map(|number: u32| Cow::from(number.to_string()));
+        assert_eq!(distinct(numbers().chain(["".into()]).chain(numbers())), numbers().collect::<Vec<_>>());
+        let long = "é".repeat(TEXTS_BYTES_MAX);
+        let told = distinct(["a", &long, "b"].into_iter().map(Cow::from));
+        assert_eq!(told, ["a", &long[..TEXTS_BYTES_MAX - 2]]);
+    }
 }

@@ -4,7 +4,10 @@
 //!
 //! Never knows: where the key comes from.
 
-use super::{Policies, Policy, hex, policy::EventTable};
+use super::{
+    Policies, Policy, hex,
+    policy::{EventTable, Fill},
+};
 use crate::{
     Registry,
     parameter::{ParameterError, is_null},
@@ -151,18 +154,22 @@ pub(super) fn expand(cases: &str) -> String {
     call.replace_all(cases, token).into_owned()
 }
 
-/// The columns that no other procedure may write in clear: those of events, and the keys of their entities'
-/// rows. `None`: there is none.
+/// The columns that no other procedure may write in clear: those of events, their copies in streams, and the
+/// keys of their entities' rows. `None`: there is none.
 pub(crate) fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumns>> {
     let mut names = Vec::new();
-    for Policy { event, entities, .. } in policies.iter().map(|policy| &**policy) {
-        let of_events = event.tokens.iter().map(|value| (event.table, *value));
-        let keys =
-            entities.iter().filter(|path| path.is_token).filter_map(|path| Some((path.row?, path.value)));
-        let named = |(table, value): (_, usize)| {
-            (catalog.table(table).name.clone(), event.names[value].to_uppercase())
-        };
-        names.extend(of_events.chain(keys).map(named));
+    for Policy { event, entities, publish, alerts, .. } in policies.iter().map(|policy| &**policy) {
+        let streams = publish.iter().chain(alerts).map(|(stream, fills)| (*stream, fills));
+        for (table, fills) in streams.chain([(event.table, &event.fills)]) {
+            let table = catalog.table(table);
+            let is_token = |fill: &Fill| matches!(fill, Fill::Value(value) if event.tokens.contains(value));
+            let columns = table.columns.iter().zip(fills).filter(|(_, fill)| is_token(fill));
+            names.extend(columns.map(|(column, _)| (table.name.clone(), column.name.clone())));
+        }
+        for path in entities.iter().filter(|path| path.is_token) {
+            let key = event.names[path.value].to_uppercase();
+            names.extend(path.row.map(|table| (catalog.table(table).name.clone(), key)));
+        }
     }
     let is_token = |text: &[u8]| str::from_utf8(text).is_ok_and(is_token);
     (!names.is_empty()).then(|| Arc::new(TokenColumns { names, is_token }))

@@ -1,7 +1,7 @@
 //! Which rows a procedure may write: those whose key belongs to the partition it runs in, and rows of
 //! replicated tables only when it runs in all of them. A row elsewhere would never be found again, for
-//! callers are sent by the key; and a replicated table would no longer be the same everywhere. And which values:
-//! a column that is kept as a token takes nothing else.
+//! callers are sent by the key; and a replicated table would no longer be the same everywhere. And which
+//! values: a column that is kept as a token takes nothing else.
 //!
 //! Off unless a procedure runs: what is applied, undone or expired was right when it was first written. It
 //! costs a tap a few instructions: the key is looked up in the ring once, and compared after that.

@@ -342,8 +342,8 @@ impl Index {
         EntryRange { entries, to }
     }
 
-    /// The entries that are not below the encoding of their first columns. `finger` spares a search when it is
-    /// what a call with a bound nearby has left.
+    /// The entries that are not below the encoding of their first columns. `finger` spares a search when it
+    /// is what a call with a bound nearby has left.
     #[inline]
     pub(crate) fn entries_from(&self, from: &[u8], finger: &mut usize) -> EntryIter<'_> {
         match &self.entries {

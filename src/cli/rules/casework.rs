@@ -37,7 +37,7 @@ pub(super) enum Casework {
         /// As [entities] calls it: account
         entity: String,
         key: String,
-        /// Streams drop all rows up to the last one about them, those about others too, once exports have them
+        /// Streams drop all rows up to the last one about them, others' rows too, once exports have them
         #[arg(long)]
         trim_streams: bool,
         /// Leave the log and the snapshots as they are: for all but the last of many erasures
@@ -169,7 +169,10 @@ impl Casework {
                 }),
             Casework::Erase { pack, entity, key, trim_streams, keep_files, api } => {
                 let whom = json!({ "entity": entity, "key": key, "trim_streams": trim_streams, "keep_files": keep_files });
-                api.print(&api.post(&path(&["packs", &pack, "erase"]), &whom)?, erasure)
+                let answer = api.post(&path(&["packs", &pack, "erase"]), &whom);
+                let answer =
+                    answer.context("the erasure is not complete; it does no harm to run it again")?;
+                api.print(&answer, |answer| erasure(answer, trim_streams))
             }
         }
     }
@@ -232,7 +235,7 @@ fn reviews(answer: &Json) -> String {
     )
 }
 
-fn erasure(answer: &Json) -> String {
+fn erasure(answer: &Json, trims_streams: bool) -> String {
     let counts = |member: &str| answer[member].as_object().into_iter().flatten();
     let mut text: String =
         counts("deleted").map(|(table, rows)| format!("{table}: {rows} deleted\n")).collect();
@@ -240,12 +243,20 @@ fn erasure(answer: &Json) -> String {
     if answer["trimmed_from_streams"] != 0 {
         text += &format!("streams have dropped their oldest {} rows\n", answer["trimmed_from_streams"]);
     }
-    text.extend(counts("left_in_streams").map(|(stream, rows)| {
-        format!(
-            "{stream}: {rows} stay. --trim-streams drops the rows of a stream that exports have taken; a view \
-             keeps its own until it is dropped\n"
-        )
-    }));
+    text.extend(counts("left_in_streams").map(|(stream, rows)| format!("{stream}: {rows} stay\n")));
+    if counts("left_in_streams").next().is_some() {
+        text += match trims_streams {
+            true => "an export has yet to take those of a stream: erase again when it has",
+            false => "--trim-streams drops those of a stream",
+        };
+        text += "; those of a view go only with the view\n";
+    }
+    if answer["left_in_audit_trail"] != 0 {
+        text += &format!(
+            "the audit trail: {} stay; it has no keys of PERSONAL columns\n",
+            answer["left_in_audit_trail"]
+        );
+    }
     let nodes = answer["left_on_nodes"].as_array().into_iter().flatten().filter_map(Json::as_str);
     text.extend(nodes.map(|node| format!("node {node} is away, and replaces its files when it is back\n")));
     text + match answer["are_files_replaced"] == true {

@@ -1,5 +1,5 @@
-//! Has deleted rows leave this node's disk. The log goes on in a new file, snapshots are taken until both that
-//! are kept stand behind the old files, and those go as they always do. So nothing is less safe meanwhile.
+//! Has deleted rows leave this node's disk. The log goes on in a new file, snapshots are taken until both
+//! that are kept stand behind the old files, and those go as they always do, so safety never suffers.
 //!
 //! It never knows: which rows were deleted, backups.
 

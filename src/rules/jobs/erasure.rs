@@ -34,7 +34,8 @@ impl Job {
     pub(crate) fn erase(&mut self, pack: &str, whom: &Erasure) -> Result<Json> {
         let (mut deleted, mut trimmed) = (BTreeMap::<String, u64>::new(), None);
         for _ in 0..SEARCHES_MAX {
-            let Traces { fingerprint, rows, in_tables, in_streams, stream_ends } = self.search(pack, whom)?;
+            let Traces { fingerprint, rows, in_tables, in_streams, stream_ends, in_audit_trail } =
+                self.search(pack, whom)?;
             if !rows.is_empty() {
                 self.begin("deleting", Some(rows.len() as u64));
                 for traces in rows.chunks(STEP) {
@@ -52,6 +53,7 @@ impl Job {
                     "deleted": deleted,
                     "trimmed_from_streams": trimmed.unwrap_or(0),
                     "left_in_streams": in_streams,
+                    "left_in_audit_trail": in_audit_trail,
                     "are_files_replaced": left_on_nodes.is_some(),
                     "left_on_nodes": left_on_nodes.unwrap_or_default(),
                 }));

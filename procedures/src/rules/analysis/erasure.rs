@@ -6,9 +6,9 @@ use crate::{
     abort::Abort,
     builtin::exports,
     builtin::tables::{
-        TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries, TollgateLabels, TollgateLedgers,
-        TollgateLedgersRef, TollgateLists, TollgateReviews, TollgateSessions, TollgateSessionsRef,
-        TollgateTimers,
+        TollgateAudit, TollgateAuditRef, TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries,
+        TollgateLabels, TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateReviews,
+        TollgateSessions, TollgateSessionsRef, TollgateTimers,
     },
     own_call::{message, own_call},
     rules::{
@@ -93,6 +93,8 @@ pub struct Traces {
     /// groups of views over streams that lie in several partitions or count different values.
     pub in_streams: BTreeMap<String, u64>,
     pub stream_ends: Vec<StreamTrace>,
+    /// So many events of the audit trail may name it.
+    pub in_audit_trail: u64,
 }
 
 struct Search<'a, 'v> {
@@ -120,6 +122,9 @@ pub fn search(
         let hint = did_you_mean(entity, all().map(|(_, path)| path.name.as_str()));
         return Err(Abort::user(format!("pack {} has no entity {entity}{hint}", pack.name)));
     };
+    if key.is_empty() {
+        return Err(Abort::user(format!("the key is empty: say which {entity} is to be erased")));
+    }
     progress.begin("searching", None);
     let traces = Traces { fingerprint: fingerprint(past.catalog()), ..Traces::default() };
     let mut search = Search { past, progress, key: first.key(key)?.to_string(), traces };
@@ -127,6 +132,7 @@ pub fn search(
     search.tables(pack, &paths, &columns)?;
     search.lists(pack, &columns)?;
     search.decisions(pack, &paths)?;
+    search.audit_trail()?;
     Ok(search.traces)
 }
 
@@ -187,9 +193,7 @@ impl Search<'_, '_> {
             .map(|(name, _)| name)
             .collect();
         let key = self.key.clone();
-        for table in
-            [TollgateLists::ID, TollgateFormerEntries::ID].into_iter().filter(|_| key != rules::lists::MADE)
-        {
+        for table in [TollgateLists::ID, TollgateFormerEntries::ID] {
             // Both begin with the list and the entry.
             self.table(self.past.tables.number(table), |row| {
                 row.tail_value(1) == Some(key.as_bytes())
@@ -199,25 +203,36 @@ impl Search<'_, '_> {
         Ok(())
     }
 
+    /// Two events with one id get two decisions of one id if they come to different partitions, so a decision
+    /// is known by both.
     fn decisions(&mut self, pack: &PackDef, paths: &[(&Policy, &EntityPath)]) -> Result<(), Abort> {
-        let (mut ids, key) = (FxHashSet::default(), self.key.clone());
-        for row in self.past.own_rows(TollgateDecisions::ID).map(TollgateDecisionsRef::from) {
-            self.progress.step()?;
-            let decision = StoredDecision::read(row.decision())?;
-            let mut keys =
-                paths.iter().filter_map(|(policy, path)| decision.value_at(&policy.event, path.value));
-            if decision.pack == pack.name && keys.any(|known| is_key(known, &key)) {
-                ids.insert(id_of(row.id()));
+        let (mut decisions, key) = (FxHashSet::default(), self.key.clone());
+        for (partition, view) in (0..).zip(self.past.views) {
+            for row in
+                rows_of(view, self.past.tables.number(TollgateDecisions::ID)).map(TollgateDecisionsRef::from)
+            {
+                self.progress.step()?;
+                let decision = StoredDecision::read(row.decision())?;
+                let mut keys =
+                    paths.iter().filter_map(|(policy, path)| decision.value_at(&policy.event, path.value));
+                if decision.pack == pack.name && keys.any(|known| is_key(known, &key)) {
+                    decisions.insert((partition, id_of(row.id())));
+                }
             }
         }
+        let ids: FxHashSet<_> = decisions.iter().map(|(_, id)| *id).collect();
         let suppressions =
             paths.iter().filter(|(_, path)| path.is_home).map(|(policy, _)| policy.suppressions());
         let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
         let ledgers: BTreeSet<String> = held.chain(suppressions).collect();
+        // What others hold stays theirs, unless it tells of the entity.
         self.table(self.past.tables.number(TollgateLedgers::ID), |row| {
             let entry = TollgateLedgersRef::from(row);
+            let tells = || {
+                entry.counterpart() == Some(&key) || entry.reason().is_some_and(|text| has_word(text, &key))
+            };
             entry.holder() == key && ledgers.contains(entry.ledger())
-                || entry.decision().is_some_and(|id| ids.contains(id))
+                || entry.decision().is_some_and(|id| ids.contains(id)) && tells()
         })?;
         self.table(self.past.tables.number(TollgateSessions::ID), |row| {
             let session = TollgateSessionsRef::from(row);
@@ -228,14 +243,31 @@ impl Search<'_, '_> {
         })?;
         for table in [TollgateLabels::ID, TollgateTimers::ID, TollgateReviews::ID, TollgateDecisions::ID] {
             // All begin with the decision's id.
-            self.table(self.past.tables.number(table), |row| {
-                row.tail_value(0).is_some_and(|id| ids.contains(id))
+            self.table_by_partition(self.past.tables.number(table), |partition, row| {
+                row.tail_value(0).is_some_and(|id| decisions.contains(&(partition, id_of(id))))
             })?;
         }
         Ok(())
     }
 
+    /// The trail is a chain, and loses no link.
+    fn audit_trail(&mut self) -> Result<(), Abort> {
+        for row in self.past.own_rows(TollgateAudit::ID).map(TollgateAuditRef::from) {
+            self.progress.step()?;
+            self.traces.in_audit_trail += u64::from(has_word(row.subject(), &self.key));
+        }
+        Ok(())
+    }
+
     fn table(&mut self, table: TableId, names_it: impl Fn(RowRef<'_>) -> bool) -> Result<(), Abort> {
+        self.table_by_partition(table, |_, row| names_it(row))
+    }
+
+    fn table_by_partition(
+        &mut self,
+        table: TableId,
+        names_it: impl Fn(u16, RowRef<'_>) -> bool,
+    ) -> Result<(), Abort> {
         let (past, traces) = (self.past, &mut self.traces);
         let is_everywhere =
             past.catalog().is_replicated(table) || table == past.tables.number(TollgateLists::ID);
@@ -247,7 +279,7 @@ impl Search<'_, '_> {
             let mut last_place = None;
             for (place, row) in (0..).zip(rows_of(view, table)) {
                 self.progress.step()?;
-                if !names_it(row) {
+                if !names_it(partition, row) {
                     continue;
                 }
                 last_place = Some(place);
@@ -278,6 +310,14 @@ fn texts_of(reply: &[u8]) -> impl Iterator<Item = &str> {
     (0..reply.len()).filter_map(|at| {
         let (length, rest) = reply[at..].split_first_chunk()?;
         str::from_utf8(rest.get(..u32::from_be_bytes(*length) as usize)?).ok()
+    })
+}
+
+/// Whether a text has the word, and not only as a part of a longer one.
+fn has_word(text: &str, word: &str) -> bool {
+    text.match_indices(word).any(|(at, _)| {
+        !text[..at].ends_with(char::is_alphanumeric)
+            && !text[at + word.len()..].starts_with(char::is_alphanumeric)
     })
 }
 
