@@ -296,8 +296,9 @@ pub(crate) fn windows(figures: &[windows::Figure]) -> String {
         ]);
     }
     format!(
-        "{}\nWhole decisions on one core, with a count and a sum over each of eight windows. With each call an event leaves\nevery window. A user's events lie together; a merchant's lie with their users, in four partitions.\n",
-        table.text()
+        "{}\nWhole decisions on one core, with a count and a sum over each of eight windows. With each call an event leaves\nevery window. A user's events lie together; a merchant's lie with their users, in four partitions. The table\nkeeps older events too, so the smaller merchants have their totals on credit. Medians of {} rounds.\n",
+        table.text(),
+        windows::ROUNDS
     )
 }
 

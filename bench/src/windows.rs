@@ -8,10 +8,10 @@ use tollgate_engine::call::Target;
 use tollgate_procedures::Registry;
 use tollgate_schema::{catalog::PackDef, codec::ParamWriter};
 
-use crate::clock;
 use crate::decisions::{BATCH_CALLS, START_US, batch};
 use crate::engine::{self, ManualLog};
 use crate::transit::random::Random;
+use crate::{clock, median};
 
 const WINDOWS: [&str; 8] = ["1m", "10m", "1h", "6h", "12h", "1d", "3d", "7d"];
 const WEEK_US: u64 = 7 * 86_400_000_000;
@@ -41,13 +41,23 @@ pub(crate) struct Figure {
     pub(crate) ratio: f64,
 }
 
-/// The sizes in between show what an entity costs that is just too small for running totals.
+/// The sizes take turns, and each figure is the median of so many rounds.
+pub(crate) const ROUNDS: usize = 3;
+
+/// The sizes in between show what an entity costs that is too small to pay for its running totals.
 pub(crate) fn run(events_max: u32, calls: u32) -> anyhow::Result<Vec<Figure>> {
+    let sizes = [10, 100, 500, 10_000].into_iter().filter(|few| *few < events_max).chain([events_max]);
     let mut figures = Vec::new();
     for entity in ["user", "merchant"] {
+        let mut times_ns: Vec<_> = sizes.clone().map(|events| (events, Vec::new())).collect();
+        for _ in 0..ROUNDS {
+            for (events, times_ns) in &mut times_ns {
+                times_ns.push(measure(entity, *events, calls)?);
+            }
+        }
         let mut small_ns = None;
-        for events in [10, 100, 500, 10_000].into_iter().filter(|few| *few < events_max).chain([events_max]) {
-            let decision_ns = measure(entity, events, calls)?;
+        for (events, times_ns) in times_ns {
+            let decision_ns = median::middle(times_ns, f64::total_cmp);
             let ratio = decision_ns / *small_ns.get_or_insert(decision_ns);
             figures.push(Figure { entity, events, decision_ns, ratio });
         }

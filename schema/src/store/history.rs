@@ -38,6 +38,24 @@ impl TimeColumn {
     }
 }
 
+/// Where a scan by rising time ends: at a time, or behind the rows of some more times.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ScanEnd {
+    pub(crate) until_us: i64,
+    pub(crate) more_times: usize,
+}
+
+impl ScanEnd {
+    /// Whether the scan goes on to the next row, which has that time.
+    #[inline]
+    pub(crate) fn admits(&mut self, time_us: i64) -> bool {
+        if time_us > self.until_us && self.more_times > 0 {
+            *self = ScanEnd { until_us: time_us, more_times: self.more_times - 1 };
+        }
+        time_us <= self.until_us
+    }
+}
+
 /// A place between rows: before the row `place` of the chunk, or at the chunk's end.
 #[derive(Clone, Copy, Debug)]
 struct Position {
@@ -215,13 +233,13 @@ impl HistoryRows {
         self.time.of(self.chunks.pages.chunk(chunk).rows)
     }
 
-    /// Shows a key's rows in `(after_us, until_us]` with their times, oldest first. Answers the time of the
-    /// next row, or `i64::MAX`. `finger` is a guess at the place in the directory, and is left for the next.
+    /// Shows a key's rows after a time, with their times, oldest first. Answers the time of the next row, or
+    /// `i64::MAX`. `finger` is a guess at the place in the directory, and is left for the next.
     pub(crate) fn scan<'a>(
         &'a self,
         probe: Probe<'_>,
         after_us: i64,
-        until_us: i64,
+        mut end: ScanEnd,
         finger: &mut usize,
         mut visit: impl FnMut(i64, RowRef<'a>),
     ) -> i64 {
@@ -246,8 +264,8 @@ impl HistoryRows {
             let first = partition_point(rows.len() / width, |i| self.time.of(&rows[i * width..]) <= after_us);
             for stored in rows[first * width..].chunks_exact(width) {
                 match self.time.of(stored) {
-                    time_us if time_us > until_us => return time_us,
-                    time_us => visit(time_us, pages.row(stored)),
+                    time_us if end.admits(time_us) => visit(time_us, pages.row(stored)),
+                    time_us => return time_us,
                 }
             }
         }
@@ -582,7 +600,8 @@ mod tests {
             let probe = history.keying.probe_integer(key as i64).expect("an integer key");
             assert!(rows.len() < 1000 || history.directories.get(history.head(probe)).is_some());
             let mut oldest_first = Vec::new();
-            history.scan(probe, -1, i64::MAX, &mut 3, |time, row| oldest_first.push((time, row.to_buf())));
+            let end = ScanEnd { until_us: i64::MAX, more_times: 0 };
+            history.scan(probe, -1, end, &mut 3, |time, row| oldest_first.push((time, row.to_buf())));
             assert_eq!(&oldest_first, rows);
             let mut expected = found;
             found.visit(|row| expected.next() == Some(row));

@@ -4,23 +4,29 @@
 
 use std::collections::VecDeque;
 
-use super::{
-    timeline::{Finger, LocalTimeline},
-    totals::Measure,
-};
+use smallvec::{SmallVec, smallvec};
+
+use super::{history::ScanEnd, timeline::LocalTimeline, totals::Measure};
 use crate::row::RowRef;
+
+/// A cursor reads the rows of so many times before its edge comes to them. To look for many rows at once
+/// takes little longer than to look for one, since the time goes into waiting for memory.
+const AHEAD_MAX: usize = 24;
+
+/// So many totals need no allocation of their own: most rules ask for a count and a sum.
+const INLINE_WIDTH: usize = 3;
 
 /// The totals of all rows up to a time, plus an offset that is the same for all points of a key.
 #[derive(Clone, Debug)]
 struct Point {
     time_us: i64,
     rows: i64,
-    totals: Box<[i128]>,
+    totals: SmallVec<[i128; INLINE_WIDTH]>,
 }
 
 impl Point {
     fn zero(measure: &Measure, time_us: i64) -> Point {
-        Point { time_us, rows: 0, totals: vec![0; measure.width].into() }
+        Point { time_us, rows: 0, totals: smallvec![0; measure.width] }
     }
 
     fn count(&mut self, measure: &Measure, row: RowRef<'_>) {
@@ -36,30 +42,109 @@ impl Point {
     }
 }
 
+/// Counts a row into the totals of its time alone. Rows come by rising time.
+fn count_by_time(steps: &mut Vec<Point>, measure: &Measure, time_us: i64, row: RowRef<'_>) {
+    if steps.last().is_none_or(|step| step.time_us < time_us) {
+        steps.push(Point::zero(measure, time_us));
+    }
+    steps.last_mut().expect("it has one now").count(measure, row);
+}
+
 /// A point that follows an edge.
 #[derive(Clone, Debug)]
 struct Cursor {
     point: Point,
-    /// No row lies after the point and before this time, so that an edge in between costs nothing.
-    next_us: i64,
-    finger: Finger,
+    /// What the rows of each of the next times add to the point, the nearest last.
+    ahead: Vec<Point>,
+    /// No other row lies after the point and before this time, so that an edge in between needs no scan.
+    horizon_us: i64,
+    /// See [`LocalTimeline::scan`].
+    finger: usize,
     /// A guess at how many checkpoints are not later than the point.
     checkpoints: usize,
 }
 
 impl Cursor {
     fn at(point: &Point) -> Cursor {
-        Cursor { point: point.clone(), next_us: point.time_us, finger: Finger::default(), checkpoints: 0 }
+        Cursor {
+            point: point.clone(),
+            ahead: Vec::new(),
+            horizon_us: point.time_us,
+            finger: 0,
+            checkpoints: 0,
+        }
     }
 
-    fn retreat(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, edge_us: i64) {
-        let mut between = Point::zero(measure, edge_us);
-        local.scan(edge_us, self.point.time_us, &mut self.finger, |time_us, row| {
-            self.next_us = self.next_us.min(time_us);
-            between.count(measure, row);
+    /// Whether the point has the totals up to that time.
+    fn is_at(&self, edge_us: i64) -> bool {
+        let next_us = self.ahead.last().map_or(self.horizon_us, |step| step.time_us);
+        (self.point.time_us..next_us).contains(&edge_us)
+    }
+
+    /// Goes on to a later edge, and reads so many times ahead. `pass` is shown each point on the way.
+    fn advance(
+        &mut self,
+        local: LocalTimeline<'_, '_>,
+        measure: &Measure,
+        end: ScanEnd,
+        mut pass: impl FnMut(&Point),
+    ) {
+        let Cursor { point, ahead, .. } = self;
+        while let Some(step) = ahead.pop_if(|step| step.time_us <= end.until_us) {
+            point.add(&step, 1);
+            point.time_us = step.time_us;
+            pass(point);
+        }
+        if end.until_us >= self.horizon_us {
+            self.horizon_us = local.scan(point.time_us, end, &mut self.finger, |time_us, row| {
+                if time_us > end.until_us {
+                    return count_by_time(ahead, measure, time_us, row);
+                }
+                // A point has all rows of its time, so none is passed among them.
+                if time_us > point.time_us {
+                    pass(point);
+                    point.time_us = time_us;
+                }
+                point.count(measure, row);
+            });
+            pass(point);
+            ahead.reverse();
+        }
+    }
+
+    /// Goes back to an earlier edge. After a few rows it still knows what is ahead, for events seldom come
+    /// in the exact order of their times.
+    fn retreat(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, edge_us: i64, ahead_max: usize) {
+        let (mut steps, mut others) = (Vec::new(), Point::zero(measure, edge_us));
+        let end = ScanEnd { until_us: self.point.time_us, more_times: 0 };
+        local.scan(edge_us, end, &mut self.finger, |time_us, row| {
+            match others.rows == 0 && steps.len() < ahead_max {
+                true => count_by_time(&mut steps, measure, time_us, row),
+                false => others.count(measure, row),
+            }
+            if steps.len() + self.ahead.len() > ahead_max || others.rows > 0 {
+                self.ahead.clear();
+                self.horizon_us = self.horizon_us.min(steps.first().map_or(time_us, |step| step.time_us));
+            }
         });
-        self.point.add(&between, -1);
+        steps.iter().chain([&others]).for_each(|step| self.point.add(step, -1));
+        self.ahead.extend(steps.into_iter().rev().filter(|step| step.time_us < self.horizon_us));
         self.point.time_us = edge_us;
+    }
+
+    /// Learns of a row after the point that came (1) or went (-1), and of what it adds.
+    fn note(&mut self, summands: &Point, sign: i64) {
+        if summands.time_us >= self.horizon_us {
+            return;
+        }
+        if sign > 0 && self.ahead.is_empty() {
+            // So the cursor at the event's own time never has to look for the event before.
+            self.ahead.reserve_exact(1);
+            self.ahead.push(summands.clone());
+        } else {
+            self.horizon_us = summands.time_us;
+            self.ahead.retain(|step| step.time_us < summands.time_us);
+        }
     }
 }
 
@@ -74,7 +159,7 @@ pub(super) struct KeyTotals {
 
 /// Rows from one checkpoint to the next: a checkpoint takes half a byte for each.
 fn spacing(measure: &Measure) -> i64 {
-    2 * (size_of::<Point>() + totals_bytes(measure)) as i64
+    2 * point_bytes(measure) as i64
 }
 
 /// How many checkpoints are not later than that time. Mostly the guess is right, and spares a search.
@@ -88,8 +173,13 @@ fn count_up_to(checkpoints: &VecDeque<Point>, time_us: i64, guess: usize) -> usi
     }
 }
 
+/// What a point's totals take outside of it.
 fn totals_bytes(measure: &Measure) -> usize {
-    measure.width * size_of::<i128>()
+    if measure.width > INLINE_WIDTH { measure.width * size_of::<i128>() } else { 0 }
+}
+
+fn point_bytes(measure: &Measure) -> usize {
+    size_of::<Point>() + totals_bytes(measure)
 }
 
 impl KeyTotals {
@@ -127,48 +217,40 @@ impl KeyTotals {
 
     /// Brings the cursor of an edge to that time.
     fn seek(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, edge: usize, edge_us: i64) {
-        if (self.cursors[edge].point.time_us..self.cursors[edge].next_us).contains(&edge_us) {
+        if self.cursors[edge].is_at(edge_us) {
             return;
         }
         if edge_us < self.checkpoints[0].time_us {
             self.extend_back(local, measure, edge_us);
         }
+        // What is read ahead takes about a byte for each row.
+        let more_times = AHEAD_MAX.min(self.rows() / (measure.edges * point_bytes(measure)));
         let (cursor, checkpoints, spacing) =
             (&mut self.cursors[edge], &mut self.checkpoints, spacing(measure));
         let mut place = count_up_to(checkpoints, edge_us, cursor.checkpoints);
         let (floor, from_us) = (&checkpoints[place - 1], cursor.point.time_us);
         let is_nearer = from_us.abs_diff(edge_us) < edge_us.abs_diff(floor.time_us);
         if from_us > edge_us && is_nearer && cursor.point.rows - floor.rows <= 2 * spacing {
-            return cursor.retreat(local, measure, edge_us);
+            return cursor.retreat(local, measure, edge_us, 2 * more_times);
         }
-        if !(floor.time_us..=edge_us).contains(&from_us) {
+        if from_us > edge_us || floor.rows - cursor.point.rows > cursor.ahead.len() as i64 {
             *cursor = Cursor::at(floor);
         }
         let mut due_rows = floor.rows + spacing;
-        let mut leave_checkpoint = |point: &Point| {
+        cursor.advance(local, measure, ScanEnd { until_us: edge_us, more_times }, |point| {
             if point.rows >= due_rows {
                 checkpoints.insert(place, point.clone());
                 (place, due_rows) = (place + 1, point.rows + spacing);
             }
-        };
-        let point = &mut cursor.point;
-        cursor.next_us = local.scan(point.time_us, edge_us, &mut cursor.finger, |time_us, row| {
-            // A point has all rows of its time, so none is left among them.
-            if time_us > point.time_us {
-                leave_checkpoint(point);
-                point.time_us = time_us;
-            }
-            point.count(measure, row);
         });
-        leave_checkpoint(point);
         cursor.checkpoints = place;
-        self.rows = self.rows.max(point.rows - checkpoints[0].rows);
+        self.rows = self.rows.max(cursor.point.rows - checkpoints[0].rows);
     }
 
     /// Lets the checkpoints begin at an earlier time.
     fn extend_back(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, time_us: i64) {
         let mut first = Cursor::at(&self.checkpoints[0]);
-        first.retreat(local, measure, time_us);
+        first.retreat(local, measure, time_us, 0);
         self.rows += self.checkpoints[0].rows - first.point.rows;
         self.checkpoints.push_front(first.point);
         self.thin_out(measure, 1);
@@ -195,7 +277,7 @@ impl KeyTotals {
                 cursor.point.add(&summands, factor);
             }
             if !is_later {
-                cursor.next_us = cursor.next_us.min(time_us);
+                cursor.note(&summands, sign);
             }
         }
         if sign < 0 {
@@ -222,12 +304,14 @@ impl KeyTotals {
     #[inline]
     pub(super) fn bytes_min(measure: &Measure) -> usize {
         let cursors = measure.edges * (size_of::<Cursor>() + totals_bytes(measure));
-        size_of::<KeyTotals>() + cursors + size_of::<Point>() + totals_bytes(measure)
+        size_of::<KeyTotals>() + cursors + point_bytes(measure)
     }
 
     pub(super) fn bytes(&self, measure: &Measure) -> usize {
-        KeyTotals::bytes_min(measure)
-            + (self.checkpoints.capacity() - 1) * size_of::<Point>()
-            + (self.checkpoints.len() - 1) * totals_bytes(measure)
+        let (mut places, mut points) = (self.checkpoints.capacity() - 1, self.checkpoints.len() - 1);
+        for Cursor { ahead, .. } in &self.cursors {
+            (places, points) = (places + ahead.capacity(), points + ahead.len());
+        }
+        KeyTotals::bytes_min(measure) + places * size_of::<Point>() + points * totals_bytes(measure)
     }
 }

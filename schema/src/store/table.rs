@@ -64,6 +64,17 @@ pub(crate) fn index_definitions(table: &TableDef) -> impl Iterator<Item = (Index
     indexes.chain(uniques).chain(computed).filter(move |_| is_table)
 }
 
+impl Body {
+    /// The rows of a keyed table, a heap or a history; 0 for any other.
+    pub(super) fn stored_rows(&self) -> usize {
+        match self {
+            Body::Rows(rows) => rows.rows.pages.count() as usize,
+            Body::History(history) => history.count() as usize,
+            _ => 0,
+        }
+    }
+}
+
 impl Table {
     pub(crate) fn new(catalog: &Catalog, id: TableId, shape: &Shape) -> Table {
         let definition = catalog.table(id);
@@ -170,7 +181,7 @@ impl Table {
 
     #[inline]
     pub(crate) fn add_to_indexes(&mut self, row: RowRef<'_>, id: u32) {
-        self.totals.insert(row);
+        self.totals.insert(row, &self.body);
         if self.is_indexed {
             self.indexes.iter_mut().for_each(|index| index.insert(row, id));
         }
@@ -179,18 +190,17 @@ impl Table {
     /// Replaces the fixed part of a row whose keys and index entries stay the same.
     #[inline]
     pub(crate) fn overwrite_fixed(&mut self, id: u32, fixed: &[u8]) {
-        let Body::Rows(rows) = &mut self.body else { panic!("the rows of this table have no numbers") };
-        if self.totals.is_used() {
+        if let (true, Body::Rows(rows)) = (self.totals.is_used(), &self.body) {
             let old = rows.rows.pages.row(id);
-            self.totals.insert(RowRef { fixed, tail: old.tail });
-            self.totals.remove(old);
+            self.totals.insert(RowRef { fixed, tail: old.tail }, &self.body);
+            self.totals.remove(old, &self.body);
         }
-        rows.rows.pages.fixed_mut(id).copy_from_slice(fixed);
+        self.rows_mut().rows.pages.fixed_mut(id).copy_from_slice(fixed);
     }
 
     /// Takes a row's entries out, after the row itself.
     pub(crate) fn remove_from_indexes(&mut self, row: RowRef<'_>, id: u32) {
-        self.totals.remove(row);
+        self.totals.remove(row, &self.body);
         if !self.is_indexed {
             return;
         }

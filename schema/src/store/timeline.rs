@@ -1,9 +1,11 @@
 //! The rows of one key in the order of their time, whether they lie together or an index leads to them, in
 //! one partition or in all. Knows nothing of what is computed of them.
 
+use arrayvec::ArrayVec;
+
 use super::{
     History, RowPrefetch, Store,
-    history::TimeColumn,
+    history::{ScanEnd, TimeColumn},
     index::{EntriesBack, Index},
     key::{self, KeyColumn},
     table::{Body, Table},
@@ -36,19 +38,10 @@ pub(super) struct LocalTimeline<'a, 'k> {
     pub(super) key: &'k [u8],
 }
 
-/// What a scan leaves for one that goes on where it has ended.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Finger {
-    /// A guess at the chunk of a history, or the leaf of an index.
-    place: usize,
-    /// The rows of so many more entries have been asked for.
-    prefetched: usize,
-}
-
+/// To find more rows through an index takes longer than to read their totals, in one partition.
+const WALK_ROWS_MAX: usize = 16;
 /// The rows of a smaller table are in the cache anyway.
 const PREFETCH_ROWS_MIN: u64 = 10_000;
-/// Few, for each edge of each partition reads ahead, and all of that has to stay in the cache.
-const PREFETCH_ENTRIES: usize = 8;
 /// So many rows of a key are asked for to reach one of them.
 const PREFETCH_DEPTH: usize = 16;
 
@@ -79,11 +72,17 @@ impl<'a> Timeline<'a> {
                 .is_some_and(|key| self.locals(&key).any(|local| local.table.totals.contains(local, measure)))
     }
 
-    /// With so many rows between the first and the last edge, some partition keeps their totals.
+    /// With so many rows between the first and the last edge, some partition keeps their totals. `None`: it
+    /// takes more than `rows_max`.
     #[inline]
-    pub fn rows_for_totals(&self, measure: &Measure) -> usize {
+    pub fn rows_for_totals(&self, measure: &Measure, rows_max: usize) -> Option<usize> {
+        let on_credit = WALK_ROWS_MAX + self.stores.len();
+        let has_credit = |local: LocalTimeline<'_, '_>| local.table.totals.has_credit(local, measure);
+        if self.index.is_some() && rows_max >= on_credit && self.locals(&[]).all(has_credit) {
+            return Some(on_credit);
+        }
         let key_bytes = if let Value::Varchar(text) = self.key { 2 * text.len() + 3 } else { 8 };
-        self.stores.len() * measure.rows_min(key_bytes)
+        Some(self.stores.len() * measure.rows_min(key_bytes)).filter(|rows| *rows <= rows_max)
     }
 
     /// For each edge, [`Measure::width`] totals of the rows up to that time. Only the wrapping difference
@@ -138,48 +137,57 @@ impl<'a> LocalTimeline<'a, '_> {
         TimelineColumns { key, time: TimeColumn { offset: offset as usize } }
     }
 
-    /// Shows the rows in `(after_us, until_us]` with their times, by rising time. Answers the time of the
-    /// next row, or `i64::MAX`.
+    /// Whether each row has to be looked for on its own.
+    pub(super) fn is_scattered(&self) -> bool {
+        self.index.is_some()
+    }
+
+    pub(super) fn table_rows(&self) -> usize {
+        self.table.body.stored_rows()
+    }
+
+    /// Shows the rows after a time with their times, by rising time. Answers the time of the next row, or
+    /// `i64::MAX`. `finger` is a guess at the chunk of a history or the leaf of an index, and is left for a
+    /// scan that goes on where this one has ended.
     pub(super) fn scan(
         &self,
         after_us: i64,
-        until_us: i64,
-        finger: &mut Finger,
+        mut end: ScanEnd,
+        finger: &mut usize,
         mut visit: impl FnMut(i64, RowRef<'a>),
     ) -> i64 {
         let Some(index) = self.index else {
             let history = self.table.history();
-            return history.scan(
-                history.keying.probe_encoded(self.key),
-                after_us,
-                until_us,
-                &mut finger.place,
-                visit,
-            );
+            return history.scan(history.keying.probe_encoded(self.key), after_us, end, finger, visit);
         };
         let Some(first_us) = after_us.checked_add(1) else { return i64::MAX };
-        let mut entries = index.entries_from(&with_time(self.key, first_us), &mut finger.place);
-        while let Some(entry) = entries.next() {
-            let Some(time_us) = self.time_of(entry) else { break };
-            if time_us > until_us {
-                return time_us;
+        let mut entries = index.entries_from(&with_time(self.key, first_us), finger);
+        let mut next_entries = ArrayVec::<_, { RowPrefetch::KEYS }>::new();
+        loop {
+            let mut next_us = None;
+            while next_us.is_none() && !next_entries.is_full() {
+                match entries.next().and_then(|entry| Some((self.time_of(entry)?, entry))) {
+                    Some((time_us, entry)) if end.admits(time_us) => next_entries.push((time_us, entry)),
+                    beyond => next_us = Some(beyond.map_or(i64::MAX, |(time_us, _)| time_us)),
+                }
             }
-            if finger.prefetched == 0 {
-                finger.prefetched = PREFETCH_ENTRIES;
-                self.prefetch(index, [entry].into_iter().chain(entries.clone()).take(PREFETCH_ENTRIES));
+            if next_entries.len() > 1 {
+                self.prefetch(index, next_entries.iter().map(|(_, entry)| *entry));
             }
-            finger.prefetched -= 1;
-            self.visit_entry(index, entry, |row| {
-                visit(time_us, row);
-                true
-            });
+            for (time_us, entry) in next_entries.drain(..) {
+                self.visit_entry(index, entry, |row| {
+                    visit(time_us, row);
+                    true
+                });
+            }
+            if let Some(next_us) = next_us {
+                return next_us;
+            }
         }
-        i64::MAX
     }
 
     /// Asks for the rows of entries together. They lie anywhere, and one by one each takes several waits.
     fn prefetch(&self, index: &Index, entries: impl Iterator<Item = &'a [u8]>) {
-        let entries = entries.take_while(|entry| entry.starts_with(self.key));
         match &self.table.body {
             Body::History(history) if history.count() >= PREFETCH_ROWS_MIN => {
                 let mut rows = RowPrefetch::default();

@@ -1,18 +1,23 @@
 //! Which keys of a table have running totals, and of what. Readers make them and every change of a row
 //! corrects them. They are neither logged nor in snapshots, and to lose them costs time only. Never knows:
 //! what is summed up.
+//!
+//! A key *pays* for its totals if they take fewer than [`ROW_BYTES_MAX`] for each of its rows. A key with too
+//! few rows for that is still slow to walk if they are scattered, so it gets totals *on credit* from the rest
+//! of the table, for a while. Keys that are asked for often are the first to get credit again.
 
 use std::{
     fmt::Debug,
     sync::{Arc, Mutex, MutexGuard, OnceLock},
 };
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{
     history::TimeColumn,
     key::{self, KeyColumn},
     key_totals::KeyTotals,
+    table::Body,
     timeline::LocalTimeline,
 };
 use crate::row::RowRef;
@@ -24,6 +29,10 @@ const MEASURES_MAX: usize = 32;
 /// A measure is dropped when nobody asked for it during so many changes, and one more for each of its bytes:
 /// by then its upkeep has cost about as much as to count anew.
 const IDLE_CHANGES: usize = 4096;
+/// So many keys of a measure may have credit. It ends for all at once, while calls wait.
+const DEBTORS_MAX: usize = 1024;
+/// Credit ends after so many changes for each key that has it, so that little time goes into counting anew.
+const CREDIT_CHANGES: usize = 2048;
 
 /// What a row adds to totals: a pure function of the row.
 pub trait Summands: Debug + Send + Sync {
@@ -74,6 +83,10 @@ struct MeasureTotals {
     bytes: usize,
     /// Changes of the table since anybody asked.
     idle_changes: usize,
+    /// The keys that have credit.
+    debtors: FxHashSet<Box<[u8]>>,
+    /// Changes of the table since credit last ended.
+    credit_changes: usize,
 }
 
 impl TableTotals {
@@ -85,6 +98,14 @@ impl TableTotals {
     pub(super) fn contains(&self, local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
         self.is_used()
             && find(&mut self.lock(), local, measure).is_some_and(|of| of.keys.contains_key(local.key))
+    }
+
+    /// Whether one more key may have totals that it does not pay for.
+    pub(super) fn has_credit(&self, local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
+        match self.is_used() {
+            true => has_credit(&mut self.lock(), local, measure),
+            false => has_credit(&mut [], local, measure),
+        }
     }
 
     /// Adds the key's totals at each edge to `sums`.
@@ -104,41 +125,42 @@ impl TableTotals {
         let mut totals = KeyTotals::new(local, measure, edges_us);
         read(&mut totals, measure);
         let bytes = slot_bytes(local.key.len()) + totals.bytes(measure);
-        if bytes >= ROW_BYTES_MAX * totals.rows() {
+        let pays = bytes < ROW_BYTES_MAX * totals.rows();
+        if !pays && !has_credit(&mut measures, local, measure) {
             return;
         }
         if find(&mut measures, local, measure).is_none() {
             measures.sort_by_key(|of| of.idle_changes);
             measures.truncate(MEASURES_MAX - 1);
-            let (measure, columns, keys) = (measure.clone(), local.columns(), FxHashMap::default());
-            measures.insert(0, MeasureTotals { measure, columns, keys, bytes: 0, idle_changes: 0 });
+            measures.insert(0, MeasureTotals::new(measure.clone(), local.columns()));
         }
         let of = find(&mut measures, local, measure).expect("it was just added");
         of.bytes += bytes;
         of.keys.insert(local.key.into(), Box::new(totals));
+        of.debtors.extend((!pays).then(|| local.key.into()));
     }
 
     #[inline]
-    pub(super) fn insert(&mut self, row: RowRef<'_>) {
+    pub(super) fn insert(&mut self, row: RowRef<'_>, table: &Body) {
         if self.is_used() {
-            self.change(row, 1);
+            self.change(row, 1, table.stored_rows());
         }
     }
 
     #[inline]
-    pub(super) fn remove(&mut self, row: RowRef<'_>) {
+    pub(super) fn remove(&mut self, row: RowRef<'_>, table: &Body) {
         if self.is_used() {
-            self.change(row, -1);
+            self.change(row, -1, table.stored_rows());
         }
     }
 
     #[inline(never)]
-    fn change(&mut self, row: RowRef<'_>, sign: i64) {
+    fn change(&mut self, row: RowRef<'_>, sign: i64, table_rows: usize) {
         if let Some(Ok(measures)) = self.0.get_mut().map(Mutex::get_mut) {
             measures.retain_mut(|of| {
                 let (key, time_us) = (key::of_row(row, &[of.columns.key]), of.columns.time.of(row.fixed));
                 of.update(&key, |totals, measure| totals.change(measure, time_us, row, sign));
-                of.idle_changes += 1;
+                of.count_change(table_rows);
                 !of.keys.is_empty() && of.idle_changes < IDLE_CHANGES + of.bytes
             });
             if !measures.is_empty() {
@@ -177,7 +199,34 @@ fn find<'t>(
     Some(found)
 }
 
+/// Credit is given up to half of what the table's rows would pay for.
+fn has_credit(measures: &mut [MeasureTotals], local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
+    let bytes = measures.iter().map(|of| of.bytes).sum::<usize>() + KeyTotals::bytes_min(measure);
+    local.is_scattered()
+        && bytes < ROW_BYTES_MAX / 2 * local.table_rows()
+        && find(measures, local, measure).is_none_or(|of| of.debtors.len() < DEBTORS_MAX)
+}
+
 impl MeasureTotals {
+    fn new(measure: Measure, columns: TimelineColumns) -> MeasureTotals {
+        let (keys, debtors) = Default::default();
+        MeasureTotals { measure, columns, keys, bytes: 0, idle_changes: 0, debtors, credit_changes: 0 }
+    }
+
+    /// Ends all credit when its time is over, or when the table has lost the rows that gave it.
+    fn count_change(&mut self, table_rows: usize) {
+        self.idle_changes += 1;
+        self.credit_changes += 1;
+        if self.credit_changes > CREDIT_CHANGES * self.debtors.len()
+            || self.bytes >= ROW_BYTES_MAX * table_rows
+        {
+            self.credit_changes = 0;
+            for key in std::mem::take(&mut self.debtors) {
+                self.update(&key, |_, _| {});
+            }
+        }
+    }
+
     /// Works on a key's totals, and drops them if they are too large for their rows then. Whether it had any.
     fn update(&mut self, key: &[u8], update: impl FnOnce(&mut KeyTotals, &Measure)) -> bool {
         let Some(totals) = self.keys.get_mut(key) else { return false };
@@ -185,8 +234,9 @@ impl MeasureTotals {
         let before = bytes(totals);
         update(totals, &self.measure);
         self.bytes -= before;
-        if bytes(totals) < ROW_BYTES_MAX * totals.rows() {
-            self.bytes += bytes(totals);
+        let after = bytes(totals);
+        if after < ROW_BYTES_MAX * totals.rows() || self.debtors.contains(key) {
+            self.bytes += after;
         } else {
             self.keys.remove(key);
             self.keys.shrink_to(2 * self.keys.len());

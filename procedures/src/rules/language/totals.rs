@@ -113,9 +113,10 @@ impl WindowTotals {
             return;
         }
         let rows = walk.observe(scope, facts, first, answers);
-        let Some(timeline) = timeline.filter(|of| rows >= of.rows_for_totals(&self.measure)) else { return };
+        let Some(timeline) = timeline else { return };
+        let Some(mut lacking) = timeline.rows_for_totals(&self.measure, rows) else { return };
         // The walk may have been long for the sake of other questions.
-        let (edges_us, mut lacking) = (self.edges_us(scope), timeline.rows_for_totals(&self.measure));
+        let edges_us = self.edges_us(scope);
         let after_us = edges_us.iter().copied().fold(scope.at_us, i64::min);
         timeline.visit(scope.at_us, |row| {
             let is_inside = row.integer(self.time_offset, 8) > after_us;

@@ -279,7 +279,7 @@ fn totals_follow_the_rows(shop: &'static str, seed: u64) {
             model.compare(&model.followers, policy, &event);
         }
     }
-    assert!(without_walk > ROUNDS / 5, "totals answered only {without_walk} times");
+    assert!(without_walk > ROUNDS / 6, "totals answered only {without_walk} times");
 }
 
 #[test]
@@ -353,16 +353,23 @@ fn work_and_memory_are_bounded() {
             of(&model.leaders[0]) - of(&model.followers[0])
         };
         (1..=ROWS).for_each(|at_us| model.insert(sale(at_us, 1)));
-        assert_eq!((work(&model, 0, 10), bytes(&mut model)), (10, 0), "few rows get no totals");
-        assert_eq!(work(&model, 0, ROWS), ROWS as usize);
+        assert_eq!(work(&model, 0, 10), 10);
+        assert_eq!(bytes(&mut model) > 0, index.is_some(), "few rows get totals only if they are scattered");
+        assert!(work(&model, 0, ROWS) < ROWS as usize + 30);
+        let mut steps = 0;
         for step in 1..500 {
             model.insert(sale(ROWS + step, 1));
-            assert!(work(&model, step, ROWS + step) <= 3);
+            // Events overtake each other.
+            let edge_us = step + step % 2 * 2;
+            let rows = work(&model, edge_us, ROWS + edge_us - 2);
+            assert!(rows < 30, "{rows} rows for one event");
+            steps += rows;
         }
+        assert!(steps < 500 * 5, "{steps} rows");
         for late in [3_000, 10, 4_000, 777] {
-            assert!(work(&model, ROWS / 2 - late, ROWS - late) < 200);
+            assert!(work(&model, ROWS / 2 - late, ROWS - late) < 400);
         }
-        assert!((1..ROWS).contains(&bytes(&mut model)));
+        assert!((1..2 * ROWS).contains(&bytes(&mut model)));
         while model.rows.len() > 20 {
             model.delete(0);
             work(&model, ROWS + 490, ROWS + 499);
@@ -375,4 +382,41 @@ fn work_and_memory_are_bounded() {
         (501..ROWS).for_each(|at_us| model.insert(sale(at_us, 1)));
         assert_eq!(bytes(&mut model), 0, "totals that nobody asks for are dropped");
     }
+}
+
+#[test]
+fn small_keys_have_totals_as_far_as_the_table_has_rows_and_for_a_while() {
+    const SHOPS: i64 = 100;
+    let (mut model, counter) = (Model::new(HISTORY, 0), Arc::new(Counter::default()));
+    let measure = Measure { signature: 0, width: 1, edges: 2, summands: counter };
+    let sell = |model: &mut Model, at_us: i64| {
+        model.insert([&sale(at_us, 1)[..6], &[Value::Integer((at_us % SHOPS) as i32)]].concat());
+    };
+    // Whether the shop has totals after it was asked for.
+    let ask = |model: &Model, shop: i64| {
+        let (stores, key) = (&[&model.leaders[0]], &Value::BigInt(shop));
+        let timeline = Timeline { stores, table: model.table, index: Some(1), key };
+        let totals = timeline.totals(&measure, &[-1, 20 * SHOPS - 1]);
+        assert!(totals[1] - totals[0] <= 20);
+        timeline.has_totals(&measure)
+    };
+    (0..20 * SHOPS).for_each(|at_us| sell(&mut model, at_us));
+    let with_totals = (0..SHOPS).filter(|shop| ask(&model, *shop)).count();
+    assert!((5..20).contains(&with_totals), "{with_totals} shops have totals");
+
+    // The first shops are not asked for any more, so the last one gets its turn, in a table of the same size.
+    let gets_its_turn = (0..50_000).any(|_| {
+        let row = model.delete(model.rows.len() - 1);
+        model.insert(row);
+        ask(&model, SHOPS - 1)
+    });
+    assert!(gets_its_turn);
+
+    (0..SHOPS).for_each(|shop| _ = ask(&model, shop));
+    while model.rows.len() > 100 {
+        model.delete(0);
+    }
+    model.commit();
+    let bytes = |store: &Store| store.memory()[usize::from(model.table)].index_bytes;
+    assert!(bytes(&model.leaders[0]) < bytes(&model.followers[0]) + 8 * 100);
 }
