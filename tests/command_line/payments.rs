@@ -63,6 +63,30 @@ fn deploy(server: SocketAddr, folder: &Path, from: &str, to: &str) {
     assert_eq!(reply.status, 200, "{}", reply.body);
 }
 
+/// What docs/RULES_AT_NOON.md begins with.
+fn ask_about_last_month(directory: &Path, server: SocketAddr) {
+    let rules = |words: &str| {
+        let line = format!("rules {words} --json --http {server}");
+        run(directory, &line.split(' ').collect::<Vec<_>>()).json()
+    };
+    let frauds = || {
+        let report = rules("report payments_pack");
+        let mut policies = report["policies"].as_array().expect("a list").iter();
+        let all = &policies.find(|policy| policy["policy"] == "transactions").expect("it is there")["all"];
+        [&all["frauds"], &all["declined"]["frauds"]].map(|count| count.as_u64().expect("a number"))
+    };
+    let [known, caught] = frauds();
+    assert!((1..known).contains(&caught), "{caught} of {known}");
+    let late = rules("label payments_pack.transactions payments-chargebacks.csv")["labelled"].as_u64();
+    assert!(late > Some(0) && Some(frauds()[0] - known) == late, "{late:?}");
+
+    let file = directory.join("payments-pack/transactions.toml");
+    let text = fs::read_to_string(&file).expect("the pack was written");
+    fs::write(&file, text.replace("amount > 5000", "amount > 3000")).expect("it can be changed");
+    let backtest = rules("backtest payments-pack").to_string();
+    assert!(backtest.contains(r#""label":"chargeback""#) && backtest.contains("past-"), "{backtest}");
+}
+
 #[test]
 fn rules_change_while_payments_come() {
     let directory = tempfile::tempdir().unwrap();
@@ -79,6 +103,7 @@ fn rules_change_while_payments_come() {
     let address: SocketAddr = address.parse().expect("an address");
     line_with("MINIMAL APPROVE");
     let folder = directory.path().join("payments-pack");
+    ask_about_last_month(directory.path(), address);
     // All that was let through is now to be looked at.
     deploy(address, &folder, "action = \"APPROVE\"", "action = \"REVIEW\"");
     line_with("deployed");

@@ -1,7 +1,7 @@
 //! Payments of many customers: most are small and fine. Some customers pay again and again within minutes,
 //! some devices are emulators or rooted, some payments come from risky countries or from blocked users. Pure.
 
-use rand::{Rng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::Serialize;
 
 /// How many users pay.
@@ -10,6 +10,8 @@ const USERS: u32 = 1_000_000;
 const BLOCKED: u32 = 20;
 /// Accounts whose payments come from the Kafka topic.
 const ACCOUNTS: u32 = 10_000;
+/// One of so many accounts is tagged as a risk.
+const TAGGED_EVERY: u32 = 10;
 
 const COUNTRIES: [&str; 8] = ["DE", "FR", "GB", "IN", "JP", "NL", "PL", "US"];
 /// On the pack's own list of risky ones.
@@ -49,6 +51,17 @@ pub(crate) struct Transaction {
     pub amount: f64,
     /// Seconds since 1970.
     pub timestamp: f64,
+}
+
+/// A payment of the month before a demo.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct PastTransaction {
+    pub transaction_id: String,
+    pub account_id: String,
+    pub amount: f64,
+    /// How long ago it was made.
+    pub age_us: i64,
+    pub is_fraud: bool,
 }
 
 /// Who pays next.
@@ -148,6 +161,27 @@ impl Payments {
     }
 }
 
+/// Thirty days of payments, the oldest first and always the same. One in a hundred is fraud: a large amount,
+/// and mostly of a tagged account, so that a threshold has something to catch and something to miss.
+pub(crate) fn past_month() -> impl Iterator<Item = PastTransaction> {
+    const PAYMENTS: i64 = 10_000;
+    const MONTH_US: i64 = 30 * 86_400_000_000;
+    let mut random = SmallRng::seed_from_u64(0);
+    (1..=PAYMENTS).map(move |number| {
+        let (is_fraud, mut account) = (random.random_bool(0.01), random.random_range(1..=ACCOUNTS));
+        if is_fraud && random.random_bool(0.75) {
+            account = account.next_multiple_of(TAGGED_EVERY);
+        }
+        PastTransaction {
+            transaction_id: format!("past-{number}"),
+            account_id: account_id(account),
+            amount: if is_fraud { amount(&mut random, 3.2..4.4) } else { usual_amount(&mut random) },
+            age_us: MONTH_US / (PAYMENTS + 10) * (PAYMENTS + 1 - number),
+            is_fraud,
+        }
+    })
+}
+
 /// Mostly below a hundred; one in fifty is a large one.
 fn usual_amount(random: &mut SmallRng) -> f64 {
     if random.random_bool(0.02) { amount(random, 3.0..4.8) } else { amount(random, 0.3..3.0) }
@@ -169,14 +203,13 @@ fn account_id(account: u32) -> String {
 
 /// The accounts that somebody has tagged, with their risk levels; all others count as 1.
 pub(crate) fn risk_tags() -> impl Iterator<Item = (String, i8)> {
-    let tagged = (1..=ACCOUNTS).filter(|account| account % 10 == 0);
+    let tagged = (1..=ACCOUNTS).filter(|account| account % TAGGED_EVERY == 0);
     tagged.map(|account| (account_id(account), if account % 50 == 0 { 3 } else { 2 }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::SeedableRng;
     use std::collections::{BTreeMap, BTreeSet};
 
     fn payments(seed: u64) -> Payments {

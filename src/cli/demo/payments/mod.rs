@@ -29,6 +29,7 @@ use facts::PaymentFacts;
 use run::Run;
 use serde_json::Value as Json;
 use std::{
+    fs,
     net::SocketAddr,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -62,7 +63,8 @@ pub(super) struct PaymentsDemo {
 
 const EXAMPLES: &str = "\
 The rules are written to ./payments-pack, unless they are there. Change a threshold in payments-pack/assess.toml, and
-put it in force from a second terminal: the table shows the difference.
+put it in force from a second terminal: the table shows the difference. A new directory gets a month of past
+payments, for back-tests and reports.
 Examples:
   tollgate demo payments
   tollgate rules deploy payments-pack
@@ -70,6 +72,8 @@ Examples:
 
 /// The folder of the rules.
 const FOLDER: &str = "payments-pack";
+/// A bank's file, beside it.
+const CHARGEBACKS: &str = "payments-chargebacks.csv";
 const DECISIONS: &str = "DECISIONS";
 const GROUP: &str = "tollgate-demo-payments";
 /// How often the live table is drawn.
@@ -99,7 +103,8 @@ impl PaymentsDemo {
         let node = Node::start(config, Arc::new(registry))?;
         announce(&node, &self.data_dir, is_new);
         eprintln!("{}", how_to_change(&folder, node.http_address));
-        let outcome = self.simulate(&node, &pack, &stop);
+        let past = is_new.then(|| folder.with_file_name(CHARGEBACKS));
+        let outcome = prepare(&node, &pack, past).and_then(|()| self.simulate(&node, &pack, &stop));
         eprintln!("stopping the server");
         node.stop();
         let (facts, failed) = outcome?;
@@ -115,8 +120,6 @@ impl PaymentsDemo {
     /// What the run came to, and the error that ended it, if one did.
     fn simulate(&self, node: &Node, pack: &str, stop: &Arc<Stop>) -> Result<(PaymentFacts, Result<()>)> {
         let server = node.volt_address.into();
-        drive::payments::prepare(&server, &node.http_address.into())
-            .context("blocked users and risk tags")?;
         let mut run = Run::new(pack);
         let kafka = node.kafka_address.to_string();
         let reader = TopicReader::start(&kafka, DECISIONS, GROUP, run.decision_counter())?;
@@ -138,6 +141,23 @@ impl PaymentsDemo {
         reader.finish(run.transactions());
         Ok((PaymentFacts { seconds, ..run.facts(node) }, failed))
     }
+}
+
+/// `chargebacks`: the node is to get a past, and this file the frauds in it that have no label yet.
+fn prepare(node: &Node, pack: &str, chargebacks: Option<PathBuf>) -> Result<()> {
+    let (server, http) = (node.volt_address.into(), node.http_address.into());
+    drive::payments::prepare(&server, &http)?;
+    let Some(file) = chargebacks else { return Ok(()) };
+    // The folder may have rules of another day, which need not take these payments.
+    match drive::payments::make_past(&server, &http, pack) {
+        Ok(ids) => {
+            let lines: String = ids.into_iter().map(|id| id + ",chargeback\n").collect();
+            fs::write(&file, lines).with_context(|| format!("{} could not be written", file.display()))?;
+            eprintln!("there is a month of past payments; {} has its last chargebacks", file.display());
+        }
+        Err(error) => eprintln!("last month's payments could not be made: {error:#}"),
+    }
+    Ok(())
 }
 
 /// What to do in a second terminal.

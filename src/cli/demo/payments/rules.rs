@@ -17,11 +17,24 @@ pub(super) struct RulesInForce {
     versions: Vec<Arc<Policy>>,
     /// With the moments when they were first seen.
     rulesets: Vec<(Ruleset, Instant)>,
+    /// What each rule had when the run began, in the order of [`RulesInForce::hits`].
+    earlier_hits: Vec<u64>,
 }
 
 impl RulesInForce {
     pub(super) fn new(pack: &str) -> RulesInForce {
-        RulesInForce { pack: pack.to_string(), versions: Vec::new(), rulesets: Vec::new() }
+        RulesInForce {
+            pack: pack.to_string(),
+            versions: Vec::new(),
+            rulesets: Vec::new(),
+            earlier_hits: Vec::new(),
+        }
+    }
+
+    /// Takes in what is in force when the run begins. What the rules did before does not count.
+    pub(super) fn begin(&mut self, registry: &Registry, now: Instant) {
+        self.look(registry, now);
+        self.earlier_hits = self.hits().into_iter().map(|(_, hits)| hits).collect();
     }
 
     /// Takes in what is in force now.
@@ -50,6 +63,7 @@ impl RulesInForce {
                 }
             }
         }
+        rules.iter_mut().zip(&self.earlier_hits).for_each(|((.., hits), earlier)| *hits -= earlier);
         rules.into_iter().map(|(_, rule, hits)| (rule.to_string(), hits)).collect()
     }
 
@@ -97,7 +111,8 @@ mod tests {
             policy.counters.hits[rule].fetch_add(1, Ordering::Relaxed);
         };
         let first = registry(("", ""));
-        rules.look(&first, began);
+        hit(&first, 3);
+        rules.begin(&first, began);
         assert!(rules.text(began).ends_with("as at the start"));
         hit(&first, 3);
         // The first rules of the table are gone, so that the others have moved up.

@@ -71,7 +71,7 @@ impl Run {
         kafka_rate: f64,
     ) -> Result<Simulators> {
         self.began = clock::now();
-        self.rules.look(&node.shared.router.registry(), self.began);
+        self.rules.begin(&node.shared.router.registry(), self.began);
         // Ids of another run on the same data are those of other payments.
         let run = format!("{:x}", clock::wall_us());
         let payments =

@@ -11,24 +11,27 @@ use crate::{
         },
         simulate::{
             assessments::{Assessment, AssessmentTally},
-            payments::{self, Payment, Payments},
+            payments::{self, PastTransaction, Payment, Payments},
             tally::CallTally,
         },
     },
 };
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use tollgate_schema::codec::ParamWriter;
 
 const ASSESS: &str = "/api/v1/risk/assess";
 const BLOCKED_USERS: &str = "/api/v1/lists/blocked_users";
 
-/// Calls that tag accounts, sent before the first of them is answered.
-const TAGS_UNDER_WAY: u32 = 1_000;
+/// Calls that prepare a run, sent before the first of them is answered.
+const CALLS_UNDER_WAY: u32 = 1_000;
+/// A bank tells of a fraud so long after it.
+const CHARGEBACK_DELAY_US: i64 = 7 * 86_400_000_000;
 /// Payments under way, each on its own connection.
 const CONNECTIONS: usize = 32;
 /// A payment that could not be sent is tried again after this long.
@@ -39,25 +42,53 @@ const REPEAT_MAX: Duration = Duration::from_secs(10);
 /// Puts users on the blacklist, and tags the accounts that are a risk.
 pub(crate) fn prepare(server: &ServerAddress, http: &ServerAddress) -> Result<()> {
     let put: Vec<_> = payments::blocked_users().map(|user| json!({ "entry": user })).collect();
-    let body = json!({ "put": put }).to_string();
-    let answer = HttpConnection::open(http)?.post(BLOCKED_USERS, body.as_bytes())?;
-    let reason = || String::from_utf8_lossy(&answer.body).into_owned();
-    ensure!(answer.status == 200, "the blacklist could not be filled: {}", reason());
+    post(http, BLOCKED_USERS, &json!({ "put": put })).context("the blacklist could not be filled")?;
+    let tagged = call_each(server, "RISK_TAGS.upsert", payments::risk_tags(), |(account, level), params| {
+        params.put_str(account).put_i8(*level);
+    });
+    tagged.context("accounts could not be tagged")
+}
+
+/// Has the payments of the last month decided, and labels the frauds that a bank would have told of by now.
+/// Answers the ids of the other frauds.
+pub(crate) fn make_past(server: &ServerAddress, http: &ServerAddress, pack: &str) -> Result<Vec<String>> {
+    let now_us = clock::wall_us();
+    call_each(server, "DecideTransaction", payments::past_month(), |payment, params| {
+        params.put_str(&payment.transaction_id).put_str(&payment.account_id);
+        params.put_str(&payment.amount.to_string()).put_timestamp(now_us - payment.age_us);
+    })?;
+    let (told, untold): (Vec<PastTransaction>, _) = payments::past_month()
+        .filter(|payment| payment.is_fraud)
+        .partition(|payment| payment.age_us > CHARGEBACK_DELAY_US);
+    let labels: Vec<_> = told.iter().map(|payment| [&payment.transaction_id, "chargeback"]).collect();
+    post(http, &format!("/api/v1/packs/{pack}/policies/transactions/labels"), &json!({ "labels": labels }))?;
+    Ok(untold.into_iter().map(|payment| payment.transaction_id).collect())
+}
+
+fn post(http: &ServerAddress, path: &str, body: &Json) -> Result<()> {
+    let answer = HttpConnection::open(http)?.post(path, body.to_string().as_bytes())?;
+    ensure!(answer.status == 200, "{}", String::from_utf8_lossy(&answer.body));
+    Ok(())
+}
+
+/// Calls a procedure for each item, and fails if one call does.
+fn call_each<T>(
+    server: &ServerAddress,
+    procedure: &str,
+    items: impl Iterator<Item = T>,
+    write: impl Fn(&T, &mut ParamWriter<'_>),
+) -> Result<()> {
     let tally = Arc::new(Mutex::new(CallTally::default()));
     let counted = tally.clone();
-    let mut pipeline = Pipeline::open(server, TAGS_UNDER_WAY, move |(), reply| {
+    let mut pipeline = Pipeline::open(server, CALLS_UNDER_WAY, move |(), reply| {
         counted.lock().add(&reply);
     })?;
-    for (account, level) in payments::risk_tags() {
-        pipeline.call("RISK_TAGS.upsert", (), clock::now(), |params| {
-            params.put_str(&account).put_i8(level);
-        })?;
+    for item in items {
+        pipeline.call(procedure, (), clock::now(), |params| write(&item, params))?;
     }
     pipeline.finish(LAST_REPLIES_MAX)?;
     let tally = tally.lock();
-    let reason = tally.failures.reasons.keys().next();
-    ensure!(reason.is_none(), "accounts could not be tagged: {}", reason.map_or("", String::as_str));
-    Ok(())
+    tally.failures.reasons.keys().next().map_or(Ok(()), |reason| Err(anyhow!("{reason}")))
 }
 
 /// Sends payments at a rate, whatever the server does; each one's duration counts from when it was due.
