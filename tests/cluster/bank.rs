@@ -1,12 +1,12 @@
-//! Transactions over partitions, by clients of all nodes, while nodes are killed, paused and asked to hand
-//! over. Each transfer writes its number, so the order of commits is known, and the history can be checked
-//! for strict serializability: every read is the state after some number of transfers, and that order agrees
-//! with real time.
+//! Transactions over partitions, by clients of all nodes, while nodes are killed, paused, cut off and asked
+//! to hand over. Each transfer writes its number, so the order of commits is known, and the history can be
+//! checked for strict serializability: every read is the state after some number of transfers, and that order
+//! agrees with real time.
 
 use super::sql;
 use crate::support::{
     Settings,
-    cluster::{Cluster, failovers},
+    cluster::{Cluster, failovers, report},
     http, wait,
 };
 use serde_json::{Value as Json, json};
@@ -79,7 +79,38 @@ fn read(node: SocketAddr) -> Option<Outcome> {
 
 #[test]
 fn transfers_between_partitions_are_strictly_serializable_whatever_happens_to_nodes() {
-    let mut cluster = Cluster::start(&Settings::default());
+    run_bank(Cluster::start(&Settings::default()), failovers(), disturb);
+}
+
+/// Clients call on both sides of each cut, and the side with the majority has to go on while it lasts.
+#[test]
+fn transfers_between_partitions_are_strictly_serializable_whatever_happens_to_cables() {
+    let (cluster, cables) = Cluster::start_with_cables(&Settings::default());
+    run_bank(cluster, failovers().max(5), |cluster, round, go_on| {
+        let leader = cluster.leader();
+        let [one, other] = [1, 2].map(|offset| (leader + offset) % 3);
+        let (mute, deaf) = ([(leader, one), (leader, other)], [(one, leader), (other, leader)]);
+        let (cuts, is_deposed) = match round % 5 {
+            0 => ([mute, deaf].concat(), true),
+            1 => (mute.to_vec(), true),
+            2 => (deaf.to_vec(), true),
+            3 => (vec![(leader, one), (one, leader)], false),
+            _ => (vec![(leader, one), (one, leader), (one, other), (other, one)], false),
+        };
+        cables.cut(&cuts);
+        if is_deposed {
+            cluster.wait_for_successor(leader);
+        } else {
+            let is_missed = || report(&cluster.nodes[leader]).caught_up() < 3;
+            wait::until(|| is_missed().then_some(())).expect("the leader misses a follower");
+        }
+        go_on();
+        cables.cut(&[]);
+    });
+}
+
+/// `disturb` gets the number of the round, and what waits until some more transfers are done.
+fn run_bank(mut cluster: Cluster, rounds: usize, disturb: impl Fn(&mut Cluster, usize, &dyn Fn())) {
     sql(&cluster.nodes[0], SCHEMA);
     (0..ACCOUNTS)
         .for_each(|id| drop(sql(&cluster.nodes[0], &format!("INSERT INTO accounts VALUES ({id}, 0)"))));
@@ -103,7 +134,10 @@ fn transfers_between_partitions_are_strictly_serializable_whatever_happens_to_no
         let ports = cluster.nodes.iter().flat_map(|node| [(node.http, false), (node.http, true)]);
         let clients: Vec<_> = ports.map(|(node, reads)| scope.spawn(move || client(node, reads))).collect();
         let faults = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            (0..failovers()).for_each(|round| disturb(&mut cluster, round, go_on));
+            for round in 0..rounds {
+                go_on();
+                disturb(&mut cluster, round, &go_on);
+            }
             go_on();
         }));
         is_over.store(true, SeqCst);
@@ -117,8 +151,7 @@ fn transfers_between_partitions_are_strictly_serializable_whatever_happens_to_no
     check(&calls, &journal[0]);
 }
 
-fn disturb(cluster: &mut Cluster, round: usize, go_on: impl Fn()) {
-    go_on();
+fn disturb(cluster: &mut Cluster, round: usize, go_on: &dyn Fn()) {
     let leader = cluster.leader();
     match round % 3 {
         0 => cluster.fail_over(),

@@ -1,6 +1,13 @@
 //! Three servers that are one cluster, called "0", "1" and "2".
 
-use super::{Server, Settings, programs, server::free_address, wait};
+use super::{
+    Server, Settings,
+    cables::{self, Cables},
+    programs,
+    server::free_address,
+    wait,
+};
+use std::{net::SocketAddr, sync::Arc};
 use tollgate::peers::report::{ClusterReport, Role};
 
 pub(crate) struct Cluster {
@@ -11,22 +18,36 @@ impl Cluster {
     /// Writes the configurations of so many nodes. They compare their copies every second, and one that
     /// differs ends.
     pub(crate) fn prepare(count: usize, settings: &Settings) -> Cluster {
-        let seeds: Vec<String> = (0..count).map(|_| free_address().to_string()).collect();
-        let node = |(name, listen): (usize, &String)| {
+        Cluster::prepare_at(&(0..count).map(|_| free_address()).collect::<Vec<_>>(), "127.0.0.1", settings)
+    }
+
+    /// The nodes listen for each other at those ports, and look for them at that host.
+    fn prepare_at(ports: &[SocketAddr], host: &str, settings: &Settings) -> Cluster {
+        let seeds: Vec<String> = ports.iter().map(|port| format!("{host}:{}", port.port())).collect();
+        let own_host = if host == cables::HOST { format!("host = {host:?}\n") } else { String::new() };
+        let node = |(name, listen): (usize, &SocketAddr)| {
             let made = format!(
                 "[log]\nsegment_bytes = \"1MiB\"\n[memory]\nahead_bytes = 0\n[cluster]\nname = \"{name}\"\n\
-                 listen = {listen:?}\nseeds = {seeds:?}\ncompare_every_ms = \"1s\"\n{}",
+                 listen = \"{listen}\"\n{own_host}seeds = {seeds:?}\ncompare_every_ms = \"1s\"\n{}",
                 settings.made
             );
             Server::prepare(&Settings { made, ..settings.clone() })
         };
-        Cluster { nodes: seeds.iter().enumerate().map(node).collect() }
+        Cluster { nodes: ports.iter().enumerate().map(node).collect() }
     }
 
     pub(crate) fn start(settings: &Settings) -> Cluster {
         let mut cluster = Cluster::prepare(3, settings);
         cluster.found();
         cluster
+    }
+
+    /// The same, with cables that can be cut. Its clients must not go by the host that the nodes name.
+    pub(crate) fn start_with_cables(settings: &Settings) -> (Cluster, Arc<Cables>) {
+        let ports = [(); 3].map(|()| free_address());
+        let (mut cluster, cables) = (Cluster::prepare_at(&ports, cables::HOST, settings), Cables::to(&ports));
+        cluster.found();
+        (cluster, cables)
     }
 
     /// Starts the nodes, founds the cluster at the first, and waits until it is whole.

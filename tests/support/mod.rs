@@ -6,6 +6,7 @@
 //! ([`published_assessment`]), [`certificates`], and the one place where a test waits ([`wait`]). An object
 //! store and a collector of traces are [`service`]s.
 
+pub(crate) mod cables;
 pub(crate) mod certificates;
 pub(crate) mod cluster;
 pub(crate) mod engine;
