@@ -68,6 +68,9 @@ pub struct SchemaChanges {
     users: Mutex<Vec<Weak<dyn SchemaUser>>>,
     one_at_a_time: tokio::sync::Mutex<()>,
     changed: Notify,
+    /// What the last change replaced. Else a request would be the last to let go of it, and a thousand rules
+    /// take a millisecond to free, on the net thread.
+    former_registry: Mutex<Option<Arc<Registry>>>,
 }
 
 /// Why the schema was not changed.
@@ -105,6 +108,7 @@ impl SchemaChanges {
             users: Mutex::new(vec![user]),
             one_at_a_time: tokio::sync::Mutex::default(),
             changed: Notify::new(),
+            former_registry: Mutex::default(),
         }
     }
 
@@ -194,8 +198,13 @@ impl SchemaChanges {
             // The change is committed, whatever becomes of this: it only frees the old rows sooner.
             let _ = self.confirm().await;
         }
+        let outdated = self.former_registry.lock().replace(registry);
         let registry = self.router.registry();
-        beside(move || users.iter().for_each(|user| user.follow(&registry))).await?;
+        beside(move || {
+            users.iter().for_each(|user| user.follow(&registry));
+            drop(outdated);
+        })
+        .await?;
         Ok(warnings.iter().map(ToString::to_string).collect())
     }
 

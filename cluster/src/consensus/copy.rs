@@ -12,18 +12,25 @@ pub struct CopyAge {
     pub age_us: u64,
 }
 
-/// Beats of leaders: what each had committed, and when it left by this node's steady clock.
+/// What a leader had committed when a beat left it, by this node's steady clock.
+#[derive(Clone, Copy, Debug)]
+struct Commitment {
+    index: u64,
+    left_us: u64,
+}
+
+/// The last beat whose entries this node has, and the first one whose entries it lacks.
 #[derive(Debug, Default)]
 pub(super) struct LeaderBeats {
-    reached: Option<(u64, u64)>,
-    awaited: Option<(u64, u64)>,
+    reached: Option<Commitment>,
+    awaited: Option<Commitment>,
 }
 
 impl Consensus {
     /// `None`: it has not been level with any leader since it started.
     #[must_use]
     pub fn copy_age(&self, steady_us: u64) -> Option<CopyAge> {
-        let (index, left_us) = self.leader_beats.reached?;
+        let Commitment { index, left_us } = self.leader_beats.reached?;
         Some(CopyAge { index, age_us: steady_us.saturating_sub(left_us) })
     }
 
@@ -33,12 +40,12 @@ impl Consensus {
         if self.leader() == Some(from) && !beat.members.is_empty() {
             let way_us = u64::try_from(self.now.wall_us.saturating_sub(beat.wall_us)).unwrap_or(0);
             let left_us = self.now.steady_us.saturating_sub(way_us);
-            self.leader_beats.awaited.get_or_insert((beat.committed_index, left_us));
+            self.leader_beats.awaited.get_or_insert(Commitment { index: beat.committed_index, left_us });
         }
     }
 
     pub(super) fn note_progress(&mut self) {
         let LeaderBeats { reached, awaited } = &mut self.leader_beats;
-        *reached = awaited.take_if(|(index, _)| *index <= self.replica.handed_out_index()).or(*reached);
+        *reached = awaited.take_if(|beat| beat.index <= self.replica.handed_out_index()).or(*reached);
     }
 }

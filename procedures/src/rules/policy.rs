@@ -503,7 +503,8 @@ impl Policy {
         let Case { event, at_us, seen } = *case;
         let conditions = self.rules.iter().map(|rule| rule.condition);
         let unknown = conditions.filter(|id| self.program.holds(*id, event, at_us, seen) == Truth::Unknown);
-        let mut missing = distinct(unknown.map(|id| self.program.lacks(id, event, at_us, seen).what.into()));
+        let mut missing =
+            fitting_texts(unknown.map(|id| self.program.lacks(id, event, at_us, seen).what.into()));
         if missing.len() > NAMED_MAX {
             missing.splice(NAMED_MAX.., ["and more".into()]);
         }
@@ -516,7 +517,7 @@ impl Policy {
         let hit = || hits.iter().map(|&position| &self.rules[usize::from(position)]);
         let text = |id| self.program.text(id, case.event, case.at_us, case.seen);
         let deciding = hit().filter(|rule| rule.action.is_some()).min_by_key(|rule| Reverse(rule.precedence));
-        let mut reasons = distinct(hit().filter_map(|rule| rule.reason.map(text)));
+        let mut reasons = fitting_texts(hit().filter_map(|rule| rule.reason.map(text)));
         let (mut score, mut level) = (None, None);
         let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&self.otherwise);
         if let Some(scoring) = &self.scoring {
@@ -552,7 +553,7 @@ impl Policy {
             severity,
             coverage,
             reasons,
-            advice: distinct(hit().filter_map(|rule| rule.advise.as_ref().map(Cow::from))),
+            advice: fitting_texts(hit().filter_map(|rule| rule.advise.as_ref().map(Cow::from))),
             customer: customer.map(|id| cut(text(id), TEXTS_BYTES_MAX)),
             rules: hit().map(|rule| Cow::from(&rule.name)).collect(),
         }
@@ -612,7 +613,7 @@ fn cut(mut text: Cow<'_, str>, bytes: usize) -> Cow<'_, str> {
 }
 
 /// Each text once, in its order, as far as there is room; empty ones say nothing.
-fn distinct<'a>(texts: impl Iterator<Item = Cow<'a, str>>) -> Vec<Cow<'a, str>> {
+fn fitting_texts<'a>(texts: impl Iterator<Item = Cow<'a, str>>) -> Vec<Cow<'a, str>> {
     // A bit for each hash spares most comparisons.
     let (mut found, mut hashes, mut room) = (Vec::new(), 0_u128, TEXTS_BYTES_MAX);
     let most = texts.size_hint().1.unwrap_or(0);
@@ -639,9 +640,12 @@ mod tests {
     #[test]
     fn texts_are_told_once_and_as_far_as_they_fit() {
         let numbers = || (0..300).map(|number: u32| Cow::from(number.to_string()));
-        assert_eq!(distinct(numbers().chain(["".into()]).chain(numbers())), numbers().collect::<Vec<_>>());
+        assert_eq!(
+            fitting_texts(numbers().chain(["".into()]).chain(numbers())),
+            numbers().collect::<Vec<_>>()
+        );
         let long = "é".repeat(TEXTS_BYTES_MAX);
-        let told = distinct(["a", &long, "b"].into_iter().map(Cow::from));
+        let told = fitting_texts(["a", &long, "b"].into_iter().map(Cow::from));
         assert_eq!(told, ["a", &long[..TEXTS_BYTES_MAX - 2]]);
     }
 }

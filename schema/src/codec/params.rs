@@ -293,8 +293,7 @@ impl<'a> ParamWriter<'a> {
 
     #[inline]
     fn put_string(&mut self, code: i8, bytes: &[u8]) -> &mut Self {
-        let length = i32::try_from(bytes.len()).expect("no value is longer than any message");
-        self.put(code, length.to_be_bytes()).out.extend_from_slice(bytes);
+        super::value::put_bytes(self.put(code, []).out, bytes);
         self
     }
 

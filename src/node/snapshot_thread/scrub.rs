@@ -35,8 +35,10 @@ impl Snapshots {
         let replication = self.source.replication.clone();
         let (scrub, (committed_index, last_index)) = replication.read(|now| (now.scrub(), now.log_ends()));
         // A second snapshot needs a later entry, and only the leader can make one.
-        let debtors = replication.read(|now| now.scrub_debtors(scrub.wanted_index));
-        if replication.leadership().tenure.is_some() && debtors.iter().any(|debtor| debtor.is_at_work) {
+        let is_awaited =
+            |now: &Consensus| now.scrub_debtors(scrub.wanted_index).iter().any(|debtor| debtor.is_at_work);
+        if scrub.wanted_index > 0 && replication.leadership().tenure.is_some() && replication.read(is_awaited)
+        {
             self.tell_owner(0, Input::Advance { partition: 0 })?;
         }
         if scrub.done_index >= scrub.wanted_index || committed_index < scrub.wanted_index {
