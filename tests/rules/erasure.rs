@@ -95,6 +95,22 @@ fn others_keep_their_decisions_and_their_points() {
 }
 
 #[test]
+fn the_reasons_in_a_stream_do_not_keep_her() {
+    let mut server = Server::start();
+    let schema = SCHEMA.replace("action VARCHAR(8)", "reasons VARCHAR(200)");
+    let policy = format!("{POLICY}\nentities.payee = {{ column = 'note', read = 'strict' }}")
+        + "\n[[rule]]\nname = 'any'\nwhen = 'pay_id > 0'\naction = 'STOP'\nreason = 'paid to {note}'";
+    succeed_to_deploy(&server, "pays", &[("schema.sql", &schema), ("pays.toml", &policy)], None);
+    let body = json!({ "user_id": JOHN, "pay_id": 1, "note": JANE }).to_string();
+    assert_eq!(http::post(server.http, "/pay", "application/json", &body).unwrap().status, 200);
+    let erase = |option| ask(&server, &["rules", "erase", "pays", "payee", JANE, option]);
+    assert!(erase("--keep-files").contains("TOLD: 1 stay"));
+    erase("--trim-streams");
+    server.kill();
+    assert!(!has(&server, JANE));
+}
+
+#[test]
 fn a_node_that_was_away_forgets_her_when_it_is_back() {
     let mut cluster = Cluster::start(&Settings::default());
     deploy(&cluster.nodes[0]);

@@ -89,6 +89,9 @@ fn a_card_is_one_card_at_every_door_and_its_number_is_nowhere() {
     let stolen = json!({ "put": [{ "entry": PAN }] }).to_string();
     post(&server, "/api/v1/lists/stolen_cards", JSON, &stolen, 200);
     assert!(authorize(&authorization(5, 5000), 200).ends_with("43"));
+    let about = |key: &str| http::get(server.http, &format!("/api/v1/decisions/about/{key}")).unwrap();
+    assert!(about(PAN).body.contains("is known by its token"));
+    assert_eq!(about(&token(&server, PAN)).json()["histories"][0]["kind"], "card");
     check_only_tokens_are_kept(&mut server, &[PAN]);
 }
 
@@ -114,6 +117,7 @@ fn transfers_are_judged_in_their_order_and_once() {
 fn json_and_csv_have_tokens_too_and_nothing_runs_without_the_key() {
     let schema = "CREATE TABLE uses (pan VARCHAR(36) NOT NULL, at TIMESTAMP NOT NULL);
         PARTITION TABLE uses ON COLUMN pan; CREATE TOPIC lines EXECUTE PROCEDURE Uses;
+        CREATE TOPIC past_lines EXECUTE PROCEDURE uses.insert;
         CREATE STREAM told PARTITION ON COLUMN pan (pan VARCHAR(36) NOT NULL);";
     let policy = "policy = 'Uses'\nevent = { table = 'uses', time = 'at', tokens = ['pan'] }\n\
         publish.stream = 'told'\n\
@@ -143,6 +147,8 @@ fn json_and_csv_have_tokens_too_and_nothing_runs_without_the_key() {
             assert_eq!(answer.contains(".PAN is kept as a token"), !is_taken, "{answer}");
         }
     }
+    produce(&server, "past_lines", &[format!("{PAN},2026-01-01 00:00:00")]);
+    assert!(read(&server, "past_lines.errors", 1)[0].payload().is_none());
     check_only_tokens_are_kept(&mut server, &[PAN]);
 
     server.change_config(KEY_LINE, "");

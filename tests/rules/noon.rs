@@ -63,7 +63,7 @@ fn a_change_is_tried_deployed_demoted_and_taken_back() {
     let (analyst, mut server) =
         (Analyst::new(), Server::with(&Settings { packs: vec![folder("wallet")], ..Settings::default() }));
     (0..42).for_each(|id| assert_eq!(spend(&server, id, id, id * 1000), "PASS"));
-    analyst.write("bank.csv", "day,reference\n1,s41\n2,s3\n2,nobody\n");
+    analyst.write("bank.csv", "\"day, in May\";reference;sum\n1;s41;1,5\n2;s3;2\n2;nobody;3\n");
     analyst.rules(
         &server,
         "label wallet.spends ~/bank.csv --ids reference --as chargeback",
@@ -121,6 +121,12 @@ fn people_work_on_one_customer() {
     assert_eq!(spend(&server, 1, 3, 1), "BLOCK");
     analyst.rules(&server, "erase wallet wallet w1", "SPENDS: 3 deleted");
     assert_eq!(spend(&server, 1, 3, 1), "PASS");
+    for (key, balance) in [("a", 5), ("a", 5), ("b", 10)] {
+        let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {key}");
+        let path = "/api/v1/packs/wallet/ledgers/heat/w2/give";
+        let given = http::post_with(server.http, path, &headers, r#"{"points": 5}"#).unwrap();
+        assert_eq!(given.json()["balance"], balance, "{key}");
+    }
 }
 
 #[test]

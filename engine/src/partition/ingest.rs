@@ -21,7 +21,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{
     codec::response::{self, Tables},
-    store::Mark,
+    store::{Mark, WriteError},
 };
 
 /// A batch of dead letters is closed behind the one that reaches this: it stays below what a batch may be,
@@ -134,7 +134,7 @@ impl Partition {
             IngestCall::Unreadable(_) => UpcomingCall::in_partition(registered, id, &[]),
         });
         let mut prefetcher = Prefetcher::new(turns);
-        for record in records {
+        for mut record in records {
             prefetcher.advance(&self.store);
             let reason = match record.call {
                 IngestCall::Unreadable(reason) => reason.to_string(),
@@ -150,6 +150,10 @@ impl Partition {
                         // All of them begin again.
                         Err(abort) if begins_again(&abort, observer.running) => return Err(abort),
                         Err(abort) => {
+                            // The record has a number that must not be stored, and it may be anywhere.
+                            if matches!(abort, Abort::Write(WriteError::NoToken { .. })) {
+                                (record.key, record.value, record.headers) = (None, None, &[]);
+                            }
                             let failure = Failure::of(abort, self.store.catalog());
                             self.store.rollback_to(mark);
                             (observer.count)(CallOutcome::of(&failure));

@@ -5,7 +5,7 @@
 use super::{
     Policies, Policy,
     answer::iso,
-    decide::{Decided, random_id},
+    decide::{Decided, decision_id, random_id},
     hex,
     own_tables::{IndexKey, Partitions, clip, id_of, text_of},
     parse_id,
@@ -288,14 +288,17 @@ impl Policy {
 }
 
 impl EntityPath {
+    /// Refuses a number where its token belongs.
+    pub fn check_token(&self, text: &str) -> Result<(), String> {
+        match self.is_token && !super::tokens::is_token(text) {
+            true => Err(format!("a {} is known by its token, which POST /api/v1/tokens tells", self.name)),
+            false => Ok(()),
+        }
+    }
+
     /// The key that somebody has typed.
     pub(super) fn key(&self, text: &str) -> Result<Value, Abort> {
-        if self.is_token && !super::tokens::is_token(text) {
-            return Err(Abort::user(format!(
-                "a {} is known by its token, which POST /api/v1/tokens tells",
-                self.name
-            )));
-        }
+        self.check_token(text).map_err(Abort::user)?;
         let key = convert(&Value::from(text), self.key_type).ok().filter(|key| *key != Value::Null);
         key.ok_or_else(|| Abort::user(format!("'{text}' is no {}, which is a {}", self.name, self.key_type)))
     }
@@ -335,6 +338,8 @@ own_call! {
         lasts_us: Option<i64>,
         reason: Option<String>,
         author: Option<String>,
+        /// With one, the same call makes its entry only once.
+        idempotency_key: Option<String>,
     }
 }
 
@@ -399,8 +404,15 @@ pub(super) fn appeals(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerApp
 
 pub(super) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) -> Result<Json, Abort> {
     call.holding.change(policies, tx, |tx, ledger, holder| {
+        let id = call.idempotency_key.as_ref().map(|key| {
+            let call = json!([key, holder, call.points, call.lasts_us, call.reason]);
+            decision_id(&ledger.full_name, &call.to_string())
+        });
+        if id.is_some_and(|id| tx.read().tollgate_ledgers().get(&id).is_some()) {
+            return Ok(());
+        }
         let entry = NewEntry {
-            id: random_id(tx),
+            id: id.unwrap_or_else(|| random_id(tx)),
             holder,
             points: call.points.into(),
             lasts_us: call.lasts_us.unwrap_or(ledger.lasts_us),

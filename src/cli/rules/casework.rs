@@ -170,8 +170,7 @@ impl Casework {
             Casework::Erase { pack, entity, key, trim_streams, keep_files, api } => {
                 let whom = json!({ "entity": entity, "key": key, "trim_streams": trim_streams, "keep_files": keep_files });
                 let answer = api.post(&path(&["packs", &pack, "erase"]), &whom);
-                let answer =
-                    answer.context("the erasure is not complete; it does no harm to run it again")?;
+                let answer = answer.context("the erasure is not complete")?;
                 api.print(&answer, |answer| erasure(answer, trim_streams))
             }
         }

@@ -30,7 +30,7 @@ pub(super) fn backtest(answer: &Json) -> String {
 pub(super) fn verification(answer: &Json) -> String {
     each_policy(answer, |policy| {
         format!(
-            "{} decisions, {} differ\n{}",
+            "{} decisions, {} differ in their action, score, rules or reasons\n{}",
             policy["before"]["decisions"],
             policy["differing"],
             changes(policy)

@@ -15,6 +15,7 @@ use csv::StringRecord;
 use serde_json::{Value as Json, json};
 use std::{
     fs::File,
+    io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::ExitCode,
     time::Duration,
@@ -82,6 +83,17 @@ impl Upload {
     }
 }
 
+/// What stands between the columns of a file that begins so: the first comma, semicolon or tab of its first
+/// line. Where numbers have a decimal comma, banks write semicolons.
+fn separator(beginning: &[u8]) -> u8 {
+    let mut is_quoted = false;
+    let mut outside_quotes = beginning.iter().copied().take_while(|byte| *byte != b'\n').filter(|byte| {
+        is_quoted ^= *byte == b'"';
+        !is_quoted
+    });
+    outside_quotes.find(|byte| b",;\t".contains(byte)).unwrap_or(b',')
+}
+
 /// Calls `send` with some lines at a time, and the column of that heading or else the first.
 fn in_pieces(
     path: &Path,
@@ -91,10 +103,12 @@ fn in_pieces(
     let (file, bar) =
         (File::open(path).with_context(|| format!("{} could not be read", path.display()))?, progress_bar());
     bar.set_length(file.metadata()?.len());
+    let mut file = BufReader::new(bar.wrap_read(file));
     let mut reader = csv::ReaderBuilder::new()
+        .delimiter(separator(file.fill_buf()?))
         .has_headers(heading.is_some())
         .trim(csv::Trim::All)
-        .from_reader(bar.wrap_read(file));
+        .from_reader(file);
     let column = match heading {
         Some(heading) => reader
             .headers()?

@@ -3,11 +3,13 @@
 use super::{
     arguments::{JsonBody, Length, Moment, Options, Person, author_of, ok},
     error::ApiError,
+    procedures,
 };
 use crate::{calls::own, security::Caller, status::node::Shared};
 use axum::{
     Router,
     extract::{Extension, Path, State},
+    http::HeaderMap,
     response::Response,
     routing::{get, post},
 };
@@ -105,11 +107,13 @@ async fn give(
     node: Node,
     Extension(caller): Sender,
     Path(holding): Path<Holding>,
+    headers: HeaderMap,
     JsonBody(entry): JsonBody<Entry>,
 ) -> Result<Response, ApiError> {
+    let idempotency_key = procedures::identity(&headers)?.map(|key| key.escape_ascii().to_string());
     let (points, lasts_us) = (entry.points.map_or(1, u32::from), entry.lasts.map(|lasts| lasts.0));
     let (reason, author) = (entry.reason, author_of(&caller, entry.author));
-    answer(node, LedgerGive { holding, points, lasts_us, reason, author }).await
+    answer(node, LedgerGive { holding, points, lasts_us, reason, author, idempotency_key }).await
 }
 
 #[derive(Deserialize)]

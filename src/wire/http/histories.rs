@@ -45,6 +45,9 @@ pub(super) struct Wanted {
 
 const LIMIT: usize = 50;
 
+/// A key with so many digits may be the number of a card, an account or a phone.
+const NUMBER_DIGITS_MIN: usize = 8;
+
 /// Which events of an entity are read.
 #[derive(Clone, Copy)]
 struct Page {
@@ -67,6 +70,7 @@ pub(super) async fn show(
     };
     let is = |wanted: &Option<String>, name: &String| wanted.as_ref().is_none_or(|wanted| wanted == name);
     let (registry, mut histories) = (shared.router.registry(), Vec::new());
+    let mut as_token = Ok(());
     let policies = registry.policies().iter().filter(|policy| policy.schedule.is_none());
     for policy in policies.filter(|policy| is(&wanted.policy, &policy.name)) {
         for entity in (0..policy.entities.len()).filter(|at| is(&wanted.kind, &policy.entities[*at].name)) {
@@ -74,10 +78,15 @@ pub(super) async fn show(
             if !caller.may_look_up(policy, registry.catalog(), kind) {
                 continue;
             }
+            as_token = as_token.and_then(|()| policy.entities[entity].check_token(&key));
             if let Some(history) = read(&shared, policy, entity, &key, page).await?.filter(is_known) {
                 histories.push(explanation::history(policy, registry.catalog(), entity, &history));
             }
         }
+    }
+    // To say that nothing is known of a card's number would be taken for a clean record.
+    if histories.is_empty() && key.bytes().filter(u8::is_ascii_digit).count() >= NUMBER_DIGITS_MIN {
+        as_token.map_err(ApiError::malformed)?;
     }
     let answer = json!({ "as_of": iso(clock::wall_us()), "key": key, "histories": histories });
     ok(&caller.view_of(&registry, answer, "the history of"))

@@ -56,10 +56,13 @@ fn is_about_this_node(request: &Request) -> bool {
         || path == "/api/v1/session" && request.method() == Method::GET
 }
 
-/// Whether doing it twice is the same as doing it once. Only procedures and policies know idempotency keys.
+/// Whether doing it twice is the same as doing it once. Only procedures, policies and points that are given
+/// by hand know idempotency keys.
 fn may_be_repeated(request: &Parts, registry: &Registry) -> bool {
     let path = request.uri.path();
-    let takes_key = path.starts_with("/api/v1/procedures/") || registry.find_path(path).is_some();
+    let gives_points = matches!(path.split('/').collect::<Vec<_>>()[..], [.., "ledgers", _, _, "give"]);
+    let takes_key =
+        gives_points || path.starts_with("/api/v1/procedures/") || registry.find_path(path).is_some();
     let only_reads = request.method == Method::GET || path == "/mcp";
     only_reads || takes_key && request.headers.contains_key("idempotency-key")
 }

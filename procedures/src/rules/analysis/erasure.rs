@@ -35,6 +35,9 @@ use tollgate_schema::{
     value::Value,
 };
 
+/// A shorter key is not looked for within texts, which would have it by chance.
+const WORD_BYTES_MIN: usize = 5;
+
 message! {
     /// A row that names the entity.
     struct Trace {
@@ -158,9 +161,15 @@ impl Search<'_, '_> {
         {
             let table = catalog.table(id);
             let columns: Vec<usize> = columns.iter().filter_map(|name| table.column(name)).collect();
-            if !columns.is_empty() && !table.is_view() {
+            // The reasons of an alert may tell of an entity for which its stream has no column.
+            let texts =
+                if table.is_stream() && key.len() >= WORD_BYTES_MIN { table.columns.len() } else { 0 };
+            if (!columns.is_empty() || texts > 0) && !table.is_view() {
                 self.table(id, |row| {
-                    columns.iter().any(|column| is_key(&column_value(table, row, *column), &key))
+                    let value = |column| column_value(table, row, column);
+                    columns.iter().any(|column| is_key(&value(*column), &key))
+                        || (0..texts)
+                            .any(|at| matches!(value(at), Value::Varchar(text) if has_word(&text, &key)))
                 })?;
                 if table.is_stream() {
                     self.groups(id, &columns)?;

@@ -139,6 +139,7 @@ impl World {
                         lasts_us: Some(DAY_US),
                         reason: None,
                         author: None,
+                        idempotency_key: None,
                     })
                 }
                 11..14 if reacts => assert_eq!(self.0.call_own(&TimersFire {}).unwrap().failures, [""; 0]),
@@ -424,7 +425,14 @@ fn a_short_penalty_at_the_cap_swallows_no_long_one() {
     for (points, lasts_us) in [(100, Some(MINUTE_US)), (70, None)] {
         world
             .0
-            .call_own(&LedgerGive { holding: heat("w"), points, lasts_us, reason: None, author: None })
+            .call_own(&LedgerGive {
+                holding: heat("w"),
+                points,
+                lasts_us,
+                reason: None,
+                author: None,
+                idempotency_key: None,
+            })
             .unwrap();
     }
     world.0.now_us += 2 * MINUTE_US;
