@@ -18,6 +18,10 @@ fn a_user_sees_what_he_may_in_rows_and_in_the_catalogue() {
     }
     assert_recorded(&server, "login_refused|clerk|postgres 127.0.0.1|wrong password");
     let (mut admin, mut clerk) = (postgres(&server, "admin"), postgres(&server, "clerk"));
+    // The sizes of tables are published from time to time, so a new table is not among them at once.
+    let is_measured =
+        || admin.ask("SELECT table_name FROM tollgate.partitions").contains("D people").then_some(());
+    wait::until(is_measured).expect("the table gets its figures");
     for (text, secret) in [
         ("SELECT * FROM people", "ann@mail"),
         ("COPY people TO STDOUT", "ann@mail"),
