@@ -12,12 +12,12 @@ use std::{
 
 pub(crate) const HOST: &str = "127.0.0.2";
 
-/// From one node to another, by their numbers.
-pub(crate) type Direction = (usize, usize);
+/// Nothing passes from the one node to the other; both by their numbers.
+pub(crate) type Cut = (usize, usize);
 
 #[derive(Default)]
 pub(crate) struct Cables {
-    cuts: Mutex<Vec<Direction>>,
+    cuts: Mutex<Vec<Cut>>,
     changed: Condvar,
 }
 
@@ -39,8 +39,8 @@ impl Cables {
     }
 
     /// Cuts these, and mends all others.
-    pub(crate) fn cut(&self, directions: &[Direction]) {
-        *self.cuts.lock() = directions.to_vec();
+    pub(crate) fn cut(&self, cuts: &[Cut]) {
+        *self.cuts.lock() = cuts.to_vec();
         self.changed.notify_all();
     }
 
@@ -52,7 +52,7 @@ impl Cables {
         let (from, greeting) = read_greeting(&mut caller)?;
         // A connection for clients does not say whose it is; they go to the leader, by any cable.
         let wait = || {
-            let is_cut = |cut: &Direction| cut.1 == to && from.is_none_or(|from| from == cut.0);
+            let is_cut = |cut: &Cut| cut.1 == to && from.is_none_or(|from| from == cut.0);
             self.changed.wait_while(&mut self.cuts.lock(), |cuts| cuts.iter().any(is_cut));
         };
         wait();

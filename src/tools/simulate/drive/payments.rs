@@ -1,5 +1,6 @@
 //! Payments over HTTP, on connections that stay open: `POST /api/v1/risk/assess`. A payment that may have
-//! been lost on its way is sent again with the same id, so that it is judged once.
+//! been lost on its way is sent again with the same id, so that it is judged once. Before a run it
+//! gives the node what the rules go by: a blacklist, tagged accounts, and a month of past payments.
 
 use super::{Drive, LAST_REPLIES_MAX, Rate, Stopwatch};
 use crate::{
