@@ -162,8 +162,10 @@ pub(super) fn text_of(value: &Value) -> Option<Cow<'_, str>> {
     match value {
         Value::Null => None,
         Value::Varchar(text) => Some(text.into()),
-        Value::BigInt(number) => Some(itoa::Buffer::new().format(*number).to_owned().into()),
-        other => Some(other.to_string().into()),
+        other => Some(match other.as_integer() {
+            Some(number) => itoa::Buffer::new().format(number).to_owned().into(),
+            None => other.to_string().into(),
+        }),
     }
 }
 

@@ -3,11 +3,12 @@
 //! value says its type.
 
 use super::policy::{EventTable, Judgement, Ruleset};
-use crate::{abort::Abort, transaction::Outcome};
+use crate::{abort::Abort, parameter::Parameter, transaction::Outcome};
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter, RawParam},
+    types::Type,
     value::{Value, convert},
 };
 
@@ -99,24 +100,31 @@ impl StoredDecision<'_> {
 
     /// Gives the event the columns that a policy has now.
     pub(super) fn fit(&mut self, table: &EventTable) {
-        self.event = self.event_for(table);
-        if *self.columns != table.columns {
-            self.columns = table.columns.clone().into();
+        // Nearly always nothing has changed, and nothing has to be copied.
+        let is_as_wanted = |(value, parameter): (&Value, &Parameter)| match (value, parameter.column_type) {
+            (Value::Varchar(text), Type::Varchar { max, .. }) => text.len() <= max as usize,
+            (Value::Null, _)
+            | (Value::TinyInt(_), Type::TinyInt)
+            | (Value::SmallInt(_), Type::SmallInt)
+            | (Value::Integer(_), Type::Integer)
+            | (Value::BigInt(_), Type::BigInt)
+            | (Value::Decimal(_), Type::Decimal)
+            | (Value::Timestamp(_), Type::Timestamp) => true,
+            _ => false,
+        };
+        let has_them = *self.columns == table.columns && self.event.len() == table.names.len();
+        if !(has_them && self.event.iter().zip(&table.parameters).all(is_as_wanted)) {
+            (self.event, self.columns) = (self.event_for(table), table.columns.clone().into());
         }
     }
 
     /// Whether the event had a value of that column, of those that a policy has.
     pub(super) fn had(&self, table: &EventTable, position: usize) -> bool {
-        self.value_at(table, position).is_some()
-    }
-
-    /// That value, of the type that it had then.
-    pub(super) fn value_at(&self, table: &EventTable, position: usize) -> Option<&Value> {
-        self.value_of(table.columns.chunks(MARK_BYTES).nth(position)?)
+        table.columns.chunks(MARK_BYTES).nth(position).and_then(|mark| self.value_of(mark)).is_some()
     }
 
     fn value_of(&self, mark: &[u8]) -> Option<&Value> {
-        self.event.get(self.columns.chunks(MARK_BYTES).position(|known| known == mark)?)
+        self.event.get(place_of(&self.columns, mark)?)
     }
 
     pub fn write(&self, out: &mut Vec<u8>) {
@@ -190,8 +198,51 @@ impl StoredDecision<'_> {
 
     /// Its texts stay where they are: back-tests and reports read millions.
     pub fn read(bytes: &[u8]) -> Result<StoredDecision<'_>, Unreadable> {
-        Values::new(bytes).and_then(|mut values| values.decision()).ok_or(Unreadable)
+        let head = DecisionHead::read(bytes)?;
+        { head.rest }.decision(head).ok_or(Unreadable)
     }
+}
+
+/// The beginning of a stored decision. It is read without allocating, by those who look through millions.
+pub(super) struct DecisionHead<'a> {
+    pub(super) pack: Cow<'a, str>,
+    pub(super) policy: Cow<'a, str>,
+    pub(super) ruleset: Ruleset,
+    decided_us: i64,
+    pub(super) at_us: i64,
+    /// How many values the event has; the circumstances count as one.
+    count: usize,
+    /// They come next.
+    rest: Values<'a>,
+}
+
+impl<'a> DecisionHead<'a> {
+    pub(super) fn read(bytes: &'a [u8]) -> Result<DecisionHead<'a>, Unreadable> {
+        Values::new(bytes).and_then(Values::head).ok_or(Unreadable)
+    }
+
+    /// The event's value of a column that a policy has, of the type that it had then. NULL if it had none.
+    pub(super) fn value_at(&self, table: &EventTable, position: usize) -> Result<Value, Unreadable> {
+        let Some(RawParam::Varbinary(columns)) = self.nth(self.count) else { return Err(Unreadable) };
+        match table.columns.chunks(MARK_BYTES).nth(position).and_then(|mark| place_of(columns, mark)) {
+            Some(place) => self.nth(place).and_then(|raw| raw.to_value()).ok_or(Unreadable),
+            None => Ok(Value::Null),
+        }
+    }
+
+    #[inline(always)]
+    fn nth(&self, place: usize) -> Option<RawParam<'a>> {
+        let mut values = self.rest;
+        for _ in 0..place {
+            values.raw()?;
+        }
+        values.raw()
+    }
+}
+
+/// Where a column is among those of a decision.
+fn place_of(columns: &[u8], mark: &[u8]) -> Option<usize> {
+    columns.as_chunks::<MARK_BYTES>().0.iter().position(|known| known == mark)
 }
 
 impl Circumstances<'_> {
@@ -235,6 +286,7 @@ impl From<Unreadable> for Abort {
 }
 
 /// The values of a parameter set, one after another.
+#[derive(Clone, Copy)]
 struct Values<'a>(ParamReader<'a>);
 
 impl<'a> Values<'a> {
@@ -242,31 +294,50 @@ impl<'a> Values<'a> {
         ParamReader::new(bytes).ok().map(Values)
     }
 
-    fn decision(&mut self) -> Option<StoredDecision<'a>> {
+    #[inline(always)]
+    fn head(mut self) -> Option<DecisionHead<'a>> {
         self.integer().filter(|version| *version == i64::from(VERSION))?;
         let (pack, policy) = (self.text()?, self.text()?);
         let ruleset = Ruleset(self.integer()?);
-        let (decided_us, at_us) = (self.integer()?, self.integer()?);
-        let mut last = RawParam::Null;
-        let mut event = self.list(|values| {
-            last = values.raw()?;
-            last.to_value()
-        })?;
+        let (decided_us, at_us, count) = (self.integer()?, self.integer()?, self.count()?);
+        Some(DecisionHead { pack, policy, ruleset, decided_us, at_us, count, rest: self })
+    }
+
+    /// What comes after the head.
+    #[inline(always)]
+    fn decision(&mut self, head: DecisionHead<'a>) -> Option<StoredDecision<'a>> {
+        let DecisionHead { pack, policy, ruleset, decided_us, at_us, count, .. } = head;
+        let (mut event, mut last) = ((0..count).map(|_| Value::Null).collect::<Vec<_>>(), None);
+        for value in &mut event {
+            last = None;
+            // A value that is made elsewhere and moved costs several times as much as one made in its place.
+            match self.raw()? {
+                RawParam::Integer(number) => *value = Value::Integer(number),
+                RawParam::BigInt(number) => *value = Value::BigInt(number),
+                RawParam::Timestamp(micros) => *value = Value::Timestamp(micros),
+                RawParam::Varchar(text) => *value = Value::Varchar(text.to_owned()),
+                RawParam::Varbinary(bytes) => {
+                    (*value, last) = (Value::Varbinary(bytes.to_vec()), Some(bytes))
+                }
+                other => *value = other.to_value()?,
+            }
+        }
         let (RawParam::Varbinary(columns), RawParam::Varbinary(seen)) = (self.raw()?, self.raw()?) else {
             return None;
         };
         let outcome = self.outcome()?;
         let action = self.text()?;
-        let score = match self.value()? {
-            Value::Null => None,
-            value => Some(i16::try_from(value.as_integer()?).ok()?),
+        let score = match self.raw()? {
+            RawParam::Null => None,
+            RawParam::SmallInt(score) => Some(score),
+            _ => return None,
         };
         let (level, severity, customer) = (self.optional()?, self.optional()?, self.optional()?);
         let coverage = i8::try_from(self.integer()?).ok()?;
         let rules = self.list(Values::text)?;
         let (reasons, advice) = (self.list(Values::text)?, self.list(Values::text)?);
         let (columns, circumstances) = match (columns.strip_suffix(&CIRCUMSTANCES), last) {
-            (Some(columns), RawParam::Varbinary(bytes)) => {
+            (Some(columns), Some(bytes)) => {
                 event.pop();
                 (columns, Values::new(bytes)?.circumstances()?)
             }
@@ -324,14 +395,17 @@ impl<'a> Values<'a> {
         self.0.next_param().ok()?
     }
 
+    #[inline(always)]
     fn integer(&mut self) -> Option<i64> {
         self.0.take_integer()
     }
 
+    #[inline(always)]
     fn text(&mut self) -> Option<Cow<'a, str>> {
         self.optional()?
     }
 
+    #[inline(always)]
     fn optional(&mut self) -> Option<Option<Cow<'a, str>>> {
         match self.raw()? {
             RawParam::Varchar(text) => Some(Some(text.into())),
@@ -340,10 +414,17 @@ impl<'a> Values<'a> {
         }
     }
 
-    /// Each item takes at least a byte, so a length that lies costs nothing.
+    /// Of the items of a list. Each takes at least a byte, so one that lies is refused before it costs
+    /// memory.
+    #[inline(always)]
+    fn count(&mut self) -> Option<usize> {
+        usize::try_from(self.integer()?).ok().filter(|count| *count <= self.0.rest().len())
+    }
+
+    #[inline(always)]
     fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        let count = usize::try_from(self.integer()?).ok()?;
-        let mut items = Vec::new();
+        let count = self.count()?;
+        let mut items = Vec::with_capacity(count);
         for _ in 0..count {
             items.push(item(self)?);
         }
@@ -411,6 +492,7 @@ pub(super) mod tests {
             let place = place % bytes.len();
             bytes[place] = byte;
             let _ = StoredDecision::read(&bytes);
+            let _ = DecisionHead::read(&bytes).map(|head| head.nth(head.count));
         }
     }
 }

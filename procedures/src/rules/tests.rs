@@ -117,6 +117,20 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
     };
     assert_eq!(decision.event_for(&before), event);
     assert_eq!(decision.event_for(&now), [vec![Value::Null], event].concat());
+    // The quick ways say the same, also of values that are not of their columns' types any more.
+    let mut retyped = decision.clone();
+    (retyped.event[0], retyped.event[2]) = (Value::from("x".repeat(5_000).as_str()), Value::from(5_i32));
+    for (table, decision) in [(&before, &decision), (&now, &decision), (&before, &retyped)] {
+        let mut fitted = decision.clone();
+        fitted.fit(table);
+        assert_eq!(fitted.event, decision.event_for(table));
+    }
+    let mut bytes = Vec::new();
+    decision.write(&mut bytes);
+    let head = stored::DecisionHead::read(&bytes).unwrap();
+    let values: Vec<_> =
+        (0..now.names.len()).map(|position| head.value_at(&now, position).unwrap()).collect();
+    assert_eq!(values, decision.event_for(&now));
     assert!(!decision.had(&now, 0) && decision.had(&now, 1));
 }
 

@@ -32,7 +32,7 @@ impl<'a> TablePages<'a> {
         }
     }
 
-    pub(super) fn count(self) -> usize {
+    pub fn count(self) -> usize {
         match self.0 {
             Pages::Rows(pages) => pages.count() as usize,
             Pages::History(pages, _) => pages.count as usize,

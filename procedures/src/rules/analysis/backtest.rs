@@ -4,7 +4,7 @@
 
 use super::{
     Labels, Past, Period, Progress,
-    chronology::{Change, Chronology, PastDecision, event_mark},
+    chronology::{Change, Chronology, PastDecision, event_mark, paced},
     deciding,
     figures::{Comparison, Sample},
 };
@@ -350,8 +350,8 @@ fn tables_read(policy: &Policy) -> impl Iterator<Item = TableId> {
     })
 }
 
-/// The rows of a policy's table for which no decision is kept. Two sorted lists are compared: a lookup for
-/// each row would miss the cache each time.
+/// The rows of a policy's table for which no decision is kept, in the order of [`Past::rows`]. Most tables
+/// have none. Two sorted lists are compared to learn that: a lookup for each row would miss the cache.
 fn undecided_rows<'v>(
     past: &Past<'v>,
     id: TableId,
@@ -365,20 +365,36 @@ fn undecided_rows<'v>(
     let (key, time) = key.zip(time).ok_or_else(|| {
         Abort::user(format!("the past events of {} lack its entity or its time", policy.name))
     })?;
-    let mut marks = Vec::new();
-    for (number, row) in past.rows(id).enumerate() {
+    let mark_of = |row| match column_value(table, row, time) {
+        Value::Timestamp(at_us) => Some(event_mark(policy, at_us, &column_value(table, row, key))),
+        _ => None,
+    };
+    let mut marks = Vec::with_capacity(decided.len());
+    past.visit(id, table.columns[key].column_type.fixed_width().is_none(), progress, |row| {
+        marks.extend(mark_of(row));
+        Ok(())
+    })?;
+    marks.sort_unstable_by(paced(progress, |mark| *mark));
+    // For each mark that has more rows than decisions, the decisions: they count for its newest rows.
+    let (mut wanted, mut decided) = (FxHashMap::default(), decided.iter().peekable());
+    for equal in marks.chunk_by(|one, other| one == other) {
+        progress.pace();
+        while decided.next_if(|known| **known < equal[0]).is_some() {}
+        let decisions = std::iter::from_fn(|| decided.next_if_eq(&&equal[0])).count();
+        wanted.extend((decisions < equal.len()).then_some((equal[0], decisions)));
+    }
+    drop(marks);
+    let mut rows = Vec::new();
+    if wanted.is_empty() {
+        return Ok(rows);
+    }
+    for row in past.rows(id) {
         progress.step()?;
-        if let Value::Timestamp(at_us) = column_value(table, row, time) {
-            marks.push((event_mark(policy, at_us, &column_value(table, row, key)), number));
+        match mark_of(row).and_then(|mark| wanted.get_mut(&mark)) {
+            Some(0) => rows.push(row),
+            Some(decisions) => *decisions -= 1,
+            None => {}
         }
     }
-    marks.sort_unstable();
-    let mut decided = decided.iter().peekable();
-    marks.retain(|(mark, _)| {
-        while decided.next_if(|known| *known < mark).is_some() {}
-        decided.next_if_eq(&mark).is_none()
-    });
-    marks.sort_unstable_by_key(|(_, number)| *number);
-    let mut rows = past.rows(id).enumerate();
-    Ok(marks.iter().filter_map(|(_, wanted)| Some(rows.find(|(number, _)| number == wanted)?.1)).collect())
+    Ok(rows)
 }

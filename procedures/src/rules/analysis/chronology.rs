@@ -5,9 +5,8 @@ use super::{Past, Period, Progress, rows_of};
 use crate::{
     abort::Abort,
     builtin::tables::{
-        TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries, TollgateFormerEntriesRef,
-        TollgateLabels, TollgateLabelsRef, TollgateLedgers, TollgateLedgersRef, TollgateLists,
-        TollgateListsRef,
+        TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLabels, TollgateLabelsRef, TollgateLedgers,
+        TollgateLedgersRef, TollgateLists, TollgateListsRef,
     },
     rules::{
         Policy,
@@ -15,11 +14,11 @@ use crate::{
         lists,
         own_tables::{id_of, text_of},
         policy::Ruleset,
-        stored::{DecisionId, StoredDecision},
+        stored::{DecisionHead, DecisionId},
     },
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
-use std::hash::BuildHasher;
+use std::{cmp::Ordering, hash::BuildHasher};
 use tollgate_schema::{row::RowRef, store::KeyTag, types::VARCHAR_DEFAULT, value::Value};
 
 /// A decision of one of the policies.
@@ -71,6 +70,21 @@ pub(super) fn event_mark(policy: &Policy, at_us: i64, key: &Value) -> (i64, u64)
     (at_us, FxBuildHasher.hash_one((policy.event.table, key)))
 }
 
+/// Compares by a key. A sort of millions takes a second, in which decisions must get their turns too.
+pub(super) fn paced<T, K: Ord>(
+    progress: &mut dyn Progress,
+    key: impl Fn(&T) -> K,
+) -> impl FnMut(&T, &T) -> Ordering {
+    let mut comparisons = 0_u8;
+    move |one, other| {
+        comparisons = comparisons.wrapping_add(1);
+        if comparisons == 0 {
+            progress.pace();
+        }
+        key(one).cmp(&key(other))
+    }
+}
+
 impl<'v> Chronology<'v> {
     pub(super) fn new(
         past: &Past<'v>,
@@ -79,14 +93,15 @@ impl<'v> Chronology<'v> {
         progress: &mut dyn Progress,
     ) -> Result<Chronology<'v>, Abort> {
         let mut chronology = Chronology::default();
-        progress.begin("reading decisions", Some(past.own_rows(TollgateDecisions::ID).count() as u64));
-        for row in past.own_rows(TollgateDecisions::ID).map(TollgateDecisionsRef::from) {
-            progress.step()?;
-            let decision = StoredDecision::read(row.decision())?;
+        // What is never written takes no memory; a list that grows is copied again and again.
+        chronology.decisions.reserve_exact(past.decisions());
+        chronology.events.reserve_exact(past.decisions());
+        past.visit_decisions(progress, |row| {
+            let decision = DecisionHead::read(row.decision())?;
             let is_its = |policy: &&Policy| policy.name == decision.policy && policy.pack == decision.pack;
-            let Some(position) = policies.iter().position(is_its) else { continue };
+            let Some(position) = policies.iter().position(is_its) else { return Ok(()) };
             let (policy, is_in_period) = (policies[position], period.contains(&decision.at_us));
-            let key = decision.value_at(&policy.event, policy.home()).unwrap_or(&Value::Null);
+            let key = &decision.value_at(&policy.event, policy.home())?;
             chronology.events.push(event_mark(policy, decision.at_us, key));
             let key = key
                 .as_integer()
@@ -101,11 +116,12 @@ impl<'v> Chronology<'v> {
                 key,
                 is_in_period,
             });
-        }
-        chronology.decisions.sort_by_key(|decision| decision.decided_us);
-        chronology.events.sort_unstable();
+            Ok(())
+        })?;
+        chronology.decisions.sort_by(paced(progress, |decision: &PastDecision<'_>| decision.decided_us));
+        chronology.events.sort_unstable_by(paced(progress, |mark| *mark));
         chronology.add_lists(past);
-        chronology.add_labels(past);
+        chronology.add_labels(past, progress);
         chronology.add_ledgers(past, &policies[0].pack);
         chronology.changes.sort_by_key(|(at_us, change)| (*at_us, !matches!(change, Change::Unlist { .. })));
         Ok(chronology)
@@ -143,10 +159,11 @@ impl<'v> Chronology<'v> {
         }
     }
 
-    fn add_labels(&mut self, past: &Past<'v>) {
+    fn add_labels(&mut self, past: &Past<'v>, progress: &mut dyn Progress) {
         let labels = || past.own_rows(TollgateLabels::ID).map(TollgateLabelsRef::from);
         let mut positions: FxHashMap<_, _> = labels().map(|label| (id_of(label.id()), None)).collect();
         for (position, decision) in self.decisions.iter().enumerate() {
+            progress.pace();
             if let Some(known) = positions.get_mut(&decision.id) {
                 *known = Some(position);
             }

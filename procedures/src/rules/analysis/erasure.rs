@@ -17,7 +17,7 @@ use crate::{
         own_tables::{id_of, text_of},
         parse_id,
         policy::EntityPath,
-        stored::StoredDecision,
+        stored::DecisionHead,
     },
     transaction::MultiTx,
 };
@@ -221,11 +221,11 @@ impl Search<'_, '_> {
                 rows_of(view, self.past.tables.number(TollgateDecisions::ID)).map(TollgateDecisionsRef::from)
             {
                 self.progress.step()?;
-                let decision = StoredDecision::read(row.decision())?;
-                let mut keys =
-                    paths.iter().filter_map(|(policy, path)| decision.value_at(&policy.event, path.value));
-                if decision.pack == pack.name && keys.any(|known| is_key(known, &key)) {
-                    decisions.insert((partition, id_of(row.id())));
+                let decision = DecisionHead::read(row.decision())?;
+                for (policy, path) in paths.iter().filter(|_| decision.pack == pack.name) {
+                    if is_key(&decision.value_at(&policy.event, path.value)?, &key) {
+                        decisions.insert((partition, id_of(row.id())));
+                    }
                 }
             }
         }

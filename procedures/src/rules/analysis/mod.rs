@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     abort::Abort,
-    builtin::tables::{TollgateRulesets, TollgateRulesetsRef},
+    builtin::tables::{TollgateDecisions, TollgateDecisionsRef, TollgateRulesets, TollgateRulesetsRef},
 };
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use tollgate_schema::{
     catalog::{Catalog, PackDef, TableId},
     record::column_value,
     row::RowRef,
-    store::{Frozen, RowCow},
+    store::{Frozen, RowCow, prefetch_bytes},
 };
 
 /// Whoever waits for long work.
@@ -37,6 +37,8 @@ pub trait Progress {
     fn begin(&mut self, what: &'static str, steps: Option<u64>);
     /// A step of about a microsecond is done. An error ends the work.
     fn step(&mut self) -> Result<(), Abort>;
+    /// A step is done that is not counted, and after which the work can't end: a comparison of a sort.
+    fn pace(&mut self) {}
 }
 
 /// Which decisions count, by their events' own times: from the first moment on, and before the second.
@@ -60,9 +62,46 @@ impl<'v> Past<'v> {
         self.views[0].catalog()
     }
 
+    /// Those that have each row of a table once.
+    fn views_of(&self, table: TableId) -> &'v [Frozen] {
+        if self.catalog().is_replicated(table) { &self.views[..1] } else { self.views }
+    }
+
+    /// Those of a history come key by key, newest first.
     fn rows(&self, table: TableId) -> impl Iterator<Item = RowRef<'v>> + use<'v> {
-        let views = if self.catalog().is_replicated(table) { &self.views[..1] } else { self.views };
-        views.iter().flat_map(move |view| rows_of(view, table))
+        self.views_of(table).iter().flat_map(move |view| rows_of(view, table))
+    }
+
+    /// Shows the rows of a table in no order, which is several times quicker than [`Past::rows`]. Each is a
+    /// step. Strings lie apart from their rows, so those of a page are asked for ahead if they are wanted.
+    fn visit(
+        &self,
+        table: TableId,
+        with_strings: bool,
+        progress: &mut dyn Progress,
+        mut visit: impl FnMut(RowRef<'v>) -> Result<(), Abort>,
+    ) -> Result<(), Abort> {
+        self.views_of(table).iter().try_for_each(|view| {
+            view.pages(table).visit(&mut |rows| {
+                rows.iter().filter(|_| with_strings).for_each(|row| prefetch_bytes(row.tail));
+                rows.iter().try_for_each(|row| progress.step().and_then(|()| visit(*row)))
+            })
+        })
+    }
+
+    /// Shows the kept decisions of all packs, in no order.
+    fn visit_decisions(
+        &self,
+        progress: &mut dyn Progress,
+        mut visit: impl FnMut(TollgateDecisionsRef<'v>) -> Result<(), Abort>,
+    ) -> Result<(), Abort> {
+        progress.begin("reading decisions", Some(self.decisions() as u64));
+        self.visit(self.tables.number(TollgateDecisions::ID), true, progress, |row| visit(row.into()))
+    }
+
+    /// How many decisions are kept.
+    fn decisions(&self) -> usize {
+        self.views.iter().map(|view| view.pages(self.tables.number(TollgateDecisions::ID)).count()).sum()
     }
 
     /// `table`: the `ID` of the generated type of one of the server's own.
@@ -86,14 +125,14 @@ impl<'v> Past<'v> {
         });
         let Some((number, table, id, label)) = found else { return Ok(labels) };
         progress.begin("reading labels", None);
-        for row in self.rows(number) {
-            progress.step()?;
+        self.visit(number, true, progress, |row| {
             if let Some(label) = text_of(&column_value(table, row, label))
                 && let Some(id) = text_of(&column_value(table, row, id))
             {
                 labels.insert(policy.decision_id(&id), label.into());
             }
-        }
+            Ok(())
+        })?;
         Ok(labels)
     }
 }

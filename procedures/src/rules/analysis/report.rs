@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     abort::Abort,
-    builtin::tables::{TollgateDecisions, TollgateDecisionsRef, TollgateReviews, TollgateReviewsRef},
+    builtin::tables::{TollgateReviews, TollgateReviewsRef},
     rules::{
         Policies, Policy,
         answer::iso,
@@ -37,16 +37,15 @@ pub fn run(
     for policy in deciding(policies, pack)? {
         reports.push((policy, Report { labels: past.labels(policy, progress)?, ..Report::default() }));
     }
-    progress.begin("counting decisions", Some(past.own_rows(TollgateDecisions::ID).count() as u64));
-    for row in past.own_rows(TollgateDecisions::ID).map(TollgateDecisionsRef::from) {
-        progress.step()?;
+    past.visit_decisions(progress, |row| {
         let decision = StoredDecision::read(row.decision())?;
         let of_policy =
             reports.iter_mut().find(|(policy, _)| policy.name == decision.policy && pack == decision.pack);
         if let Some((policy, report)) = of_policy.filter(|_| period.contains(&decision.at_us)) {
             report.add(policy, &id_of(row.id()), decision);
         }
-    }
+        Ok(())
+    })?;
     let shown = reports.into_iter().map(|(policy, report)| report.into_json(past, policy));
     Ok(json!({ "pack": pack, "policies": shown.collect::<Json>() }))
 }

@@ -202,6 +202,11 @@ fn the_past_is_judged_again_as_it_was() {
                 )
                 .unwrap();
         }
+        // Nothing but their order tells them from the row of a decision with their key and time.
+        world
+            .0
+            .call("Spend", ("w1", "c", 1, "w2", "d1", Value::Timestamp(began_us - 9 * MINUTE_US)))
+            .unwrap();
         for part in 0..4 {
             world.deploy(&versions[part as usize % 2]);
             world.live(seed * 4 + u64::from(part), part * 200..(part + 1) * 200, true);
