@@ -1,6 +1,14 @@
 //! How the system's scheduler is asked to treat the node's threads. All of it is a wish: a system that
 //! refuses one serves as well, with longer waits.
 
+use std::sync::OnceLock;
+
+/// How many processors the process may use, whichever of them the calling thread keeps to.
+pub(crate) fn processors() -> u32 {
+    static COUNT: OnceLock<u32> = OnceLock::new();
+    *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, |count| count.get() as u32))
+}
+
 /// Replies come before what the calling thread does.
 #[allow(unsafe_code, reason = "the standard library has no call for a thread's priority")]
 pub(crate) fn lower_priority() {
@@ -61,6 +69,8 @@ pub(crate) enum Processors {
 /// processor idles.
 #[allow(unsafe_code, reason = "the standard library has no call for a thread's processors")]
 pub(crate) fn keep_to(processors: Processors) {
+    // They are counted before any thread keeps to fewer.
+    self::processors();
     // SAFETY: a cpu_set_t is an array of integers: all zero is one, the empty set.
     let mut allowed: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     // Of the process's first thread, which never keeps to fewer than it was given. SAFETY: getpid has no
@@ -104,6 +114,7 @@ mod tests {
             let keep_to_them = move || {
                 keep_to(processors);
                 let kept = available();
+                assert_eq!(super::processors() as usize, before);
                 // A thread begins with the processors of the one that starts it.
                 let started = std::thread::spawn(|| {
                     leave_first_processor();

@@ -1,19 +1,29 @@
 //! Spreads computing that nobody waits for over time, while calls want the processors. A low priority alone
 //! is not enough: such a thread still gets a share of a busy processor, and calls wait behind it.
 
-use super::clock;
+use super::{clock, threads};
 use std::time::{Duration, Instant};
 
 /// Of one thread: the one that makes it and does the steps.
 pub(crate) struct Throttle {
     steps: u32,
-    rests: bool,
+    rests: Rests,
     /// Since the last rest, by the clock and on a processor.
     began: Instant,
     worked_before: Duration,
     load: ProcessorLoad,
     /// When calls were seen last.
     last_calls: Option<Instant>,
+}
+
+/// When a thread rests for longer than a nap.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rests {
+    /// Whenever it had to wait for a processor.
+    AfterWaiting,
+    /// While the [`ProcessorLoad`] is high.
+    UnderLoad,
+    Never,
 }
 
 /// Calls count as there for so long after they were seen. The busier a node is, the longer its rounds are,
@@ -36,7 +46,7 @@ const LOAD_PERIOD: Duration = Duration::from_millis(10);
 
 impl ProcessorLoad {
     fn new() -> ProcessorLoad {
-        let processors = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
+        let processors = threads::processors();
         ProcessorLoad { processors, since: clock::now(), others_before: others_time(), is_high: false }
     }
 
@@ -71,7 +81,7 @@ impl Throttle {
     pub(crate) fn new() -> Throttle {
         Throttle {
             steps: 0,
-            rests: true,
+            rests: Rests::AfterWaiting,
             began: clock::now(),
             worked_before: clock::thread_time(),
             load: ProcessorLoad::new(),
@@ -81,7 +91,13 @@ impl Throttle {
 
     /// For work that grows while it waits: it only lets others go first.
     pub(crate) fn without_rests() -> Throttle {
-        Throttle { rests: false, ..Throttle::new() }
+        Throttle { rests: Rests::Never, ..Throttle::new() }
+    }
+
+    /// For work of minutes that somebody sits and waits for. A few calls interrupt it all the time, and to
+    /// rest after each of them would double its time and spare them nothing.
+    pub(crate) fn for_long_work() -> Throttle {
+        Throttle { rests: Rests::UnderLoad, ..Throttle::new() }
     }
 
     /// Called after each small step of the work, of a microsecond or so; rests now and then.
@@ -91,8 +107,12 @@ impl Throttle {
             return;
         }
         self.steps = 0;
-        // Even the shortest nap lets those run who would wait for the end of this thread's time slice.
-        self.rest(Duration::from_micros(1), false, || true);
+        // This clock costs no call of the system, as that of the thread's own time does.
+        if self.began.elapsed() >= WORK {
+            let is_loaded = self.rests == Rests::UnderLoad && self.load.is_high();
+            // Even the shortest nap lets those run who would wait for the end of this thread's time slice.
+            self.rest(Duration::from_micros(1), is_loaded, || true);
+        }
     }
 
     /// The same after a step of some tens of microseconds or more, for a thread that has
@@ -111,10 +131,10 @@ impl Throttle {
             return Duration::ZERO;
         }
         let elapsed = self.began.elapsed();
-        let due = if is_loaded { rest_under_load(worked, elapsed) } else { rest(worked, elapsed) };
+        let due = self.rests.due(is_loaded, worked, elapsed);
         self.last_calls = has_calls().then(clock::now).or(self.last_calls);
         let is_in_the_way = self.last_calls.is_some_and(|seen| seen.elapsed() < CALLS_LAST);
-        let rest = if self.rests && !due.is_zero() && is_in_the_way { due } else { least };
+        let rest = if !due.is_zero() && is_in_the_way { due } else { least };
         if !rest.is_zero() {
             std::thread::park_timeout(rest);
         }
@@ -123,15 +143,18 @@ impl Throttle {
     }
 }
 
-/// A thread that had to wait for a processor an eighth as long as it had one is in others' way.
-fn rest(worked: Duration, elapsed: Duration) -> Duration {
-    let waited = elapsed.saturating_sub(worked);
-    if waited > worked / 8 { worked * REST } else { Duration::ZERO }
-}
-
-/// The longer a thread has waited for its processor, the nearer the node is to falling behind its calls.
-fn rest_under_load(worked: Duration, elapsed: Duration) -> Duration {
-    elapsed.clamp(worked, worked * REST) * REST
+impl Rests {
+    /// How long a thread rests that has had a processor for a part of the time that has elapsed.
+    fn due(self, is_loaded: bool, worked: Duration, elapsed: Duration) -> Duration {
+        match self {
+            Rests::Never => Duration::ZERO,
+            // The longer it has waited for its processor, the nearer the node is to falling behind its calls.
+            _ if is_loaded => elapsed.clamp(worked, worked * REST) * REST,
+            // A thread that had to wait an eighth as long as it has worked is in others' way.
+            Rests::AfterWaiting if elapsed.saturating_sub(worked) > worked / 8 => worked * REST,
+            Rests::AfterWaiting | Rests::UnderLoad => Duration::ZERO,
+        }
+    }
 }
 
 #[cfg(test)]
@@ -141,10 +164,12 @@ mod tests {
     #[test]
     fn a_thread_rests_only_where_processors_are_wanted() {
         let ms = Duration::from_millis;
-        assert_eq!(rest(ms(8), ms(8)), ms(0));
-        assert_eq!(rest(ms(8), ms(9)), ms(0));
-        assert_eq!(rest(ms(8), ms(10)), ms(32));
-        assert_eq!([1, 2, 50].map(|elapsed| rest_under_load(ms(1), ms(elapsed))), [ms(4), ms(8), ms(16)]);
+        let unloaded = |rests: Rests| [8, 9, 10].map(|elapsed| rests.due(false, ms(8), ms(elapsed)));
+        assert_eq!(unloaded(Rests::AfterWaiting), [ms(0), ms(0), ms(32)]);
+        assert_eq!([Rests::UnderLoad, Rests::Never].map(unloaded), [[ms(0); 3]; 2]);
+        let loaded = |rests: Rests| [1, 2, 50].map(|elapsed| rests.due(true, ms(1), ms(elapsed)));
+        assert_eq!([Rests::AfterWaiting, Rests::UnderLoad].map(loaded), [[ms(4), ms(8), ms(16)]; 2]);
+        assert_eq!(loaded(Rests::Never), [ms(0); 3]);
         assert!(needs_all(2, ms(8), ms(10)) && !needs_all(2, ms(7), ms(10)) && !needs_all(8, ms(40), ms(10)));
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     node::executors::FREEZE_MAX,
     os::{
         clock,
-        threads::{leave_first_processor, lower_priority},
+        threads::{Processors, keep_to, lower_priority},
         throttle::Throttle,
         usage,
     },
@@ -78,6 +78,10 @@ impl Progress for Job {
         }
         Ok(())
     }
+
+    fn pace(&mut self) {
+        self.throttle.step();
+    }
 }
 
 impl Job {
@@ -88,13 +92,15 @@ impl Job {
         let (shared, runtime, (news, receiver)) =
             (shared.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
-            leave_first_processor();
+            // Wherever it might run, calls would find it there; so they always have one processor to
+            // themselves.
+            keep_to(Processors::Others);
             lower_priority();
             let mut job = Job {
                 shared,
                 runtime,
                 news,
-                throttle: Throttle::new(),
+                throttle: Throttle::for_long_work(),
                 what: "",
                 done: 0,
                 of: None,
