@@ -12,11 +12,16 @@ use serde::Serialize;
 
 use crate::contenders::tollgate::{Purpose, Tollgate};
 use crate::contenders::{Contender, Options};
+use crate::median::middle;
 use crate::transit::random::Random;
 use crate::wire::volt::{Parameter, any_reply, encode_call};
 use crate::{clock, machine};
 
 pub(crate) const LIVE_PER_SECOND: u64 = 2_000;
+/// The tail of a virtual machine changes from minute to minute, so back-tests and quiet times take turns.
+const BACKTESTS: usize = 3;
+const QUIET: &str = "nothing else";
+const BACKTEST: &str = "a back-test";
 const FINDINGS: i32 = 2_000;
 const EVENTS_PER_USER: i32 = 20;
 
@@ -67,6 +72,18 @@ impl Phase {
     }
 }
 
+/// The medians of the back-tests' seconds, of the live p99 beside them, and of the p99 beside nothing.
+pub(crate) fn medians(phases: &[Phase]) -> [f64; 3] {
+    let median = |what: &str, figure: fn(&Phase) -> f64| {
+        middle(
+            phases.iter().filter(|phase| phase.what.starts_with(what)).map(figure).collect(),
+            f64::total_cmp,
+        )
+    };
+    let p99_ms = |phase: &Phase| phase.latency_ms[1];
+    [median(BACKTEST, |phase| phase.seconds), median(BACKTEST, p99_ms), median(QUIET, p99_ms)]
+}
+
 pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     let (node, directory) = (Tollgate::start(options, "sync", Purpose::State)?, tempfile::tempdir()?);
     let (pack, ids) = (&directory.path().join("noon"), &directory.path().join("ids.csv"));
@@ -87,12 +104,16 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
         Ok(())
     };
     write_pack(pack, &POLICY.replace("> 3 *", "> 2 *"))?;
-    let mut phases = vec![
-        load.beside("nothing else", quiet)?,
-        load.beside(&format!("a back-test of {events} events"), || {
+    // What the filling has left to do would make a quiet time look worse than it is.
+    load.beside("warming up", quiet)?;
+    let mut phases = Vec::new();
+    for _ in 0..BACKTESTS {
+        phases.push(load.beside(&format!("{BACKTEST} of {events} events"), || {
             count(&["backtest"], pack, "/policies/0/after/decisions", events)
-        })?,
-        load.beside("nothing else", quiet)?,
+        })?);
+        phases.push(load.beside(QUIET, quiet)?);
+    }
+    phases.extend([
         load.beside(&format!("{some} chargebacks"), || {
             count(&["label", "--as", "chargeback", "noon.pay"], ids, "/labelled", some)
         })?,
@@ -100,7 +121,7 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
         load.beside(&format!("a list of {some}"), || {
             count(&["list", "blocked", "--file"], ids, "/put", some)
         })?,
-    ];
+    ]);
     write_pack(pack, &[POLICY, FINDING].concat())?;
     node.deploy(pack)?;
     let mut findings = None;
