@@ -551,7 +551,7 @@ pub(crate) struct EntryRange<'a> {
 }
 
 /// Entries of an index, up to the last one.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) enum EntryIter<'a> {
     Fixed(LeavesRange<'a>),
     Variable(btree_set::Range<'a, Box<[u8]>>),

@@ -199,8 +199,7 @@ impl Store {
     /// Rows of a table, stream or view.
     pub fn count(&self, table: TableId) -> u64 {
         match &self.table(table).body {
-            Body::Rows(rows) => rows.rows.pages.count(),
-            Body::History(history) => history.count(),
+            body @ (Body::Rows(_) | Body::History(_)) => body.stored_rows() as u64,
             Body::Stream(stream) => stream.bounds().1 - stream.bounds().0,
             Body::View => self.view(table).rows.pages.count(),
             Body::Runs(_) => self.scan(table).count() as u64,

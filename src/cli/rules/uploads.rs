@@ -84,8 +84,9 @@ impl Upload {
 }
 
 /// What stands between the columns of a file that begins so: the first comma, semicolon or tab of its first
-/// line. Where numbers have a decimal comma, banks write semicolons.
-fn separator(beginning: &[u8]) -> u8 {
+/// line. Where numbers have a decimal comma, banks write semicolons. Unlike `tollgate load`, it knows no
+/// columns to choose by.
+fn first_separator(beginning: &[u8]) -> u8 {
     let mut is_quoted = false;
     let mut outside_quotes = beginning.iter().copied().take_while(|byte| *byte != b'\n').filter(|byte| {
         is_quoted ^= *byte == b'"';
@@ -105,7 +106,7 @@ fn in_pieces(
     bar.set_length(file.metadata()?.len());
     let mut file = BufReader::new(bar.wrap_read(file));
     let mut reader = csv::ReaderBuilder::new()
-        .delimiter(separator(file.fill_buf()?))
+        .delimiter(first_separator(file.fill_buf()?))
         .has_headers(heading.is_some())
         .trim(csv::Trim::All)
         .from_reader(file);
