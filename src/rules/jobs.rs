@@ -161,6 +161,7 @@ impl Job {
     /// A candidate without files stands for the rules of each event's time.
     pub(crate) fn backtest(&mut self, candidate: &PackDef, period: Period) -> Result<Json> {
         let (views, registry) = self.freeze()?;
+        let _analysis = self.shared.board.begin_analysis();
         let change = (!candidate.files.is_empty())
             .then(|| SchemaChange::by_pack(&registry, candidate, 0))
             .transpose()?;
@@ -171,6 +172,7 @@ impl Job {
 
     pub(crate) fn report(&mut self, pack: &str, period: &Period) -> Result<Json> {
         let (views, registry) = self.freeze()?;
+        let _analysis = self.shared.board.begin_analysis();
         Ok(report::run(&Past::new(&views), registry.policies(), pack, period, self)?)
     }
 
