@@ -98,6 +98,12 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
         clock::pause(Duration::from_secs(15));
         Ok(())
     };
+    // What the machine does to the tail of whoever shares it with any computing.
+    let busy = || {
+        let until_ns = clock::now_ns() + 10_000_000_000;
+        while clock::now_ns() < until_ns {}
+        Ok(())
+    };
     let count = |words: &[&str], last: &Path, member: &str, least: i32| {
         let found = node.rules(words, last)?.pointer(member).and_then(serde_json::Value::as_i64);
         ensure!(found >= Some(least.into()), "{words:?}: {member} is {found:?}, not {least}");
@@ -112,6 +118,7 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
             count(&["backtest"], pack, "/policies/0/after/decisions", events)
         })?);
         phases.push(load.beside(QUIET, quiet)?);
+        phases.push(load.beside("a loop outside the node that takes a core", busy)?);
     }
     phases.extend([
         load.beside(&format!("{some} chargebacks"), || {
