@@ -146,9 +146,10 @@ fn refused(table: &TableDef, column: &ColumnDef, error: ConvertError) -> RowErro
     RowError::Convert { table: table.name.clone(), column: column.name.clone(), error }
 }
 
-/// Whether [`convert`] can be spared: numbers that may be a NULL in disguise go through it.
+/// Whether [`convert`] can be spared: numbers that may be a NULL in disguise go through it. The lengths of
+/// texts and bytes are the caller's to check.
 #[inline(always)]
-fn is_of_type(value: &Value, column_type: Type) -> bool {
+pub fn is_of_type(value: &Value, column_type: Type) -> bool {
     match (value, column_type) {
         (Value::Null, _)
         | (Value::Varchar(_), Type::Varchar { .. })

@@ -1,5 +1,5 @@
-//! How the system's scheduler is asked to treat the node's threads. All of it is a wish: a system that
-//! refuses one serves as well, with longer waits.
+//! How many processors there are, and how the system's scheduler is asked to treat the node's threads. What
+//! is asked is a wish: a system that refuses one serves as well, with longer waits.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,4 @@
-//! Spreads computing that nobody waits for over time, while calls want the processors. A low priority alone
+//! Spreads computing that no call waits for over time, while calls want the processors. A low priority alone
 //! is not enough: such a thread still gets a share of a busy processor, and calls wait behind it.
 
 use super::{clock, threads};

@@ -92,8 +92,7 @@ impl Job {
         let (shared, runtime, (news, receiver)) =
             (shared.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
-            // Wherever it might run, calls would find it there; so they always have one processor to
-            // themselves.
+            // Where there are several processors, calls have the first to themselves.
             keep_to(Processors::Others);
             lower_priority();
             let mut job = Job {

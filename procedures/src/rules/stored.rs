@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter, RawParam},
+    record::is_of_type,
     types::Type,
     value::{Value, convert},
 };
@@ -103,14 +104,8 @@ impl StoredDecision<'_> {
         // Nearly always nothing has changed, and nothing has to be copied.
         let is_as_wanted = |(value, parameter): (&Value, &Parameter)| match (value, parameter.column_type) {
             (Value::Varchar(text), Type::Varchar { max, .. }) => text.len() <= max as usize,
-            (Value::Null, _)
-            | (Value::TinyInt(_), Type::TinyInt)
-            | (Value::SmallInt(_), Type::SmallInt)
-            | (Value::Integer(_), Type::Integer)
-            | (Value::BigInt(_), Type::BigInt)
-            | (Value::Decimal(_), Type::Decimal)
-            | (Value::Timestamp(_), Type::Timestamp) => true,
-            _ => false,
+            (Value::Varbinary(bytes), Type::Varbinary { max }) => bytes.len() <= max as usize,
+            (value, wanted) => is_of_type(value, wanted),
         };
         let has_them = *self.columns == table.columns && self.event.len() == table.names.len();
         if !(has_them && self.event.iter().zip(&table.parameters).all(is_as_wanted)) {
@@ -124,7 +119,7 @@ impl StoredDecision<'_> {
     }
 
     fn value_of(&self, mark: &[u8]) -> Option<&Value> {
-        self.event.get(place_of(&self.columns, mark)?)
+        self.event.get(column_place(&self.columns, mark)?)
     }
 
     pub fn write(&self, out: &mut Vec<u8>) {
@@ -198,8 +193,7 @@ impl StoredDecision<'_> {
 
     /// Its texts stay where they are: back-tests and reports read millions.
     pub fn read(bytes: &[u8]) -> Result<StoredDecision<'_>, Unreadable> {
-        let head = DecisionHead::read(bytes)?;
-        { head.rest }.decision(head).ok_or(Unreadable)
+        DecisionHead::read(bytes)?.into_decision().ok_or(Unreadable)
     }
 }
 
@@ -224,10 +218,70 @@ impl<'a> DecisionHead<'a> {
     /// The event's value of a column that a policy has, of the type that it had then. NULL if it had none.
     pub(super) fn value_at(&self, table: &EventTable, position: usize) -> Result<Value, Unreadable> {
         let Some(RawParam::Varbinary(columns)) = self.nth(self.count) else { return Err(Unreadable) };
-        match table.columns.chunks(MARK_BYTES).nth(position).and_then(|mark| place_of(columns, mark)) {
+        match table.columns.chunks(MARK_BYTES).nth(position).and_then(|mark| column_place(columns, mark)) {
             Some(place) => self.nth(place).and_then(|raw| raw.to_value()).ok_or(Unreadable),
             None => Ok(Value::Null),
         }
+    }
+
+    /// Reads what comes after it.
+    #[inline(always)]
+    fn into_decision(self) -> Option<StoredDecision<'a>> {
+        let DecisionHead { pack, policy, ruleset, decided_us, at_us, count, mut rest } = self;
+        let (mut event, mut last) = ((0..count).map(|_| Value::Null).collect::<Vec<_>>(), None);
+        for value in &mut event {
+            last = None;
+            // A value that is made elsewhere and moved costs several times as much as one made in its place.
+            match rest.raw()? {
+                RawParam::Integer(number) => *value = Value::Integer(number),
+                RawParam::BigInt(number) => *value = Value::BigInt(number),
+                RawParam::Timestamp(micros) => *value = Value::Timestamp(micros),
+                RawParam::Varchar(text) => *value = Value::Varchar(text.to_owned()),
+                RawParam::Varbinary(bytes) => {
+                    (*value, last) = (Value::Varbinary(bytes.to_vec()), Some(bytes))
+                }
+                other => *value = other.to_value()?,
+            }
+        }
+        let (RawParam::Varbinary(columns), RawParam::Varbinary(seen)) = (rest.raw()?, rest.raw()?) else {
+            return None;
+        };
+        let outcome = rest.outcome()?;
+        let action = rest.text()?;
+        let score = match rest.raw()? {
+            RawParam::Null => None,
+            RawParam::SmallInt(score) => Some(score),
+            _ => return None,
+        };
+        let (level, severity, customer) = (rest.optional()?, rest.optional()?, rest.optional()?);
+        let coverage = i8::try_from(rest.integer()?).ok()?;
+        let rules = rest.list(Values::text)?;
+        let (reasons, advice) = (rest.list(Values::text)?, rest.list(Values::text)?);
+        let (columns, circumstances) = match (columns.strip_suffix(&CIRCUMSTANCES), last) {
+            (Some(columns), Some(bytes)) => {
+                event.pop();
+                (columns, Values::new(bytes)?.circumstances()?)
+            }
+            _ => (columns, Circumstances::default()),
+        };
+        if rest.0.position() != rest.0.total() || rest.0.finish().is_err() {
+            return None;
+        }
+        let judgement =
+            Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
+        let (columns, seen) = (columns.into(), seen.to_vec());
+        Some(StoredDecision {
+            policy,
+            pack,
+            ruleset,
+            decided_us,
+            at_us,
+            event,
+            columns,
+            seen,
+            judgement,
+            circumstances,
+        })
     }
 
     #[inline(always)]
@@ -241,7 +295,7 @@ impl<'a> DecisionHead<'a> {
 }
 
 /// Where a column is among those of a decision.
-fn place_of(columns: &[u8], mark: &[u8]) -> Option<usize> {
+fn column_place(columns: &[u8], mark: &[u8]) -> Option<usize> {
     columns.as_chunks::<MARK_BYTES>().0.iter().position(|known| known == mark)
 }
 
@@ -301,66 +355,6 @@ impl<'a> Values<'a> {
         let ruleset = Ruleset(self.integer()?);
         let (decided_us, at_us, count) = (self.integer()?, self.integer()?, self.count()?);
         Some(DecisionHead { pack, policy, ruleset, decided_us, at_us, count, rest: self })
-    }
-
-    /// What comes after the head.
-    #[inline(always)]
-    fn decision(&mut self, head: DecisionHead<'a>) -> Option<StoredDecision<'a>> {
-        let DecisionHead { pack, policy, ruleset, decided_us, at_us, count, .. } = head;
-        let (mut event, mut last) = ((0..count).map(|_| Value::Null).collect::<Vec<_>>(), None);
-        for value in &mut event {
-            last = None;
-            // A value that is made elsewhere and moved costs several times as much as one made in its place.
-            match self.raw()? {
-                RawParam::Integer(number) => *value = Value::Integer(number),
-                RawParam::BigInt(number) => *value = Value::BigInt(number),
-                RawParam::Timestamp(micros) => *value = Value::Timestamp(micros),
-                RawParam::Varchar(text) => *value = Value::Varchar(text.to_owned()),
-                RawParam::Varbinary(bytes) => {
-                    (*value, last) = (Value::Varbinary(bytes.to_vec()), Some(bytes))
-                }
-                other => *value = other.to_value()?,
-            }
-        }
-        let (RawParam::Varbinary(columns), RawParam::Varbinary(seen)) = (self.raw()?, self.raw()?) else {
-            return None;
-        };
-        let outcome = self.outcome()?;
-        let action = self.text()?;
-        let score = match self.raw()? {
-            RawParam::Null => None,
-            RawParam::SmallInt(score) => Some(score),
-            _ => return None,
-        };
-        let (level, severity, customer) = (self.optional()?, self.optional()?, self.optional()?);
-        let coverage = i8::try_from(self.integer()?).ok()?;
-        let rules = self.list(Values::text)?;
-        let (reasons, advice) = (self.list(Values::text)?, self.list(Values::text)?);
-        let (columns, circumstances) = match (columns.strip_suffix(&CIRCUMSTANCES), last) {
-            (Some(columns), Some(bytes)) => {
-                event.pop();
-                (columns, Values::new(bytes)?.circumstances()?)
-            }
-            _ => (columns, Circumstances::default()),
-        };
-        if self.0.position() != self.0.total() || self.0.finish().is_err() {
-            return None;
-        }
-        let judgement =
-            Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
-        let (columns, seen) = (columns.into(), seen.to_vec());
-        Some(StoredDecision {
-            policy,
-            pack,
-            ruleset,
-            decided_us,
-            at_us,
-            event,
-            columns,
-            seen,
-            judgement,
-            circumstances,
-        })
     }
 
     fn circumstances(&mut self) -> Option<Circumstances<'a>> {

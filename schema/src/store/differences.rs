@@ -32,6 +32,7 @@ impl<'a> TablePages<'a> {
         }
     }
 
+    /// How many rows the pages have.
     pub fn count(self) -> usize {
         match self.0 {
             Pages::Rows(pages) => pages.count() as usize,

@@ -37,7 +37,7 @@ pub trait Progress {
     fn begin(&mut self, what: &'static str, steps: Option<u64>);
     /// A step of about a microsecond is done. An error ends the work.
     fn step(&mut self) -> Result<(), Abort>;
-    /// A step is done that is not counted, and after which the work can't end: a comparison of a sort.
+    /// A step is done that is not counted and can't end the work, such as some comparisons of a sort.
     fn pace(&mut self) {}
 }
 
