@@ -44,13 +44,16 @@ impl Snapshots {
         if scrub.done_index >= scrub.wanted_index || committed_index < scrub.wanted_index {
             return Ok(());
         }
-        let seal = self.seal.map_or_else(|| self.seal_log(scrub), Ok)?;
-        // A tail that was not committed may have been replaced by a shorter one.
-        let last_index = seal.last_index.min(last_index);
-        self.seal = Some(Seal { last_index, ..seal });
+        let seal = match self.seal {
+            // A tail that was not committed may have been replaced by a shorter one.
+            Some(seal) => Seal { last_index: seal.last_index.min(last_index), ..seal },
+            // The log may have grown since its end was read above, so that end must not shorten a new seal.
+            None => self.seal_log(scrub)?,
+        };
+        self.seal = Some(seal);
         self.source.spares.remove_discarded()?;
-        if self.files.cut_index() < Some(last_index) {
-            if committed_index >= last_index && committed_index > self.files.newest_index(0) {
+        if self.files.cut_index() < Some(seal.last_index) {
+            if committed_index >= seal.last_index && committed_index > self.files.newest_index(0) {
                 self.take()?;
             }
         } else if self.source.board.log.lock().stats.first_segment > seal.segment {
