@@ -126,6 +126,8 @@ fn people_work_on_one_customer() {
         let path = "/api/v1/packs/wallet/ledgers/heat/w2/give";
         let given = http::post_with(server.http, path, &headers, r#"{"points": 5}"#).unwrap();
         assert_eq!(given.json()["balance"], balance, "{key}");
+        let other = http::post_with(server.http, path, &headers, r#"{"points": 6}"#).unwrap();
+        assert_eq!(other.status, 409, "{key}");
     }
 }
 

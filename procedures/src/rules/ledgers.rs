@@ -402,14 +402,28 @@ pub(super) fn appeals(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerApp
     )
 }
 
+const HALF_ID: usize = size_of::<DecisionId>() / 2;
+
 pub(super) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) -> Result<Json, Abort> {
     call.holding.change(policies, tx, |tx, ledger, holder| {
+        // The first half of the id stands for the key, and the second for what was asked with it.
         let id = call.idempotency_key.as_ref().map(|key| {
-            let call = json!([key, holder, call.points, call.lasts_us, call.reason]);
-            decision_id(&ledger.full_name, &call.to_string())
+            let [mut id, body] = [json!([key, holder]), json!([call.points, call.lasts_us, call.reason])]
+                .map(|part| decision_id(&ledger.full_name, &part.to_string()));
+            id[HALF_ID..].copy_from_slice(&body[HALF_ID..]);
+            id
         });
-        if id.is_some_and(|id| tx.read().tollgate_ledgers().get(&id).is_some()) {
-            return Ok(());
+        if let Some(id) = id {
+            let mut given = entries(tx.store(), ledger.table, &ledger.full_name, holder, 0);
+            match given.find(|entry| entry.id().starts_with(&id[..HALF_ID])) {
+                Some(entry) if *entry.id() == id => return Ok(()),
+                Some(_) => {
+                    return Err(Abort::user(
+                        "the Idempotency-Key was used with other points, duration or reason: take a new one",
+                    ));
+                }
+                None => {}
+            }
         }
         let entry = NewEntry {
             id: id.unwrap_or_else(|| random_id(tx)),

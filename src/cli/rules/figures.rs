@@ -29,8 +29,14 @@ pub(super) fn backtest(answer: &Json) -> String {
 
 pub(super) fn verification(answer: &Json) -> String {
     each_policy(answer, |policy| {
+        let cause = match policy["differing"] == 0 {
+            true => "",
+            false => {
+                "The usual cause: rows that were added, changed or deleted since, and not by the policy.\n"
+            }
+        };
         format!(
-            "{} decisions, {} differ in their action, score, rules or reasons\n{}",
+            "{} decisions, {} differ in their action, score, rules or reasons\n{cause}{}",
             policy["before"]["decisions"],
             policy["differing"],
             changes(policy)
