@@ -121,3 +121,31 @@ fn snapshots_of_an_idle_server_let_the_log_go() {
     take_snapshot(&server);
     assert_eq!(segments(&server), 1);
 }
+
+/// Two databases with the same past differ in nothing but what their files name.
+#[test]
+fn the_log_and_the_snapshots_of_another_database_are_refused() {
+    let [mut own, other] = [(); 2].map(|()| {
+        let mut server = Server::start();
+        take_snapshot(&server);
+        assert!(server.stop().success());
+        server
+    });
+    let swap = |own: &Server, name: &str| {
+        let [here, there] = [own, &other].map(|server| server.data_directory().join(name));
+        let aside = here.with_extension("aside");
+        [(&here, &aside), (&there, &here), (&aside, &there)]
+            .iter()
+            .for_each(|(from, to)| fs::rename(from, to).unwrap());
+    };
+    for name in ["log", "snapshots"] {
+        swap(&own, name);
+        own.start_unwatched();
+        assert!(!own.end().success());
+        let is_told =
+            |line: &str| line.contains(&format!("/{name}/")) && line.contains("belongs to another database");
+        assert!(own.log().lines().any(is_told), "{}", own.log());
+        swap(&own, name);
+    }
+    own.restart();
+}

@@ -7,9 +7,12 @@
 //! owns them and calls in.
 
 pub mod consensus;
+mod database_id;
 pub mod disk;
 pub mod log;
 pub mod planted_bug;
 mod random;
 pub mod replica;
 pub mod snapshot;
+
+pub use database_id::DatabaseId;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tollgate_cluster::DatabaseId;
 use tollgate_cluster::disk::{Disk, FaultyDisk};
 use tollgate_cluster::log::{self, GroupAppend, LogBatch, LogConfig, LogStart, Membership, SnapshotMeta};
 use tollgate_cluster::replica::{GroupConfig, MemberChange, Outbox, Replica};
@@ -100,6 +101,7 @@ fn the_log_of_version_1_is_read_and_written() {
 fn the_snapshot_of_version_1_is_read_and_written() {
     let disk = FaultyDisk::new(1);
     let head = SnapshotHead {
+        database: DatabaseId::UNKNOWN,
         group: 2,
         meta: SnapshotMeta { index: 40, term: 6, members: members() },
         created_us: 1_700_000_000_123_456,

@@ -16,7 +16,7 @@ use tollgate_cluster::log::{
 const DIRECTORY: &str = "log";
 
 fn config(durability: Durability) -> LogConfig {
-    LogConfig { segment_bytes: 2048, durability, spares_kept: 2, spares_at_open: 1 }
+    LogConfig { segment_bytes: 2048, durability, spares_kept: 2, spares_at_open: 1, ..LogConfig::default() }
 }
 
 fn open(disk: &FaultyDisk, durability: Durability) -> Result<OpenedLog, LogError> {

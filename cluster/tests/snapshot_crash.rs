@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use tollgate_cluster::DatabaseId;
 use tollgate_cluster::disk::{Disk, FaultyDisk, Keep};
 use tollgate_cluster::log::{Membership, SnapshotMeta};
 use tollgate_cluster::snapshot::{
@@ -19,6 +20,7 @@ const KEPT: usize = 2;
 fn head(index: u64) -> SnapshotHead {
     let members = Membership { learners: vec![9], ..Membership::of_voters(&[1, 2, 3]) };
     SnapshotHead {
+        database: DatabaseId::UNKNOWN,
         group: GROUP,
         meta: SnapshotMeta { index, term: 4, members },
         created_us: 1_700_000_000_000_000,

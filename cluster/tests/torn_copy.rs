@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tollgate_cluster::DatabaseId;
 use tollgate_cluster::disk::{Disk, FaultyDisk, Keep};
 use tollgate_cluster::log::{self, Durability, LogBatch, LogConfig, LogError, LogWriter, SnapshotMeta};
 use tollgate_cluster::replica::{GroupConfig, Outbox, Replica, StartError};
@@ -33,7 +34,13 @@ enum Refusal {
 
 impl Member {
     fn start(disk: &FaultyDisk, durability: Durability) -> Result<Self, Refusal> {
-        let config = LogConfig { segment_bytes: 1024, durability, spares_kept: 2, spares_at_open: 0 };
+        let config = LogConfig {
+            segment_bytes: 1024,
+            durability,
+            spares_kept: 2,
+            spares_at_open: 0,
+            ..LogConfig::default()
+        };
         let mut opened = log::open(Arc::new(disk.clone()), Path::new(LOG), config).map_err(Refusal::Log)?;
         let newest = snapshot::open_latest(disk, Path::new(SNAPSHOTS), GROUP, u64::MAX).unwrap().snapshot;
         let meta = newest.map(|newest| newest.head.meta);
@@ -60,7 +67,14 @@ impl Member {
         let (index, term) = (self.replica.applied_index(), self.replica.term());
         let meta = SnapshotMeta { index, term, members: self.replica.members().clone() };
         let manifest = Bytes::new();
-        let head = SnapshotHead { group: GROUP, meta: meta.clone(), created_us: 0, state_us: 0, manifest };
+        let head = SnapshotHead {
+            database: DatabaseId::UNKNOWN,
+            group: GROUP,
+            meta: meta.clone(),
+            created_us: 0,
+            state_us: 0,
+            manifest,
+        };
         let mut pace = |_| Ok(());
         let disk = Arc::new(self.disk.clone());
         let writer = SnapshotWriter::create(disk, Path::new(SNAPSHOTS), &head, &mut pace).ok()?;

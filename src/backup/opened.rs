@@ -7,7 +7,7 @@ use crate::node::{
 };
 use anyhow::Result;
 use std::{collections::BTreeMap, path::Path, sync::Arc};
-use tollgate_cluster::{disk::RealDisk, log::LogConfig};
+use tollgate_cluster::{DatabaseId, disk::RealDisk, log::LogConfig};
 use tollgate_schema::{catalog::TableId, fingerprint::LegacyCatalogs};
 
 /// What a directory has.
@@ -22,7 +22,12 @@ pub struct Contents {
 /// Recovers the directory of a node alone, all of whose log is committed. One of layout 1 is upgraded.
 pub fn look(data_dir: &Path, partitions: u16) -> Result<Contents> {
     let legacy = Arc::new(LegacyCatalogs::new(directory::legacy_schema(data_dir)));
-    let snapshots = SnapshotDirectory { disk: Arc::new(RealDisk), path: data_dir.join("snapshots"), legacy };
+    let snapshots = SnapshotDirectory {
+        disk: Arc::new(RealDisk),
+        path: data_dir.join("snapshots"),
+        database: DatabaseId::UNKNOWN,
+        legacy,
+    };
     let recovery =
         Recovery { partitions, initial: Arc::default(), snapshots, progress: &RecoveryProgress::default() };
     let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };

@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
+use tollgate_cluster::DatabaseId;
 use tollgate_schema::{catalog::Catalog, ddl};
 
 /// Written once, when the directory is made.
@@ -156,6 +157,11 @@ impl DataDirectory {
             path.display()
         );
         Ok(DataDirectory { path, is_new, cluster_start_ms, member, _lock: lock })
+    }
+
+    /// What its log and its snapshots name.
+    pub(crate) fn database(&self) -> DatabaseId {
+        DatabaseId(crc32c::crc32c(&self.cluster_start_ms.to_le_bytes()).max(1))
     }
 
     /// Whether it never served.

@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 use tollgate_cluster::{
+    DatabaseId,
     consensus::Consensus,
     disk::{Disk, Pace},
     log::{Membership, SnapshotMeta},
@@ -26,6 +27,8 @@ use tollgate_schema::{catalog::Catalog, ddl, fingerprint::LegacyCatalogs, store:
 pub struct SnapshotDirectory {
     pub disk: Arc<dyn Disk>,
     pub path: PathBuf,
+    /// New files name it, and those of another one are refused.
+    pub database: DatabaseId,
     /// For data of before catalogues were part of it.
     pub legacy: Arc<LegacyCatalogs>,
 }
@@ -33,7 +36,7 @@ pub struct SnapshotDirectory {
 impl SnapshotDirectory {
     /// The newest snapshot of a partition that can be used. A damaged one, or one whose rows are not what
     /// rows are, is counted in `refused` and passed over for the one before: the log still holds what came
-    /// after that. One for another schema is no damage, and older ones would be no better.
+    /// after that. One for another database or schema is no damage, and older ones would be no better.
     pub(super) fn newest_usable(
         &self,
         partition: PartitionId,
@@ -59,7 +62,14 @@ impl SnapshotDirectory {
         }
     }
 
+    /// An error means that the file is whole, and not for this database.
     fn catalog_of(&self, snapshot: &Snapshot) -> Result<Arc<Catalog>> {
+        ensure!(
+            !snapshot.head.database.contradicts(self.database),
+            "{} belongs to another database than this data directory: if the snapshots are on a disk of their own, \
+             mount the right one",
+            snapshot.path.display()
+        );
         catalog_of(&snapshot.head.manifest, &self.legacy).with_context(|| {
             format!("{} was written for a schema that nobody knows any more", snapshot.path.display())
         })
@@ -76,6 +86,7 @@ impl SnapshotDirectory {
         let Position { index, term } = view.position;
         let index = index + u64::from(PlantedBug::SnapshotBeyondRows.is_planted());
         let head = SnapshotHead {
+            database: self.database,
             group: u32::from(view.partition),
             meta: SnapshotMeta { index, term, members },
             created_us,

@@ -377,7 +377,12 @@ mod tests {
             }
             syncs
         });
-        let place = SnapshotDirectory { disk: disk.clone(), path: directory.into(), legacy: Arc::default() };
+        let place = SnapshotDirectory {
+            disk: disk.clone(),
+            path: directory.into(),
+            database: Default::default(),
+            legacy: Arc::default(),
+        };
         let files = SnapshotFiles::new(place, vec![None]);
         let mut snapshots =
             Snapshots { source, stop: Arc::default(), files, growth: Growth::new(0), seal: None };

@@ -260,11 +260,15 @@ fn recover(
 ) -> Result<NodeData> {
     let legacy =
         LegacyCatalogs::new(directory.legacy_schema().into_iter().chain([registry.declared().clone()]));
-    let snapshots =
-        SnapshotDirectory { disk: Arc::new(RealDisk), path: directory.snapshots(), legacy: Arc::new(legacy) };
+    let snapshots = SnapshotDirectory {
+        disk: Arc::new(RealDisk),
+        path: directory.snapshots(),
+        database: directory.database(),
+        legacy: Arc::new(legacy),
+    };
     // The first transaction brings the schemas in.
     let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
-    let (mut writer, log) = upgrade::open_log(&directory.log(), &log_config(config), &recovery)?;
+    let (mut writer, log) = upgrade::open_log(&directory.log(), &log_config(config, directory), &recovery)?;
     // All that a node alone has written is committed as soon as it leads.
     let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
     let state = recovery.run(&log, through_index)?;
@@ -456,7 +460,7 @@ fn deal(
     places.into_iter().map(|places| Engine::new(registry.clone(), ring.clone(), places)).collect()
 }
 
-fn log_config(config: &Config) -> log::LogConfig {
+fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
     let durability = match config.durability {
         Durability::Sync => log::Durability::Sync,
         Durability::Async => log::Durability::Async,
@@ -467,6 +471,7 @@ fn log_config(config: &Config) -> log::LogConfig {
         durability,
         spares_kept: defaults.spares_kept.max(config.log.ready_segments),
         spares_at_open: config.log.ready_segments,
+        database: directory.database(),
     }
 }
 

@@ -166,7 +166,12 @@ impl Member {
         let recovery = Recovery {
             partitions: PARTITIONS,
             initial: self.registry.catalog().clone(),
-            snapshots: SnapshotDirectory { disk, path: SNAPSHOTS.into(), legacy: Arc::default() },
+            snapshots: SnapshotDirectory {
+                disk,
+                path: SNAPSHOTS.into(),
+                database: Default::default(),
+                legacy: Arc::default(),
+            },
             progress: &RecoveryProgress::default(),
         };
         let log = opened.take_group(GROUP);

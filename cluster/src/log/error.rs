@@ -45,6 +45,15 @@ pub enum LogError {
         /// What was found.
         reason: String,
     },
+    /// A segment names another database than the one that is opened.
+    #[error(
+        "{path} belongs to another database than this data directory: if the log is on a disk of its own, mount the \
+         right one"
+    )]
+    OtherDatabase {
+        /// The file.
+        path: PathBuf,
+    },
     /// A segment was written by a newer program.
     #[error(
         "{path} has log format version {found}, this program reads versions up to {known}: start a newer program"

@@ -7,6 +7,7 @@ use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize};
 
 use super::batch::{GroupAppend, LogStart, Membership};
+use crate::DatabaseId;
 
 pub(super) const FORMAT_VERSION: u32 = 1;
 pub(super) const SEGMENT_HEADER_BYTES: u64 = 64;
@@ -80,6 +81,7 @@ pub(super) struct SegmentHeader {
     pub(super) version: u32,
     pub(super) number: u64,
     pub(super) first_sequence: u64,
+    pub(super) database: DatabaseId,
 }
 
 impl SegmentHeader {
@@ -89,6 +91,7 @@ impl SegmentHeader {
         bytes[8..12].copy_from_slice(&self.version.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.number.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.first_sequence.to_le_bytes());
+        bytes[32..36].copy_from_slice(&self.database.0.to_le_bytes());
         let crc = Self::crc(&bytes);
         bytes[12..16].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -112,7 +115,12 @@ impl SegmentHeader {
         if first_sequence == 0 || first_sequence > COUNT_MAX {
             return Err("the segment's first sequence is none that a record has");
         }
-        Ok(Self { version: read_u32(bytes, 8), number, first_sequence })
+        Ok(Self {
+            version: read_u32(bytes, 8),
+            number,
+            first_sequence,
+            database: DatabaseId(read_u32(bytes, 32)),
+        })
     }
 
     fn crc(bytes: &[u8]) -> u32 {

@@ -218,6 +218,11 @@ impl OpenedLog {
 pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<OpenedLog, LogError> {
     disk.create_dir(directory).map_err(LogError::io("create", directory))?;
     let segments = scan::read_segments(&*disk, directory)?;
+    if let Some(segment) =
+        segments.iter().find(|segment| segment.header.database.contradicts(config.database))
+    {
+        return Err(LogError::OtherDatabase { path: segment.path.clone() });
+    }
     let index = Arc::new(LogIndex::default());
     let mut groups = GroupsRead::default();
     let mut ledger = Ledger::new(index.clone());

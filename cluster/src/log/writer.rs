@@ -16,6 +16,7 @@ use super::format::{
 use super::index::Location;
 use super::ledger::{GroupState, Ledger, SegmentState};
 use super::segment::{SparePool, segment_name};
+use crate::DatabaseId;
 use crate::disk::{DiskFile, Pace};
 use crate::planted_bug::PlantedBug;
 
@@ -41,11 +42,19 @@ pub struct LogConfig {
     pub spares_kept: usize,
     /// Spare segments made before `open` returns (0.1 s each); the rest is for a [`SpareMaker`].
     pub spares_at_open: usize,
+    /// New segments name it, and a log with a segment of another one is refused.
+    pub database: DatabaseId,
 }
 
 impl Default for LogConfig {
     fn default() -> Self {
-        Self { segment_bytes: 64 << 20, durability: Durability::Sync, spares_kept: 4, spares_at_open: 1 }
+        Self {
+            segment_bytes: 64 << 20,
+            durability: Durability::Sync,
+            spares_kept: 4,
+            spares_at_open: 1,
+            database: DatabaseId::UNKNOWN,
+        }
     }
 }
 
@@ -262,8 +271,9 @@ impl LogWriter {
         self.sync_open()?;
         let number = self.ledger.segments.last_key_value().map_or(1, |(last, _)| last + 1);
         let first_sequence = self.ledger.last_sequence + 1;
-        let file =
-            self.spares.start_segment(SegmentHeader { version: FORMAT_VERSION, number, first_sequence })?;
+        let header =
+            SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: self.config.database };
+        let file = self.spares.start_segment(header)?;
         self.ledger.index.add_segment(number, file.clone());
         self.ledger.add_segment(number, false);
         self.open = Some(OpenSegment { number, file, offset: SEGMENT_HEADER_BYTES });

@@ -6,6 +6,7 @@ use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize};
 
 use super::{Section, SnapshotHead};
+use crate::DatabaseId;
 use crate::log::{Membership, SnapshotMeta};
 
 pub(super) const FORMAT_VERSION: u32 = 1;
@@ -79,6 +80,8 @@ pub(super) fn encode_head(head: &SnapshotHead) -> Vec<u8> {
     bytes[12..16].copy_from_slice(&head_bytes.to_le_bytes());
     let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[0..16]), &bytes[FILE_HEADER_BYTES..]);
     bytes[16..20].copy_from_slice(&crc.to_le_bytes());
+    // The checksum of the footer covers it.
+    bytes[20..24].copy_from_slice(&head.database.0.to_le_bytes());
     let padded = bytes.len().next_multiple_of(ALIGN as usize);
     bytes.resize(padded, 0);
     bytes
@@ -179,6 +182,7 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHead, usize), Flaw> {
         members.iter().map(|member| member.to_native()).collect::<Vec<u64>>()
     };
     let head = SnapshotHead {
+        database: DatabaseId(read_u32(header, 20)),
         group: archive.group.to_native(),
         meta: SnapshotMeta {
             index: archive.index.to_native(),

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::DatabaseId;
 use crate::disk::Disk;
 use crate::log::SnapshotMeta;
 
@@ -26,6 +27,8 @@ pub use write::{SnapshotWriter, remove_unfinished};
 /// What a snapshot is of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotHead {
+    /// The database whose rows it has.
+    pub database: DatabaseId,
     /// The group.
     pub group: u32,
     /// Position and members.

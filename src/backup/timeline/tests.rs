@@ -2,6 +2,7 @@
 
 use super::*;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
+use tollgate_cluster::DatabaseId;
 
 const PARTITIONS: u16 = 3;
 
@@ -65,6 +66,7 @@ impl Past {
 
     fn plan(&self, from: usize, until_us: Option<i64>) -> Result<Plan, Refusal> {
         let head = |&(group, index, state_us): &Change| SnapshotHead {
+            database: DatabaseId::UNKNOWN,
             group,
             meta: SnapshotMeta { index, term: 1, members: Membership::of_voters(&[1]) },
             created_us: 0,

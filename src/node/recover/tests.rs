@@ -3,6 +3,7 @@
 use super::*;
 use std::path::Path;
 use tollgate_cluster::{
+    DatabaseId,
     consensus::{FOUNDER, GROUP},
     disk::FaultyDisk,
     log::{self, GroupAppend, LogBatch, LogConfig, LogStart, Membership},
@@ -51,6 +52,7 @@ fn a_snapshot_of_another_node_is_refused() {
     let group = log_of(1, 1_000);
     let blocks = &blocks_by_partition(&group, 1).expect("rounds")[0];
     let head = |index: u64, state_us: i64| SnapshotHead {
+        database: DatabaseId::UNKNOWN,
         group: 0,
         meta: SnapshotMeta { index, term: 2, members: Membership::of_voters(&[FOUNDER]) },
         created_us: 0,

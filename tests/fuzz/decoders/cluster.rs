@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde_json::json;
 use std::{path::Path, sync::Arc};
 use tollgate_cluster::{
+    DatabaseId,
     consensus::{Beat, Digest, Frame, Impediment},
     disk::{Disk, FaultyDisk},
     log::{self, CopiedLog, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, SnapshotMeta},
@@ -119,8 +120,13 @@ fn read_file(disk: &FaultyDisk, path: &str) -> Vec<u8> {
     disk.read(Path::new(path)).expect("the disk has no faults yet").to_vec()
 }
 
-const LOG_CONFIG: LogConfig =
-    LogConfig { segment_bytes: 1024, durability: log::Durability::Sync, spares_kept: 0, spares_at_open: 0 };
+const LOG_CONFIG: LogConfig = LogConfig {
+    segment_bytes: 1024,
+    durability: log::Durability::Sync,
+    spares_kept: 0,
+    spares_at_open: 0,
+    database: DatabaseId::UNKNOWN,
+};
 const SEGMENTS: [&str; 2] = ["log/0000000000000001.log", "log/0000000000000002.log"];
 
 /// Whether to seal (1), the length of the first segment (4, little-endian), both segments.
@@ -213,6 +219,7 @@ pub(super) const SNAPSHOT_FILE: Decoder = Decoder {
         let disk = FaultyDisk::new(1);
         let members = Membership { learners: vec![4], ..Membership::of_voters(&[1, 2, 3]) };
         let head = SnapshotHead {
+            database: DatabaseId::UNKNOWN,
             group: 3,
             meta: SnapshotMeta { index: 9, term: 2, members },
             created_us: 1,

@@ -128,7 +128,7 @@ proptest! {
 
     #[test]
     fn a_segment_header_gives_back_its_fields(number in 0..=COUNT_MAX, first_sequence in 1..=COUNT_MAX) {
-        let header = SegmentHeader { version: FORMAT_VERSION, number, first_sequence };
+        let header = SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: DatabaseId(7) };
         prop_assert_eq!(SegmentHeader::decode(&header.encode()), Ok(header));
     }
 }
@@ -136,7 +136,10 @@ proptest! {
 #[test]
 fn counts_that_no_log_reaches_are_refused() {
     let header = |number, first_sequence| {
-        SegmentHeader::decode(&SegmentHeader { version: FORMAT_VERSION, number, first_sequence }.encode())
+        SegmentHeader::decode(
+            &SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: DatabaseId(7) }
+                .encode(),
+        )
     };
     assert_eq!(header(COUNT_MAX + 1, 1), Err("the segment's number is larger than any"));
     let none = Err("the segment's first sequence is none that a record has");

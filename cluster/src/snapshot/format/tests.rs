@@ -7,6 +7,7 @@ use super::*;
 fn head(manifest: Vec<u8>) -> SnapshotHead {
     let members = Membership { learners: vec![4], ..Membership::of_voters(&[1, 2, 3]) };
     SnapshotHead {
+        database: DatabaseId(7),
         group: 7,
         meta: SnapshotMeta { index: 11, term: 2, members },
         created_us: -5,
