@@ -12,7 +12,12 @@ use crate::{
 use anyhow::{Context, Result, ensure};
 use crossbeam::channel::Sender;
 use serde::{Deserialize, Serialize};
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     sync::oneshot,
     task::spawn_blocking,
@@ -31,6 +36,12 @@ const PART_SUFFIX: &str = ".part";
 struct FileOffer {
     name: String,
     bytes: u64,
+}
+
+/// A partition's file that is whole on this node's disk, and not verified yet.
+pub(super) struct Download {
+    partition: PartitionId,
+    pub(super) path: PathBuf,
 }
 
 pub(super) struct Transfers {
@@ -73,18 +84,21 @@ impl Transfers {
         self.ask(|reply| Request::ListBehind(index, reply)).await
     }
 
+    /// `spared`: the file that is being adopted meanwhile.
     pub(super) async fn receive(
         &self,
         partition: PartitionId,
         offer: SnapshotOffer,
+        spared: Option<PathBuf>,
         mut link: Link,
-    ) -> Result<()> {
+    ) -> Result<Download> {
         let FileOffer { name, bytes } = timeout(SILENCE_MAX, link.receive_json()).await??;
         ensure!(snapshot::of_file_name(&name).is_some(), "{name:?} is no snapshot's name");
         // Two members' files of one name have the same rows, but not the same bytes.
         let name = format!("{name}.{}{PART_SUFFIX}", offer.member);
         let (snapshots, path) = (self.snapshots.clone(), self.snapshots.path.join(&name));
-        let (file, mut at) = spawn_blocking(move || open_part(&snapshots, &name)).await??;
+        let (file, mut at) =
+            spawn_blocking(move || open_part(&snapshots, &name, spared.as_deref())).await??;
         tracing::info!(partition, bytes, from = at, "fetching a snapshot");
         link.send_json(&at).await?;
         while at < bytes {
@@ -96,7 +110,12 @@ impl Transfers {
             at = end;
         }
         spawn_blocking(move || file.sync()).await??;
-        let (index, file) = (offer.index, path.clone());
+        Ok(Download { partition, path })
+    }
+
+    /// Has the partition go on from that file, which has to reach the index; or removes it.
+    pub(super) async fn adopt(&self, Download { partition, path }: Download, index: u64) -> Result<()> {
+        let file = path.clone();
         let adopted = self.ask(|outcome| Request::Adopt { partition, index, file, outcome }).await?;
         if adopted.is_err() {
             let disk = self.snapshots.disk.clone();
@@ -114,10 +133,15 @@ impl Transfers {
 }
 
 /// The file to go on in, and its length. What other attempts have left is removed.
-fn open_part(snapshots: &SnapshotDirectory, name: &str) -> io::Result<(Arc<dyn DiskFile>, u64)> {
+fn open_part(
+    snapshots: &SnapshotDirectory,
+    name: &str,
+    spared: Option<&Path>,
+) -> io::Result<(Arc<dyn DiskFile>, u64)> {
     let SnapshotDirectory { disk, path, .. } = snapshots;
-    for other in disk.list(path)?.iter().filter(|other| other.ends_with(PART_SUFFIX) && *other != name) {
-        disk.remove(&path.join(other))?;
+    let others = disk.list(path)?.into_iter().filter(|other| other.ends_with(PART_SUFFIX) && other != name);
+    for other in others.map(|other| path.join(other)).filter(|other| Some(other.as_path()) != spared) {
+        disk.remove(&other)?;
     }
     let file = disk.open(&path.join(name)).or_else(|_| disk.create(&path.join(name)))?;
     let bytes = file.len()?;

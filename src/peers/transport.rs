@@ -8,7 +8,7 @@ use super::{
     link::{self, Greeting, Link, Purpose},
     relay::{self, Arrival},
     roster::Roster,
-    transfer::Transfers,
+    transfer::{Download, Transfers},
 };
 use crate::{
     config::Config,
@@ -280,16 +280,28 @@ impl Transport {
     }
 
     async fn fetch(self: Arc<Self>, offer: SnapshotOffer) {
-        let fetch_all = async {
-            for partition in self.transfers.partitions_behind(offer.index).await? {
-                let link = self.dial(offer.member, Purpose::Snapshot(partition)).await?;
-                self.transfers.receive(partition, offer, link).await?;
-            }
-            anyhow::Ok(())
-        };
-        let outcome =
-            fetch_all.await.inspect_err(|error| tracing::warn!("snapshots are fetched again: {error:#}"));
+        let outcome = self.fetch_all(offer).await;
+        let outcome = outcome.inspect_err(|error| tracing::warn!("snapshots are fetched again: {error:#}"));
         guarded("peers", || self.cluster.replication.change(|consensus| consensus.fetched(outcome.is_ok())));
+    }
+
+    /// Each file is fetched while the one before is loaded, which takes about as long.
+    async fn fetch_all(self: &Arc<Self>, offer: SnapshotOffer) -> Result<()> {
+        let adopt = async |download| match download {
+            Some(download) => self.transfers.adopt(download, offer.index).await,
+            None => Ok(()),
+        };
+        let mut last: Option<Download> = None;
+        for partition in self.transfers.partitions_behind(offer.index).await? {
+            let spared = last.as_ref().map(|last| last.path.clone());
+            let receive = async {
+                let link = self.dial(offer.member, Purpose::Snapshot(partition)).await?;
+                self.transfers.receive(partition, offer, spared, link).await
+            };
+            let (adopted, next) = tokio::join!(adopt(last), receive);
+            last = Some(adopted.and(next)?);
+        }
+        adopt(last).await
     }
 
     /// The seeds say where the others are now. They are asked each second while a node is missing.
