@@ -1,6 +1,6 @@
 //! Real processes that are one cluster: what clients see while nodes die and fall silent ([`failover`]), how
 //! nodes come and go ([`members`]), that what the leader alone does goes on at its successor
-//! ([`duties`]), that transactions over partitions stay strictly serializable ([`bank`]), and what
+//! ([`duties`]), that calls stay strictly serializable ([`bank`]), and what
 //! [`followers`] answer by themselves.
 
 mod bank;
