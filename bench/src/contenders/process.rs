@@ -20,7 +20,8 @@ pub(crate) fn find_binary(candidates: &[PathBuf]) -> Option<PathBuf> {
     let directories: Vec<PathBuf> = std::env::split_paths(&path).collect();
     candidates.iter().find_map(|candidate| {
         if candidate.components().count() > 1 {
-            return candidate.is_file().then(|| candidate.clone());
+            // It may be started in another directory.
+            return std::path::absolute(candidate).ok().filter(|full| full.is_file());
         }
         directories.iter().map(|directory| directory.join(candidate)).find(|full| full.is_file())
     })
