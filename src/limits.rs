@@ -90,6 +90,9 @@ pub const PEER_FRAME_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 /// What a peer may send before it has shown who it is.
 pub const PEER_GREETING_BYTES_MAX: usize = 256 << 10;
 
+/// Of a node's statistics, which have a line for each table in each partition.
+pub const PEER_ANSWER_BYTES_MAX: usize = 64 << 20;
+
 /// Connections at the peers' port: each other node has up to three.
 pub const PEER_CONNECTIONS_MAX: usize = 256;
 

@@ -86,6 +86,9 @@ pub(crate) enum SchemaRefusal {
     /// Whoever asks may not make that change.
     #[error("{0}")]
     Forbidden(String),
+    /// A node with an older program would end at a word that it does not know.
+    #[error("new DDL and new rules have to wait, for {0}")]
+    Upgrade(String),
     #[error("the ruleset of {pack} is {now}, not {expected}: look at what has changed first")]
     RulesetChanged { pack: String, now: String, expected: String },
     #[error(transparent)]

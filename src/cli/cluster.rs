@@ -181,7 +181,17 @@ pub(super) fn status_text(report: &ClusterReport) -> String {
         (.., 0) => "no further voter may fail".to_string(),
         (.., spare) => format!("any {spare} of {voters} voters may fail"),
     };
-    format!("{}as {} sees it, in term {}: {verdict}", grid.render(), report.nodes[0].view.name, report.term)
+    let (name, term, version) = (&report.nodes[0].view.name, report.term, report.cluster_version());
+    let mut text = format!(
+        "{}as {name} sees it, in term {term} and cluster version {version}: {verdict}",
+        grid.render()
+    );
+    let newest =
+        report.nodes.iter().filter(|node| node.view.role.is_member()).map(|node| node.cluster_version).max();
+    text.extend(
+        newest.and_then(|newest| report.hindrance_to(newest)).map(|hindrance| format!("\n{hindrance}")),
+    );
+    text
 }
 
 fn state_text(report: &ClusterReport, node: &NodeReport) -> String {

@@ -71,11 +71,16 @@ impl Status {
     }
 }
 
+/// Only the rows of the node that is asked: in a cluster the others have the same tables.
 fn statistics(connection: &mut Connection) -> Result<BTreeMap<&'static str, ResultTable>> {
-    SELECTORS
-        .into_iter()
-        .map(|selector| Ok((selector, ask(connection, "@Statistics", &[selector])?)))
-        .collect()
+    let own = number(&ask(connection, "@Statistics", &["PARTITIONCOUNT"])?, "HOST_ID");
+    let of_own = |selector| {
+        let mut table = ask(connection, "@Statistics", &[selector])?;
+        let rows = std::mem::take(&mut table.rows).into_iter();
+        table.rows = rows.filter(|row| unsigned(&table, row, "HOST_ID") == own).collect();
+        Ok((selector, table))
+    };
+    SELECTORS.into_iter().map(of_own).collect()
 }
 
 /// The first table of what a system procedure answers.

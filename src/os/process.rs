@@ -52,11 +52,6 @@ impl CpuLoad {
     }
 }
 
-/// Processors this process may use.
-pub(crate) fn cpu_threads() -> u32 {
-    std::thread::available_parallelism().map_or(0, |threads| threads.get() as u32)
-}
-
 /// Memory of the process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Memory {

@@ -2,7 +2,7 @@
 //! leadership is handed over, and what operators are shown.
 
 use super::{
-    link::{Connector, Greeting, Introduction, Purpose},
+    link::{Connector, Greeting, Introduction, Link, Purpose},
     profile::Profile,
     relay::{self, Arrival, Service},
     report::{ClusterReport, NodeReport},
@@ -21,16 +21,18 @@ use crate::{
 };
 use anyhow::Result;
 use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
 use std::{
     io,
     sync::{
-        OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
 };
 use tokio::{
     sync::{RwLock, RwLockReadGuard, watch},
+    task::JoinSet,
     time::{sleep, timeout, timeout_at},
 };
 use tollgate_cluster::consensus::{ChangeRefusal, Consensus, CopyAge, MemberView, Role, TICK_MS};
@@ -39,6 +41,8 @@ use tollgate_engine::{engine::Engine, expiry::Retention};
 const LEADER_WAIT_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
 /// Before a handover, the calls that were taken have so long to be answered; new ones wait meanwhile.
 const SETTLE_MAX: Duration = Duration::from_millis(500);
+/// A node that has not answered a question by then is left out.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_millis(TICK_MS);
 
 /// This node among the others.
@@ -201,7 +205,28 @@ impl Cluster {
         }
     }
 
-    /// The other end of [`Cluster::connect`].
+    /// Asks all other members that are alive, at once. Those that give no answer are left out.
+    pub(crate) async fn ask_others<T: DeserializeOwned + Send + 'static>(
+        self: &Arc<Self>,
+        service: Service,
+        question: impl Serialize + Copy + Send + Sync + 'static,
+    ) -> Vec<T> {
+        let Some(&id) = self.id.get() else { return Vec::new() };
+        let others =
+            self.members().into_iter().skip(1).filter(|(view, _)| view.is_alive && view.role.is_member());
+        let ask = |(_, node): (MemberView, Profile)| {
+            let cluster = self.clone();
+            timeout(ANSWER_MAX, async move {
+                let mut link = Link::new(relay::open(&cluster.connector, id, &node, service, None).await?);
+                link.send_json(&question).await?;
+                link.receive_long_json(limits::PEER_ANSWER_BYTES_MAX).await
+            })
+        };
+        let answers = others.map(ask).collect::<JoinSet<_>>().join_all().await;
+        answers.into_iter().flatten().flatten().collect()
+    }
+
+    /// The other end of [`Cluster::connect`] and of [`Cluster::ask_others`].
     pub(crate) async fn accept(&self, arrival: Arrival) -> io::Result<(Stream, Service, Voucher)> {
         relay::accept(&self.connector, self.id.get().copied(), arrival).await
     }
@@ -354,6 +379,11 @@ impl Cluster {
         newest.is_none_or(|newest| newest.settings.has_schemas_of(&self.own.settings))
     }
 
+    /// Why not every member could read all that this node's program can write, if that is so.
+    pub(crate) fn unfinished_upgrade(&self) -> Option<String> {
+        self.report().hindrance_to(self.own.cluster_version)
+    }
+
     /// Has the log and `tollgate cluster status` say what is wrong with something, until nothing is.
     pub(crate) fn warn(&self, subject: &'static str, text: Option<&str>) {
         if self.replication.change(|consensus| consensus.set_warning(subject, text)) {
@@ -370,6 +400,7 @@ impl Cluster {
             let profile = roster.get(view.member);
             NodeReport {
                 version: profile.map(|profile| profile.version.clone()).unwrap_or_default(),
+                cluster_version: profile.map_or(0, |profile| profile.cluster_version),
                 http: profile.map(|profile| profile.http.to_string()).unwrap_or_default(),
                 differs_in: profile
                     .map(|other| other.settings.differences(&self.own.settings))

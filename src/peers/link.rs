@@ -177,7 +177,11 @@ impl Link {
     }
 
     pub(crate) async fn receive_json<T: DeserializeOwned>(&mut self) -> io::Result<T> {
-        serde_json::from_slice(&self.receive(limits::PEER_GREETING_BYTES_MAX).await?).map_err(invalid)
+        self.receive_long_json(limits::PEER_GREETING_BYTES_MAX).await
+    }
+
+    pub(super) async fn receive_long_json<T: DeserializeOwned>(&mut self, bytes_max: usize) -> io::Result<T> {
+        serde_json::from_slice(&self.receive(bytes_max).await?).map_err(invalid)
     }
 
     /// Waits for the next message. Nothing is lost if the wait is given up.

@@ -7,12 +7,18 @@ use tollgate_engine::expiry::Retention;
 use tollgate_procedures::Registry;
 use tollgate_schema::ddl;
 
+/// Grows with each release that can write into the log what the one before can't read (docs/UPGRADE.md).
+const CLUSTER_VERSION: u32 = 1;
+
 /// One node. It stays the same as long as its process runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Profile {
     pub(crate) member: u64,
     pub(crate) name: String,
     pub(crate) version: String,
+    /// The newest cluster version that its program knows; 0 of programs from before there were any.
+    #[serde(default)]
+    pub(crate) cluster_version: u32,
     /// When its process began, in milliseconds since 1970.
     #[serde(default)]
     pub(crate) started_ms: i64,
@@ -63,6 +69,7 @@ impl Profile {
             member,
             name: config.cluster.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_string(),
+            cluster_version: CLUSTER_VERSION,
             started_ms: clock::wall_us() / 1000,
             takes_relays: true,
             peers: at(peers),

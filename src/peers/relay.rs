@@ -30,6 +30,8 @@ pub(crate) enum Service {
     Postgres,
     /// Events for the audit trail.
     Audit,
+    /// A node's part of `@Statistics`. It is the only one that followers serve, too.
+    Statistics,
 }
 
 /// The first message. The leader answers it with `true`.
@@ -70,6 +72,7 @@ pub(super) async fn open(
             Service::Kafka => &leader.kafka,
             Service::Postgres => return Err(io::Error::other("its version has no port for PostgreSQL")),
             Service::Audit => return Err(io::Error::other("its version has no audit trail")),
+            Service::Statistics => return Err(io::Error::other("its version tells no statistics")),
         };
         return connect(&port.to_string()).await.map(Stream::Plain);
     }

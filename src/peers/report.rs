@@ -24,6 +24,9 @@ pub struct NodeReport {
     #[serde(flatten)]
     pub view: MemberView,
     pub version: String,
+    /// The newest cluster version that its program knows.
+    #[serde(default)]
+    pub cluster_version: u32,
     /// `host:port`.
     pub http: String,
     /// Where its configuration is not that of the asked node.
@@ -33,6 +36,27 @@ pub struct NodeReport {
 impl ClusterReport {
     pub fn leader(&self) -> Option<&NodeReport> {
         self.nodes.iter().find(|node| node.view.role == Role::Leader)
+    }
+
+    /// The cluster version in force: the newest that every member knows.
+    pub fn cluster_version(&self) -> u32 {
+        self.members().map(|node| node.cluster_version).min().unwrap_or(0)
+    }
+
+    /// What keeps that cluster version from coming into force, for people; `None` if it is in force.
+    pub fn hindrance_to(&self, version: u32) -> Option<String> {
+        let older = self.members().filter(|node| node.cluster_version < version);
+        let names: Vec<&str> = older.map(|node| node.view.name.as_str()).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "cluster version {version} comes into force when these nodes are upgraded or removed: {}",
+                names.join(", ")
+            )
+        })
+    }
+
+    fn members(&self) -> impl Iterator<Item = &NodeReport> {
+        self.nodes.iter().filter(|node| node.view.role.is_member())
     }
 
     pub fn voters(&self) -> usize {

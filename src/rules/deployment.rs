@@ -111,6 +111,7 @@ impl Order {
 
     /// Puts a pack in force, which ends its shadow.
     pub(crate) async fn deploy(self, shared: &Shared, pack: PackDef) -> Result<Receipt, SchemaRefusal> {
+        shared.admit_new_text()?;
         self.put_in_force(shared, pack, DeploymentKind::Deployment).await
     }
 
@@ -200,6 +201,9 @@ impl Order {
 
     /// Puts a pack in the shadow of the one in force. One without files ends the shadow.
     pub(crate) async fn shadow(self, shared: &Shared, candidate: PackDef) -> Result<Receipt, SchemaRefusal> {
+        if !candidate.files.is_empty() {
+            shared.admit_new_text()?;
+        }
         let (ruleset, before) = (rules::ruleset(&candidate), shared.router.registry());
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &candidate.name)?;

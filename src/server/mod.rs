@@ -515,7 +515,8 @@ fn start_net(
             let help = tokio::spawn(async move { helper.help(executors.mailboxes()).await });
             let front_watch = tokio::spawn(front.clone().watch());
             let volt = tokio::spawn(wire::volt::server::serve(volt, front.clone()));
-            let http = tokio::spawn(wire::http::serve(http, shared.clone(), front, duties.kafka.clone()));
+            let http =
+                tokio::spawn(wire::http::serve(http, shared.clone(), front.clone(), duties.kafka.clone()));
             let kafka = tokio::spawn(duties.kafka.clone().serve(kafka));
             let postgres = tokio::spawn(wire::postgres::serve(postgres, shared.clone()));
             if shared.cluster.is_some() {
@@ -524,7 +525,7 @@ fn start_net(
             let rules = tokio::spawn(crate::rules::duties::run(shared.clone()));
             let tasks = tokio::spawn(tasks::run(shared.clone()));
             let watch = tokio::spawn(watch_usage(shared.clone()));
-            let relays = tokio::spawn(security::take_relays(shared.clone(), relays));
+            let relays = tokio::spawn(security::take_relays(front, relays));
             tokio::spawn(security::renew_certificates(shared.clone()));
             tokio::spawn(shared.security.clone().run(shared.cluster.clone()));
             // Ends when told to, or when the node is dropped.

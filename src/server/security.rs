@@ -7,6 +7,7 @@ use crate::{
     ports::{listeners::Addresses, reach},
     security::audit,
     status::node::Shared,
+    wire::volt::server::{Front, answer_node},
 };
 use anyhow::Result;
 use std::{sync::Arc, time::Duration};
@@ -42,18 +43,19 @@ pub(super) async fn renew_certificates(shared: Arc<Shared>) {
 }
 
 /// Gives each connection that another node has opened to the port whose protocol it speaks.
-pub(super) async fn take_relays(shared: Arc<Shared>, mut arrivals: UnboundedReceiver<Arrival>) {
+pub(super) async fn take_relays(front: Arc<Front>, mut arrivals: UnboundedReceiver<Arrival>) {
     while let Some(arrival) = arrivals.recv().await {
-        let shared = shared.clone();
+        let front = front.clone();
         tokio::spawn(async move {
-            if let Err(error) = take_relay(&shared, arrival).await {
+            if let Err(error) = take_relay(&front, arrival).await {
                 tracing::debug!("a connection that a node passed on has ended: {error:#}");
             }
         });
     }
 }
 
-async fn take_relay(shared: &Shared, arrival: Arrival) -> Result<()> {
+async fn take_relay(front: &Arc<Front>, arrival: Arrival) -> Result<()> {
+    let shared = &front.shared;
     let cluster = shared.cluster.as_ref().expect("only a cluster has a peers' port");
     let (stream, service, voucher) = cluster.accept(arrival).await?;
     let port = match service {
@@ -62,6 +64,7 @@ async fn take_relay(shared: &Shared, arrival: Arrival) -> Result<()> {
         Service::Kafka => &shared.ports.kafka,
         Service::Postgres => &shared.ports.postgres,
         Service::Audit => return audit::receive(&shared.router, stream).await,
+        Service::Statistics => return answer_node(front.clone(), stream).await,
     };
     port.take_relayed(stream, voucher).await;
     Ok(())

@@ -4,7 +4,12 @@
 use super::{connections::Connections, shared_views::SharedViews};
 use crate::{
     backup::continuous::BackupStatus,
-    calls::{latency::Latency, router::CallRouter, schema_change::SchemaChanges, slots::Slots},
+    calls::{
+        latency::Latency,
+        router::CallRouter,
+        schema_change::{SchemaChanges, SchemaRefusal},
+        slots::Slots,
+    },
     config::Config,
     export::{SourceNode, facts::ExportFacts},
     node::{
@@ -166,6 +171,13 @@ impl Shared {
             .ok()
             .context("the snapshot thread is gone")?;
         taken.recv().context("the snapshot thread is gone")
+    }
+
+    /// Refuses a user's DDL or rules while some member could not read all that this program takes. What was
+    /// in force before, as for a rollback, needs no such check.
+    pub(crate) fn admit_new_text(&self) -> Result<(), SchemaRefusal> {
+        let upgrade = self.cluster.as_ref().and_then(|cluster| cluster.unfinished_upgrade());
+        upgrade.map(SchemaRefusal::Upgrade).map_or(Ok(()), Err)
     }
 }
 

@@ -10,7 +10,7 @@ use crate::{
     backup::continuous::BackupStatus,
     export::facts::PartitionExportStatus,
     node::status_board::{RecoveryFacts, SnapshotFacts},
-    os::{clock, process, usage},
+    os::{clock, process, threads, usage},
     peers::report::ClusterReport,
     ports::port::{Port, Reason},
     security::SecurityStatus,
@@ -210,7 +210,7 @@ impl MachineStatus {
     pub fn gather(shared: &Shared) -> MachineStatus {
         MachineStatus {
             hostname: process::hostname(),
-            cpu_threads: process::cpu_threads(),
+            cpu_threads: threads::processors(),
             memory_bytes: process::machine_bytes(),
             disk_free_bytes: usage::disk_free_bytes(&shared.config.data_dir),
         }

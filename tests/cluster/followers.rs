@@ -1,8 +1,15 @@
-//! A reader who says how old the rows may be is answered by a follower, with or without a leader.
+//! What a follower answers by itself: statistics, and a reader who says how old the rows may be, with or
+//! without a leader.
 
-use super::sql;
-use crate::support::{Server, Settings, cluster::Cluster, http, wait};
+use super::{CARDS, load, sql};
+use crate::support::{
+    Server, Settings,
+    cluster::{Cluster, ask, report},
+    http, wait,
+};
 use serde_json::json;
+use std::collections::BTreeMap;
+use tollgate_schema::value::Value;
 
 fn query(node: &Server, max_age: &str, text: &str) -> http::Reply {
     let headers = format!("Content-Type: application/json\r\nMax-Age-Ms: {max_age}");
@@ -43,4 +50,42 @@ fn a_follower_answers_from_its_own_rows_while_they_are_young_enough() {
         page["rows"].as_array().unwrap_or_else(|| panic!("{page}")).len()
     };
     assert_eq!(rows_of(0) + rows_of(1), 4);
+}
+
+/// By host id, the sum of a column over the rows of `@Statistics` that have that name in them.
+fn sums(node: &Server, selector: &str, name: &str, column: &str) -> BTreeMap<i64, i64> {
+    let table =
+        node.connect().call("@Statistics", &[Value::Varchar(selector.into())]).unwrap().into_first_table();
+    let mut sums = BTreeMap::new();
+    for row in table.rows.iter().filter(|row| row.contains(&Value::Varchar(name.into()))) {
+        *sums.entry(table.integer(row, "HOST_ID").unwrap()).or_default() +=
+            table.integer(row, column).unwrap();
+    }
+    sums
+}
+
+#[test]
+fn statistics_have_the_rows_of_every_node_that_is_alive() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    let [follower, other] = [1, 2].map(|offset| (leader + offset) % 3);
+    let node = &cluster.nodes[follower];
+    load(node);
+    let cards = |node: &Server| sums(node, "TABLE", "CARDS", "TUPLE_COUNT").into_values().collect::<Vec<_>>();
+    wait::until(|| (cards(node) == [i64::from(CARDS); 3]).then_some(())).expect("each node counts its copy");
+    let calls = sums(node, "PROCEDURE", "CARDS.insert", "INVOCATIONS");
+    assert_eq!(calls.into_values().sum::<i64>(), i64::from(CARDS), "the leader has run them");
+    for selector in
+        ["MANAGEMENT", "LIVECLIENTS", "LATENCY", "COMMANDLOG", "SNAPSHOTSTATUS", "TTL", "PROCEDUREPROFILE"]
+    {
+        assert!(node.connect().call("@Statistics", &[Value::Varchar(selector.into())]).unwrap().is_success());
+    }
+    let status = ask(node, &["status", "--server", &node.volt.to_string()]);
+    let line = status.lines().find(|line| line.starts_with("CARDS ")).unwrap();
+    assert_eq!(line.split_whitespace().nth(1), Some(&*CARDS.to_string()), "`status` is about one node");
+
+    cluster.nodes[other].signal("-STOP");
+    assert_eq!(cards(node).len(), 2);
+    assert_eq!(report(node).voters(), 3);
+    cluster.nodes[other].signal("-CONT");
 }

@@ -1,12 +1,13 @@
 //! Nodes that join, lose their disks and leave; and those that may not join.
 
-use super::{load, tap, verify, wait_for_decisions};
+use super::{load, sql, tap, verify, wait_for_decisions};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask, report},
     programs, wait,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use serde_json::Value as Json;
 use std::{fs, path::Path};
 
 fn wait_for_words(node: &Server, words: &str) {
@@ -53,6 +54,41 @@ fn one_node_grows_to_three_loses_a_disk_and_has_one_replaced_under_load() {
     assert_eq!(ask(&cluster.nodes[0], &["cluster", "transfer", "3"]), "3 leads\n");
     wait_for_decisions(&audit);
     verify(audit, &mut cluster);
+}
+
+#[test]
+fn new_ddl_and_new_rules_wait_until_the_last_member_is_upgraded() {
+    const DDL: &str = "CREATE TABLE t (id INTEGER)";
+    const PACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus");
+    let mut cluster = Cluster::start(&Settings::default());
+    let rosters = [0, 1].map(|node| cluster.nodes[node].data_directory().join("nodes.json"));
+    let read = |path| serde_json::from_slice::<serde_json::Map<String, Json>>(&fs::read(path).ok()?).ok();
+    let are_written = || rosters.iter().all(|path| read(path).is_some_and(|nodes| nodes.len() == 3));
+    wait::until(|| are_written().then_some(())).expect("each node has noted the others");
+    cluster.nodes.iter_mut().for_each(Server::kill);
+    // The others last heard of it when it ran a program from before there were cluster versions.
+    for path in &rosters {
+        let mut nodes = read(path).unwrap();
+        let last = nodes.values_mut().find(|node| node["name"] == "2").unwrap();
+        last.as_object_mut().unwrap().remove("cluster_version").unwrap();
+        fs::write(path, Json::Object(nodes).to_string()).unwrap();
+    }
+    cluster.nodes[..2].iter_mut().for_each(Server::start_unwatched);
+    cluster.nodes[..2].iter_mut().for_each(Server::wait_until_well);
+    let (node, hindrance) =
+        (&cluster.nodes[0], "comes into force when these nodes are upgraded or removed: 2");
+    let (http, volt) = (node.http.to_string(), node.volt.to_string());
+    assert!(refusal(node, &["rules", "deploy", PACK, "--http", &http]).contains(hindrance));
+    assert!(refusal(node, &["call", "--server", &volt, "@AdHoc", DDL]).contains(hindrance));
+    let status = node.command(&["cluster", "status", "--http", &http]).output().unwrap().stdout;
+    let status = String::from_utf8_lossy(&status);
+    assert!(status.contains("and cluster version 0:") && status.contains(hindrance), "{status}");
+    load(node);
+
+    cluster.nodes[2].restart();
+    cluster.leader();
+    sql(&cluster.nodes[0], DDL);
+    assert!(ask(&cluster.nodes[0], &["cluster", "status"]).contains("and cluster version 1:"));
 }
 
 #[test]

@@ -294,6 +294,7 @@ impl From<SchemaRefusal> for ApiError {
         match refusal {
             SchemaRefusal::Call(error) => error.into(),
             SchemaRefusal::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, "forbidden", text),
+            SchemaRefusal::Upgrade(_) => ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", text),
             SchemaRefusal::Unknown(_) => ApiError::not_found(text),
             SchemaRefusal::RulesetChanged { .. } => {
                 ApiError::new(StatusCode::PRECONDITION_FAILED, "ruleset_changed", text)

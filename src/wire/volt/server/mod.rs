@@ -14,7 +14,7 @@ mod writer;
 
 pub(crate) use dispatch::admit;
 pub(crate) use failure::write as write_failure;
-pub(crate) use system::Front;
+pub(crate) use system::{Front, answer_node};
 pub(crate) use system::{answer_alone, changes_nothing};
 
 use crate::{

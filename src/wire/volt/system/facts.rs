@@ -1,6 +1,7 @@
 //! What the server knows of itself, as plain values: the input of every answer here. Lists that an answer
 //! does not need may stay empty.
 
+use serde::{Deserialize, Serialize};
 use tollgate_schema::types::Type;
 
 /// The cluster, its nodes and who leads what.
@@ -81,8 +82,9 @@ pub enum Routing {
     Everywhere,
 }
 
-/// What `@Statistics` may be asked about this node.
-#[derive(Clone, Debug, Default, PartialEq)]
+/// What `@Statistics` may be asked about one node. Nodes tell it to each other in JSON, by these names.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct NodeStats {
     /// When these were gathered.
     pub now_ms: i64,
@@ -104,7 +106,8 @@ pub struct NodeStats {
 }
 
 /// One table, stream or view in one partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct TableStats {
     pub partition: u16,
     pub name: String,
@@ -116,7 +119,8 @@ pub struct TableStats {
 }
 
 /// One index in one partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct IndexStats {
     pub partition: u16,
     pub name: String,
@@ -128,7 +132,8 @@ pub struct IndexStats {
 }
 
 /// One procedure in one partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ProcedureStats {
     pub partition: u16,
     pub name: String,
@@ -147,7 +152,8 @@ pub struct ProcedureStats {
 }
 
 /// Smallest, largest and mean of a size in bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct SizeStats {
     pub min: u32,
     pub max: u32,
@@ -155,7 +161,8 @@ pub struct SizeStats {
 }
 
 /// One procedure as called over one connection.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct InitiatorStats {
     pub connection_id: i64,
     pub hostname: String,
@@ -168,7 +175,8 @@ pub struct InitiatorStats {
     pub failures: u64,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct MemoryStats {
     pub resident_bytes: u64,
     pub fixed_bytes: u64,
@@ -180,7 +188,8 @@ pub struct MemoryStats {
 }
 
 /// Round trips over an interval that has ended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct LatencyStats {
     /// End of the interval.
     pub at_ms: i64,
@@ -195,7 +204,8 @@ pub struct LatencyStats {
     pub max_us: u64,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ConnectionStats {
     pub connection_id: i64,
     pub hostname: String,
@@ -209,7 +219,8 @@ pub struct ConnectionStats {
     pub messages_written: u64,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct LimitStats {
     pub files_max: u32,
     pub files_open: u32,
@@ -219,7 +230,8 @@ pub struct LimitStats {
     pub connections_refused: u32,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct LogStats {
     /// Appended, not yet durable.
     pub bytes_waiting: u64,
@@ -230,7 +242,8 @@ pub struct LogStats {
 }
 
 /// One partition's executor.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ExecutorStats {
     pub partition: u16,
     pub queue_depth: u32,
@@ -247,7 +260,8 @@ pub struct ExecutorStats {
 }
 
 /// Expiry in one table of one partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct TtlStats {
     pub partition: u16,
     pub table: String,
@@ -258,7 +272,8 @@ pub struct TtlStats {
 }
 
 /// A snapshot that was taken or is being taken.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct SnapshotStats {
     pub table: String,
     pub path: String,

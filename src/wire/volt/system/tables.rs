@@ -1,7 +1,7 @@
 //! How an answer is put together: tables one behind the other, each with its length in front.
 
 use tollgate_schema::{
-    codec::{RowWriter, TableHeader, TableWriter, response::Tables},
+    codec::{RowWriter, TableHeader, TableWriter, code, response::Tables},
     types::{Type, VARCHAR_DEFAULT},
     value::Value,
 };
@@ -96,6 +96,23 @@ impl ResultTables {
         self.count += other.count;
         self.bytes.extend_from_slice(&other.bytes);
         self
+    }
+
+    /// Each table with the rows of its counterpart behind its own. Both answers are of one shape, and have
+    /// only the types of system tables.
+    #[must_use]
+    pub fn with_rows_of(self, other: &ResultTables) -> ResultTables {
+        const WRITTEN_HERE: &str = "the table was written here";
+        let type_of = |code| {
+            let mut types = [TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, STRING, BINARY].into_iter();
+            types.find(|known| code::of(*known) == code).expect("it is a type of system tables")
+        };
+        self.tables().iter().zip(other.tables().iter()).fold(ResultTables::new(), |all, (own, more)| {
+            let pair = [own, more].map(|table| table.expect(WRITTEN_HERE));
+            let columns: Vec<_> =
+                pair[0].columns().map(|(name, code)| (name.to_string(), type_of(code))).collect();
+            all.with_values(&columns, &pair.map(|table| table.to_values().expect(WRITTEN_HERE)).concat())
+        })
     }
 
     pub fn tables(&self) -> Tables<'_> {

@@ -16,6 +16,7 @@ mod stats;
 mod subscribers;
 
 pub(crate) use front::Front;
+pub(crate) use stats::answer_node;
 
 use super::{failure, writer::ConnectionSink};
 use crate::{
@@ -174,15 +175,14 @@ impl Scope {
         Answer::Now(outcome)
     }
 
-    /// Whether executors have to be asked, or much is to be computed.
+    /// Whether executors or other nodes have to be asked, or much is to be computed.
     fn is_slow(&self, request: statistics::Request) -> bool {
         match request.selector {
             Selector::Topo => request.flag,
-            Selector::PartitionCount
-            | Selector::Latency
-            | Selector::LiveClients
-            | Selector::Limits
-            | Selector::IoStats => false,
+            Selector::PartitionCount => false,
+            Selector::Latency | Selector::LiveClients | Selector::Limits | Selector::IoStats => {
+                self.front.shared.cluster.is_some()
+            }
             _ => true,
         }
     }
@@ -223,17 +223,7 @@ impl Slow {
         cancellation: &Cancellation,
     ) -> Result<ResultTables, SystemError> {
         match self {
-            Slow::Statistics(request) => {
-                let front = front.clone();
-                let slots = front.shared.slots.clone();
-                Ok(slots
-                    .run(move || {
-                        let cluster = facts::cluster(&front, local);
-                        let stats = stats::gather(&front, request);
-                        statistics::answer(request, &cluster, front.shared.router.ring(), &stats)
-                    })
-                    .await?)
-            }
+            Slow::Statistics(request) => stats::answer(front, local, request).await,
             Slow::Explain(subject) => {
                 let call = Invocation::read(frame).expect("it was read before");
                 ad_hoc::explain(front, caller, subject, call.params).await

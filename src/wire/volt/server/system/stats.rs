@@ -1,8 +1,10 @@
-//! What `@Statistics` may be asked about this node, as VoltDB tells it, for one question.
+//! What `@Statistics` may be asked about this node, as VoltDB tells it, for one question. In a cluster the
+//! node that is asked has the others gather theirs.
 
-use super::front::Front;
+use super::{facts, front::Front};
 use crate::{
     os::clock,
+    peers::{link::Link, relay::Service},
     status::{
         call_stats::Calls,
         calls::RecentLatency,
@@ -11,21 +13,62 @@ use crate::{
         node_status::{self, MachineStatus, PortsStatus, ProcessStatus},
         storage::{StorageStatus, TableStatus},
     },
+    tls::Stream,
     wire::volt::system::{
+        ResultTables, SystemError,
         facts::{
             ConnectionStats, ExecutorStats, IndexStats, InitiatorStats, LatencyStats, LimitStats, LogStats,
             MemoryStats, NodeStats, ProcedureStats, SizeStats, SnapshotStats, TableStats, TtlStats,
         },
-        statistics::{Request, Selector},
+        statistics::{self, Request, Selector},
     },
 };
-use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tollgate_engine::counters::{self, Counters};
 use tollgate_procedures::Registry;
 use tollgate_schema::catalog::TableDef;
 
 /// Executors are asked for what is newest, but not waited for longer.
 const REFRESH_MAX: Duration = Duration::from_secs(1);
+/// Another node sends its question as soon as it is connected.
+const QUESTION_MAX: Duration = Duration::from_secs(3);
+
+/// The rows of this node, then those of the others that answer, in the order of their host ids.
+pub(super) async fn answer(
+    front: &Arc<Front>,
+    local: SocketAddr,
+    request: Request,
+) -> Result<ResultTables, SystemError> {
+    let mut others: Vec<NodeStats> = match &front.shared.cluster {
+        Some(cluster) if request.selector.is_by_node() => {
+            cluster.ask_others(Service::Statistics, request).await
+        }
+        _ => Vec::new(),
+    };
+    others.sort_by_key(|node| node.host_id);
+    let (front, slots) = (front.clone(), front.shared.slots.clone());
+    let write = move || {
+        let cluster = facts::cluster(&front, local);
+        let tables_of =
+            |node: &NodeStats| statistics::answer(request, &cluster, front.shared.router.ring(), node);
+        others
+            .iter()
+            .fold(tables_of(&gather(&front, request)), |all, node| all.with_rows_of(&tables_of(node)))
+    };
+    Ok(slots.run(write).await?)
+}
+
+/// Tells another node this one's part. That node has checked the caller's permission.
+pub(crate) async fn answer_node(front: Arc<Front>, stream: Stream) -> anyhow::Result<()> {
+    let (mut link, slots) = (Link::new(stream), front.shared.slots.clone());
+    let request = tokio::time::timeout(QUESTION_MAX, link.receive_json()).await??;
+    Ok(link.send_json(&slots.run(move || gather(&front, request)).await?).await?)
+}
 
 /// May block: see [`Front`].
 pub(super) fn gather(front: &Front, request: Request) -> NodeStats {

@@ -5,6 +5,7 @@ mod procedures;
 mod storage;
 mod topology;
 
+use serde::{Deserialize, Serialize};
 use tollgate_schema::{codec::RowWriter, ring::Ring};
 
 use super::{
@@ -15,7 +16,7 @@ use super::{
 };
 
 /// What is asked about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Selector {
     Topo,
     PartitionCount,
@@ -37,6 +38,13 @@ pub enum Selector {
     IdleTime,
     /// Several of the others in one answer.
     Management,
+}
+
+impl Selector {
+    /// Whether each node has rows of its own in the answer.
+    pub fn is_by_node(self) -> bool {
+        !matches!(self, Selector::Topo | Selector::PartitionCount)
+    }
 }
 
 const NAMES: [(&str, Selector); 20] = [
@@ -63,7 +71,7 @@ const NAMES: [(&str, Selector); 20] = [
 ];
 
 /// The parameters of a call, read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     pub selector: Selector,
     /// Counts since the last such call; with [`Selector::Topo`]: the ring as compressed JSON.
@@ -98,7 +106,7 @@ impl Request {
     }
 }
 
-/// The answer, from facts that the server gathered for this selector.
+/// One node's answer, from facts that it gathered for this selector.
 pub fn answer(request: Request, cluster: &ClusterFacts, ring: &Ring, stats: &NodeStats) -> ResultTables {
     match request.selector {
         Selector::Topo => topology::topo(cluster, ring, request.flag),
