@@ -145,6 +145,11 @@ pub const SHORT_CALL_MAX_MS: u64 = 10;
 /// A procedure whose last call alone took no longer runs among others from then on.
 pub const SHORT_PROCEDURE_MAX_MS: u64 = 2;
 
+/// While something has waited so long for all partitions, no long call begins in a single one: some partition
+/// might always be away. After that, a call that can't be ended is likely the reason, and it must not stop
+/// the other partitions, too.
+pub const LONG_CALLS_HELD_MS: std::ops::Range<u64> = 250..20_000;
+
 /// How often an executor looks after what no call asks for, such as expiry.
 pub const EXECUTOR_TICK_MS: u64 = 50;
 

@@ -2,9 +2,13 @@
 //! it is ended at its limit, and what it did is undone.
 
 use crate::support::{http, wait};
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 use tollgate::{
     config::Config,
@@ -36,6 +40,12 @@ fn spin(tx: &mut Tx<'_>, id: i32, for_ever: i8) -> Result<i64, Abort> {
     }
 }
 
+/// Takes so long that it never counts as short.
+fn nap(_: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
+    std::thread::park_timeout(Duration::from_millis(50));
+    Ok(0)
+}
+
 fn spin_everywhere(tx: &mut MultiTx<'_>) -> Result<i64, Abort> {
     for id in 0..100 {
         tx.partition_of(id).visits().insert(Visits { id, n: 1 })?;
@@ -45,8 +55,7 @@ fn spin_everywhere(tx: &mut MultiTx<'_>) -> Result<i64, Abort> {
     }
 }
 
-/// A node whose partitions have one executor together, and a procedure that waits for `release` and never
-/// looks.
+/// A node with a procedure that waits for `release` and never looks.
 struct Server {
     node: Option<Node>,
     release: Arc<AtomicBool>,
@@ -54,10 +63,15 @@ struct Server {
 }
 
 impl Server {
+    /// Its partitions have one executor together.
     fn start() -> Server {
+        Server::with_executors(1)
+    }
+
+    fn with_executors(executors: usize) -> Server {
         let directory = tempfile::tempdir().expect("a directory for a test");
         let text = format!(
-            "data_dir = {:?}\ncreate_data_dir = true\npartitions = {PARTITIONS}\nexecutors = 1\n[listen]\n\
+            "data_dir = {:?}\ncreate_data_dir = true\npartitions = {PARTITIONS}\nexecutors = {executors}\n[listen]\n\
              volt = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nkafka = \"127.0.0.1:0\"\n[limits]\ndisk_free_bytes = 0\n\
              [log]\nsegment_bytes = 1048576\n[procedures]\ntime_limits_ms = {{ Spin = 50, SpinEverywhere = 50 }}\n",
             directory.path().join("data")
@@ -73,6 +87,7 @@ impl Server {
         };
         let procedures = vec![
             Procedure::single("Hold", ["id"], hold),
+            Procedure::single("Nap", ["id"], nap),
             Procedure::single("Spin", ["id", "for_ever"], spin),
             Procedure::multi("SpinEverywhere", [], spin_everywhere),
         ];
@@ -86,19 +101,36 @@ impl Server {
         self.node.as_ref().expect("it runs")
     }
 
+    fn connect(&self) -> Connection {
+        Connection::open(&self.node().volt_address.into()).expect("it takes connections")
+    }
+
     fn call(&self, procedure: &str, parameters: &[i32]) -> Answer {
         let values: Vec<_> = parameters.iter().map(|&n| Value::Integer(n)).collect();
-        let mut connection =
-            Connection::open(&self.node().volt_address.into()).expect("it takes connections");
+        let mut connection = self.connect();
         connection.call(procedure, &values).expect("the server answers")
     }
 
     fn rows(&self) -> i64 {
         let query = [Value::Varchar("SELECT COUNT(*) FROM visits".to_string())];
-        let mut connection =
-            Connection::open(&self.node().volt_address.into()).expect("it takes connections");
+        let mut connection = self.connect();
         let table = connection.call("@AdHoc", &query).expect("an answer").into_first_table();
         table.rows[0][0].to_string().parse().expect("a number")
+    }
+
+    /// Does that while in every partition the next long call always waits already.
+    fn beside_long_calls<T>(&self, work: impl FnOnce() -> T) -> T {
+        std::thread::scope(|scope| {
+            for key in keys().repeat(3) {
+                let mut connection = self.connect();
+                let mut nap = move || connection.call("Nap", &[Value::Integer(key)]).is_ok();
+                assert!(nap());
+                scope.spawn(move || while !self.release.load(Ordering::Acquire) && nap() {});
+            }
+            let outcome = catch_unwind(AssertUnwindSafe(work));
+            self.release.store(true, Ordering::Release);
+            outcome.unwrap_or_else(|panic| resume_unwind(panic))
+        })
     }
 
     fn health(&self) -> serde_json::Value {
@@ -150,6 +182,33 @@ fn others_go_on_while_a_call_runs() {
     });
 }
 
+/// The accounts are rows of partition 0, which long calls take away from its executor again and again.
+#[test]
+fn the_first_user_closes_the_node_when_that_is_answered() {
+    let server = Server::start();
+    let http = server.node().http_address;
+    server.beside_long_calls(|| {
+        let ann = r#"{"password": "twelve letters or more", "roles": ["admin"]}"#;
+        assert_eq!(http::post(http, "/api/v1/users/ann", "application/json", ann).unwrap().status, 200);
+        assert_eq!(http::get(http, "/api/v1/status").unwrap().status, 401);
+    });
+}
+
+#[test]
+fn what_needs_all_partitions_gets_them_between_long_calls() {
+    let server = Server::with_executors(2);
+    server.beside_long_calls(|| {
+        let sql = |text: &str| server.connect().call("@AdHoc", &[Value::from(text)]).expect("an answer");
+        for statement in ["INSERT INTO visits VALUES (1000, 1)", "UPDATE visits SET n = 2"] {
+            assert!(sql(statement).is_success(), "{statement}");
+        }
+        assert_eq!(server.rows(), 1);
+        let long = server.call("SpinEverywhere", &[]);
+        assert!(long.status_text.contains("was ended"), "{}", long.status_text);
+        assert!(server.call("Nap", &[1]).is_success(), "long calls go on");
+    });
+}
+
 #[test]
 fn a_call_is_ended_at_its_limit_and_undone() {
     let server = Server::start();
@@ -179,8 +238,7 @@ fn a_call_is_ended_at_its_limit_and_undone() {
 fn a_node_stops_though_a_call_can_not_be_ended() {
     let mut server = Server::start();
     std::thread::scope(|scope| {
-        let mut connection =
-            Connection::open(&server.node().volt_address.into()).expect("it takes connections");
+        let mut connection = server.connect();
         // Its connection is cut.
         scope.spawn(move || connection.call("Hold", &[Value::Integer(1)]).is_err());
         wait::until(|| server.node().status().service.long_calls.first().cloned()).expect("it runs");

@@ -16,7 +16,13 @@ use super::{
 use crate::{limits, os::clock};
 use crossbeam::channel::Sender;
 use parking_lot::{MutexGuard, RwLock};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tollgate_cluster::consensus::ReplicatedLog;
 use tollgate_engine::{
     call::{Batch, PartitionId, Target},
@@ -61,8 +67,12 @@ pub enum Input {
     Compare {
         partition: PartitionId,
     },
-    /// Let this look at the engine, once all that came before is taken.
-    Look(Box<dyn FnOnce(&Engine) + Send>),
+    /// Let this look at the engine, once all that came before is taken, and the partition, if it names one,
+    /// is back from a long call.
+    Look {
+        partition: Option<PartitionId>,
+        look: Box<dyn FnOnce(&Engine) + Send>,
+    },
     /// A long call is over: its partitions, with what it counted.
     Returned(Box<Engine>),
     /// Partitions of this executor's that were away for a call over all.
@@ -79,6 +89,7 @@ impl Input {
             | Input::FreezeSlice { partition, .. }
             | Input::Advance { partition }
             | Input::Compare { partition } => Some(*partition),
+            Input::Look { partition, .. } => *partition,
             _ => None,
         }
     }
@@ -107,6 +118,9 @@ pub struct ExecutorContext {
     pub retention: Arc<RwLock<Retention>>,
     /// Another node may lead.
     pub is_in_cluster: bool,
+    /// No long call of a single partition begins, so that all partitions come to be home at once. The first
+    /// executor says so.
+    pub holds_long_calls: AtomicBool,
 }
 
 /// One executor: the engine of its partitions, and the channels by which its results leave.
@@ -126,6 +140,8 @@ pub struct Executor {
     /// Some may be back.
     looks_again: bool,
     ticks: u64,
+    /// For how many of them something has waited for all partitions.
+    waited_ticks: u64,
     stopping: bool,
 }
 
@@ -146,9 +162,7 @@ impl Worker for Executor {
     fn step(&mut self, mailbox: &ExecutorMailbox) -> Result<Done, Fatal> {
         self.take_news(mailbox)?;
         if std::mem::take(&mut self.looks_again) {
-            for input in std::mem::take(&mut self.postponed) {
-                self.take(mailbox, input)?;
-            }
+            self.take_postponed(mailbox)?;
         }
         for _ in 0..limits::INPUTS_PER_LOOP_MAX {
             if self.gathered_calls() >= limits::CALLS_PER_LOOP_MAX {
@@ -172,6 +186,9 @@ impl Worker for Executor {
     fn on_tick(&mut self) {
         self.ticks += 1;
         self.looks_again = !self.postponed.is_empty();
+        if self.number == 0 {
+            self.note_wait(if self.waits_for_all() { self.waited_ticks + 1 } else { 0 });
+        }
         self.engine.tick();
         self.engine.expire(clock::wall_us(), &self.context.retention.read());
         if self.context.is_in_cluster {
@@ -204,6 +221,7 @@ impl Executor {
             postponed: Vec::new(),
             looks_again: false,
             ticks: 0,
+            waited_ticks: 0,
             stopping: false,
         }
     }
@@ -221,6 +239,10 @@ impl Executor {
 
     fn flush(&mut self, room: bool) {
         self.engine.flush(&mut *self.log, room);
+    }
+
+    fn take_postponed(&mut self, mailbox: &ExecutorMailbox) -> Result<(), Fatal> {
+        std::mem::take(&mut self.postponed).into_iter().try_for_each(|input| self.take(mailbox, input))
     }
 
     /// Takes one input. Calls are only gathered, so that those of many small batches run as one.
@@ -251,8 +273,11 @@ impl Executor {
                     self.postponed.push(Input::FreezeAll(publish));
                 }
             }
-            Input::Returned(guest) => self.take_back(*guest)?,
-            Input::Home(partitions) => self.welcome(partitions)?,
+            // What waits for the partitions gets them now: the next long call leaves at the end of this step.
+            Input::Returned(guest) => self.take_back(*guest).and_then(|()| self.take_postponed(mailbox))?,
+            Input::Home(partitions) => {
+                self.welcome(partitions).and_then(|()| self.take_postponed(mailbox))?
+            }
             Input::Freeze { partition, freshness, publish } => {
                 self.engine.freeze(&mut *self.log, Target::Partition(partition), freshness, &publish);
             }
@@ -273,7 +298,7 @@ impl Executor {
             Input::Compare { partition } => {
                 self.engine.partition_mut(partition).expect("its owner is asked").compare();
             }
-            Input::Look(look) => look(&self.engine),
+            Input::Look { look, .. } => look(&self.engine),
             Input::Stop => self.stopping = true,
         }
         Ok(())
@@ -302,6 +327,17 @@ impl Executor {
         self.gathered = batches;
     }
 
+    fn waits_for_all(&self) -> bool {
+        let needs_all = |input: &Input| matches!(input, Input::Calls(_) | Input::FreezeAll(_));
+        self.postponed.iter().any(needs_all) || self.engine.wants_to_depart_with_all()
+    }
+
+    fn note_wait(&mut self, ticks: u64) {
+        self.waited_ticks = ticks;
+        let holds = limits::LONG_CALLS_HELD_MS.contains(&(ticks * limits::EXECUTOR_TICK_MS));
+        self.context.holds_long_calls.store(holds, Ordering::Relaxed);
+    }
+
     /// Whether calls over all partitions wait: those that come after them do, too.
     fn has_postponed_calls(&mut self) -> bool {
         let has_some = self.postponed.iter().any(|input| matches!(input, Input::Calls(_)));
@@ -321,6 +357,7 @@ impl Executor {
             others.iter().for_each(|mailbox| mailbox.visited());
             return false;
         }
+        self.note_wait(0);
         let mut homes = Vec::new();
         for lender in lenders.iter_mut().filter_map(|seat| seat.as_mut()) {
             let partitions = lender.engine.lend();
@@ -347,8 +384,8 @@ impl Executor {
 
     /// Has the long calls whose partitions have settled run on threads of their own.
     fn begin_long_calls(&mut self) {
-        for departure in self.engine.depart() {
-            self.send_away(departure);
+        if !self.context.holds_long_calls.load(Ordering::Relaxed) {
+            self.engine.depart().into_iter().for_each(|departure| self.send_away(departure));
         }
         if !self.engine.wants_to_depart_with_all() {
             return;
@@ -361,6 +398,7 @@ impl Executor {
             let lent = lenders.iter_mut().filter_map(|seat| seat.as_mut());
             let lent = lent.flat_map(|lender| lender.engine.lend_for_long()).collect();
             let departure = self.engine.depart_with_all(lent);
+            self.note_wait(0);
             self.send_away(departure);
         }
         drop(lenders);

@@ -13,7 +13,7 @@ use tollgate_engine::{
     engine::{Engine, Freshness},
     partition::FrozenAt,
 };
-use tollgate_schema::store::{HistorySlice, SlicePlace};
+use tollgate_schema::store::{HistorySlice, SlicePlace, Store};
 
 /// A handle to all executors of the node. Cheap to clone.
 #[derive(Clone)]
@@ -146,22 +146,34 @@ impl Executors {
         slice.recv_timeout(longest).with_context(|| format!("partition {partition} did not answer in time"))
     }
 
-    /// What that finds in an executor's engine, leading or not. Calls wait meanwhile.
-    pub async fn look<T: Send + 'static>(
+    /// What that finds in a partition's store, leading or not. It waits for a long call that has the
+    /// partition, and calls wait for it.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        partition: PartitionId,
+        find: impl FnOnce(&Store) -> T + Send + 'static,
+    ) -> Result<T, ExecutorStopped> {
+        let find = move |engine: &Engine| find(engine.partition(partition).expect("it is home").store());
+        self.look(self.owner_of(partition), Some(partition), find).await
+    }
+
+    async fn look<T: Send + 'static>(
         &self,
         executor: usize,
+        partition: Option<PartitionId>,
         find: impl FnOnce(&Engine) -> T + Send + 'static,
     ) -> Result<T, ExecutorStopped> {
         let (answer, found) = tokio::sync::oneshot::channel();
         // Whoever asked may have given up.
-        self.tell(executor, Input::Look(Box::new(move |engine| drop(answer.send(find(engine))))))?;
+        let look = Box::new(move |engine: &Engine| drop(answer.send(find(engine))));
+        self.tell(executor, Input::Look { partition, look })?;
         found.await.map_err(|_| ExecutorStopped)
     }
 
     /// Waits until that has held of each engine.
     pub async fn wait_for(&self, holds: fn(&Engine) -> bool) -> Result<(), ExecutorStopped> {
         for executor in 0..self.count() {
-            while !self.look(executor, holds).await? {
+            while !self.look(executor, None, holds).await? {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }

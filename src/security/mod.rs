@@ -219,8 +219,7 @@ impl Security {
 
     async fn read_changes(&self) {
         let known = self.accounts();
-        let found = self.executors.look(self.executors.owner_of(0), move |engine| {
-            let store = engine.partition(0)?.store();
+        let found = self.executors.read(0, move |store| {
             let version = rows::version(store);
             let roles = &store.catalog().roles;
             (version != known.version || *roles != known.declared_roles)

@@ -428,6 +428,7 @@ fn start_executors(
         short_procedures: shared.short_procedures.clone(),
         retention,
         is_in_cluster: config.cluster.is_on(),
+        holds_long_calls: false.into(),
     });
     let start = |(number, engine): (usize, Engine)| {
         let (mailbox, net_core) = (executors.mailboxes()[number].clone(), config.net_core);
