@@ -1,37 +1,52 @@
-//! `tollgate new`: the project it makes builds against this repository, without a warning, and passes its own
-//! test.
+//! `tollgate new`: cargo takes the project that it makes, which builds against this repository with no other
+//! dependency and without a warning, and passes its own test.
 
-use std::{fs, path::Path, process::Command};
+use crate::support::programs::run;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
+/// For another workspace cargo would build all of Tollgate again, which takes minutes. So it is asked what
+/// the project is, and rustc builds that against the library that is here.
 #[test]
 fn a_new_project_passes_its_test() {
     let temporary = tempfile::tempdir().unwrap();
     let project = temporary.path().join("cafe");
     let repository = env!("CARGO_MANIFEST_DIR");
-    let new = ["new", "--tollgate", repository];
-    crate::support::programs::run(Command::new(env!("CARGO_BIN_EXE_tollgate")).args(new).arg(&project));
+    run(Command::new(env!("CARGO_BIN_EXE_tollgate")).args(["new", "--tollgate", repository]).arg(&project));
 
-    // With this workspace's profile in the place of its own, the project uses dependencies that are built
-    // already. To optimise all of them anew takes ten minutes.
-    let manifest =
-        |root: &Path| fs::read_to_string(root.join("Cargo.toml")).unwrap().parse::<toml::Table>().unwrap();
-    let mut own = manifest(&project);
-    own["profile"]["dev"] = manifest(Path::new(repository))["profile"]["dev"].clone();
-    // This workspace's own crates are built anew in any case.
-    own["profile"]["dev"]["package"].as_table_mut().unwrap().remove("tollgate-schema");
-    fs::write(project.join("Cargo.toml"), own.to_string()).unwrap();
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["test", "--offline"]).current_dir(&project).env("CARGO_TARGET_DIR", target);
-    // Cargo has set these for this test. ring's build script watches them, and would build it again.
-    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    for name in names.filter(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
-        cargo.env_remove(name);
-    }
-    let output = cargo.output().unwrap();
-    let (printed, errors) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{errors}\n{printed}");
+    let cargo = |arguments: &[&str]| {
+        let output =
+            Command::new(env!("CARGO")).args(arguments).arg("--offline").current_dir(&project).output();
+        let output = output.unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && !errors.contains("warning"), "{errors}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let dependencies = cargo(&["tree", "--depth=1", "--prefix=none"]);
+    let library = format!("tollgate v{} ({repository})", env!("CARGO_PKG_VERSION"));
+    assert_eq!(dependencies.lines().skip(1).collect::<Vec<_>>(), [library]);
+    let metadata: serde_json::Value =
+        serde_json::from_str(&cargo(&["metadata", "--no-deps", "--format-version=1"])).unwrap();
+    let target = |member: &str| metadata["packages"][0]["targets"][0][member].as_str().unwrap();
+
+    let (libraries, tests) = (std::env::current_exe().unwrap().with_file_name(""), project.join("tests"));
+    let mut rustc = Command::new(Path::new(env!("CARGO")).with_file_name("rustc"));
+    rustc
+        .args(["--test", "-Dwarnings", "--edition", target("edition"), target("src_path"), "-o"])
+        .arg(&tests);
+    rustc.arg(format!("--extern=tollgate={}", newest_library(&libraries).display()));
+    run(rustc.arg(format!("-Ldependency={}", libraries.display())).env("CARGO_MANIFEST_DIR", &project));
+    let printed = run(&mut Command::new(tests));
     assert!(printed.contains("test tests::a_voucher_is_spent_once ... ok"), "{printed}");
-    assert!(!errors.contains("warning"), "{errors}");
+}
+
+/// Older ones may be of older sources.
+fn newest_library(directory: &Path) -> PathBuf {
+    let files = fs::read_dir(directory).unwrap().map(Result::unwrap);
+    let is_library = |name: &str| name.starts_with("libtollgate-") && name.ends_with(".rlib");
+    let libraries = files.filter(|file| is_library(&file.file_name().to_string_lossy()));
+    libraries.max_by_key(|file| file.metadata().unwrap().modified().unwrap()).expect("it is built").path()
 }

@@ -1,15 +1,19 @@
 //! An allocator that counts what each thread holds, so that a decoder which believes a lying length is found
-//! out. It is the whole test program's; threads that nobody watches are only counted.
+//! out. It is the whole test program's; while no thread is watched it counts nothing.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
     cell::Cell,
     io::Write as _,
+    sync::atomic::{AtomicUsize, Ordering},
 };
 
 /// A watched thread that asks for this much does not get it: the process ends, with the input on stderr.
 /// Below it the watcher sees the peak afterwards.
 const REFUSED_BYTES: isize = 1 << 30;
+
+/// How many threads are watched. Without optimisation, counting would take a seventh of the simulator's time.
+static WATCHED: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     static HELD: Cell<isize> = const { Cell::new(0) };
@@ -25,6 +29,9 @@ static ALLOCATOR: Counting = Counting;
 
 /// Notes that this thread holds `bytes` more, or fewer. A thread that is ending is not counted any more.
 fn count(bytes: isize) {
+    if WATCHED.load(Ordering::Relaxed) == 0 {
+        return;
+    }
     let held = HELD.try_with(|held| {
         held.set(held.get() + bytes);
         held.get()
@@ -96,12 +103,14 @@ pub(super) fn peak_bytes(input: &[u8], work: impl FnOnce()) -> usize {
     impl Drop for Watched {
         fn drop(&mut self) {
             INPUT.set(None);
+            WATCHED.fetch_sub(1, Ordering::Relaxed);
         }
     }
     // SAFETY: the reference is taken back, by `Watched`, before this function returns or unwinds, and so
     // while `input` lives.
     #[allow(unsafe_code, reason = "an allocator can't be given an argument")]
     INPUT.set(Some(unsafe { std::mem::transmute::<&[u8], &'static [u8]>(input) }));
+    WATCHED.fetch_add(1, Ordering::Relaxed);
     let watched = Watched;
     let before = HELD.get();
     PEAK.set(before);

@@ -53,7 +53,13 @@ fn one_node_loses_nothing_it_acknowledged() {
 }
 
 fn run_cluster(members: usize, usual_seeds: u64) {
-    let reports: Vec<Report> = seeds(usual_seeds).map(|seed| run(members, seed)).collect();
+    // This is among the last tests to end, so it takes every processor.
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let share = |first| seeds(usual_seeds).skip(first).step_by(threads).map(|seed| run(members, seed));
+    let reports: Vec<Report> = std::thread::scope(|scope| {
+        let shares = (0..threads).map(|first| scope.spawn(move || share(first).collect::<Vec<_>>()));
+        shares.collect::<Vec<_>>().into_iter().flat_map(|share| share.join().unwrap()).collect()
+    });
     let sum = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
     let counts = [
         ("acknowledged", sum(|report| report.acknowledged)),

@@ -12,6 +12,11 @@ use std::{
 use tempfile::TempDir;
 use tollgate::tools::client::{ClientError, Connection, Credentials, http};
 
+/// Tables of the configuration for tests that have none of their own. To fill the usual reserves takes most
+/// of the time of a start.
+const SMALL_RESERVES: [(&str, &str); 2] =
+    [("[log]", "segment_bytes = '4MiB'"), ("[memory]", "ahead_bytes = '8MiB'")];
+
 /// How a server is started.
 #[derive(Clone)]
 pub(crate) struct Settings {
@@ -90,6 +95,9 @@ impl Server {
         let directory = tempfile::tempdir().expect("a directory for the server");
         let [volt, http, kafka, postgres] = [(); 4].map(|()| free_address());
         let data = directory.path().join("data");
+        let more = format!("{}{}", settings.more, settings.made);
+        let small = SMALL_RESERVES.iter().filter(|(table, _)| !more.contains(table));
+        let small: String = small.map(|(table, key)| format!("{table}\n{key}\n")).collect();
         let config = format!(
             "data_dir = {data:?}
 partitions = {}
@@ -101,8 +109,9 @@ http = \"{http}\"
 \
              kafka = \"{kafka}\"
 postgres = \"{postgres}\"
-{}{}",
-            settings.partitions, settings.packs, settings.keys, settings.more, settings.made
+{more}
+{small}",
+            settings.partitions, settings.packs, settings.keys
         );
         fs::write(directory.path().join("tollgate.toml"), config).expect("the server's configuration");
         let (program, partitions) = (settings.program.clone(), settings.partitions);

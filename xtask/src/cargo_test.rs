@@ -22,8 +22,8 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
         let mut command = cargo(workspace);
         command.args(["test", "--workspace", "--no-fail-fast"]).args(arguments);
         command.env(TOOLS_REQUIRED.0, TOOLS_REQUIRED.1).stdout(Stdio::piped());
-        // The tests of the packages call this program. By way of cargo they would wait for minutes, until the
-        // test of `tollgate new` has built its project.
+        // The tests of the packages call this program. By way of cargo they would wait for any build that
+        // somebody else has begun.
         command.env("TOLLGATE_XTASK", std::env::current_exe()?);
         if std::env::var_os("RUST_TEST_THREADS").is_none() {
             let processors = std::thread::available_parallelism().map_or(1, usize::from);
