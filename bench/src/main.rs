@@ -3,6 +3,8 @@
 //! bench knows the server from the outside only: it starts the binary and speaks the VoltDB protocol to it
 //! through an encoder of its own. Only rules and whole decisions are measured in process, too.
 
+#[path = "../../tests/support/cables.rs"]
+mod cables;
 mod cards;
 mod cli;
 mod clock;

@@ -1,6 +1,6 @@
 //! Cables between the nodes of a cluster, which a test can cut in either direction without being root. Nodes
 //! reach each other's ports at [`HOST`], where each connection is passed on. As with a real cable nobody is
-//! told of a cut: what is sent waits, and arrives when the cable is back.
+//! told of a cut: what is sent waits, and arrives when the cable is back. bench includes this file, too.
 
 use parking_lot::{Condvar, Mutex};
 use serde_json::Value as Json;
@@ -50,9 +50,11 @@ impl Cables {
         let mut callee = &TcpStream::connect(port)?;
         [caller, callee].iter().try_for_each(|socket| socket.set_nodelay(true))?;
         let (from, greeting) = read_greeting(&mut caller)?;
-        // A connection for clients does not say whose it is; they go to the leader, by any cable.
+        // A connection for clients does not say whose it is. It goes by any cable that is whole when it
+        // opens.
+        let avoided = self.cuts.lock().clone();
         let wait = || {
-            let is_cut = |cut: &Cut| cut.1 == to && from.is_none_or(|from| from == cut.0);
+            let is_cut = |cut: &Cut| cut.1 == to && from.map_or(!avoided.contains(cut), |from| from == cut.0);
             self.changed.wait_while(&mut self.cuts.lock(), |cuts| cuts.iter().any(is_cut));
         };
         wait();

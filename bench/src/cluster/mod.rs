@@ -60,6 +60,7 @@ pub(crate) fn run(plan: &Plan, options: &Options) -> anyhow::Result<Vec<Figure>>
     run.silences(&mut trio)?;
     run.restarts(&mut trio, rate / 2.0)?;
     drop(trio);
+    run.cut_cables(options)?;
     run.idle(&Trio::start(&Options { partitions: Some(16), ..options.clone() })?)?;
     Ok(run.figures)
 }
@@ -199,6 +200,21 @@ impl Run<'_> {
             trio.nodes[leader].kill()?;
             clock::pause(Duration::from_millis(500));
             trio.nodes[leader].restart()
+        })
+    }
+
+    /// In a cluster of its own, which has the cards and no history.
+    fn cut_cables(&mut self, options: &Options) -> anyhow::Result<()> {
+        let (mut trio, cables) = Trio::start_with_cables(options)?;
+        let leader = trio.leader()?;
+        trio.nodes[leader].load(self.plan.history.population)?;
+        machine::settle()?;
+        self.silence("the leader's cables are cut", self.plan.kills.div_ceil(5), &mut trio, |_, leader| {
+            let others = [1, 2].map(|offset| (leader + offset) % 3);
+            cables.cut(others.map(|other| [(leader, other), (other, leader)]).as_flattened());
+            clock::pause(Duration::from_secs(2));
+            cables.cut(&[]);
+            Ok(())
         })
     }
 

@@ -1,12 +1,15 @@
 //! Three nodes on this machine, and what can be done to them from outside.
 
 use std::fs::File;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::FileExt;
 use std::process::Command;
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
+use crate::cables::{self, Cables};
 use crate::clock;
 use crate::contenders::Options;
 use crate::contenders::process::{self, free_port};
@@ -22,13 +25,25 @@ pub(super) struct Trio {
 
 impl Trio {
     pub(super) fn start(options: &Options) -> anyhow::Result<Trio> {
+        Trio::start_at(options, &peers_ports()?, "127.0.0.1")
+    }
+
+    /// The nodes reach each other through threads of this process, which takes time: not for latencies.
+    pub(super) fn start_with_cables(options: &Options) -> anyhow::Result<(Trio, Arc<Cables>)> {
+        let ports = peers_ports()?;
+        let cables = Cables::to(&ports);
+        Ok((Trio::start_at(options, &ports, cables::HOST)?, cables))
+    }
+
+    /// The nodes listen for each other at those ports, and look for them at that host.
+    fn start_at(options: &Options, ports: &[SocketAddr], host: &str) -> anyhow::Result<Trio> {
         let directory = tempfile::tempdir()?;
         let (source, library) = (directory.path().join("slow_disk.c"), directory.path().join("slow_disk.so"));
         std::fs::write(&source, include_str!("slow_disk.c"))?;
         process::run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source))?;
-        let seeds = [free_port()?, free_port()?, free_port()?].map(|port| format!("127.0.0.1:{port}"));
+        let seeds: Vec<_> = ports.iter().map(|port| format!("{host}:{}", port.port())).collect();
         let (mut nodes, mut sync_delays) = (Vec::new(), Vec::new());
-        for (number, listen) in seeds.iter().enumerate() {
+        for (number, listen) in ports.iter().enumerate() {
             let delay = directory.path().join(format!("delay-{number}"));
             sync_delays.push(File::create(&delay)?);
             sync_delays[number].set_len(4)?;
@@ -36,7 +51,7 @@ impl Trio {
             node.stop();
             std::fs::remove_dir_all(node.data_dir())?;
             node.configure(&format!(
-                "\n[cluster]\nname = \"{number}\"\nlisten = {listen:?}\nseeds = {seeds:?}\n"
+                "\n[cluster]\nname = \"{number}\"\nlisten = \"{listen}\"\nhost = {host:?}\nseeds = {seeds:?}\n"
             ))?;
             node.environment = vec![("LD_PRELOAD", library.clone()), ("BENCH_SYNC_DELAY", delay)];
             if number == 0 {
@@ -68,6 +83,10 @@ impl Trio {
     pub(super) fn delay_syncs(&self, node: usize, ms: u32) -> anyhow::Result<()> {
         Ok(self.sync_delays[node].write_all_at(&ms.to_ne_bytes(), 0)?)
     }
+}
+
+fn peers_ports() -> anyhow::Result<Vec<SocketAddr>> {
+    (0..3).map(|_| Ok((Ipv4Addr::LOCALHOST, free_port()?).into())).collect()
 }
 
 /// Whether a node leads, and every member could take over.
