@@ -11,3 +11,17 @@ mod one_voter;
 mod snapshot_crash;
 mod three_voters;
 mod torn_copy;
+
+use tollgate_cluster::{DatabaseId, log::SnapshotMeta, snapshot::SnapshotHead};
+
+/// The head of a snapshot that says nothing but where it stands.
+fn plain_head(group: u32, meta: &SnapshotMeta) -> SnapshotHead {
+    SnapshotHead {
+        database: DatabaseId::UNKNOWN,
+        group,
+        meta: meta.clone(),
+        created_us: 0,
+        state_us: 0,
+        manifest: bytes::Bytes::new(),
+    }
+}

@@ -5,11 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tollgate_cluster::DatabaseId;
 use tollgate_cluster::disk::{Disk, FaultyDisk, Keep};
 use tollgate_cluster::log::{self, Durability, LogBatch, LogConfig, LogError, LogWriter, SnapshotMeta};
 use tollgate_cluster::replica::{GroupConfig, Outbox, Replica, StartError};
-use tollgate_cluster::snapshot::{self, Kept, SnapshotHead, SnapshotWriter};
+use tollgate_cluster::snapshot::{self, Kept, SnapshotWriter};
 
 const GROUP: u32 = 3;
 const LOG: &str = "data/log";
@@ -66,15 +65,7 @@ impl Member {
         self.writer.sync().ok()?;
         let (index, term) = (self.replica.applied_index(), self.replica.term());
         let meta = SnapshotMeta { index, term, members: self.replica.members().clone() };
-        let manifest = Bytes::new();
-        let head = SnapshotHead {
-            database: DatabaseId::UNKNOWN,
-            group: GROUP,
-            meta: meta.clone(),
-            created_us: 0,
-            state_us: 0,
-            manifest,
-        };
+        let head = crate::plain_head(GROUP, &meta);
         let mut pace = |_| Ok(());
         let disk = Arc::new(self.disk.clone());
         let writer = SnapshotWriter::create(disk, Path::new(SNAPSHOTS), &head, &mut pace).ok()?;

@@ -186,8 +186,7 @@ pub(super) fn status_text(report: &ClusterReport) -> String {
         "{}as {name} sees it, in term {term} and cluster version {version}: {verdict}",
         grid.render()
     );
-    let newest =
-        report.nodes.iter().filter(|node| node.view.role.is_member()).map(|node| node.cluster_version).max();
+    let newest = report.members().map(|node| node.cluster_version).max();
     text.extend(
         newest.and_then(|newest| report.hindrance_to(newest)).map(|hindrance| format!("\n{hindrance}")),
     );

@@ -1,6 +1,6 @@
-//! Connections that a node opens to its leader for its clients (docs/FORMAT.md, "Between nodes"). They go to
-//! the peers' port, where nodes prove who they are, so the leader can believe what it is told of a client. It
-//! never knows: what is said on them afterwards.
+//! Connections that a node opens to its leader for its clients, or to any member for its statistics
+//! (docs/FORMAT.md, "Between nodes"). They go to the peers' port, where nodes prove who they are, so the
+//! leader can believe what it is told of a client. It never knows: what is said on them afterwards.
 
 use super::{
     link::{self, Connector, GREETING_MAX},

@@ -55,7 +55,7 @@ impl ClusterReport {
         })
     }
 
-    fn members(&self) -> impl Iterator<Item = &NodeReport> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = &NodeReport> {
         self.nodes.iter().filter(|node| node.view.role.is_member())
     }
 

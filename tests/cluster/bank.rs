@@ -206,6 +206,7 @@ fn run_bank(mut cluster: Cluster, rounds: usize, disturb: impl Fn(&mut Cluster, 
         faults.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     });
+    assert!(calls.iter().any(|call| matches!(call.outcome, Outcome::Balances(1.., _))), "balances were read");
     let leader = cluster.leader();
     let leader = cluster.nodes[leader].http;
     for register in (0..REGISTERS).map(Some).chain([None]) {

@@ -5,11 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use tollgate_cluster::DatabaseId;
 use tollgate_cluster::disk::FaultyDisk;
 use tollgate_cluster::log::{self, LogBatch, LogConfig, LogWriter, SnapshotMeta};
 use tollgate_cluster::replica::{EntryKind, GroupConfig, Outbox, RaftMessage, Replica, RoleChange};
-use tollgate_cluster::snapshot::{Kept, SnapshotHead, SnapshotWriter, open_latest};
+use tollgate_cluster::snapshot::{Kept, SnapshotWriter, open_latest};
 
 use super::oracle::Oracle;
 
@@ -55,14 +54,7 @@ type Cut = Option<SnapshotMeta>;
 
 /// Makes a state durable as a snapshot file; `None` when the power goes.
 fn write_snapshot(disk: &FaultyDisk, kept: &mut Kept, meta: &SnapshotMeta, state: &Bytes) -> Option<Cut> {
-    let head = SnapshotHead {
-        database: DatabaseId::UNKNOWN,
-        group: GROUP,
-        meta: meta.clone(),
-        created_us: 0,
-        state_us: 0,
-        manifest: Bytes::new(),
-    };
+    let head = crate::plain_head(GROUP, meta);
     let directory = Path::new("snap");
     let mut pace = |_| Ok(());
     let written =
