@@ -185,6 +185,13 @@ impl Consensus {
         count(&mut state.commit_wait_ticks, waits_for_quorum);
         count(&mut state.disk_wait_ticks, replica.waits_for_disk());
         count(&mut state.clock_off_ticks, is_clock_off);
+        if state.commit_wait_ticks == NO_QUORUM_TICKS {
+            tracing::warn!(
+                own_disk_waits_ms = state.disk_wait_ticks * TICK_MS,
+                "no majority has synced an entry for {} ms: calls are refused until one has",
+                NO_QUORUM_TICKS * TICK_MS
+            );
+        }
         self.fill_vacancy();
         if self.replica.is_leader() && !self.replica.members().has_voter(self.replica.member()) {
             self.replica.forget_leader();
