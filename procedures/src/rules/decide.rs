@@ -259,7 +259,7 @@ impl Policy {
             at_us: event.at_us,
             event: event.values,
             columns: Cow::from(&self.event.columns),
-            seen,
+            seen: seen.into(),
             judgement,
             circumstances,
         }

@@ -431,7 +431,7 @@ impl Events<'_> {
             at_us,
             event,
             columns: (&policy.event.columns).into(),
-            seen,
+            seen: seen.into(),
             judgement,
             circumstances: Circumstances::default(),
         };

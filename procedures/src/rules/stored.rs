@@ -30,7 +30,7 @@ pub struct StoredDecision<'a> {
     /// Which columns they are of: see [`marks`].
     pub columns: Cow<'a, [u8]>,
     /// What the rules saw of the store, as the language writes it.
-    pub seen: Vec<u8>,
+    pub seen: Cow<'a, [u8]>,
     pub judgement: Judgement<'a>,
     pub circumstances: Circumstances<'a>,
 }
@@ -175,8 +175,8 @@ impl StoredDecision<'_> {
         });
         let judgement =
             Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
-        let (columns, circumstances) =
-            (columns.into_owned().into(), Circumstances { muted, row_values, shadow });
+        let [columns, seen] = [columns, seen].map(|bytes| Cow::from(bytes.into_owned()));
+        let circumstances = Circumstances { muted, row_values, shadow };
         StoredDecision {
             policy,
             pack,
@@ -269,7 +269,7 @@ impl<'a> DecisionHead<'a> {
         }
         let judgement =
             Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
-        let (columns, seen) = (columns.into(), seen.to_vec());
+        let (columns, seen) = (columns.into(), seen.into());
         Some(StoredDecision {
             policy,
             pack,
@@ -440,7 +440,7 @@ pub(super) mod tests {
             at_us: 1,
             event: vec![Value::from("u1"), Value::Null, Value::from(5i32)],
             columns: marks(&["user_id", "device_id", "amount"].map(str::to_string)).into(),
-            seen: vec![1, 2, 3],
+            seen: vec![1, 2, 3].into(),
             circumstances: Circumstances {
                 muted: vec!["rooted".into()],
                 row_values: vec![(7, None), (8, Some(Value::from(2i8)))],

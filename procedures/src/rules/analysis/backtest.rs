@@ -4,7 +4,7 @@
 
 use super::{
     Labels, Past, Period, Progress,
-    chronology::{Change, Chronology, PastDecision, event_mark, paced},
+    chronology::{Change, Chronology, DecidedEvents, MarksDigest, PastDecision, event_mark, paced},
     deciding,
     figures::{Comparison, Sample},
 };
@@ -27,7 +27,10 @@ use crate::{
 };
 use rustc_hash::FxHashMap;
 use serde_json::{Value as Json, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 use tollgate_schema::{
     catalog::TableId,
     dynamic,
@@ -79,7 +82,7 @@ impl Backtest<'_> {
             lists::make(&mut replay.store, &self.lists_as_made(&policies, &chronology), 0)?;
         }
         let readers: Vec<&Policy> = policies.iter().copied().chain(former.values().flatten()).collect();
-        replay.load(past, &readers, &std::mem::take(&mut chronology.events), progress)?;
+        replay.load(past, &readers, std::mem::take(&mut chronology.events), progress)?;
 
         let end = chronology
             .decisions
@@ -202,14 +205,14 @@ impl Replay {
         &mut self,
         past: &Past<'_>,
         policies: &[&Policy],
-        decided: &[(i64, u64)],
+        mut decided: DecidedEvents,
         progress: &mut dyn Progress,
     ) -> Result<(), Abort> {
         progress.begin("reading other rows", None);
         for id in policies.iter().flat_map(|policy| tables_read(policy)).collect::<BTreeSet<_>>() {
             let Some(source) = past.catalog().find(&self.store.catalog().table(id).name) else { continue };
             let mut rows = match policies.iter().find(|policy| policy.event.table == id) {
-                Some(policy) => undecided_rows(past, source, policy, decided, progress)?,
+                Some(policy) => undecided_rows(past, source, policy, &mut decided, progress)?,
                 None => past.rows(source).collect(),
             };
             let source = past.catalog().table(source);
@@ -289,14 +292,15 @@ impl Replay {
         trial: &mut Trial<'_>,
         former: &FxHashMap<Ruleset, Vec<Policy>>,
     ) -> Result<(), Abort> {
-        let mut decision = StoredDecision::read(kept.bytes)?;
+        let mut decided = Decided { id: kept.id, decision: StoredDecision::read(kept.bytes)? };
+        let decision = &mut decided.decision;
         let of_its_time =
             former.get(&decision.ruleset).into_iter().flatten().find(|policy| policy.name == decision.policy);
         let (policy, now_us, mut hits) = (of_its_time.unwrap_or(trial.policy), kept.decided_us, None);
         decision.fit(&policy.event);
         if kept.is_in_period {
             let mark = self.store.mark();
-            self.restore_rows(policy, &decision);
+            self.restore_rows(policy, decision);
             let (store, event, at_us) = (&self.store, &decision.event, decision.at_us);
             let facts = StoredFacts::new(policy, store, &[], event, now_us);
             let (judgement, found, _) = match of_its_time {
@@ -304,12 +308,12 @@ impl Replay {
                 None => policy.evaluate(event, at_us, &facts, policy.muting(store, event, now_us)),
             };
             self.store.rollback_to(mark);
-            let sample = Sample::new(policy, &kept.id, &decision, &trial.labels);
+            let sample = Sample::new(policy, &kept.id, decision, &trial.labels);
             trial.comparison.add(&sample, judgement.outcome, &judgement.action, &judgement.rules);
             trial.differing += u64::from(judgement != decision.judgement);
-            (decision.judgement, decision.seen, hits) = (judgement, Vec::new(), Some(found.counted));
+            (decision.judgement, decision.seen, hits) = (judgement, Cow::default(), Some(found.counted));
         }
-        let (decided, store) = (Decided { id: kept.id, decision }, &mut [&mut self.store]);
+        let store = &mut [&mut self.store];
         let partitions = &mut Partitions::one(store, policy, now_us);
         policy.insert(&mut partitions.at(0), policy.event.table, &policy.event.fills, &decided)?;
         if let Some(hits) = hits {
@@ -351,12 +355,13 @@ fn tables_read(policy: &Policy) -> impl Iterator<Item = TableId> {
 }
 
 /// The rows of a policy's table for which no decision is kept, in the order of [`Past::rows`]. Most tables
-/// have none. Two sorted lists are compared to learn that: a lookup for each row would miss the cache.
+/// have none, and their digest says so. For the others two sorted lists are compared: a lookup for each row
+/// would miss the cache.
 fn undecided_rows<'v>(
     past: &Past<'v>,
     id: TableId,
     policy: &Policy,
-    decided: &[(i64, u64)],
+    decided: &mut DecidedEvents,
     progress: &mut dyn Progress,
 ) -> Result<Vec<RowRef<'v>>, Abort> {
     let table = past.catalog().table(id);
@@ -369,14 +374,18 @@ fn undecided_rows<'v>(
         Value::Timestamp(at_us) => Some(event_mark(policy, at_us, &column_value(table, row, key))),
         _ => None,
     };
-    let mut marks = Vec::with_capacity(decided.len());
+    let (mut marks, mut digest) = (Vec::with_capacity(decided.marks.len()), MarksDigest::default());
     past.visit(id, table.columns[key].column_type.fixed_width().is_none(), progress, |row| {
-        marks.extend(mark_of(row));
+        marks.extend(mark_of(row).inspect(|mark| digest.add(*mark)));
         Ok(())
     })?;
+    if decided.digests.get(&policy.event.table) == Some(&digest) {
+        return Ok(Vec::new());
+    }
     marks.sort_unstable_by(paced(progress, |mark| *mark));
+    decided.marks.sort_unstable_by(paced(progress, |mark| *mark));
     // For each mark that has more rows than decisions, the decisions: they count for its newest rows.
-    let (mut wanted, mut decided) = (FxHashMap::default(), decided.iter().peekable());
+    let (mut wanted, mut decided) = (FxHashMap::default(), decided.marks.iter().peekable());
     for equal in marks.chunk_by(|one, other| one == other) {
         progress.pace();
         while decided.next_if(|known| **known < equal[0]).is_some() {}

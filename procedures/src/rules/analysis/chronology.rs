@@ -18,8 +18,11 @@ use crate::{
     },
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
-use std::{cmp::Ordering, hash::BuildHasher};
-use tollgate_schema::{row::RowRef, store::KeyTag, types::VARCHAR_DEFAULT, value::Value};
+use std::{
+    cmp::Ordering,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+};
+use tollgate_schema::{catalog::TableId, row::RowRef, store::KeyTag, types::VARCHAR_DEFAULT, value::Value};
 
 /// A decision of one of the policies.
 pub(super) struct PastDecision<'v> {
@@ -57,8 +60,31 @@ pub(super) struct Chronology<'v> {
     pub(super) changes: Vec<(i64, Change<'v>)>,
     /// Those that decided in the period.
     pub(super) rulesets: FxHashSet<Ruleset>,
-    /// The [`event_mark`] of each decision, in order.
-    pub(super) events: Vec<(i64, u64)>,
+    pub(super) events: DecidedEvents,
+}
+
+/// The events for which decisions are kept.
+#[derive(Default)]
+pub(super) struct DecidedEvents {
+    /// The [`event_mark`] of each, in no order.
+    pub(super) marks: Vec<(i64, u64)>,
+    /// Of those of each table.
+    pub(super) digests: FxHashMap<TableId, MarksDigest>,
+}
+
+/// Equal for the same marks in any order, so that two lists are compared without sorting them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct MarksDigest {
+    count: u64,
+    sum: u64,
+}
+
+impl MarksDigest {
+    pub(super) fn add(&mut self, mark: (i64, u64)) {
+        // A sum of Fx hashes would stay the same when two events swap their times.
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(mark);
+        (self.count, self.sum) = (self.count + 1, self.sum.wrapping_add(hash));
+    }
 }
 
 /// Tells the row of an event that was decided from one that was loaded, by its time and its first entity.
@@ -95,14 +121,16 @@ impl<'v> Chronology<'v> {
         let mut chronology = Chronology::default();
         // What is never written takes no memory; a list that grows is copied again and again.
         chronology.decisions.reserve_exact(past.decisions());
-        chronology.events.reserve_exact(past.decisions());
+        chronology.events.marks.reserve_exact(past.decisions());
         past.visit_decisions(progress, |row| {
             let decision = DecisionHead::read(row.decision())?;
             let is_its = |policy: &&Policy| policy.name == decision.policy && policy.pack == decision.pack;
             let Some(position) = policies.iter().position(is_its) else { return Ok(()) };
             let (policy, is_in_period) = (policies[position], period.contains(&decision.at_us));
             let key = &decision.value_at(&policy.event, policy.home())?;
-            chronology.events.push(event_mark(policy, decision.at_us, key));
+            let mark = event_mark(policy, decision.at_us, key);
+            chronology.events.marks.push(mark);
+            chronology.events.digests.entry(policy.event.table).or_default().add(mark);
             let key = key
                 .as_integer()
                 .map_or_else(|| KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)), KeyTag::of_integer);
@@ -119,7 +147,6 @@ impl<'v> Chronology<'v> {
             Ok(())
         })?;
         chronology.decisions.sort_by(paced(progress, |decision: &PastDecision<'_>| decision.decided_us));
-        chronology.events.sort_unstable_by(paced(progress, |mark| *mark));
         chronology.add_lists(past);
         chronology.add_labels(past, progress);
         chronology.add_ledgers(past, &policies[0].pack);
@@ -181,6 +208,27 @@ impl<'v> Chronology<'v> {
             } else if entry.ledger().split('.').next() == Some(pack) {
                 self.changes.push((entry.at(), Change::LedgerEntry(row)));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn digest(marks: &[(i64, u64)]) -> MarksDigest {
+        let mut digest = MarksDigest::default();
+        marks.iter().for_each(|mark| digest.add(*mark));
+        digest
+    }
+
+    #[test]
+    fn a_digest_tells_other_marks_from_another_order() {
+        let known = digest(&[(1, 7), (2, 8), (2, 8)]);
+        assert_eq!(known, digest(&[(2, 8), (1, 7), (2, 8)]));
+        for other in [&[(1, 7), (2, 8)][..], &[(1, 7), (1, 7), (2, 8)], &[(2, 7), (1, 8), (2, 8)], &[(1, 7)]]
+        {
+            assert_ne!(known, digest(other), "{other:?}");
         }
     }
 }
