@@ -94,6 +94,9 @@ fn a_change_is_tried_deployed_demoted_and_taken_back() {
     assert_eq!(large(&server), "BLOCK");
     analyst.edit(&[("50000", "95000")]);
     analyst.rules(&server, "deploy ~/wallet", "in force");
+    let keyed = "Content-Type: application/json\r\nIdempotency-Key: once";
+    let refused = http::post_with(server.http, "/api/v1/packs/wallet/rollback", keyed, "{}").unwrap();
+    assert!(refused.status == 422 && refused.body.contains("Idempotency-Key"), "{}", refused.body);
     // The versions before: with the rule reinstated, with the rule demoted, and the first.
     for (id, expected) in (60..).zip(["BLOCK", "PASS", "BLOCK"]) {
         analyst.rules(&server, "rollback wallet", "in the place of");

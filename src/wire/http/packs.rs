@@ -5,7 +5,7 @@ use super::{
     arguments::{JsonBody, Length, Person, author_of, ok},
     call::to_json,
     error::ApiError,
-    procedures::json_response,
+    procedures::{identity, json_response},
 };
 use crate::{
     calls::{own, schema_change::SchemaRefusal},
@@ -273,6 +273,12 @@ async fn roll_back(
     JsonBody(wanted): JsonBody<Rollback>,
 ) -> Result<Response, ApiError> {
     let before = known(&shared, &name)?;
+    // Whoever sends a key means to send the request again, and each time would go one version further back.
+    if identity(&headers)?.is_some() && wanted.to.is_none() && !headers.contains_key(header::IF_MATCH) {
+        let reason =
+            "a rollback knows no Idempotency-Key: to repeat it safely, name the ruleset to go back to";
+        return Err(ApiError::parameter("to", reason));
+    }
     let to = wanted.to.map(|to| parse_ruleset("to", &to));
     let receipt = order(&caller, &headers, wanted.author, wanted.note)
         .roll_back(&shared, &before.name, to.transpose()?)
