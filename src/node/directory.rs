@@ -63,6 +63,7 @@ impl MemberIdentity {
 /// In layout 1 each partition had a raft group of its own.
 const VERSION: u32 = 2;
 const IDENTITY: &str = "identity.toml";
+const TOKEN_KEY_FINGERPRINT: &str = "token-key-fingerprint";
 
 /// An open data directory; no other process has it open.
 pub(crate) struct DataDirectory {
@@ -113,6 +114,26 @@ fn is_unused(path: &Path) -> Result<bool> {
 }
 
 impl DataDirectory {
+    /// Remembers the first token key by its fingerprint. With another key every card would be a new one, and
+    /// a node that takes over would find none on any list.
+    ///
+    /// # Errors
+    /// If the directory had a key before, and this is another one or none.
+    pub(crate) fn hold_to_token_key(&self, fingerprint: Option<&str>) -> Result<()> {
+        let path = self.path.join(TOKEN_KEY_FINGERPRINT);
+        let name = || path.display().to_string();
+        if !path.try_exists().with_context(name)? {
+            return fingerprint.map_or(Ok(()), |first| write(&self.path, &path, first)).with_context(name);
+        }
+        ensure!(
+            Some(fs::read_to_string(&path).with_context(name)?.trim()) == fingerprint,
+            "token_key_file does not name the key that this data directory was used with: name that one again. \
+             Only if no token of it matters any more, remove {}",
+            path.display()
+        );
+        Ok(())
+    }
+
     /// Opens the directory. A new one is made only if the configuration asks for it.
     pub(crate) fn open(config: &Config) -> Result<DataDirectory> {
         let path = config.data_dir.clone();

@@ -103,10 +103,12 @@ impl Node {
         let started = clock::now();
         registry.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         config.check_cluster()?;
-        tokens::check(&registry, config.token_key()?.as_ref()).map_err(anyhow::Error::msg)?;
+        let token_key = config.token_key()?;
+        tokens::check(&registry, token_key.as_ref()).map_err(anyhow::Error::msg)?;
         open_files::allow_all(&config);
         open_files::keep_private();
         let directory = DataDirectory::open(&config)?;
+        directory.hold_to_token_key(token_key.map(|key| key.fingerprint()).as_deref())?;
         // Data may have users, which is known only when it is read.
         reach::check(&config, config.names_users() || !directory.is_new() || directory.member.is_some())?;
         BackupThread::check(&config)?;

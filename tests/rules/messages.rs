@@ -151,7 +151,28 @@ fn json_and_csv_have_tokens_too_and_nothing_runs_without_the_key() {
     assert!(read(&server, "past_lines.errors", 1)[0].payload().is_none());
     check_only_tokens_are_kept(&mut server, &[PAN]);
 
+    // The packs in its data need the key, too, if the directory has forgotten it.
+    fs::remove_file(server.data_directory().join("token-key-fingerprint")).unwrap();
     server.change_config(KEY_LINE, "");
     server.start_unwatched();
     assert!(!server.end().success() && server.log().contains("token_key_file"), "{}", server.log());
+}
+
+#[test]
+fn a_node_starts_only_with_the_key_that_it_had() {
+    const REFUSAL: &str = "does not name the key that this data directory was used with";
+    let mut server = start(&[]);
+    let known = token(&server, PAN);
+    server.kill();
+    fs::write(server.data_directory().with_file_name("other"), "another-key-that-is-long-enough-for-it")
+        .unwrap();
+    for (refusals, line) in (1..).zip(["token_key_file = 'other'", "# no key"]) {
+        server.change_config(KEY_LINE, line);
+        server.start_unwatched();
+        assert!(!server.end().success());
+        assert_eq!(server.log().matches(REFUSAL).count(), refusals, "{}", server.log());
+        server.change_config(line, KEY_LINE);
+    }
+    server.restart();
+    assert_eq!(token(&server, PAN), known);
 }
