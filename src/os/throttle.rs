@@ -14,6 +14,8 @@ pub(crate) struct Throttle {
     load: ProcessorLoad,
     /// When calls were seen last.
     last_calls: Option<Instant>,
+    /// Only long work has them.
+    yields: Option<Yields>,
 }
 
 /// When a thread rests for longer than a nap.
@@ -70,8 +72,43 @@ fn needs_all(processors: u32, work: Duration, elapsed: Duration) -> bool {
     work > elapsed * (processors - 1) * 3 / 4
 }
 
+/// Linux lets a thread that is woken wait behind one of a lower priority if it has had more than its share
+/// lately, as the log's thread has in the middle of a sync. So long work offers its processor all the time.
+struct Yields {
+    last: Instant,
+    /// When the thread's share of its processor was measured last, and how long it had had one by then.
+    since: Instant,
+    worked_before: Duration,
+    /// Whether another thread computes there. Each yield would give that one a whole time slice.
+    is_crowded: bool,
+}
+
+const YIELD_EVERY: Duration = Duration::from_micros(20);
+/// The share is measured over so much time, of which a stall of a virtual machine is a small part.
+const SHARE_PERIOD: Duration = Duration::from_millis(100);
+
+impl Yields {
+    fn new(now: Instant, worked: Duration) -> Yields {
+        Yields { last: now, since: now, worked_before: worked, is_crowded: false }
+    }
+
+    /// `worked`: how long the thread has had a processor.
+    fn is_due(&mut self, now: Instant, worked: impl FnOnce() -> Duration) -> bool {
+        if now - self.since >= SHARE_PERIOD {
+            let before = std::mem::replace(&mut self.worked_before, worked());
+            self.is_crowded = self.worked_before.saturating_sub(before) < (now - self.since) / 3;
+            self.since = now;
+        }
+        let is_due = !self.is_crowded && now - self.last >= YIELD_EVERY;
+        if is_due {
+            self.last = now;
+        }
+        is_due
+    }
+}
+
 /// The clocks are read once in so many steps.
-const STEPS: u32 = 64;
+const STEPS: u32 = 16;
 /// After so much work the thread may rest.
 const WORK: Duration = Duration::from_micros(500);
 /// How many times as long as it has worked it rests.
@@ -86,6 +123,7 @@ impl Throttle {
             worked_before: clock::thread_time(),
             load: ProcessorLoad::new(),
             last_calls: None,
+            yields: None,
         }
     }
 
@@ -97,7 +135,8 @@ impl Throttle {
     /// For work of minutes that somebody sits and waits for. A few calls interrupt it all the time, and to
     /// rest after each of them would double its time and spare them nothing.
     pub(crate) fn for_long_work() -> Throttle {
-        Throttle { rests: Rests::UnderLoad, ..Throttle::new() }
+        let yields = Some(Yields::new(clock::now(), clock::thread_time()));
+        Throttle { rests: Rests::UnderLoad, yields, ..Throttle::new() }
     }
 
     /// Called after each small step of the work, of a microsecond or so; rests now and then.
@@ -108,10 +147,15 @@ impl Throttle {
         }
         self.steps = 0;
         // This clock costs no call of the system, as that of the thread's own time does.
-        if self.began.elapsed() >= WORK {
+        let now = clock::now();
+        if self.yields.as_mut().is_some_and(|yields| yields.is_due(now, clock::thread_time)) {
+            std::thread::yield_now();
+        }
+        if now - self.began >= WORK {
             let is_loaded = self.rests == Rests::UnderLoad && self.load.is_high();
             // Even the shortest nap lets those run who would wait for the end of this thread's time slice.
-            self.rest(Duration::from_micros(1), is_loaded, || true);
+            let naps = self.yields.as_ref().is_none_or(|yields| yields.is_crowded);
+            self.rest(Duration::from_micros(naps.into()), is_loaded, || true);
         }
     }
 
@@ -171,5 +215,21 @@ mod tests {
         assert_eq!([Rests::AfterWaiting, Rests::UnderLoad].map(loaded), [[ms(4), ms(8), ms(16)]; 2]);
         assert_eq!(loaded(Rests::Never), [ms(0); 3]);
         assert!(needs_all(2, ms(8), ms(10)) && !needs_all(2, ms(7), ms(10)) && !needs_all(8, ms(40), ms(10)));
+    }
+
+    #[test]
+    fn long_work_yields_unless_that_leaves_it_too_little_of_its_processor() {
+        let (mut now, mut worked) = (clock::now(), Duration::ZERO);
+        let mut yields = Yields::new(now, worked);
+        // How often it yields in the second of two periods, with steps of 10 µs and so much of them its own.
+        let mut count = |own_us: u64| {
+            let mut is_due = |_: &u32| {
+                now += Duration::from_micros(10);
+                worked += Duration::from_micros(own_us);
+                yields.is_due(now, || worked)
+            };
+            (0..20_000).filter(|step| is_due(step) && *step >= 10_000).count()
+        };
+        assert_eq!([10, 4, 3, 1, 9].map(&mut count), [5_000, 5_000, 0, 0, 5_000]);
     }
 }
