@@ -123,9 +123,13 @@ impl SchemaChanges {
     }
 
     /// Changes the schema as the DDL says; what it says in vain. It goes on when whoever asked is gone: the
-    /// users have to be told of what is in force.
-    pub(crate) async fn by_ddl(self: &Arc<Self>, text: &str) -> Result<Vec<String>, SchemaRefusal> {
-        let (text, four_eyes) = (text.to_string(), self.memory.config.four_eyes);
+    /// users have to be told of what is in force. With `four_eyes` it must leave the packs as they are.
+    pub(crate) async fn by_ddl(
+        self: &Arc<Self>,
+        text: &str,
+        four_eyes: bool,
+    ) -> Result<Vec<String>, SchemaRefusal> {
+        let text = text.to_string();
         let plan = move |registry: &Registry, now_us| {
             let (mut change, warnings) = SchemaChange::by_ddl(registry, &text, now_us)?;
             change.delete_records(&text, |topic| {

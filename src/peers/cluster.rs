@@ -3,7 +3,7 @@
 
 use super::{
     link::{Connector, Greeting, Introduction, Link, Purpose},
-    profile::Profile,
+    profile::{self, Profile},
     relay::{self, Arrival, Service},
     report::{ClusterReport, NodeReport},
     roster::Roster,
@@ -377,6 +377,22 @@ impl Cluster {
         let roster = self.roster.lock();
         let newest = roster.all().max_by_key(|profile| profile.schemas_edition);
         newest.is_none_or(|newest| newest.settings.has_schemas_of(&self.own.settings))
+    }
+
+    /// Whether a member's file says otherwise about four eyes than this node's.
+    pub(crate) fn differs_in_four_eyes(&self) -> bool {
+        !self.differing_in(profile::FOUR_EYES).is_empty()
+    }
+
+    /// The names of the members whose token key, or lack of one, is not this node's.
+    pub(crate) fn with_other_token_key(&self) -> Vec<String> {
+        self.differing_in(profile::TOKEN_KEY)
+    }
+
+    fn differing_in(&self, part: &str) -> Vec<String> {
+        let report = self.report();
+        let differing = report.members().filter(|node| node.differs_in.iter().any(|name| name == part));
+        differing.map(|node| node.view.name.clone()).collect()
     }
 
     /// Why not every member could read all that this node's program can write, if that is so.

@@ -93,6 +93,8 @@ pub(crate) struct DataSettings {
 }
 
 const SCHEMAS: &str = "schema and packs";
+pub(super) const FOUR_EYES: &str = "four_eyes";
+pub(super) const TOKEN_KEY: &str = "token_key_file";
 
 impl DataSettings {
     pub(crate) fn new(config: &Config, registry: &Registry) -> DataSettings {
@@ -108,8 +110,8 @@ impl DataSettings {
         let parts = [
             ("partitions", config.partitions.to_string()),
             (SCHEMAS, ddl::render(registry.declared())),
-            ("four_eyes", config.four_eyes.to_string()),
-            ("token_key_file", token_key.unwrap_or_default()),
+            (FOUR_EYES, config.four_eyes.to_string()),
+            (TOKEN_KEY, token_key.unwrap_or_default()),
             ("limits.stream_rows", config.limits.stream_rows.to_string()),
             ("[sessions]", format!("{} {}", config.sessions.keep_hours, config.sessions.rows)),
             ("[[export]]", format!("{:?}{lakes}", exports.collect::<Vec<_>>())),

@@ -146,7 +146,7 @@ impl Order {
         let ruleset = rules::ruleset(&pack);
         let change_by =
             if kind == DeploymentKind::Rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
-        if shared.config.four_eyes && !self.has_second_person(shared, &pack).await? {
+        if shared.wants_four_eyes() && !self.has_second_person(shared, &pack).await? {
             let (registry, proposal) = (
                 shared.router.registry(),
                 self.line(&guards::with(pack.clone(), &self.guards), DeploymentKind::Proposal),
@@ -158,14 +158,22 @@ impl Order {
             own::call(&shared.router, Some(0), proposal).await?;
             return Ok(Receipt { ruleset, is_proposal: true, warnings: Vec::new() });
         }
+        let other_keys =
+            shared.cluster.as_ref().map(|cluster| cluster.with_other_token_key()).unwrap_or_default();
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &pack.name)?;
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
             self.check_schema(registry.catalog(), change.after(), &pack.name)?;
-            let mut guards = self.guards.clone();
-            for (policy, mut inherited) in
-                guards::inherited(&pack.name, registry.policies(), &change.after().policies())
-            {
+            let (mut guards, policies) = (self.guards.clone(), change.after().policies());
+            if !other_keys.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens()) {
+                // After a failover every card would be a new one, and none would be on a list.
+                return Err(SchemaRefusal::User(format!(
+                    "the pack keeps tokens, and these nodes do not have the leader's token_key_file: {}. \
+                     Give all nodes the same key first",
+                    other_keys.join(", ")
+                )));
+            }
+            for (policy, mut inherited) in guards::inherited(&pack.name, registry.policies(), &policies) {
                 inherited.retain(
                     |_, guard| if guard.is_demoted { !self.reinstates } else { now_us < guard.until_us },
                 );

@@ -128,9 +128,9 @@ impl Runner {
                     tracing::error!(
                         "task {name} has failed, and stops until ALTER TASK {name} ENABLE: {reason}"
                     );
-                    if let Err(error) =
-                        self.shared.schema_changes.by_ddl(&format!("ALTER TASK {name} DISABLE")).await
-                    {
+                    let (ddl, four_eyes) =
+                        (format!("ALTER TASK {name} DISABLE"), self.shared.wants_four_eyes());
+                    if let Err(error) = self.shared.schema_changes.by_ddl(&ddl, four_eyes).await {
                         tracing::warn!("task {name} could not be disabled, and runs again: {error}");
                         sleep(RETRY).await;
                     } else {

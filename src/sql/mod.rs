@@ -283,7 +283,7 @@ async fn change_schema(shared: &Shared, text: &str) -> Result<(), Reason> {
         return Ok(shared.schema_changes.confirm().await?);
     };
     shared.admit_new_text().map_err(|refusal| Reason::Schema(refusal.to_string()))?;
-    match shared.schema_changes.by_ddl(text).await {
+    match shared.schema_changes.by_ddl(text, shared.wants_four_eyes()).await {
         Ok(warnings) => {
             warnings.iter().for_each(|warning| tracing::warn!("a change of the schema, {warning}"));
             Ok(())

@@ -173,6 +173,11 @@ impl Shared {
         taken.recv().context("the snapshot thread is gone")
     }
 
+    /// Whether this node or any other member wants them: a failover must not switch a control off.
+    pub(crate) fn wants_four_eyes(&self) -> bool {
+        self.config.four_eyes || self.cluster.as_ref().is_some_and(|cluster| cluster.differs_in_four_eyes())
+    }
+
     /// Refuses a user's DDL or rules while some member could not read all that this program takes. What was
     /// in force before, as for a rollback, needs no such check.
     pub(crate) fn admit_new_text(&self) -> Result<(), SchemaRefusal> {

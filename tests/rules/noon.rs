@@ -4,7 +4,7 @@
 use super::folder;
 use crate::support::{
     Server, Settings,
-    cluster::{Cluster, ask, failovers},
+    cluster::{Cluster, ask, failovers, report},
     http, line, wait,
 };
 use serde_json::{Value as Json, json};
@@ -150,6 +150,36 @@ fn four_eyes_see_the_same_rules() {
     analyst.rules(&server, "deploy ~/wallet --author bob", "is proposed");
     assert!(!server.connect().call("@AdHoc", &[Value::from("DROP PACK wallet")]).unwrap().is_success());
     assert_eq!(spend(&server, 9, 9, 500), "BLOCK");
+}
+
+#[test]
+fn a_leader_neither_drops_the_four_eyes_of_another_member_nor_goes_by_a_token_key_of_its_own() {
+    let (keys, shell) =
+        ("four_eyes = false\ntoken_key_file = 'key'", "printf %040d 1 >key; printf %040d 2 >other");
+    let (analyst, mut cluster) =
+        (Analyst::new(), Cluster::start(&Settings { keys, shell, ..Settings::default() }));
+    let (leader, bank) = (cluster.leader(), folder("bank"));
+    let other = &mut cluster.nodes[(leader + 1) % 3];
+    other.kill();
+    other.change_config("four_eyes = false", "four_eyes = true");
+    other.change_config("'key'", "'other'");
+    // So it is a node that gets its first key.
+    fs::remove_file(other.data_directory().join("token-key-fingerprint")).unwrap();
+    other.restart();
+    let node = &cluster.nodes[leader];
+    let knows = || report(node).nodes.iter().any(|node| node.differs_in.len() == 2).then_some(());
+    wait::until(knows).expect("the leader hears of the new files");
+
+    analyst.rules(node, "deploy ~/wallet --author ann", "is proposed");
+    analyst.rules(node, "deploy ~/wallet --author bob", "in force");
+    assert!(!node.connect().call("@AdHoc", &[Value::from("DROP PACK wallet")]).unwrap().is_success());
+    let deploy = |author| {
+        let words = ["rules", "deploy", "--author", author, "--http", &node.http.to_string()];
+        node.command(&words).arg(&bank).output().unwrap()
+    };
+    deploy("ann");
+    let refusal = String::from_utf8(deploy("bob").stderr).unwrap();
+    assert!(refusal.contains(&format!("the leader's token_key_file: {}.", (leader + 1) % 3)), "{refusal}");
 }
 
 #[test]

@@ -84,7 +84,7 @@ async fn list(State(shared): Node) -> Result<Response, ApiError> {
             "files": files.cloned().collect::<Files>(),
         })
     });
-    ok(&json!({ "packs": packs.collect::<Json>(), "four_eyes": shared.config.four_eyes }))
+    ok(&json!({ "packs": packs.collect::<Json>(), "four_eyes": shared.wants_four_eyes() }))
 }
 
 fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
