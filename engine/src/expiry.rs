@@ -87,6 +87,8 @@ struct Expiring {
     index: Option<usize>,
     /// Where the walk goes on, when there is no such index.
     place: SweepPlace,
+    /// What the last go has left of its walk for the next ticks.
+    pages_left: usize,
     /// When the next go may begin.
     due_us: i64,
     expired: Expired,
@@ -94,6 +96,9 @@ struct Expiring {
 
 /// Pages looked through in one go when no index leads to the expired rows: about half a megabyte.
 const SWEEP_PAGES_MAX: usize = 128;
+/// Calls wait while a table is walked. So as long as a go finds nothing, it does so many of its pages at each
+/// tick, times the goes in a second: then it is over before the next one is due.
+const SWEEP_PAGES_PER_TICK: usize = 8;
 /// Goes made up for in one tick, when ticks come late.
 const GOES_PER_TICK_MAX: u32 = 8;
 
@@ -104,7 +109,15 @@ impl Expiry {
             let ttl = def.ttl.clone().filter(|_| matches!(def.kind, TableKind::Table(_)))?;
             let index = index_on(def, ttl.column);
             let expired = Expired { table, ..Expired::default() };
-            Some(Expiring { table, ttl, index, place: SweepPlace::default(), due_us: i64::MIN, expired })
+            Some(Expiring {
+                table,
+                ttl,
+                index,
+                place: SweepPlace::default(),
+                pages_left: 0,
+                due_us: i64::MIN,
+                expired,
+            })
         });
         let streams = all().filter(|(def, _)| def.is_stream()).map(|(_, id)| id);
         Expiry { tables: tables.collect(), streams: streams.collect() }
@@ -160,6 +173,9 @@ fn index_on(def: &TableDef, column: usize) -> Option<usize> {
 impl Expiring {
     fn run(&mut self, store: &mut Store, now_us: i64) {
         let interval_us = 1_000_000 / i64::from(self.ttl.max_frequency.max(1));
+        if now_us < self.due_us && self.pages_left > 0 {
+            return self.go(store, now_us);
+        }
         for _ in 0..GOES_PER_TICK_MAX {
             if now_us < self.due_us {
                 return;
@@ -167,19 +183,16 @@ impl Expiring {
             // Goes that are late by more than a second are not made up for.
             let late_us = now_us.saturating_sub(self.due_us);
             self.due_us = if late_us > 1_000_000 { now_us } else { self.due_us } + interval_us;
+            self.expired.last_rows = 0;
+            self.pages_left = if self.index.is_none() { SWEEP_PAGES_MAX } else { 0 };
             self.go(store, now_us);
-            // At the default pace a table that gets more than a thousand rows a second would grow for ever.
-            let is_behind = self.expired.last_rows == u64::from(self.ttl.batch_size);
-            if is_behind && (self.ttl.batch_size, self.ttl.max_frequency) == Ttl::DEFAULT_PACE {
-                self.due_us = now_us + 1;
-            }
         }
     }
 
-    /// Deletes up to a batch of expired rows.
+    /// Deletes expired rows, up to a batch with those that this go has deleted already.
     fn go(&mut self, store: &mut Store, now_us: i64) {
         let def = store.catalog().table(self.table).clone();
-        let batch = self.ttl.batch_size as usize;
+        let batch = self.ttl.batch_size as usize - self.expired.last_rows as usize;
         // Expired: column * unit < now - period.
         let cutoff_us = now_us.saturating_sub(self.ttl.period_us);
         let cutoff =
@@ -191,18 +204,33 @@ impl Expiring {
         let deleted =
             expired.iter().filter(|row| delete(store, self.table, &def, row.as_ref())).count() as u64;
         self.expired.rows += deleted;
-        (self.expired.last_rows, self.expired.last_us) = (deleted, now_us);
+        self.expired.last_rows += deleted;
+        self.expired.last_us = now_us;
+        // At the default pace a table that gets more than a thousand rows a second would grow for ever.
+        let is_behind = self.expired.last_rows == u64::from(self.ttl.batch_size);
+        if is_behind && (self.ttl.batch_size, self.ttl.max_frequency) == Ttl::DEFAULT_PACE {
+            self.due_us = now_us + 1;
+        }
     }
 
     fn through_walk(&mut self, store: &Store, def: &TableDef, cutoff: i64, batch: usize) -> Vec<RowBuf> {
         let mut expired = Vec::new();
-        let next = store.sweep(self.table, self.place, SWEEP_PAGES_MAX, &mut |row| {
-            if counted(&column_value(def, row, self.ttl.column)).is_some_and(|value| value < cutoff) {
-                expired.push(row.to_buf());
+        let pages_per_tick = SWEEP_PAGES_PER_TICK.saturating_mul(self.ttl.max_frequency.max(1) as usize);
+        while self.pages_left > 0 {
+            let (pages, found_before) = (self.pages_left.min(pages_per_tick), expired.len());
+            let next = store.sweep(self.table, self.place, pages, &mut |row| {
+                if counted(&column_value(def, row, self.ttl.column)).is_some_and(|value| value < cutoff) {
+                    expired.push(row.to_buf());
+                }
+                expired.len() < batch
+            });
+            self.place = next.unwrap_or_default();
+            self.pages_left =
+                if next.is_none() || expired.len() == batch { 0 } else { self.pages_left - pages };
+            if expired.len() == found_before {
+                break;
             }
-            expired.len() < batch
-        });
-        self.place = next.unwrap_or_default();
+        }
         expired
     }
 }
@@ -385,6 +413,27 @@ mod tests {
             world.expired("UNPACED").0
         });
         assert_eq!(left, [1501, 502, 0, 1], "once it has caught up, it waits for a second");
+    }
+
+    #[test]
+    fn a_walk_that_finds_nothing_is_spread_over_the_ticks_of_its_second() {
+        let mut world = World::new();
+        let table = world.id("UNPACED");
+        let is_within =
+            |store: &Store, pages| store.sweep(table, SweepPlace::default(), pages, &mut |_| true).is_none();
+        // One expired row lies on the last page of the first go, and one behind it.
+        for pages in [SWEEP_PAGES_MAX - 1, SWEEP_PAGES_MAX] {
+            while is_within(&world.store, pages) {
+                (0..50).for_each(|id| world.add("UNPACED", id, Some(0)));
+            }
+            world.add("UNPACED", -1, Some(20 * SECOND_US));
+        }
+        let left = (0..21).map(|_| {
+            world.run();
+            world.now_us += SECOND_US / 20;
+            world.expired("UNPACED").0
+        });
+        assert_eq!(left.collect::<Vec<_>>(), [&[2; 15][..], &[1; 5], &[0]].concat());
     }
 
     #[test]
