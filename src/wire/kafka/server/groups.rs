@@ -44,6 +44,7 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{
+    Notify,
     mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
     oneshot,
 };
@@ -51,15 +52,14 @@ use tollgate_procedures::builtin::groups::{
     CommittedOffset, GroupCommit, GroupForget, GroupKeep, GroupList, GroupOffsets, KeptGroup,
 };
 
-/// How often the coordinator looks at the clock.
-const TICK: Duration = Duration::from_millis(50);
-
 /// The coordinator and those that wait for it. Changes are kept by one task, in order; the channel to it is
 /// unbounded because each group has a bounded number under way.
 pub(super) struct Coordinator {
     groups: Mutex<Groups>,
     waiting: Mutex<FxHashMap<u64, oneshot::Sender<Answered>>>,
     last_waiter: AtomicU64,
+    /// Tells the task that lets time pass of a deadline before the one that it waits for.
+    earlier_deadline: Notify,
     changes: UnboundedSender<Change>,
     to_keep: Mutex<Option<UnboundedReceiver<Change>>>,
     /// Groups with offsets, each with the number of the commit that was told last.
@@ -99,6 +99,7 @@ impl Coordinator {
             groups: Mutex::new(Groups::new(Config { initial_rebalance_delay_ms, ..Config::default() })),
             waiting: Mutex::default(),
             last_waiter: AtomicU64::new(0),
+            earlier_deadline: Notify::new(),
             changes,
             to_keep: Mutex::new(Some(to_keep)),
             with_offsets: Mutex::default(),
@@ -115,7 +116,7 @@ impl Coordinator {
                     self.has_offsets(&group);
                     continue;
                 };
-                if let Err(error) = self.groups.lock().restore(&group, &state, now_ms()) {
+                if let Err(error) = self.ask(|groups| groups.restore(&group, &state, now_ms())) {
                     // Its members will find out with their next heartbeat, and join anew.
                     tracing::error!(group, %error, "a consumer group could not be brought back");
                     continue;
@@ -139,7 +140,11 @@ impl Coordinator {
     fn ask<R>(&self, what: impl FnOnce(&mut Groups) -> R) -> R {
         let (result, effects) = {
             let mut groups = self.groups.lock();
+            let before_ms = groups.next_deadline_ms().unwrap_or(u64::MAX);
             let result = what(&mut groups);
+            if groups.next_deadline_ms().is_some_and(|deadline_ms| deadline_ms < before_ms) {
+                self.earlier_deadline.notify_one();
+            }
             (result, groups.drain())
         };
         for effect in effects {
@@ -177,10 +182,11 @@ impl Coordinator {
     pub(super) async fn run(&self, shared: &Arc<Shared>) {
         let Some(mut to_keep) = self.to_keep.lock().take() else { return };
         let ticks = async {
-            let mut every = tokio::time::interval(TICK);
             loop {
-                every.tick().await;
                 self.ask(|groups| groups.tick(now_ms()));
+                let deadline_ms = self.groups.lock().next_deadline_ms().unwrap_or(u64::MAX);
+                let wait = Duration::from_millis(deadline_ms.saturating_sub(now_ms()));
+                let _ = tokio::time::timeout(wait, self.earlier_deadline.notified()).await;
             }
         };
         let keeping = async {
