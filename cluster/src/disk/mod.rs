@@ -6,6 +6,7 @@
 
 mod faulty;
 mod real;
+mod removal;
 
 use std::io;
 use std::path::Path;
@@ -30,7 +31,8 @@ pub trait Disk: Send + Sync + 'static {
     fn read(&self, path: &Path) -> io::Result<Bytes>;
     /// Moves a file onto another name of the same directory tree, replacing what is there.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file. Bytes already handed out by [`Disk::read`] stay readable.
+    /// Removes a file. Bytes already handed out by [`Disk::read`] stay readable. Its room may come
+    /// back some seconds later.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Names of the files directly in a directory, sorted.
     fn list(&self, directory: &Path) -> io::Result<Vec<String>>;

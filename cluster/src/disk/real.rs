@@ -58,6 +58,7 @@ impl Disk for RealDisk {
         // this process the contract of `Disk::read` forbids writes below the length: the log never writes to
         // a segment it has mapped (it starts a new one, and removes rather than recycles mapped ones), it
         // cuts one only beyond what it hands out, and snapshot files are written once under another name.
+        // A removed file is cut only when nobody has it mapped.
         #[allow(unsafe_code, reason = "memory-mapping is how half a gigabyte of log is scanned in a second")]
         let mapping = unsafe { Mmap::map(&file)? };
         Ok(Bytes::from_owner(mapping))
@@ -68,7 +69,7 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        super::removal::remove(path)
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
