@@ -4,7 +4,7 @@
 //! It changes only by what its replica tells it; the disk follows, through the
 //! log thread.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -51,6 +51,8 @@ pub(crate) struct LogView {
     index: Arc<LogIndex>,
     /// The record read back last.
     read_back: RefCell<Vec<Entry>>,
+    /// What is left of [`READ_BACK_BYTES_MAX`].
+    read_back_budget: Cell<usize>,
 }
 
 impl LogView {
@@ -79,6 +81,7 @@ impl LogView {
             snapshot: None,
             index,
             read_back: RefCell::new(Vec::new()),
+            read_back_budget: Cell::new(READ_BACK_BYTES_MAX),
         };
         view.append(entries);
         view
@@ -217,6 +220,11 @@ impl LogView {
         ENTRY_OVERHEAD_BYTES + data_bytes
     }
 
+    /// Says whether followers may be sent some more entries from the disk.
+    pub(crate) fn allow_read_back(&self, is_allowed: bool) {
+        self.read_back_budget.set(if is_allowed { READ_BACK_BYTES_MAX } else { 0 });
+    }
+
     /// An entry that left memory, from its record on disk.
     fn read_back(&self, index: u64) -> Result<Entry> {
         let mut cached = self.read_back.borrow_mut();
@@ -268,10 +276,18 @@ impl Storage for LogView {
         for index in low..high {
             let entry = if index >= first_recent {
                 self.recent[(index - first_recent) as usize].clone()
-            } else if context.can_async() && entries.len() == READ_BACK_ENTRIES_MAX {
-                break;
-            } else {
+            } else if !context.can_async() {
                 self.read_back(index)?
+            } else if self.read_back_budget.get() > 0 {
+                let entry = self.read_back(index)?;
+                self.read_back_budget
+                    .update(|left| left.saturating_sub(READ_OVERHEAD_BYTES + entry.data.len()));
+                entry
+            } else if entries.is_empty() {
+                // Raft asks again when that follower next answers an append or a heartbeat.
+                return Err(Error::Store(StorageError::LogTemporarilyUnavailable));
+            } else {
+                break;
             };
             bytes += (entry.data.len() + ENTRY_WIRE_OVERHEAD_BYTES) as u64;
             if bytes > bytes_limit && !entries.is_empty() {
@@ -314,9 +330,12 @@ impl Storage for LogView {
     }
 }
 
-/// One message to a follower that was away has so many entries from the disk: others wait while they are
-/// read.
-const READ_BACK_ENTRIES_MAX: usize = 64;
+/// Followers that were away get so much from the disk at a time. Raft would fill their whole windows, and
+/// nothing is committed meanwhile.
+const READ_BACK_BYTES_MAX: usize = 2 << 20;
+
+/// To read an entry takes about as long as to copy so many bytes more.
+const READ_OVERHEAD_BYTES: usize = 4 << 10;
 
 /// What an entry costs in a message besides its data, at most.
 const ENTRY_WIRE_OVERHEAD_BYTES: usize = 32;

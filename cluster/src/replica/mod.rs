@@ -235,6 +235,8 @@ impl Replica {
     /// [`Self::ready_to_lead`].
     pub fn propose(&mut self, data: Bytes) -> Result<Position, ProposeError> {
         assert!(!data.is_empty(), "an empty entry is raft's own");
+        // Whoever proposes has calls to run, and must not wait for the disk.
+        self.node.store().allow_read_back(false);
         self.propose_entry(Entry { data, ..Entry::default() })
     }
 

@@ -17,6 +17,7 @@ impl Replica {
     /// Adds to `out` what is to be done. Returns false when there is nothing more; call it until then after
     /// any other call.
     pub fn poll(&mut self, out: &mut Outbox) -> bool {
+        self.node.store().allow_read_back(true);
         let mut progress = self.release(out);
         if self.node.has_ready() {
             let ready = self.node.ready();

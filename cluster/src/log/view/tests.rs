@@ -155,6 +155,26 @@ fn a_view_holds_what_a_plain_vector_holds() {
 }
 
 #[test]
+fn a_follower_gets_a_bounded_part_of_the_disk_at_a_time() {
+    let mut pair = Pair::new(1);
+    let part = GroupAppend::of_blocks(GROUP, 1, 2, vec![Bytes::from(vec![3; READ_BACK_BYTES_MAX / 2]); 4]);
+    pair.view.append(part.entries.iter().cloned());
+    pair.writer.append(&LogBatch { groups: vec![part] }).unwrap();
+    pair.view.evict(4);
+    let count = |low, is_for_follower| {
+        pair.view
+            .entries(low, 6, None, GetEntriesContext::empty(is_for_follower))
+            .map(|entries| entries.len())
+    };
+    assert_eq!(count(2, true), Ok(2));
+    assert_eq!(count(4, true), Err(Error::Store(StorageError::LogTemporarilyUnavailable)));
+    assert_eq!(count(5, true), Ok(1), "it is in memory");
+    assert_eq!(count(2, false), Ok(4), "what is to be applied can't wait");
+    pair.view.allow_read_back(true);
+    assert_eq!(count(4, true), Ok(2));
+}
+
+#[test]
 fn a_snapshot_is_offered_only_to_members_it_knows_and_when_it_is_new_enough() {
     let mut pair = Pair::new(1);
     while pair.last() < 20 {
