@@ -5,7 +5,7 @@ use crate::parameter::CSV_NULL;
 use std::fmt;
 use tollgate_schema::{
     types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
-    value::{Value, convert, number, timestamp::parse_moment},
+    value::{Value, check_text_length, convert, number, timestamp::parse_moment},
 };
 
 /// A JSON value as what it suggests; else the reason why it is not `wanted`.
@@ -44,5 +44,9 @@ pub fn value_of(text: &str, declared: Type) -> Result<Value, String> {
         VARCHAR_DEFAULT => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
         declared => declared,
     };
+    if let (Value::Varchar(text), Type::Varchar { max, in_bytes }) = (&value, wanted) {
+        // A conversion would copy the text once more.
+        return check_text_length(text, max, in_bytes).map(|()| value).map_err(|error| error.to_string());
+    }
     convert(&value, wanted).map_err(|error| error.to_string())
 }

@@ -1,6 +1,7 @@
 //! The answer to an event as JSON, with the members that its policy names, in their order.
 
 use super::policy::{Policy, Told};
+use std::fmt::Write as _;
 use tollgate_schema::value::{Value, timestamp};
 
 impl Policy {
@@ -53,14 +54,16 @@ pub fn write_value(value: &Value, out: &mut Vec<u8>) {
                 if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
             out.extend_from_slice(text.as_bytes());
         }
-        integer => out.extend_from_slice(integer.to_string().as_bytes()),
+        integer => write(&integer.as_integer(), out),
     }
 }
 
 /// `2026-03-02T10:00:00.000000Z`
 pub fn iso(micros: i64) -> String {
-    let mut text = timestamp::Display(micros).to_string().replacen(' ', "T", 1);
-    text.push('Z');
+    let mut text = String::with_capacity(32);
+    write!(text, "{}Z", timestamp::Display(micros)).expect("a String takes all text");
+    let space = text.len() - " 10:00:00.000000Z".len();
+    text.replace_range(space..=space, "T");
     text
 }
 

@@ -127,10 +127,13 @@ impl<'a> Cursor<'a> {
     }
 
     /// An int32 length and that many bytes of UTF-8; length -1 is NULL.
-    #[inline]
+    #[inline(always)]
     pub fn nullable_str(&mut self, field: &'static str) -> Result<Option<&'a str>, CodecError> {
         match self.nullable_bytes(field)? {
             None => Ok(None),
+            #[allow(unsafe_code, reason = "the general check takes several times as long for a short text")]
+            // SAFETY: ASCII is UTF-8.
+            Some(bytes) if bytes.is_ascii() => Ok(Some(unsafe { std::str::from_utf8_unchecked(bytes) })),
             Some(bytes) => std::str::from_utf8(bytes).map(Some).map_err(|_| CodecError::NotUtf8 { field }),
         }
     }

@@ -130,6 +130,8 @@ pub fn read<'a>(code: i8, cursor: &mut Cursor<'a>, field: &'static str) -> Resul
             v => RawParam::Timestamp(v),
         },
         code::STRING => cursor.nullable_str(field)?.map_or(RawParam::Null, RawParam::Varchar),
+        code::VARBINARY => cursor.nullable_bytes(field)?.map_or(RawParam::Null, RawParam::Varbinary),
+        code::NULL => RawParam::Null,
         _ => read_rare(code, cursor, field)?,
     })
 }
@@ -138,7 +140,6 @@ pub fn read<'a>(code: i8, cursor: &mut Cursor<'a>, field: &'static str) -> Resul
 #[inline(never)]
 fn read_rare<'a>(code: i8, cursor: &mut Cursor<'a>, field: &'static str) -> Result<RawParam<'a>, CodecError> {
     Ok(match code {
-        code::NULL => RawParam::Null,
         code::FLOAT => match cursor.f64(field)? {
             // This number only: a smaller one is a mistake, which whoever converts it refuses.
             v if v == NULL_FLOAT => RawParam::Null,
@@ -148,7 +149,6 @@ fn read_rare<'a>(code: i8, cursor: &mut Cursor<'a>, field: &'static str) -> Resu
             NULL_DECIMAL => RawParam::Null,
             v => RawParam::Decimal(Decimal(v)),
         },
-        code::VARBINARY => cursor.nullable_bytes(field)?.map_or(RawParam::Null, RawParam::Varbinary),
         // The Python client writes 127 for a boolean that is NULL.
         code::BOOLEAN => match cursor.i8(field)? {
             NULL_TINYINT | i8::MAX => RawParam::Null,

@@ -9,6 +9,13 @@ const EXPONENT_MAX: i32 = 64;
 /// The value that a number's text is: an integer if it is whole and fits 64 bits, else a DECIMAL if it loses
 /// nothing there, else a FLOAT. `None` for a text that is no number or is beyond every type.
 pub fn value_of(text: &str) -> Option<Value> {
+    // An amount such as 12.50 is plain as it is.
+    if let Some((_, fraction)) = text.split_once('.')
+        && (1..=DECIMAL_SCALE as usize).contains(&fraction.trim_end_matches('0').len())
+        && let Ok(decimal) = text.parse()
+    {
+        return Some(Value::Decimal(decimal));
+    }
     match integer_of(text) {
         // The smallest of all is VoltDB's null, not a number.
         Some(i64::MIN) => return None,

@@ -69,7 +69,19 @@ impl fmt::Display for Display {
         let seconds = micros / MICROS_PER_SECOND;
         let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
         let fraction = micros % MICROS_PER_SECOND;
-        write!(f, "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}.{fraction:06}")
+        // Each answer of a policy has a time, and seven padded numbers took `write!` a microsecond.
+        let mut text = *b"-00-00 00:00:00.000000";
+        let parts =
+            [(3, month.into()), (6, day.into()), (9, hour), (12, minute), (15, second), (22, fraction)];
+        for (mut end, mut number) in parts {
+            while number > 0_i64 {
+                end -= 1;
+                text[end] = b'0' + (number % 10) as u8;
+                number /= 10;
+            }
+        }
+        write!(f, "{year:04}")?;
+        f.write_str(str::from_utf8(&text).expect("digits are ASCII"))
     }
 }
 

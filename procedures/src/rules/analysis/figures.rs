@@ -138,7 +138,10 @@ impl Scorecard {
     pub(super) fn add(&mut self, sample: &Sample<'_>, outcome: Outcome, rules: &[Cow<'_, str>]) {
         // One event from a wrong clock must not stretch the period.
         let at_us = sample.decision.at_us.min(sample.decision.decided_us);
-        self.days.insert(at_us.div_euclid(MICROS_PER_DAY));
+        let day = at_us.div_euclid(MICROS_PER_DAY);
+        if self.times_us.is_none_or(|(_, last_us)| last_us.div_euclid(MICROS_PER_DAY) != day) {
+            self.days.insert(day);
+        }
         let (first_us, last_us) = self.times_us.unwrap_or((at_us, at_us));
         self.times_us = Some((first_us.min(at_us), last_us.max(at_us)));
         self.all.add(sample);
