@@ -69,7 +69,7 @@ impl fmt::Display for Display {
         let seconds = micros / MICROS_PER_SECOND;
         let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
         let fraction = micros % MICROS_PER_SECOND;
-        // Each answer of a policy has a time, and seven padded numbers took `write!` a microsecond.
+        // Each answer of a policy has a time, and `write!` is slow at padding numbers.
         let mut text = *b"-00-00 00:00:00.000000";
         let parts =
             [(3, month.into()), (6, day.into()), (9, hour), (12, minute), (15, second), (22, fraction)];
