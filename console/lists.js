@@ -202,7 +202,7 @@ function fileUpload(list, changed) {
     command: (values) => command(["list", list], options(values)),
     async act(values, work) {
       let total = 0;
-      const remark = await upload(values.file, null, work, async (lines) => {
+      const remark = await upload(values.file, [], work, async (lines) => {
         const entries = lines.map(([entry]) => entry);
         const body = values.remove ? { remove: entries } : listing(entries, values);
         const { put, removed } = await postPatiently(listPath(list), body, work.signal);

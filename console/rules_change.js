@@ -96,27 +96,33 @@ export function deployment(pack, { files }, changed) {
   };
 }
 
-/** The second person asks for the very same rules. Those that were in force before come back by a rollback. */
-export function approval(pack, { files, ruleset, wasInForce }, { author }, changed) {
+/** The command that asks for a ruleset on the terms of a proposal. */
+export function approvalCommand({ pack }, ruleset, { rollback, guard, reinstate }, more = {}) {
+  return rollback
+    ? command(["rollback", pack], { to: ruleset, ...more })
+    : command(["deploy", pack], { guard, reinstate, ...more });
+}
+
+/** The second person asks for the very same rules on the same terms, and for a guard back-tests them again. */
+export function approval(pack, { files, ruleset }, { author, terms }, changed) {
+  const effects = [
+    "It judges the next event.",
+    terms.rollback && "Tables stay as they are, and rules that were demoted in it stay so.",
+    terms.guard && `${author} asks for a guard of ${terms.guard}, which may demote a changed rule.`,
+    terms.reinstate && `${author} asks that demoted rules count again.`,
+  ];
   return {
     title: `Approve ruleset ${short(ruleset)} of ${pack.pack}`,
-    text: `It judges the next event${wasInForce ? "; tables stay as they are" : `, with the guard that ${author} asked for, if any`}.`,
-    fields: [
-      why(),
-      !wasInForce &&
-        pack.guards.some(({ demoted }) => demoted) &&
-        checkbox("Let demoted rules count again", "reinstate"),
-    ],
+    text: effects.filter(Boolean).join(" "),
+    fields: why(),
     submit: "Approve",
-    command: (values) =>
-      wasInForce
-        ? command(["rollback", pack.pack], { to: ruleset, ...signature(values) })
-        : command(["deploy", pack.pack], { reinstate: Boolean(values.reinstate), ...signature(values) }),
-    async act(values) {
-      const [what, body] = wasInForce
+    command: (values) => approvalCommand(pack, ruleset, terms, signature(values)),
+    async act(values, work) {
+      const guard = terms.guard && (await guardOf(pack.pack, files, terms.guard, work));
+      const [what, body] = terms.rollback
         ? [["rollback"], { to: ruleset }]
-        : [[], { files, reinstate: Boolean(values.reinstate) }];
-      changed(receipt(await send(pack, what, body, values)));
+        : [[], { files, guard, reinstate: terms.reinstate }];
+      if (!work.signal.aborted) changed(receipt(await send(pack, what, body, values)));
     },
   };
 }

@@ -248,18 +248,21 @@ function labels(pack, policies, labelled) {
         "policy",
         policies.map((policy) => [policy, policy]),
       ),
-      field("Label for all; if empty, the cell after the id", "label", { value: "chargeback" }),
+      field("Label for all; if empty, each line has its own", "label", { value: "chargeback" }),
       field("Heading of the ids, if the first line names the columns", "ids"),
+      field("Heading of the labels, if each line has its own", "labels"),
     ],
     submit: "Upload",
     isSigned: false,
-    command: ({ file, policy, label, ids }) =>
-      command(["label", `${pack}.${policy}`, file.name || "FILE"], { as: label, ids }),
-    async act({ file, policy, label, ids }, work) {
+    command: ({ file, policy, label, ids, labels }) =>
+      command(["label", `${pack}.${policy}`, file.name || "FILE"], { as: label, ids, labels }),
+    async act({ file, policy, label, ids, labels }, work) {
+      if (labels && (label || !ids))
+        throw new Failure("refused", "A heading of the labels needs one of the ids, and no label for all");
       const [answers, path] = [[], policyPath({ pack, policy }, "labels")];
-      const remark = await upload(file, ids, work, async (lines) => {
-        if (!label && lines.some((cells) => cells.length < 2))
-          throw new Failure("refused", "No label follows an id: say one for all");
+      const remark = await upload(file, [ids, labels].filter(Boolean), work, async (lines) => {
+        if (!label && lines.some((cells) => cells.length !== 2))
+          throw new Failure("refused", "Say one label for all, or the headings of the ids and of the labels");
         answers.push(
           await postPatiently(
             path,

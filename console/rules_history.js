@@ -6,7 +6,7 @@ import { moment, number, time } from "./format.js";
 import { get, post } from "./http.js";
 import * as links from "./links.js";
 import { section } from "./parts.js";
-import { approval, rollback } from "./rules_change.js";
+import { approval, approvalCommand, rollback } from "./rules_change.js";
 import { Draft } from "./rules_draft.js";
 import {
   byAuthor,
@@ -142,7 +142,7 @@ export function version(element, open, name, ruleset) {
     {
       backtest: () => backtest.run(name, state.version),
       stopBacktest: () => backtest.stop(),
-      approve: () => dialog(page, approval(state.pack, state.version, state.version.proposals[0], changed)),
+      approve: () => dialog(page, approval(state.pack, state.version, toApprove(state.version), changed)),
       rollback: () => dialog(page, rollback(state.pack, ruleset, changed)),
       edit: () => (new Draft(state.pack).isEmpty ? edit() : dialog(page, replacing)),
     },
@@ -151,6 +151,10 @@ export function version(element, open, name, ruleset) {
   refresh();
   return page.stop;
 }
+
+/** The latest proposal of somebody else. */
+const toApprove = ({ proposals }) =>
+  proposals.findLast(({ author }) => author.toLowerCase() !== userName()?.toLowerCase());
 
 function standing(pack, { ruleset, lines, proposals: [proposal] }) {
   const when = (line) => `${moment(new Date(line.at))}${byAuthor(line)}`;
@@ -171,11 +175,13 @@ function versionView(page, { pack, version }, ruleset, backtest) {
   }
   const title = `${pack.pack}: ruleset ${short(ruleset)} ${standing(pack, version)}.`;
   const files = h("a", { href: address(["rules", pack.pack]) }, "Show its files");
-  if (ruleset === pack.ruleset) return [frame(page, pack, ruleset, title), h("p", files, ".")];
   const { proposals, lines, wasInForce } = version;
-  const mayApprove = proposals.some(({ author }) => author.toLowerCase() !== userName()?.toLowerCase());
+  // The rules in force are proposed again to let a demoted one count.
+  if (ruleset === pack.ruleset && proposals.length === 0)
+    return [frame(page, pack, ruleset, title), h("p", files, ".")];
+  const proposal = toApprove(version);
   const note = lines.findLast((line) => line.note);
-  const approve = command(wasInForce ? ["rollback", pack.pack, "--to", ruleset] : ["deploy", pack.pack]);
+  const approve = proposal && approvalCommand(pack, ruleset, proposal.terms);
   return [
     frame(page, pack, ruleset, title),
     section(
@@ -185,11 +191,11 @@ function versionView(page, { pack, version }, ruleset, backtest) {
       differences(version.differences),
       h(
         "div.buttons",
-        mayApprove && button("Approve…", "approve", { key: "a", isPrimary: true, command: approve }),
+        proposal && button("Approve…", "approve", { key: "a", isPrimary: true, command: approve }),
         proposals.length === 0 && wasInForce && goBack(pack, ruleset),
         button("Make it my draft", "edit"),
         proposals.length > 0 &&
-          !mayApprove &&
+          !proposal &&
           h("p.quiet", "Somebody else has to approve it: send them this page's address."),
       ),
     ),

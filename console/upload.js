@@ -9,12 +9,15 @@ const LINES_AT_ONCE = 400;
 
 /** The lines that are not empty, each as its cells. */
 function* linesOf(text) {
-  const cell = /(?:[ \t]*"([^"]*(?:""[^"]*)*)"[ \t]*|([^,\r\n]*))(,|\r\n|\r|\n|$)/y;
+  const separator = /^(?:"[^"\n]*"|[^",;\t\n])*([,;\t])/.exec(text)?.[1] ?? ",";
+  // Quotes hold no line break, so a stray one does not swallow the lines after it.
+  const inQuotes = / *"([^"\n]*(?:""[^"\n]*)*)" */.source;
+  const cell = new RegExp(`(?:${inQuotes}|([^${separator}\r\n]*))(${separator}|\r\n|\r|\n|$)`, "y");
   let cells = [];
   for (;;) {
     const [, quoted, plain, end] = cell.exec(text);
     cells.push((quoted?.replaceAll('""', '"') ?? plain).trim());
-    if (end === ",") continue;
+    if (end === separator) continue;
     if (cells.some(Boolean)) yield cells;
     if (end === "") return;
     cells = [];
@@ -24,16 +27,17 @@ function* linesOf(text) {
 const wrong = (message) => new Failure("refused", message);
 
 /**
- * Calls `send(lines)` for each piece. With a `heading` the first line names the columns, and each line begins
- * with the cell of that column.
+ * Calls `send(lines)` for each piece. With `headings` the first line names the columns, and each line has the
+ * cells of those.
  */
-export async function upload(file, heading, { signal, progressed }, send) {
+export async function upload(file, headings, { signal, progressed }, send) {
   const text = await file.text().catch(() => Promise.reject(wrong(`${file.name} could not be read`)));
   let lines = [...linesOf(text)];
-  if (heading) {
-    const column = lines[0]?.indexOf(heading) ?? -1;
-    if (column < 0) throw wrong(`The first line of ${file.name} has no ${heading}`);
-    lines = lines.slice(1).map((cells) => cells.slice(column));
+  if (headings.length > 0) {
+    const missing = headings.find((heading) => !lines[0]?.includes(heading));
+    if (missing) throw wrong(`The first line of ${file.name} has no ${missing}`);
+    const columns = headings.map((heading) => lines[0].indexOf(heading));
+    lines = lines.slice(1).map((cells) => columns.flatMap((column) => cells[column] ?? []));
   }
   lines = lines.filter(([first]) => first);
   if (lines.length === 0) throw wrong(`${file.name} has no lines to send`);

@@ -37,7 +37,6 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{
     catalog::Catalog,
-    ddl::DdlWarning,
     ring::Ring,
     store::{RowCounts, Store},
 };
@@ -139,7 +138,7 @@ impl SchemaChanges {
                 let reason = "this server wants four eyes on a change of rules, and DDL has no author: deploy the pack";
                 return Err(SchemaRefusal::User(reason.to_string()));
             }
-            Ok((change, warnings))
+            Ok((change, warnings.iter().map(ToString::to_string).collect()))
         };
         self.by_plan(plan).await
     }
@@ -212,7 +211,7 @@ impl SchemaChanges {
             drop(outdated);
         })
         .await?;
-        Ok(warnings.iter().map(ToString::to_string).collect())
+        Ok(warnings)
     }
 
     /// Takes in what has changed since the change was prepared, until so little is left that the transaction
@@ -362,7 +361,7 @@ fn failed() -> SchemaRefusal {
 
 /// Makes the change that somebody asks for of the registry and the time, when its turn has come.
 type Wanted = Box<dyn FnOnce(&Registry, i64) -> Planning + Send>;
-type Planning = Result<(SchemaChange, Vec<DdlWarning>), SchemaRefusal>;
+type Planning = Result<(SchemaChange, Vec<String>), SchemaRefusal>;
 
 /// What is found out, and done, before the transaction.
 struct Plan {
@@ -371,7 +370,7 @@ struct Plan {
     next: Arc<Registry>,
     /// Whether the tables before it are large, and wait to be dropped.
     is_prepared: bool,
-    warnings: Vec<DdlWarning>,
+    warnings: Vec<String>,
 }
 
 struct Planner {

@@ -10,9 +10,9 @@ use tollgate_procedures::{
     Registry,
     rights::Permission,
     rules::{
-        self, Policy,
+        self, Policies, Policy,
         decisions::RulesetFind,
-        deployments::{self, Deployment, DeploymentKind, DeploymentsRead, Propose},
+        deployments::{self, Deployment, DeploymentKind, DeploymentsRead, Propose, Terms},
         guards::{self, Breach, ByRule, Guard},
         policy::Ruleset,
         shadow,
@@ -33,9 +33,7 @@ pub(crate) struct Order {
     pub(crate) note: Option<String>,
     /// The ruleset that the pack must have until then.
     pub(crate) only_over: Option<String>,
-    pub(crate) guards: ByRule<Guard>,
-    /// Demoted rules count again.
-    pub(crate) reinstates: bool,
+    pub(crate) terms: Terms,
 }
 
 pub(crate) struct Receipt {
@@ -43,6 +41,15 @@ pub(crate) struct Receipt {
     /// Nothing has changed yet: a second person has to ask for the same.
     pub(crate) is_proposal: bool,
     pub(crate) warnings: Vec<String>,
+}
+
+/// Whether a second person has asked for the same.
+enum Approval {
+    Given,
+    /// The warnings name those who want these rules on other terms.
+    Missing {
+        warnings: Vec<String>,
+    },
 }
 
 /// The pack of that name, in any case.
@@ -112,7 +119,7 @@ impl Order {
     /// Puts a pack in force, which ends its shadow.
     pub(crate) async fn deploy(self, shared: &Shared, pack: PackDef) -> Result<Receipt, SchemaRefusal> {
         shared.admit_new_text()?;
-        self.put_in_force(shared, pack, DeploymentKind::Deployment).await
+        self.put_in_force(shared, pack, ByRule::new()).await
     }
 
     /// Goes back to a ruleset that was in force: without `to`, the one before.
@@ -132,39 +139,39 @@ impl Order {
         let former = kept.and_then(|kept| kept.pack(pack));
         let former = former
             .ok_or_else(|| SchemaRefusal::Unknown(format!("ruleset {to} of {pack} was never in force")))?;
+        self.terms.is_rollback = true;
         // A rule that was demoted then does not come back unnoticed.
-        self.guards = deployments::last_guards(&history, to);
-        self.put_in_force(shared, former, DeploymentKind::Rollback).await
+        self.put_in_force(shared, former, deployments::last_guards(&history, to)).await
     }
 
+    /// `guards`: those that the pack had when it was last in force.
     async fn put_in_force(
         mut self,
         shared: &Shared,
         pack: PackDef,
-        kind: DeploymentKind,
+        mut guards: ByRule<Guard>,
     ) -> Result<Receipt, SchemaRefusal> {
-        let ruleset = rules::ruleset(&pack);
-        let change_by =
-            if kind == DeploymentKind::Rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
-        if shared.wants_four_eyes() && !self.has_second_person(shared, &pack).await? {
-            let (registry, proposal) = (
-                shared.router.registry(),
-                self.line(&guards::with(pack.clone(), &self.guards), DeploymentKind::Proposal),
-            );
+        let (ruleset, is_rollback) = (rules::ruleset(&pack), self.terms.is_rollback);
+        let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
+        if shared.wants_four_eyes()
+            && let Approval::Missing { warnings } = self.seek_approval(shared, &pack).await?
+        {
+            let registry = shared.router.registry();
             self.check(&registry, &pack.name)?;
-            let proposal = Propose::new(proposal, &pack);
+            let proposal = Propose::new(self.line(&pack, DeploymentKind::Proposal), &self.terms, &pack);
             let checked = tokio::task::spawn_blocking(move || change_by(&registry, &pack, 0).map(drop)).await;
             checked.map_err(|error| SchemaRefusal::User(error.to_string()))??;
             own::call(&shared.router, Some(0), proposal).await?;
-            return Ok(Receipt { ruleset, is_proposal: true, warnings: Vec::new() });
+            return Ok(Receipt { ruleset, is_proposal: true, warnings });
         }
         let other_keys =
             shared.cluster.as_ref().map(|cluster| cluster.with_other_token_key()).unwrap_or_default();
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &pack.name)?;
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
+            let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
             self.check_schema(registry.catalog(), change.after(), &pack.name)?;
-            let (mut guards, policies) = (self.guards.clone(), change.after().policies());
+            let policies = change.after().policies();
             if !other_keys.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens()) {
                 // After a failover every card would be a new one, and none would be on a list.
                 return Err(SchemaRefusal::User(format!(
@@ -173,24 +180,52 @@ impl Order {
                     other_keys.join(", ")
                 )));
             }
-            for (policy, mut inherited) in guards::inherited(&pack.name, registry.policies(), &policies) {
-                inherited.retain(
-                    |_, guard| if guard.is_demoted { !self.reinstates } else { now_us < guard.until_us },
-                );
-                guards.entry(policy).or_default().extend(inherited);
-            }
-            guards.retain(|_, rules| !rules.is_empty());
+            warnings.extend(self.settle_guards(
+                &mut guards,
+                &pack.name,
+                [registry.policies(), &policies],
+                now_us,
+            ));
             let pack = guards::with(pack, &guards);
             if !guards.is_empty() {
                 change = change_by(registry, &pack, now_us)?.0;
             }
+            let kind = if is_rollback { DeploymentKind::Rollback } else { DeploymentKind::Deployment };
             change.describe(&self.line(&pack, kind));
             Ok((change, warnings))
         };
         Ok(Receipt { ruleset, is_proposal: false, warnings: shared.schema_changes.by_plan(plan).await? })
     }
 
-    async fn has_second_person(&mut self, shared: &Shared, pack: &PackDef) -> Result<bool, SchemaRefusal> {
+    /// Adds the guards that are asked for, and those that go on. Answers what the author should know; the
+    /// note says which rules count again.
+    fn settle_guards(
+        &mut self,
+        guards: &mut ByRule<Guard>,
+        pack: &str,
+        [before, after]: [&Policies; 2],
+        now_us: i64,
+    ) -> Vec<String> {
+        let request = self.terms.guard.as_ref();
+        let (granted, mut warnings) =
+            request.map(|it| it.grant(pack, [before, after], now_us)).unwrap_or_default();
+        guards.extend(granted);
+        for (policy, rules) in guards::inherited(pack, before, after) {
+            for (rule, guard) in rules {
+                if guard.is_demoted && self.terms.reinstates {
+                    let news = format!("{policy}.{rule} counts again");
+                    self.note = Some(self.note.take().map_or(news.clone(), |note| format!("{note}; {news}")));
+                    warnings.push(news);
+                } else if guard.is_demoted || now_us < guard.until_us {
+                    guards.entry(policy.clone()).or_default().insert(rule, guard);
+                }
+            }
+        }
+        warnings
+    }
+
+    /// With an approval, the order gets the terms that the two agree on.
+    async fn seek_approval(&mut self, shared: &Shared, pack: &PackDef) -> Result<Approval, SchemaRefusal> {
         let refusal = || {
             SchemaRefusal::User(
                 "this server wants four eyes on a change of rules: name its author".to_string(),
@@ -198,13 +233,18 @@ impl Order {
         };
         let author = self.author.clone().ok_or_else(refusal)?;
         let history = self.history(shared, &pack.name).await?;
-        let Some(proposal) = deployments::proposal_of_another(&history, rules::ruleset(pack), &author) else {
-            return Ok(false);
-        };
-        if self.guards.is_empty() {
-            self.guards = proposal.guards();
+        let proposals = deployments::proposals_of_others(&history, rules::ruleset(pack), &author);
+        if let Some(terms) = proposals.iter().find_map(|(_, terms)| self.terms.agreement(terms)) {
+            self.terms = terms;
+            return Ok(Approval::Given);
         }
-        Ok(true)
+        let warnings = proposals.iter().map(|(other, terms)| {
+            format!(
+                "{other} has proposed these rules with `{}`; to approve that, ask for the same",
+                terms.command()
+            )
+        });
+        Ok(Approval::Missing { warnings: warnings.collect() })
     }
 
     /// Puts a pack in the shadow of the one in force. One without files ends the shadow.

@@ -276,7 +276,7 @@ const checks = {
   async "chargebacks are uploaded, and each rule is counted against them"() {
     const { page, close } = await open(`${server.base}/console/rules/wallet/figures`);
     await key(page, "u");
-    const file = csv("day,payment\n1,gus-1\n1,gus-2\n2,hal-1\n2,nobody-1\n");
+    const file = csv('sum;payment\n"1,5;gus-1\n1;gus-2\n2";hal-1\n2;nobody-1\n');
     const shown = "label wallet.spends lines.csv --as chargeback --ids payment";
     await answer(page, { File: file, "Heading of the ids": "payment" }, shown);
     await told(page, "3 events labelled. 1 id is not known: nobody-1.");
@@ -364,7 +364,7 @@ const checks = {
     const { page, close } = await open(`${careful.base}/console/rules/wallet`, named("ann"));
     await edit(page, "50000", "40000");
     await key(page, "d");
-    await answer(page, { Why: "fraud below 500" });
+    await answer(page, { Why: "fraud below 500", Guard: { option: "for a d" } });
     await told(page, "ann asks for approval");
     assert.equal((await spend(careful, "kim", 1, 41_000)).action, "PASS");
 
@@ -379,7 +379,7 @@ const checks = {
     await told(page, "3 of 4 decisions would have changed");
     await checkAccessibility(page);
     await key(page, "a");
-    await answer(page, { "Your name": "bob" }, "deploy wallet --author bob");
+    await answer(page, { "Your name": "bob" }, "deploy wallet --guard 1d --author bob");
     await heading(page, /is in force\.$/);
     assert.equal((await spend(careful, "lea", 1, 41_000)).action, "BLOCK");
     await close();

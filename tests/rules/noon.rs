@@ -10,7 +10,7 @@ use crate::support::{
 use serde_json::{Value as Json, json};
 use std::fs;
 use tempfile::TempDir;
-use tollgate_schema::value::Value;
+use tollgate_schema::value::{Value, timestamp::parse_moment};
 
 /// A copy of the pack `wallet`, and somebody who works on it.
 struct Analyst(TempDir);
@@ -91,6 +91,7 @@ fn a_change_is_tried_deployed_demoted_and_taken_back() {
     assert_eq!(large(&server), "PASS", "neither a restart nor another change brings it back");
     analyst.rules(&server, "history wallet", "spends.over_limit declined");
     analyst.rules(&server, "deploy ~/wallet --reinstate", "in force");
+    analyst.rules(&server, "history wallet", "spends.over_limit counts again");
     assert_eq!(large(&server), "BLOCK");
     analyst.edit(&[("50000", "95000")]);
     analyst.rules(&server, "deploy ~/wallet", "in force");
@@ -123,6 +124,7 @@ fn people_work_on_one_customer() {
     analyst.rules(&server, "run wallet.nightly", "1 judged, 1 changed");
     assert_eq!(spend(&server, 1, 3, 1), "BLOCK");
     analyst.rules(&server, "erase wallet wallet w1", "SPENDS: 3 deleted");
+    analyst.rules(&server, "erase wallet wallet W1 --keep-files", "NOTHING was found");
     assert_eq!(spend(&server, 1, 3, 1), "PASS");
     for (key, balance) in [("a", 5), ("a", 5), ("b", 10)] {
         let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {key}");
@@ -144,12 +146,42 @@ fn four_eyes_see_the_same_rules() {
         analyst.rules(&server, &format!("deploy ~/wallet --author {author}"), "is proposed");
         assert_eq!(spend(&server, id, id, 500), "PASS");
     }
-    analyst.rules(&server, "deploy ~/wallet --author ann", "guarded until");
+    analyst.rules(&server, "history wallet", "deploy --guard 1d");
+    for other_terms in ["", " --guard 1d --reinstate"] {
+        analyst.rules(&server, &format!("deploy ~/wallet --author ann{other_terms}"), "is proposed");
+    }
+    analyst.rules(&server, "deploy ~/wallet --author ann --guard 1d", "guarded until");
     analyst.rules(&server, "rollback wallet --author ann", "is proposed");
     analyst.edit(&[("50000", "100")]);
     analyst.rules(&server, "deploy ~/wallet --author bob", "is proposed");
     assert!(!server.connect().call("@AdHoc", &[Value::from("DROP PACK wallet")]).unwrap().is_success());
     assert_eq!(spend(&server, 9, 9, 500), "BLOCK");
+}
+
+#[test]
+fn one_of_two_people_cannot_have_a_rule_demoted_by_a_guard_of_his_own() {
+    let settings =
+        Settings { packs: vec![folder("wallet")], keys: "four_eyes = true", ..Settings::default() };
+    let server = Server::with(&settings);
+    let packs = http::get(server.http, "/api/v1/packs").unwrap().json();
+    let wallet = packs["packs"].as_array().unwrap().iter().find(|pack| pack["pack"] == "wallet").unwrap();
+    let files: Json = wallet["files"].to_string().replace("50000", "40000").parse().unwrap();
+    let deploy = |author: &str, lasts: &str, rules: Json| {
+        let guard = json!({ "lasts": lasts, "rules": { "spends": rules } });
+        let body = json!({ "files": files, "author": author, "guard": guard }).to_string();
+        http::post(server.http, "/api/v1/packs/wallet", "application/json", &body).unwrap().json()
+    };
+    deploy("ann", "0s", json!({ "over_limit": 70_000, "burst": 0 }));
+    let answer = deploy("bob", "365d", json!({ "over_limit": 0, "burst": 0, "third_block": 0 }));
+    let [guard] = &answer["guards"].as_array().unwrap()[..] else { panic!("{answer}") };
+    assert_eq!((&guard["rule"], &guard["expected_percent"]), (&json!("over_limit"), &json!(7.0)));
+    assert!(answer["warnings"].to_string().contains("spends.burst gets no guard"), "{answer}");
+    // The shorter time counts, and it begins with the approval.
+    let history = http::get(server.http, "/api/v1/packs/wallet/history").unwrap().json();
+    let lines = history["history"].as_array().unwrap();
+    let moment = |json: &Json| parse_moment(json.as_str().unwrap()).unwrap();
+    let last = |kind: &str| moment(&lines.iter().rfind(|line| line["kind"] == kind).unwrap()["at"]);
+    assert!((last("proposal")..=last("deployment")).contains(&moment(&guard["guarded_until"])), "{history}");
 }
 
 #[test]

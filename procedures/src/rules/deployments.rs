@@ -5,8 +5,9 @@ use super::{
     TEST_SUFFIX,
     answer::iso,
     decisions::KeptRuleset,
-    guards::{self, ByRule, Guard},
+    guards::{self, ByRule, Guard, GuardRequest},
     is_attachment,
+    language::span_text,
     own_tables::{IndexKey, OwnTables, clip},
     policy::Ruleset,
     ruleset,
@@ -18,7 +19,9 @@ use crate::{
     procedure::Procedure,
     transaction::Tx,
 };
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
 use tollgate_schema::{catalog::PackDef, ddl, store::Store, typed::Access};
 
 /// How far back an answer goes.
@@ -58,7 +61,7 @@ message! {
         ruleset: i64,
         author: Option<String>,
         note: Option<String>,
-        /// Those that the pack has with it, as it keeps them.
+        /// Those that the pack has with it, as it keeps them. A proposal has its [`Terms`] here.
         guards: Option<String>,
         /// It is set when the line is written.
         at_us: i64,
@@ -81,8 +84,48 @@ own_call! {
     }
 }
 
+/// How rules come into force. It decides which of them count, so four eyes have to agree on this, too.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Terms {
+    /// Tables stay as they are, and rules that were demoted in that version are so again.
+    pub is_rollback: bool,
+    pub guard: Option<GuardRequest>,
+    /// Demoted rules count again.
+    pub reinstates: bool,
+}
+
+impl Terms {
+    /// `None` if the two ask for different things.
+    pub fn agreement(&self, other: &Terms) -> Option<Terms> {
+        let choices = |terms: &Terms| (terms.is_rollback, terms.guard.is_some(), terms.reinstates);
+        let guard = self.guard.as_ref().zip(other.guard.as_ref()).map(|(own, other)| own.common_with(other));
+        (choices(self) == choices(other)).then_some(Terms { guard, ..*self })
+    }
+
+    /// As the command line asks for them: `deploy --guard 1d`.
+    pub fn command(&self) -> String {
+        let verb = if self.is_rollback { "rollback" } else { "deploy" };
+        let guard = self.guard_time().map_or(String::new(), |time| format!(" --guard {time}"));
+        format!("{verb}{guard}{}", if self.reinstates { " --reinstate" } else { "" })
+    }
+
+    fn guard_time(&self) -> Option<String> {
+        self.guard.as_ref().map(|guard| span_text(guard.lasts_us))
+    }
+
+    fn to_json(&self) -> Json {
+        json!({
+            "rollback": self.is_rollback,
+            "guard": self.guard_time(),
+            "reinstate": self.reinstates,
+            "command": self.command(),
+        })
+    }
+}
+
 impl Propose {
-    pub fn new(proposal: Deployment, pack: &PackDef) -> Propose {
+    pub fn new(mut proposal: Deployment, terms: &Terms, pack: &PackDef) -> Propose {
+        proposal.guards = Some(serde_json::to_string(terms).expect("its keys are texts"));
         let mut pack = pack.clone();
         pack.files.retain(|(name, _)| !name.ends_with(TEST_SUFFIX));
         Propose { proposal, ddl: ddl::pack_text(&pack) }
@@ -109,10 +152,17 @@ impl Deployment {
             "ruleset": Ruleset(self.ruleset).to_string(),
             "author": self.author,
             "note": self.note,
+            "terms": self.terms().as_ref().map(Terms::to_json),
         })
     }
 
-    pub fn guards(&self) -> ByRule<Guard> {
+    /// Of a proposal. One from before they were kept counts as a plain deployment.
+    fn terms(&self) -> Option<Terms> {
+        let read = || self.guards.as_deref().and_then(|text| serde_json::from_str(text).ok());
+        (self.kind == DeploymentKind::Proposal).then(|| read().unwrap_or_default())
+    }
+
+    fn guards(&self) -> ByRule<Guard> {
         guards::read(self.guards.as_deref())
     }
 
@@ -141,17 +191,19 @@ pub fn last_guards(history: &[Deployment], ruleset: Ruleset) -> ByRule<Guard> {
     lines.rfind(|line| line.ruleset == ruleset.0).map(Deployment::guards).unwrap_or_default()
 }
 
-/// Somebody else's proposal of these very rules, since others were last put in force.
-pub fn proposal_of_another<'h>(
+/// Who else has proposed these very rules since others were last put in force, and on what terms. Each one's
+/// last word counts, and the latest comes first.
+pub fn proposals_of_others<'h>(
     history: &'h [Deployment],
     ruleset: Ruleset,
     author: &str,
-) -> Option<&'h Deployment> {
+) -> Vec<(&'h str, Terms)> {
+    let mut authors = BTreeSet::from([author.to_lowercase()]);
     let open = history.iter().rev().take_while(|line| !line.puts_in_force());
-    let mut proposals =
-        open.filter(|line| line.kind == DeploymentKind::Proposal && line.ruleset == ruleset.0);
-    proposals
-        .find(|line| line.author.as_ref().is_some_and(|other| other.to_lowercase() != author.to_lowercase()))
+    open.filter(|line| line.ruleset == ruleset.0)
+        .filter_map(|line| line.author.as_deref().zip(line.terms()))
+        .filter(|(other, _)| authors.insert(other.to_lowercase()))
+        .collect()
 }
 
 impl KeptRuleset {

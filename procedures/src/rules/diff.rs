@@ -1,9 +1,10 @@
 //! What one version of a pack says otherwise than another: by rule and key, whatever the layout and the
 //! comments.
 
-use super::{TEST_SUFFIX, is_attachment};
+use super::{TEST_SUFFIX, hex, is_attachment, models::is_model};
 use rustc_hash::FxHashSet;
 use serde::Serialize;
+use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_schema::catalog::PackDef;
 
@@ -29,6 +30,9 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
                 table.iter().for_each(|(key, value)| flatten(key, value, &mut keys));
                 keys
             }),
+            _ if is_model(file) => {
+                texts.map(|text| summary(text).map(|it| (String::new(), it)).into_iter().collect())
+            }
             _ => lines(texts).map(|lines| lines.map(|lines| (String::new(), lines)).into_iter().collect()),
         };
         for key in before.keys().chain(after.keys()).cloned().collect::<BTreeSet<_>>() {
@@ -39,6 +43,13 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
         }
     }
     found
+}
+
+/// Nobody can read the difference of two models.
+fn summary(text: &str) -> Option<String> {
+    let hash = Sha256::digest(text);
+    let hash = hex(hash.first_chunk().expect("16 of 32 bytes"));
+    (!text.is_empty()).then(|| format!("a model of {} bytes as text, hash {hash}", text.len()))
 }
 
 fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) {

@@ -9,7 +9,7 @@ use super::{
 };
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
 };
 use tollgate_schema::catalog::PackDef;
@@ -29,6 +29,55 @@ pub struct Guard {
 
 /// Something for some rules, by the names of the policy and the rule.
 pub type ByRule<T> = BTreeMap<String, BTreeMap<String, T>>;
+
+/// The guards that somebody asks for with a deployment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GuardRequest {
+    /// From the moment at which the rules come into force.
+    pub lasts_us: i64,
+    /// See [`Guard::per_million`].
+    pub per_million: ByRule<u32>,
+}
+
+impl GuardRequest {
+    /// What both have asked for: the shorter time, the rules that both name, and the greater share of each.
+    /// So nobody can have a rule demoted by making up its back-test.
+    pub(super) fn common_with(&self, other: &GuardRequest) -> GuardRequest {
+        let of_policy = |(policy, rules): (&String, &BTreeMap<String, u32>)| {
+            let others = other.per_million.get(policy)?;
+            let common =
+                rules.iter().filter_map(|(rule, share)| Some((rule.clone(), *share.max(others.get(rule)?))));
+            Some((policy.clone(), common.collect()))
+        };
+        let per_million = self.per_million.iter().filter_map(of_policy).collect();
+        GuardRequest { lasts_us: self.lasts_us.min(other.lasts_us), per_million }
+    }
+
+    /// The guards of a pack that goes from one version to another now, and a warning for each rule that is
+    /// named and can't have one.
+    pub fn grant(
+        &self,
+        pack: &str,
+        [before, after]: [&Policies; 2],
+        now_us: i64,
+    ) -> (ByRule<Guard>, Vec<String>) {
+        let (mut guards, mut warnings): (ByRule<Guard>, _) = (ByRule::new(), Vec::new());
+        for (policy, rules) in &self.per_million {
+            let open =
+                after.get(pack, policy).map(|policy| policy.guardable_rules(before)).unwrap_or_default();
+            for (rule, &per_million) in rules {
+                if open.contains(rule.as_str()) {
+                    let guard = Guard { per_million, until_us: now_us + self.lasts_us, is_demoted: false };
+                    guards.entry(policy.clone()).or_default().insert(rule.clone(), guard);
+                } else {
+                    warnings
+                        .push(format!("{policy}.{rule} gets no guard: it is unchanged, final or not known"));
+                }
+            }
+        }
+        (guards, warnings)
+    }
+}
 
 impl Guard {
     /// Twice as many as expected, and more than chance adds to that: four standard deviations and ten.
@@ -54,9 +103,20 @@ impl Policy {
             .any(|guard| !guard.is_demoted && now_us < guard.until_us)
     }
 
+    /// The names of the rules that are new, changed or demoted, and not final. Others get no guard: an attack
+    /// would demote the very rules that stop it.
+    pub(super) fn guardable_rules(&self, in_force: &Policies) -> BTreeSet<&str> {
+        let before = in_force.get(&self.pack, &self.name).into_iter().flat_map(|known| {
+            known.rules.iter().filter(|rule| !rule.is_demoted()).map(|rule| (&rule.name, known.gist(rule)))
+        });
+        let before: BTreeMap<_, _> = before.collect();
+        let is_open = |rule: &&Rule| self.may_mute(rule) && before.get(&rule.name) != Some(&self.gist(rule));
+        self.rules.iter().filter(is_open).map(|rule| rule.name.as_str()).collect()
+    }
+
     /// What decides how much a rule declines: its points, its action, its condition and the definitions in
     /// that.
-    pub(super) fn gist<'p>(&'p self, rule: &'p Rule) -> (i64, Option<&'p str>, Vec<&'p str>) {
+    fn gist<'p>(&'p self, rule: &'p Rule) -> (i64, Option<&'p str>, Vec<&'p str>) {
         let mut texts = vec![rule.when.as_str()];
         for (name, text) in self.lets.iter().rev() {
             if texts.iter().flat_map(|known| words(known)).any(|word| word == name) {

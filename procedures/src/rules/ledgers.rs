@@ -443,24 +443,26 @@ pub(super) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) 
 
 pub(super) fn dispute(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerDispute) -> Result<Json, Abort> {
     use EntryState::{Appealed, Given, Revoked, Upheld};
-    let from: &[EntryState] = match call.state {
-        Given => &[],
-        Appealed => &[Given],
-        Upheld => &[Appealed],
-        Revoked => &[Given, Appealed, Upheld],
+    let (from, hint): (&[EntryState], _) = match call.state {
+        Given => (&[], "none can"),
+        Appealed => (&[Given], "each can be appealed once"),
+        Upheld => (&[Appealed], "no appeal waits"),
+        Revoked => (&[Given, Appealed, Upheld], "it is revoked already"),
     };
     call.holding.change(policies, tx, |tx, ledger, holder| {
         let is_meant = |entry: &TollgateLedgersRef<'_>| match &call.entry {
             Some(id) => parse_id(id) == Some(id_of(entry.id())),
             None => counts(entry, tx.now_us()) || entry.state() == Appealed as i8,
         };
-        let meant = entries(tx.store(), ledger.table, &ledger.full_name, holder, 0).filter(is_meant);
+        let mut meant =
+            entries(tx.store(), ledger.table, &ledger.full_name, holder, 0).filter(is_meant).peekable();
+        let hint = if meant.peek().is_some() { hint } else { "none is there, or none counts any more" };
         let open = meant.filter(|entry| from.iter().any(|state| *state as i8 == entry.state()));
         let ids: Vec<_> = open.map(|entry| id_of(entry.id())).collect();
         if ids.is_empty() {
             let state = STATES[call.state as usize];
             return Err(Abort::user(format!(
-                "{holder} has no such entry in {} that can be {state}",
+                "{holder} has no such entry in {} that can be {state}: {hint}",
                 ledger.full_name
             )));
         }

@@ -18,7 +18,7 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
-use tollgate_schema::typed::Access;
+use tollgate_schema::{nearest::nearest, typed::Access};
 
 /// Reviews of one answer.
 const SHOWN_MAX: usize = 100;
@@ -224,6 +224,17 @@ pub(super) fn work(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork) 
     let mut queue = Queue::new(policies, tx, &call.policy)?;
     if call.verdict.is_some() != (call.state == ReviewState::Closed) {
         return Err(Abort::user("a review gets a verdict when it is closed, and only then"));
+    }
+    // A closed review stays so, and a mistyped "fraud" would count as honest. Codes and words such
+    // as "nochargeback" are near to labels of fraud on purpose.
+    if let Some(verdict) = call.verdict.as_deref().filter(|verdict| !queue.policy.is_fraud(Some(verdict)))
+        && verdict.chars().all(char::is_alphabetic)
+        && let Some(meant) = nearest(verdict, queue.policy.event.fraud.iter().map(String::as_str))
+        && verdict.len() <= meant.len() + 1
+    {
+        return Err(Abort::user(format!(
+            "the verdict {verdict} would count as honest; did you mean {meant}?"
+        )));
     }
     let place = match &call.id {
         Some(id) => Some(queue.find(id)?),

@@ -65,6 +65,7 @@ pub(super) enum Ledger {
     Give {
         #[command(flatten)]
         holding: Holding,
+        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         points: Option<u32>,
         /// How long it counts, if not as the ledger says: 7d
         #[arg(long = "for", value_name = "TIME")]
@@ -207,8 +208,7 @@ impl Ledger {
 impl ReviewStep {
     fn run(self, state: &str, verdict: Option<String>) -> Result<ExitCode> {
         let ReviewStep { policy: Policy { policy, api }, id, signature } = self;
-        let reviewer = signature.author().context("say who you are: --author NAME")?;
-        let body = json!({ "id": id, "state": state, "reviewer": reviewer, "verdict": verdict, "note": signature.reason });
+        let body = json!({ "id": id, "state": state, "reviewer": signature.author(), "verdict": verdict, "note": signature.reason });
         api.print(&api.post(&policy.policy_path("reviews"), &body)?, reviews)
     }
 }
@@ -238,7 +238,12 @@ fn erasure(answer: &Json, trims_streams: bool) -> String {
     let counts = |member: &str| answer[member].as_object().into_iter().flatten();
     let mut text: String =
         counts("deleted").map(|(table, rows)| format!("{table}: {rows} deleted\n")).collect();
-    text += "a search of the pack's tables finds nothing more\n";
+    text += match text.is_empty() {
+        true => {
+            "NOTHING was found in the pack's tables: it is erased already, or the key is spelt otherwise\n"
+        }
+        false => "a search of the pack's tables finds nothing more\n",
+    };
     if answer["trimmed_from_streams"] != 0 {
         text += &format!("streams have dropped their oldest {} rows\n", answer["trimmed_from_streams"]);
     }
@@ -252,7 +257,7 @@ fn erasure(answer: &Json, trims_streams: bool) -> String {
     }
     if answer["left_in_audit_trail"] != 0 {
         text += &format!(
-            "the audit trail: {} stay; it has no keys of PERSONAL columns\n",
+            "the audit trail: {} stay and name the key; declare its column PERSONAL, and later ones will not\n",
             answer["left_in_audit_trail"]
         );
     }

@@ -168,7 +168,7 @@ impl Change {
                 pack.api.print(&pack.api.post(&pack.path("rollback"), &body)?, receipt)
             }
             Change::History(pack) => pack.api.print(&pack.api.get(&pack.path("history"))?, |answer| {
-                table(items(&answer["history"]), &["at", "kind", "ruleset", "author", "note"]) + &guards(answer)
+                table(items(&answer["history"]), &["at", "kind", "ruleset", "author", "terms/command", "note"]) + &guards(answer)
             }),
             Change::Report { pack, period } => pack.api.print(&pack.api.post(&pack.path("report"), &period.body())?, figures::report),
         }
@@ -202,7 +202,9 @@ fn receipt(answer: &Json) -> String {
     let [pack, ruleset] = ["pack", "ruleset"].map(|member| cell(&answer[member]));
     let state = match answer["before"].as_str() {
         _ if answer["proposal"] == true => {
-            "is proposed, and NOT in force until a second person asks for the same".to_string()
+            return format!(
+                "{pack}: ruleset {ruleset} is proposed, and NOT in force until a second person asks for the same"
+            );
         }
         Some(before) if before == ruleset => "was in force already".to_string(),
         Some(before) => format!("is in force, in the place of {before}"),

@@ -4,6 +4,7 @@
 pub(super) mod api;
 mod casework;
 mod changes;
+mod csv_file;
 mod figures;
 mod uploads;
 

@@ -2,28 +2,19 @@
 //! file that was cut short can be sent again.
 
 use super::{
-    api::{Api, Signature, cell, items, path, progress_bar},
+    api::{Api, Signature, cell, items, path},
     casework::Policy,
+    csv_file::{Columns, in_pieces},
 };
 use crate::{
     cli::{moment, options},
     os::clock,
 };
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use clap::{Args, Subcommand};
-use csv::StringRecord;
 use serde_json::{Value as Json, json};
-use std::{
-    fs::File,
-    io::{BufRead as _, BufReader},
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Duration,
-};
+use std::{path::PathBuf, process::ExitCode, time::Duration};
 use tollgate_procedures::rules::answer::iso;
-
-/// Lines of one request. For a list that is one transaction, which all partitions wait for.
-const LINES_AT_ONCE: usize = 400;
 
 /// Unknown ids that are named on a terminal.
 const NAMED_MAX: usize = 10;
@@ -44,11 +35,14 @@ pub(super) struct Label {
     #[arg(value_parser = options::path())]
     file: PathBuf,
     /// Give all of them this label: chargeback
-    #[arg(long = "as", value_name = "LABEL")]
+    #[arg(long = "as", value_name = "LABEL", group = "source")]
     label: Option<String>,
     /// The first line names the columns, and this one has the ids
-    #[arg(long, value_name = "HEADING")]
+    #[arg(long, value_name = "HEADING", requires = "source")]
     ids: Option<String>,
+    /// This column has the labels
+    #[arg(long, value_name = "HEADING", group = "source", requires = "ids")]
+    labels: Option<String>,
     /// Set this one of the event's `later` columns instead of its `label`
     #[arg(long)]
     column: Option<String>,
@@ -83,66 +77,17 @@ impl Upload {
     }
 }
 
-/// What stands between the columns of a file that begins so: the first comma, semicolon or tab of its first
-/// line. Where numbers have a decimal comma, banks write semicolons. Unlike `tollgate load`, it knows no
-/// columns to choose by.
-fn first_separator(beginning: &[u8]) -> u8 {
-    let mut is_quoted = false;
-    let mut outside_quotes = beginning.iter().copied().take_while(|byte| *byte != b'\n').filter(|byte| {
-        is_quoted ^= *byte == b'"';
-        !is_quoted
-    });
-    outside_quotes.find(|byte| b",;\t".contains(byte)).unwrap_or(b',')
-}
-
-/// Calls `send` with some lines at a time, and the column of that heading or else the first.
-fn in_pieces(
-    path: &Path,
-    heading: Option<&str>,
-    mut send: impl FnMut(&[StringRecord], usize) -> Result<()>,
-) -> Result<()> {
-    let (file, bar) =
-        (File::open(path).with_context(|| format!("{} could not be read", path.display()))?, progress_bar());
-    bar.set_length(file.metadata()?.len());
-    let mut file = BufReader::new(bar.wrap_read(file));
-    let mut reader = csv::ReaderBuilder::new()
-        .delimiter(first_separator(file.fill_buf()?))
-        .has_headers(heading.is_some())
-        .trim(csv::Trim::All)
-        .from_reader(file);
-    let column = match heading {
-        Some(heading) => reader
-            .headers()?
-            .iter()
-            .position(|known| known == heading)
-            .context(format!("the first line has no {heading}"))?,
-        None => 0,
-    };
-    let (mut lines, mut sent) = (reader.records().peekable(), 0);
-    while lines.peek().is_some() {
-        let piece =
-            lines.by_ref().take(LINES_AT_ONCE).collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::from);
-        piece
-            .and_then(|piece| send(&piece, column))
-            .with_context(|| format!("{}, after {sent} lines", path.display()))?;
-        sent += LINES_AT_ONCE;
-    }
-    Ok(())
-}
-
 impl Label {
     fn run(self) -> Result<ExitCode> {
         let (Policy { policy, api }, mut labelled, mut unknown) = (&self.policy, 0, Vec::new());
-        in_pieces(&self.file, self.ids.as_deref(), |lines, id| {
-            ensure!(
-                self.label.is_some() || lines[0].len() > id + 1,
-                "no label follows the id: say one for all with --as"
-            );
+        let columns = match (&self.ids, &self.label) {
+            (Some(_), _) => Columns::Headings(self.ids.iter().chain(&self.labels).cloned().collect()),
+            (None, Some(_)) => Columns::First,
+            (None, None) => Columns::IdAndLabel,
+        };
+        in_pieces(&self.file, &columns, |lines| {
             let labels = lines.iter().map(|line| {
-                json!([
-                    line[id],
-                    self.label.as_deref().or(line.get(id + 1)).filter(|label| !label.is_empty())
-                ])
+                json!([line[0], self.label.as_ref().or(line.get(1)).filter(|label| !label.is_empty())])
             });
             let answer = api.post(
                 &policy.policy_path("labels"),
@@ -179,7 +124,7 @@ impl List {
         };
         match &self.file {
             Some(file) => {
-                in_pieces(file, None, |lines, column| send(lines.iter().map(|line| &line[column]).collect()))
+                in_pieces(file, &Columns::First, |lines| send(lines.iter().map(|line| &*line[0]).collect()))
             }
             None => send(self.entries.iter().map(String::as_str).collect()),
         }?;

@@ -218,7 +218,7 @@ async fn review(
 ) -> Result<Response, ApiError> {
     let Review { id, state, reviewer, verdict, note } = review;
     let reviewer = author_of(&caller, reviewer)
-        .ok_or_else(|| ApiError::malformed("the body: missing field `reviewer`"))?;
+        .ok_or_else(|| ApiError::malformed("say who you are: `reviewer` in the body, or --author NAME"))?;
     answer_about_reviews(node, &caller, ReviewWork { policy, id, state, reviewer, verdict, note }).await
 }
 

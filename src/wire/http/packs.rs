@@ -9,7 +9,6 @@ use super::{
 };
 use crate::{
     calls::{own, schema_change::SchemaRefusal},
-    os::clock,
     rules::deployment::{Order, Receipt, in_force, version},
     security::Caller,
     status::node::Shared,
@@ -29,8 +28,8 @@ use tollgate_procedures::{
     rules::{
         self,
         answer::iso,
-        deployments::DeploymentsRead,
-        guards::{self, ByRule, Guard},
+        deployments::{DeploymentsRead, Terms},
+        guards::{self, ByRule, Guard, GuardRequest},
         policy::Ruleset,
     },
     schema_change::SchemaChangeError,
@@ -182,17 +181,9 @@ async fn deploy(
     }
     let before = known(&shared, &name).ok();
     let name = before.as_ref().map_or(name, |pack| pack.name.clone());
-    let mut order =
-        Order { reinstates: wanted.reinstate, ..order(&caller, &headers, wanted.author, wanted.note) };
-    if let Some(Guards { lasts, rules }) = wanted.guard {
-        let guard = |(rule, per_million)| {
-            (rule, Guard { per_million, until_us: clock::wall_us() + lasts.0, is_demoted: false })
-        };
-        order.guards = rules
-            .into_iter()
-            .map(|(policy, rules)| (policy, rules.into_iter().map(guard).collect()))
-            .collect();
-    }
+    let guard = wanted.guard.map(|guard| GuardRequest { lasts_us: guard.lasts.0, per_million: guard.rules });
+    let terms = Terms { is_rollback: false, guard, reinstates: wanted.reinstate };
+    let order = Order { terms, ..order(&caller, &headers, wanted.author, wanted.note) };
     let receipt = order.deploy(&shared, candidate(name.clone(), wanted.files)?).await?;
     answer(&shared, &name, before.as_ref(), &receipt)
 }

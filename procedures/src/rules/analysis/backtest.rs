@@ -129,14 +129,12 @@ impl Backtest<'_> {
         chronology: &Chronology<'_>,
     ) -> Result<FxHashMap<Ruleset, Vec<Policy>>, Abort> {
         let compile = |ruleset: &Ruleset| {
-            let compiled =
-                past.pack(self.pack, *ruleset).and_then(|pack| rules::compile(past.catalog(), &pack).ok());
             let refusal = || {
                 Abort::user(format!(
                     "ruleset {ruleset} does not fit today's tables: begin the period after it"
                 ))
             };
-            let policies = compiled.ok_or_else(refusal)?.policies;
+            let policies = past.policies(self.pack, *ruleset).ok_or_else(refusal)?;
             Ok((*ruleset, policies.into_iter().filter(Policy::keeps_decisions).collect()))
         };
         chronology.rulesets.iter().filter(|_| self.candidate.is_none()).map(compile).collect()
@@ -157,21 +155,13 @@ impl Backtest<'_> {
         json!({ "pack": self.pack, "policies": policies, "guards": guards })
     }
 
-    /// Of a million decisions, for the rules that are new or changed. Others get no guard: an attack would
-    /// demote the very rules that stop it.
+    /// Of a million decisions, for the rules that can get a guard.
     fn expected_declines(&self, policy: &Policy, comparison: &Comparison) -> BTreeMap<String, u64> {
-        let before = self.in_force.get(self.pack, &policy.name).into_iter().flat_map(|known| {
-            known.rules.iter().filter(|rule| !rule.is_demoted()).map(|rule| (&rule.name, known.gist(rule)))
-        });
-        let before: FxHashMap<_, _> = before.collect();
-        let changed = policy
-            .rules
-            .iter()
-            .filter(|rule| policy.may_mute(rule) && before.get(&rule.name) != Some(&policy.gist(rule)));
         let share = |name: &str| {
             (comparison.after.rule(name).declines * 1_000_000).checked_div(comparison.after.decisions())
         };
-        changed.filter_map(|rule| Some((rule.name.clone(), share(&rule.name)?))).collect()
+        let rules = policy.guardable_rules(self.in_force).into_iter();
+        rules.filter_map(|rule| Some((rule.to_string(), share(rule)?))).collect()
     }
 }
 

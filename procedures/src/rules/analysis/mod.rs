@@ -25,7 +25,7 @@ use crate::{
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 use tollgate_schema::{
-    catalog::{Catalog, PackDef, TableId},
+    catalog::{Catalog, TableId},
     record::column_value,
     row::RowRef,
     store::{Frozen, RowCow, prefetch_bytes},
@@ -109,11 +109,12 @@ impl<'v> Past<'v> {
         self.rows(self.tables.number(table))
     }
 
-    /// The files of a ruleset that was in force.
-    fn pack(&self, name: &str, ruleset: Ruleset) -> Option<PackDef> {
+    /// Those of a ruleset that was in force, if it fits today's tables.
+    fn policies(&self, name: &str, ruleset: Ruleset) -> Option<Vec<Policy>> {
         let mut kept = self.own_rows(TollgateRulesets::ID).map(TollgateRulesetsRef::from);
         let kept = kept.find(|kept| kept.pack() == name && kept.ruleset() == ruleset.0)?;
-        KeptRuleset { at_us: kept.at(), ddl: kept.ddl().to_string() }.pack(name)
+        let pack = KeptRuleset { at_us: kept.at(), ddl: kept.ddl().to_string() }.pack(name)?;
+        Some(super::compile(self.catalog(), &pack).ok()?.policies)
     }
 
     /// They are read from the events' rows, so that they count however they came there.

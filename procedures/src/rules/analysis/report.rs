@@ -75,20 +75,35 @@ impl Report {
         }
     }
 
+    /// Those of the rules that were in force for no fraud: nobody can tell what they earn.
+    fn untried_rules<'r>(&self, past: &Past<'_>, policy: &Policy, mut names: Vec<&'r str>) -> Vec<&'r str> {
+        let mut rulesets = self.versions.iter().filter(|(_, version)| version.frauds() > 0);
+        while !names.is_empty()
+            && let Some((ruleset, _)) = rulesets.next()
+        {
+            // A version that no longer compiles is taken to have had today's rules.
+            let former = past.policies(&policy.pack, *ruleset).unwrap_or_default();
+            let former = former.iter().find(|former| former.name == policy.name).unwrap_or(policy);
+            names.retain(|name| former.rules.iter().all(|rule| rule.name != *name));
+        }
+        names
+    }
+
     fn into_json(mut self, past: &Past<'_>, policy: &Policy) -> Json {
         self.all.include(policy);
         self.versions.entry(policy.ruleset).and_modify(|in_force| in_force.include(policy));
         let since_us = self.all.times_us.map(|(_, last_us)| last_us.saturating_sub(IDLE_US));
         let declining = policy.rules.iter().filter(|rule| policy.may_mute(rule) && policy.is_against(rule));
-        // Without any fraud nobody can tell.
-        let idle = declining
-            .filter(|rule| self.all.frauds() > 0 && self.all.rule(&rule.name).last_fraud_us < since_us);
+        let mut idle: Vec<_> = declining.map(|rule| rule.name.as_str()).collect();
+        idle.retain(|rule| self.all.rule(rule).last_fraud_us < since_us);
+        let untried = self.untried_rules(past, policy, idle.clone());
+        idle.retain(|rule| !untried.contains(rule));
         json!({
             "policy": policy.name,
             "all": self.all.to_json(),
             "versions": in_order(self.versions.iter().map(|(ruleset, one)| (one.times_us, *ruleset, one.to_json()))),
             "shadows": in_order(self.shadows.iter().map(|(ruleset, one)| (one.before.times_us, *ruleset, one.to_json()))),
-            "idle_rules": idle.map(|rule| rule.name.as_str()).collect::<Json>(),
+            "idle_rules": idle,
             "review_capacity": policy.reviews_a_day,
             "reviews": policy.reviews_a_day.map(|_| queue(past, policy, &self.labels)),
         })

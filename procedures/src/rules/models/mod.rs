@@ -30,6 +30,11 @@ use require;
 
 const ONNX_SUFFIX: &str = ".onnx";
 
+/// Whether a file of a pack is a model, by its name.
+pub(super) fn is_model(file: &str) -> bool {
+    file.ends_with(ONNX_SUFFIX) || file.ends_with(".json")
+}
+
 /// The text that a pack keeps of a model's file: base64 if its format is binary.
 pub fn model_text(file: &str, bytes: &[u8]) -> String {
     if file.ends_with(ONNX_SUFFIX) { STANDARD.encode(bytes) } else { String::from_utf8_lossy(bytes).into() }

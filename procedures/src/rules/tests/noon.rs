@@ -455,3 +455,39 @@ fn neither_a_wrong_clock_nor_a_reward_spoils_a_report() {
     let alone = report["all"]["rules"].as_array().unwrap().iter().filter(|rule| rule["frauds_alone"] == 1);
     assert_eq!(alone.map(|rule| &rule["rule"]).collect::<Vec<_>>(), ["over_limit"]);
 }
+
+#[test]
+fn a_rule_that_has_met_no_fraud_is_not_said_to_earn_nothing() {
+    let mut world = World::new(&wallet_with(&[]));
+    let fraud = |world: &mut World, id: &str| {
+        world.spend(id, id, 90_000, id);
+        world.label("label", id.to_string(), "fraud");
+    };
+    fraud(&mut world, "1");
+    world.deploy(&wallet_with(&[("name = \"burst\"", "name = \"flood\"")]));
+    world.spend("x", "2", 1, "e");
+    assert_eq!(world.report()["idle_rules"], json!(["suspect"]));
+    fraud(&mut world, "3");
+    assert_eq!(world.report()["idle_rules"], json!(["suspect", "flood"]));
+}
+
+#[test]
+fn a_mistyped_verdict_of_fraud_is_refused() {
+    let mut world = World::new(&wallet_with(&[]));
+    world.0.put_on_list("crowded_devices", &["d".to_string()]).unwrap();
+    for (word, is_taken) in [("fruad", false), ("chargebak", false), ("Fraud", true), ("nochargeback", true)]
+    {
+        world.spend(word, word, 1, "d");
+        let (id, verdict, state) = (Some(word.to_string()), Some(word.to_string()), ReviewState::Closed);
+        let work = ReviewWork { policy: spends(), id, state, reviewer: "ann".into(), verdict, note: None };
+        assert_eq!(world.0.call_own(&work).is_ok(), is_taken, "{word}");
+    }
+}
+
+#[test]
+fn the_difference_of_two_models_is_short() {
+    let [before, after] = ["A", "B"]
+        .map(|letter| PackDef { name: "p".into(), files: vec![("m.onnx".into(), letter.repeat(9_000))] });
+    assert_eq!(rules::diff::between(&before, &before), []);
+    assert!(rules::diff::between(&before, &after)[0].after.as_ref().is_some_and(|text| text.len() < 99));
+}

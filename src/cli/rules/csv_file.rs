@@ -1,0 +1,173 @@
+//! CSV files as banks write them, read in pieces. No line is passed over without a word. Never knows: where
+//! the lines go.
+
+use super::api::progress_bar;
+use anyhow::{Context, Result, ensure};
+use csv::ByteRecord;
+use std::{
+    fs::File,
+    io::{BufRead, BufReader},
+    path::Path,
+};
+
+/// Lines of one request. For a list that is one transaction, which all partitions wait for.
+const LINES_AT_ONCE: usize = 400;
+
+/// The cells that are wanted of a line.
+type Line = Vec<String>;
+
+/// Which cells are wanted. Only they have to be UTF-8.
+pub(super) enum Columns {
+    First,
+    /// The file has these two and no others: a guess would take an amount for a label.
+    IdAndLabel,
+    /// The first line names the columns.
+    Headings(Vec<String>),
+}
+
+impl Columns {
+    fn places(&self, first_line: &ByteRecord) -> Result<Vec<usize>> {
+        let place = |heading: &String| {
+            let found = first_line.iter().position(|known| known.trim_ascii() == heading.as_bytes());
+            found.with_context(|| format!("the first line has no {heading}"))
+        };
+        match self {
+            Columns::First => Ok(vec![0]),
+            Columns::IdAndLabel => {
+                ensure!(
+                    first_line.len() == 2 || first_line.is_empty(),
+                    "a line is not just an id and a label: give all one label with --as, or name the \
+                     columns with --ids and --labels"
+                );
+                Ok(vec![0, 1])
+            }
+            Columns::Headings(headings) => headings.iter().map(place).collect(),
+        }
+    }
+}
+
+/// Calls `send` with some lines at a time, and shows the progress.
+pub(super) fn in_pieces(
+    path: &Path,
+    columns: &Columns,
+    mut send: impl FnMut(&[Line]) -> Result<()>,
+) -> Result<()> {
+    let file = File::open(path).with_context(|| format!("{} could not be read", path.display()))?;
+    let (bar, mut sent) = (progress_bar(), 0);
+    bar.set_length(file.metadata()?.len());
+    let outcome = read(BufReader::new(bar.wrap_read(file)), columns, |lines| {
+        send(lines).inspect(|()| sent += lines.len())
+    });
+    let footer = outcome.with_context(|| match sent {
+        0 => path.display().to_string(),
+        _ => format!("at least {sent} lines of {} are in, and it is safe to send it again", path.display()),
+    })?;
+    if footer.is_some() {
+        bar.suspend(|| {
+            eprintln!("warning: the last line has fewer columns than the others, and is left out")
+        });
+    }
+    Ok(())
+}
+
+/// Answers the last line if it is left out for being short, as a total is.
+fn read(
+    mut file: impl BufRead,
+    columns: &Columns,
+    mut send: impl FnMut(&[Line]) -> Result<()>,
+) -> Result<Option<ByteRecord>> {
+    let has_headings = matches!(columns, Columns::Headings(_));
+    let mut reader = csv::ReaderBuilder::new()
+        .delimiter(first_separator(file.fill_buf()?))
+        .has_headers(has_headings)
+        .flexible(true)
+        .from_reader(file);
+    let first_line = reader.byte_headers()?.clone();
+    check_quotes(&first_line).context("line 1")?;
+    let (places, width) = (columns.places(&first_line)?, first_line.len());
+    let (mut piece, mut footer) = (Vec::new(), None);
+    let mut records = reader.byte_records().zip(1 + u64::from(has_headings)..).peekable();
+    while let Some((record, number)) = records.next() {
+        let (record, place) = (record?, || format!("line {number}"));
+        check_quotes(&record).with_context(place)?;
+        if record.len() < width && records.peek().is_none() {
+            footer = Some(record);
+            break;
+        }
+        piece.push(cells(&record, &places, width).with_context(place)?);
+        if piece.len() == LINES_AT_ONCE {
+            send(&std::mem::take(&mut piece))?;
+        }
+    }
+    if !piece.is_empty() {
+        send(&piece)?;
+    }
+    Ok(footer)
+}
+
+/// CSV allows line breaks in quotes, but then one stray quote swallows the lines after it.
+fn check_quotes(record: &ByteRecord) -> Result<()> {
+    let is_one_line = !record.as_slice().iter().any(|byte| b"\r\n".contains(byte));
+    ensure!(is_one_line, "a quote is not closed on its line: close it, or take it out");
+    Ok(())
+}
+
+fn cells(record: &ByteRecord, places: &[usize], width: usize) -> Result<Line> {
+    ensure!(record.len() == width, "it has {} columns, and the first line has {width}", record.len());
+    let cell = |place: &usize| {
+        let text = String::from_utf8(record[*place].trim_ascii().to_vec()).ok();
+        text.with_context(|| format!("column {} is not UTF-8: save the file in that encoding", place + 1))
+    };
+    places.iter().map(cell).collect()
+}
+
+/// What stands between the columns of a file that begins so: the first comma, semicolon or tab of its first
+/// line. Where numbers have a decimal comma, banks write semicolons. Unlike `tollgate load`, it knows no
+/// columns to choose by.
+fn first_separator(beginning: &[u8]) -> u8 {
+    let mut is_quoted = false;
+    let mut outside_quotes = beginning.iter().copied().take_while(|byte| *byte != b'\n').filter(|byte| {
+        is_quoted ^= *byte == b'"';
+        !is_quoted
+    });
+    outside_quotes.find(|byte| b",;\t".contains(byte)).unwrap_or(b',')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The lines that are sent, with `…` for one that is left out; or the error.
+    fn sent(file: &[u8], columns: &Columns) -> String {
+        let mut all = Vec::new();
+        let outcome = read(file, columns, |lines| {
+            all.extend(lines.iter().map(|line| line.join("=")));
+            Ok(())
+        });
+        outcome.map_or_else(|error| format!("{error:#}"), |footer| all.join(" ") + footer.map_or("", |_| "…"))
+    }
+
+    #[test]
+    fn a_file_of_a_bank_is_read_or_refused_but_never_misread() {
+        let named = &Columns::Headings(vec!["Ref".to_string(), "Kind".to_string()]);
+        assert_eq!(
+            sent(b"Kind;Name;Ref\r\nfraud;M\xFCller;j1\r\n;\"a;b\";j2\r\nTotal;2\r\n", named),
+            "j1=fraud j2=…"
+        );
+        assert_eq!(sent(b"j1, fraud\nj2,", &Columns::IdAndLabel), "j1=fraud j2=");
+        assert_eq!(sent(b"", &Columns::IdAndLabel), "");
+        assert_eq!(sent(&b"j,1\n".repeat(801), &Columns::First).matches('j').count(), 801);
+        for (file, columns, error) in [
+            (&b"j1,6000.00,EUR\n"[..], &Columns::IdAndLabel, "a line is not just an id and a label"),
+            (b"Ref,Kind\nj1,\"Bob\nj2,x\n", named, "line 2: a quote"),
+            (b"Ref,Kind\n\"j1,x\nj2,x\n", named, "line 2: a quote"),
+            (b"Ref,Kind,\"Name\nj1,x,y\n", named, "line 1: a quote"),
+            (b"j1,x\nj2,\"\nj3,y\n", &Columns::First, "line 2: a quote"),
+            (b"Ref,Kind\nj1\nj2,x\n", named, "line 2: it has 1 columns"),
+            (b"j1\nj\xFC\n", &Columns::First, "line 2: column 1 is not UTF-8"),
+            (b"Ref\nj1\n", named, "the first line has no Kind"),
+        ] {
+            assert!(sent(file, columns).starts_with(error), "{error}: {}", sent(file, columns));
+        }
+    }
+}
