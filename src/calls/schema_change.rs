@@ -16,7 +16,7 @@ use crate::{
     },
     os::{
         clock,
-        threads::{leave_first_processor, lower_priority},
+        threads::{leave_inherited_processor, lower_priority},
         throttle::Throttle,
     },
 };
@@ -345,7 +345,7 @@ async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) ->
 async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, SchemaRefusal> {
     let (reply, done) = oneshot::channel();
     let work = move || {
-        leave_first_processor();
+        leave_inherited_processor();
         // Whoever asked may have gone.
         let _ = reply.send(work());
     };

@@ -68,7 +68,7 @@ impl Slots {
 pub(crate) fn beside_calls<R: Send>(work: impl FnOnce() -> R + Send) -> Result<R, SlotError> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("query".to_string()).spawn_scoped(scope, || {
-            threads::leave_first_processor();
+            threads::leave_inherited_processor();
             threads::short_slices();
             threads::lower_priority();
             work()

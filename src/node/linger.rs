@@ -2,9 +2,6 @@
 //! may have a budget, though, of operations or of its host's processor time, and who has spent it stands
 //! still until the next period: fewer syncs then cost each call a millisecond, and spare many of them ten.
 //!
-//! A back-test spends half of a small machine's budget by itself. Beside one, even a few calls a millisecond
-//! are too many to sync one by one.
-//!
 //! Pure: time is an argument. It never knows: what is synced.
 
 use std::time::{Duration, Instant};
@@ -19,23 +16,6 @@ const MEMORY: Duration = Duration::from_secs(1);
 const LINGER_MIN: Duration = Duration::from_micros(500);
 const LINGER_MAX: Duration = Duration::from_millis(2);
 
-/// Beside an analysis, once syncs have stalled again and again, they begin so far apart until it ends.
-const SPACING: Duration = Duration::from_millis(1);
-
-/// Callers who wait for their replies before they call again would wait in vain. After so many spacings in a
-/// row that have brought nothing, so many syncs go without one.
-const VAIN_MAX: u32 = 16;
-const PAUSE_SYNCS: u32 = 4096;
-
-/// How calls are gathered for the next sync.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Gathering {
-    /// For as long as more keep coming, and until then at most.
-    WhileMoreCome(Instant),
-    /// Until then, however few come. [`Linger::after_spacing`] wants to hear of it.
-    Spacing(Instant),
-}
-
 /// What has been learnt from the syncs so far.
 #[derive(Debug, Default)]
 pub(super) struct Linger {
@@ -43,17 +23,11 @@ pub(super) struct Linger {
     usual: Duration,
     /// When the last stall ended, and the linger from then on.
     stall: Option<(Instant, Duration)>,
-    /// See [`SPACING`].
-    is_spacing: bool,
-    /// The last spacings in a row that have brought nothing.
-    vain: u32,
-    /// Syncs that are still to go without one.
-    pause: u32,
 }
 
 impl Linger {
-    /// Learns from a sync. `has_analysis`: a back-test or a report takes a processor.
-    pub(super) fn after_sync(&mut self, began: Instant, ended: Instant, has_analysis: bool) -> Gathering {
+    /// Learns from a sync, and answers until when calls may be gathered for the next one.
+    pub(super) fn after_sync(&mut self, began: Instant, ended: Instant) -> Instant {
         let took = ended - began;
         let (periods, linger) = self.stall.map_or((u128::MAX, Duration::ZERO), |(at, linger)| {
             ((ended - at).as_micros() / MEMORY.as_micros(), linger)
@@ -62,25 +36,11 @@ impl Linger {
         if took >= STALL_MIN.max(self.usual * STALL_FACTOR) {
             if periods == 0 {
                 linger = (linger * 2).clamp(LINGER_MIN, LINGER_MAX);
-                self.is_spacing = true;
             }
             self.stall = Some((ended, linger));
         }
         self.usual = (self.usual * 31 + took) / 32;
-        self.is_spacing &= has_analysis;
-        self.pause = self.pause.saturating_sub(1);
-        if self.is_spacing && self.pause == 0 && took < SPACING {
-            return Gathering::Spacing(began + SPACING);
-        }
-        Gathering::WhileMoreCome(if linger < LINGER_MIN { began } else { began + linger })
-    }
-
-    /// Learns whether calls still came in the second half of a spacing.
-    pub(super) fn after_spacing(&mut self, came_late: bool) {
-        self.vain = if came_late { 0 } else { self.vain + 1 };
-        if self.vain == VAIN_MAX {
-            (self.vain, self.pause) = (0, PAUSE_SYNCS);
-        }
+        if linger < LINGER_MIN { began } else { began + linger }
     }
 }
 
@@ -95,10 +55,7 @@ mod tests {
         let lingers = syncs_us.map(|us| {
             let began = now;
             now += Duration::from_micros(us);
-            match linger.after_sync(began, now, false) {
-                Gathering::WhileMoreCome(until) => until - began,
-                Gathering::Spacing(_) => panic!("there is no analysis"),
-            }
+            linger.after_sync(began, now) - began
         });
         lingers.last().expect("some syncs")
     }
@@ -121,29 +78,5 @@ mod tests {
             Duration::ZERO,
             "a disk that is always slow"
         );
-    }
-
-    #[test]
-    fn syncs_are_spaced_beside_an_analysis_that_makes_them_stall() {
-        let (mut linger, mut now) = (Linger::default(), clock::now());
-        // How many of these syncs are followed by a spacing.
-        let mut spacings = |syncs_us: &mut dyn Iterator<Item = u64>, has_analysis, came_late| {
-            let mut is_spaced = |us: &u64| {
-                let began = now;
-                now += Duration::from_micros(*us);
-                let is_spaced =
-                    linger.after_sync(began, now, has_analysis) == Gathering::Spacing(began + SPACING);
-                is_spaced.then(|| linger.after_spacing(came_late)).is_some()
-            };
-            syncs_us.filter(|us| is_spaced(us)).count() as u32
-        };
-        let calm = |syncs: u32| std::iter::repeat_n(200, syncs as usize);
-        assert_eq!(spacings(&mut calm(1_000), true, true), 0, "a disk that does not stall");
-        assert_eq!(spacings(&mut stalling(10_000, 3), true, true), 0, "accidents");
-        spacings(&mut stalling(400, 2), true, true);
-        assert_eq!(spacings(&mut calm(50_000), true, true), 50_000, "it lasts, or the stalls would be back");
-        assert_eq!(spacings(&mut calm(PAUSE_SYNCS), true, false), VAIN_MAX, "callers who wait for replies");
-        assert_eq!(spacings(&mut calm(VAIN_MAX + 99), true, true), 100, "it is tried again");
-        assert_eq!(spacings(&mut calm(10), false, true) + spacings(&mut calm(10), true, true), 0);
     }
 }

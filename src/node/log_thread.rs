@@ -1,10 +1,7 @@
 //! The log thread: takes every batch that waits, writes them, syncs once, answers. The only thread that waits
 //! for the disk while replies wait for it.
 
-use super::{
-    linger::{Gathering, Linger},
-    status_board::StatusBoard,
-};
+use super::{linger::Linger, status_board::StatusBoard};
 use crate::os::clock;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use std::{
@@ -53,10 +50,7 @@ pub(crate) fn run(
                 let ended = clock::now();
                 due.appended(ended);
                 if sync_every.is_none() {
-                    match linger.after_sync(began, ended, board.has_analysis()) {
-                        Gathering::WhileMoreCome(until) => gather(&requests, until),
-                        Gathering::Spacing(until) => linger.after_spacing(space(&requests, until)),
-                    }
+                    gather(&requests, linger.after_sync(began, ended));
                 }
             }
             Ok(request) => waiting.push(request),
@@ -97,15 +91,6 @@ fn gather(requests: &Receiver<Request>, until: Instant) {
         before = requests.len();
         std::thread::park_timeout(left.min(LOOK_EVERY));
     }
-}
-
-/// Lets requests pile up until then, however few. Whether some came in the second half of that time.
-fn space(requests: &Receiver<Request>, until: Instant) -> bool {
-    let left = || until.saturating_duration_since(clock::now());
-    std::thread::park_timeout(left() / 2);
-    let early = requests.len();
-    std::thread::park_timeout(left());
-    requests.len() > early
 }
 
 /// Writes everything that waits as one record, then answers whoever waits for it; returns what asks for

@@ -3,7 +3,6 @@
 
 use parking_lot::Mutex;
 use serde::Serialize;
-use std::sync::Arc;
 use tollgate_cluster::log::LogStats;
 use tollgate_engine::{counters::Counters, engine::Engine, expiry::Expired};
 use tollgate_schema::store::TableMemory;
@@ -16,8 +15,6 @@ pub struct StatusBoard {
     pub log: Mutex<LogFacts>,
     pub snapshots: Mutex<SnapshotFacts>,
     pub recovery: Mutex<RecoveryFacts>,
-    /// Each back-test and report that runs holds a clone.
-    analyses: Arc<()>,
 }
 
 /// What an executor publishes every tick.
@@ -76,15 +73,6 @@ pub struct RecoveryFacts {
 }
 
 impl StatusBoard {
-    /// A back-test or a report takes a processor until this is dropped.
-    pub(crate) fn begin_analysis(&self) -> impl Sized + use<> {
-        self.analyses.clone()
-    }
-
-    pub(super) fn has_analysis(&self) -> bool {
-        Arc::strong_count(&self.analyses) > 1
-    }
-
     /// Tells each time whether calls have written something since the time before.
     pub(crate) fn watch_calls(&self) -> impl FnMut() -> bool {
         let syncs = || self.log.lock().syncs;

@@ -25,6 +25,22 @@ pub(crate) fn cpu_ms() -> Option<u64> {
     Some((ticks()? + ticks()?) * MS_PER_TICK)
 }
 
+/// The ids and the names of the process's threads.
+pub(super) fn threads() -> Vec<(i32, String)> {
+    let thread = |entry: fs::DirEntry| {
+        let name = fs::read_to_string(entry.path().join("comm")).ok()?;
+        Some((entry.file_name().to_str()?.parse().ok()?, name.trim_end().to_string()))
+    };
+    fs::read_dir("/proc/self/task").into_iter().flatten().flatten().filter_map(thread).collect()
+}
+
+/// How often a processor has taken the answers of disks since the machine began.
+pub(super) fn disk_interrupts(processor: usize) -> u64 {
+    let text = fs::read_to_string("/proc/softirqs").unwrap_or_default();
+    let counts = text.lines().find_map(|line| line.trim_start().strip_prefix("BLOCK:"));
+    counts.and_then(|counts| counts.split_ascii_whitespace().nth(processor)?.parse().ok()).unwrap_or(0)
+}
+
 /// How busy the process keeps processors, interval after interval.
 pub(crate) struct CpuLoad {
     /// When the interval that runs began, and the processor time used until then.

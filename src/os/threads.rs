@@ -20,10 +20,14 @@ pub(crate) fn lower_priority() {
     }
 }
 
-/// For a thread started by one that keeps to the first processor: it would begin there, and stay.
-pub(crate) fn leave_first_processor() {
-    if std::thread::available_parallelism().is_ok_and(|processors| processors.get() == 1) {
-        keep_to(Processors::Others);
+/// For a thread started by one that keeps to a single processor: it would begin there, and stay.
+pub(crate) fn leave_inherited_processor() {
+    let mut others = allowed_processors();
+    if let [inherited] = processors_of(CALLER)[..]
+        && others.len() > 1
+    {
+        others.retain(|number| *number != inherited);
+        set_processors(CALLER, &others);
     }
 }
 
@@ -67,34 +71,49 @@ pub(crate) enum Processors {
 ///
 /// A thread that is woken is mostly put where whoever wakes it runs, and waits there for it, while another
 /// processor idles.
-#[allow(unsafe_code, reason = "the standard library has no call for a thread's processors")]
 pub(crate) fn keep_to(processors: Processors) {
-    // They are counted before any thread keeps to fewer.
-    self::processors();
-    // SAFETY: a cpu_set_t is an array of integers: all zero is one, the empty set.
-    let mut allowed: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // Of the process's first thread, which never keeps to fewer than it was given. SAFETY: getpid has no
-    // arguments; sched_getaffinity writes no more into `allowed` than the size it is given.
-    let outcome =
-        unsafe { libc::sched_getaffinity(libc::getpid(), size_of::<libc::cpu_set_t>(), &raw mut allowed) };
-    let all = 0..libc::CPU_SETSIZE as usize;
-    // SAFETY: `number` is below CPU_SETSIZE, the number of bits in the set.
-    let mut numbers = all.filter(|&number| unsafe { libc::CPU_ISSET(number, &allowed) });
-    let (Some(first), true) = (numbers.next(), numbers.next().is_some() && outcome == 0) else { return };
-    let mut wanted = allowed;
-    match processors {
-        // SAFETY: as above.
-        Processors::Others => unsafe { libc::CPU_CLR(first, &mut wanted) },
-        // SAFETY: as above.
-        Processors::First => unsafe {
-            libc::CPU_ZERO(&mut wanted);
-            libc::CPU_SET(first, &mut wanted);
-        },
+    if let [first, others @ ..] = &allowed_processors()[..]
+        && !others.is_empty()
+    {
+        set_processors(
+            CALLER,
+            if processors == Processors::First { std::slice::from_ref(first) } else { others },
+        );
     }
-    // SAFETY: sched_setaffinity reads as many bytes of `wanted` as it has.
-    let outcome = unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const wanted) };
-    if outcome != 0 {
-        tracing::debug!("a thread may run on any processor");
+}
+
+/// As the id of a thread: the calling one.
+pub(super) const CALLER: i32 = 0;
+
+/// The numbers of the processors of the process's first thread, which never keeps to fewer than it was given.
+pub(super) fn allowed_processors() -> Vec<usize> {
+    processors_of(std::process::id().cast_signed())
+}
+
+/// The numbers of the processors that a thread may use; none if it has ended.
+#[allow(unsafe_code, reason = "the standard library has no call for a thread's processors")]
+pub(super) fn processors_of(thread: i32) -> Vec<usize> {
+    // SAFETY: a cpu_set_t is an array of integers: all zero is one, the empty set.
+    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+    // SAFETY: sched_getaffinity writes no more into `set` than the size it is given.
+    unsafe { libc::sched_getaffinity(thread, size_of::<libc::cpu_set_t>(), &raw mut set) };
+    // SAFETY: `number` is below CPU_SETSIZE, the number of bits in the set.
+    (0..libc::CPU_SETSIZE as usize).filter(|&number| unsafe { libc::CPU_ISSET(number, &set) }).collect()
+}
+
+#[allow(unsafe_code, reason = "the standard library has no call for a thread's processors")]
+pub(super) fn set_processors(thread: i32, numbers: &[usize]) {
+    // They are counted before any thread keeps to fewer.
+    processors();
+    // SAFETY: a cpu_set_t is an array of integers: all zero is one, the empty set.
+    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+    for &number in numbers.iter().filter(|number| **number < libc::CPU_SETSIZE as usize) {
+        // SAFETY: `number` is below CPU_SETSIZE, the number of bits in the set.
+        unsafe { libc::CPU_SET(number, &mut set) };
+    }
+    // SAFETY: sched_setaffinity reads as many bytes of `set` as it has.
+    if unsafe { libc::sched_setaffinity(thread, size_of::<libc::cpu_set_t>(), &raw const set) } != 0 {
+        tracing::debug!("a thread keeps the processors that it had");
     }
 }
 
@@ -109,6 +128,8 @@ mod tests {
 
     #[test]
     fn the_first_processor_and_the_others_are_all_there_are() {
+        // The end of a reservation in another test would free these threads.
+        let _turn = crate::os::reservation::TURN.lock();
         let before = available();
         let on = |processors| {
             let keep_to_them = move || {
@@ -117,7 +138,7 @@ mod tests {
                 assert_eq!(super::processors() as usize, before);
                 // A thread begins with the processors of the one that starts it.
                 let started = std::thread::spawn(|| {
-                    leave_first_processor();
+                    leave_inherited_processor();
                     available()
                 });
                 (kept, started.join().expect("no panic"))

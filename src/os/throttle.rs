@@ -1,7 +1,7 @@
 //! Spreads computing that no call waits for over time, while calls want the processors. A low priority alone
 //! is not enough: such a thread still gets a share of a busy processor, and calls wait behind it.
 
-use super::{clock, threads};
+use super::{clock, reservation::Reservation, threads};
 use std::time::{Duration, Instant};
 
 /// Of one thread: the one that makes it and does the steps.
@@ -16,6 +16,7 @@ pub(crate) struct Throttle {
     last_calls: Option<Instant>,
     /// Only long work has them.
     yields: Option<Yields>,
+    reservation: Option<Reservation>,
 }
 
 /// When a thread rests for longer than a nap.
@@ -83,7 +84,7 @@ struct Yields {
     is_crowded: bool,
 }
 
-const YIELD_EVERY: Duration = Duration::from_micros(20);
+const YIELD_EVERY: Duration = Duration::from_micros(50);
 /// The share is measured over so much time, of which a stall of a virtual machine is a small part.
 const SHARE_PERIOD: Duration = Duration::from_millis(100);
 
@@ -124,6 +125,7 @@ impl Throttle {
             load: ProcessorLoad::new(),
             last_calls: None,
             yields: None,
+            reservation: None,
         }
     }
 
@@ -137,6 +139,12 @@ impl Throttle {
     pub(crate) fn for_long_work() -> Throttle {
         let yields = Some(Yields::new(clock::now(), clock::thread_time()));
         Throttle { rests: Rests::UnderLoad, yields, ..Throttle::new() }
+    }
+
+    /// Makes a [`Reservation`], where the machine is that small. The thread must not wait for anything from
+    /// now on: only its steps give the processor back to calls that need it.
+    pub(crate) fn reserve_processor(&mut self) {
+        self.reservation = Reservation::new();
     }
 
     /// Called after each small step of the work, of a microsecond or so; rests now and then.
@@ -153,6 +161,11 @@ impl Throttle {
         }
         if now - self.began >= WORK {
             let is_loaded = self.rests == Rests::UnderLoad && self.load.is_high();
+            let reservation = self.reservation.as_mut();
+            let pause = reservation.map_or(Duration::ZERO, |it| it.adjust(now, is_loaded, others_time));
+            if !pause.is_zero() {
+                std::thread::park_timeout(pause);
+            }
             // Even the shortest nap lets those run who would wait for the end of this thread's time slice.
             let naps = self.yields.as_ref().is_none_or(|yields| yields.is_crowded);
             self.rest(Duration::from_micros(naps.into()), is_loaded, || true);
@@ -230,6 +243,6 @@ mod tests {
             };
             (0..20_000).filter(|step| is_due(step) && *step >= 10_000).count()
         };
-        assert_eq!([10, 4, 3, 1, 9].map(&mut count), [5_000, 5_000, 0, 0, 5_000]);
+        assert_eq!([10, 4, 3, 1, 9].map(&mut count), [2_000, 2_000, 0, 0, 2_000]);
     }
 }

@@ -106,6 +106,8 @@ impl Job {
                 told: clock::now(),
             };
             let result = work(&mut job);
+            // Calls get their processor back before a slow reader is waited for.
+            drop(job.throttle);
             // Whoever asked may have gone.
             let _ = job.news.blocking_send(News::End(result));
         })?;
@@ -157,10 +159,17 @@ impl Job {
         Ok(answer.blocking_recv()??)
     }
 
+    /// For work that only computes from now on. With `net_core` the operator has placed the threads.
+    fn reserve_processor(&mut self) {
+        if !self.shared.config.net_core {
+            self.throttle.reserve_processor();
+        }
+    }
+
     /// A candidate without files stands for the rules of each event's time.
     pub(crate) fn backtest(&mut self, candidate: &PackDef, period: Period) -> Result<Json> {
         let (views, registry) = self.freeze()?;
-        let _analysis = self.shared.board.begin_analysis();
+        self.reserve_processor();
         let change = (!candidate.files.is_empty())
             .then(|| SchemaChange::by_pack(&registry, candidate, 0))
             .transpose()?;
@@ -171,7 +180,7 @@ impl Job {
 
     pub(crate) fn report(&mut self, pack: &str, period: &Period) -> Result<Json> {
         let (views, registry) = self.freeze()?;
-        let _analysis = self.shared.board.begin_analysis();
+        self.reserve_processor();
         Ok(report::run(&Past::new(&views), registry.policies(), pack, period, self)?)
     }
 

@@ -30,6 +30,7 @@ use crate::{
         clock,
         memory::MemoryThread,
         open_files,
+        reservation::{LOG_THREAD, NET_THREAD},
         threads::{self, Processors},
         usage,
     },
@@ -388,7 +389,7 @@ fn start_log(
     let (replication, board, config) =
         (shared.replication.clone(), shared.board.clone(), shared.config.clone());
     board.log.lock().stats = writer.stats();
-    spawn("log", move || {
+    spawn(LOG_THREAD, move || {
         threads::short_slices();
         if config.net_core {
             threads::keep_to(Processors::Others);
@@ -507,7 +508,7 @@ fn start_net(
     };
     let handle = runtime.handle().clone();
     let (stop, stopped) = tokio::sync::oneshot::channel();
-    let thread = spawn("net", move || {
+    let thread = spawn(NET_THREAD, move || {
         threads::short_slices();
         if net_core {
             threads::keep_to(Processors::First);

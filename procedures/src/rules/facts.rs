@@ -168,6 +168,10 @@ impl Facts for StoredFacts<'_> {
 
     fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
         let path = &self.policy.entities[entity];
+        // Where nobody has an entry, the key need not be written out.
+        if self.stores(path).is_empty() && self.home.count(path.ledgers[ledger].table) == 0 {
+            return self.is_known(entity).then_some(0);
+        }
         let holder = text_of(&self.event[path.value])?;
         let balance = |store: &&Store| path.ledgers[ledger].balance(store, &holder, self.now_us);
         Some(match self.stores(path) {
