@@ -6,7 +6,7 @@
 //! Works for a binary whose global allocator is [`Allocator`]: that one sees how far allocations have come.
 //! Elsewhere nothing is asked for ahead and nothing else is different.
 
-use super::{clock, threads::lower_priority, usage};
+use super::{clock, reservation::MEMORY_THREAD, threads::lower_priority, usage};
 use crate::config::MemoryConfig;
 use anyhow::{Context, Result};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
@@ -136,7 +136,7 @@ impl MemoryThread {
             Frontier { first, done: first, last_arena: 0, ahead_bytes, memory_max, data_dir }
                 .run(&stopped, activity)
         };
-        let thread = std::thread::Builder::new().name("memory".to_string()).spawn(run);
+        let thread = std::thread::Builder::new().name(MEMORY_THREAD.to_string()).spawn(run);
         Ok(Some(MemoryThread { stop, thread: thread.context("the memory thread could not be started")? }))
     }
 

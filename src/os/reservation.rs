@@ -17,6 +17,9 @@ use std::time::{Duration, Instant};
 pub(crate) const NET_THREAD: &str = "net";
 pub(crate) const LOG_THREAD: &str = "log";
 
+/// The thread that asks for memory ahead does so for the work, and goes with it.
+pub(super) const MEMORY_THREAD: &str = "memory";
+
 /// Several of both fit into the 100 ms over which hosts count processor time.
 const STINT: Duration = Duration::from_millis(18);
 const PAUSE: Duration = Duration::from_millis(6);
@@ -69,15 +72,18 @@ impl Reservation {
         if std::mem::replace(&mut self.is_exclusive, is_exclusive) == is_exclusive {
             return;
         }
-        let of_calls = &self.processors[1..];
+        let (of_work, of_calls) = self.processors.split_at(1);
         for (thread, name) in process::threads() {
-            match is_exclusive {
-                true if [NET_THREAD, LOG_THREAD].contains(&&*name) => set_processors(thread, of_calls),
-                // Threads that those have started meanwhile have inherited their processor.
-                false if processors_of(thread) == of_calls => set_processors(thread, &self.processors),
-                _ => {}
-            }
+            let wanted = match &*name {
+                NET_THREAD | LOG_THREAD if is_exclusive => of_calls,
+                MEMORY_THREAD if is_exclusive => of_work,
+                // Threads that the net thread has started meanwhile keep to one processor, too.
+                _ if !is_exclusive && processors_of(thread).len() == 1 => &self.processors,
+                _ => continue,
+            };
+            set_processors(thread, wanted);
         }
+        set_processors(CALLER, of_work);
     }
 }
 

@@ -38,10 +38,11 @@ pub struct Addresses {
 impl Listeners {
     pub(crate) fn bind(listen: &Listen, net_core: bool) -> Result<Listeners> {
         let mut builder = Builder::new_current_thread();
-        if net_core {
-            // Queries run on threads that the net thread starts.
-            builder.on_thread_start(|| threads::keep_to(Processors::Others));
-        }
+        // Queries run on threads that the net thread starts.
+        builder.on_thread_start(move || match net_core {
+            true => threads::keep_to(Processors::Others),
+            false => threads::leave_inherited_processor(),
+        });
         let runtime = builder.enable_all().build()?;
         let (volt, http, kafka, postgres) = {
             let _context = runtime.enter();

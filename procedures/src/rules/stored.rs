@@ -7,7 +7,7 @@ use crate::{abort::Abort, parameter::Parameter, transaction::Outcome};
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use tollgate_schema::{
-    codec::{ParamReader, ParamWriter, RawParam},
+    codec::{ParamReader, ParamWriter, code},
     record::is_of_type,
     types::Type,
     value::{Value, convert},
@@ -211,15 +211,17 @@ pub(super) struct DecisionHead<'a> {
 }
 
 impl<'a> DecisionHead<'a> {
+    #[inline(always)]
     pub(super) fn read(bytes: &'a [u8]) -> Result<DecisionHead<'a>, Unreadable> {
         Values::new(bytes).and_then(Values::head).ok_or(Unreadable)
     }
 
     /// The event's value of a column that a policy has, of the type that it had then. NULL if it had none.
     pub(super) fn value_at(&self, table: &EventTable, position: usize) -> Result<Value, Unreadable> {
-        let Some(RawParam::Varbinary(columns)) = self.nth(self.count) else { return Err(Unreadable) };
+        let columns =
+            self.beginning_at(self.count).and_then(|mut rest| rest.0.take_bytes()).ok_or(Unreadable)?;
         match table.columns.chunks(MARK_BYTES).nth(position).and_then(|mark| column_place(columns, mark)) {
-            Some(place) => self.nth(place).and_then(|raw| raw.to_value()).ok_or(Unreadable),
+            Some(place) => self.beginning_at(place).and_then(|mut rest| rest.value()).ok_or(Unreadable),
             None => Ok(Value::Null),
         }
     }
@@ -230,29 +232,15 @@ impl<'a> DecisionHead<'a> {
         let DecisionHead { pack, policy, ruleset, decided_us, at_us, count, mut rest } = self;
         let (mut event, mut last) = ((0..count).map(|_| Value::Null).collect::<Vec<_>>(), None);
         for value in &mut event {
-            last = None;
-            // A value that is made elsewhere and moved costs several times as much as one made in its place.
-            match rest.raw()? {
-                RawParam::Integer(number) => *value = Value::Integer(number),
-                RawParam::BigInt(number) => *value = Value::BigInt(number),
-                RawParam::Timestamp(micros) => *value = Value::Timestamp(micros),
-                RawParam::Varchar(text) => *value = Value::Varchar(text.to_owned()),
-                RawParam::Varbinary(bytes) => {
-                    (*value, last) = (Value::Varbinary(bytes.to_vec()), Some(bytes))
-                }
-                other => *value = other.to_value()?,
+            last = rest.0.take_bytes();
+            match last {
+                Some(bytes) => *value = Value::Varbinary(bytes.to_vec()),
+                None => rest.value_into(value)?,
             }
         }
-        let (RawParam::Varbinary(columns), RawParam::Varbinary(seen)) = (rest.raw()?, rest.raw()?) else {
-            return None;
-        };
-        let outcome = rest.outcome()?;
-        let action = rest.text()?;
-        let score = match rest.raw()? {
-            RawParam::Null => None,
-            RawParam::SmallInt(score) => Some(score),
-            _ => return None,
-        };
+        let (columns, seen) = (rest.0.take_bytes()?, rest.0.take_bytes()?);
+        let (outcome, action) = (rest.outcome()?, rest.text()?);
+        let score = if rest.0.take_null() { None } else { Some(i16::try_from(rest.integer()?).ok()?) };
         let (level, severity, customer) = (rest.optional()?, rest.optional()?, rest.optional()?);
         let coverage = i8::try_from(rest.integer()?).ok()?;
         let rules = rest.list(Values::text)?;
@@ -284,13 +272,16 @@ impl<'a> DecisionHead<'a> {
         })
     }
 
+    /// The event's values from that one on, and all that follows them.
     #[inline(always)]
-    fn nth(&self, place: usize) -> Option<RawParam<'a>> {
-        let mut values = self.rest;
+    fn beginning_at(&self, place: usize) -> Option<Values<'a>> {
+        let mut values = self.rest.0;
         for _ in 0..place {
-            values.raw()?;
+            if values.take_integer().is_none() && values.take_timestamp().is_none() {
+                values.next_param().ok()??;
+            }
         }
-        values.raw()
+        Some(Values(values))
     }
 }
 
@@ -372,6 +363,7 @@ impl<'a> Values<'a> {
         Some(Circumstances { muted, row_values, shadow })
     }
 
+    #[inline(always)]
     fn outcome(&mut self) -> Option<Outcome> {
         Outcome::ALL.get(usize::try_from(self.integer()?).ok()?).copied()
     }
@@ -380,13 +372,34 @@ impl<'a> Values<'a> {
         if self.integer()? == 0 { Some(None) } else { item(self).map(Some) }
     }
 
+    #[inline(always)]
     fn value(&mut self) -> Option<Value> {
-        self.raw()?.to_value()
+        let mut value = Value::Null;
+        self.value_into(&mut value).map(|()| value)
     }
 
+    /// A value that is made elsewhere and moved costs several times as much as one made in its place.
     #[inline(always)]
-    fn raw(&mut self) -> Option<RawParam<'a>> {
-        self.0.next_param().ok()?
+    fn value_into(&mut self, value: &mut Value) -> Option<()> {
+        let code = self.0.rest().first()?.cast_signed();
+        if matches!(code, code::INTEGER | code::BIGINT)
+            && let Some(number) = self.integer()
+        {
+            match code {
+                code::INTEGER => *value = Value::Integer(number as i32),
+                _ => *value = Value::BigInt(number),
+            }
+        } else if let Some(micros) = self.0.take_timestamp() {
+            *value = Value::Timestamp(micros);
+        } else if let Some(text) = self.0.take_str() {
+            *value = Value::Varchar(text.to_owned());
+        } else {
+            // Only a copy is lent out, so that the reader itself can stay in registers.
+            let mut reader = self.0;
+            *value = reader.next_param().ok()??.to_value()?;
+            self.0 = reader;
+        }
+        Some(())
     }
 
     #[inline(always)]
@@ -396,16 +409,12 @@ impl<'a> Values<'a> {
 
     #[inline(always)]
     fn text(&mut self) -> Option<Cow<'a, str>> {
-        self.optional()?
+        self.0.take_str().map(Cow::from)
     }
 
     #[inline(always)]
     fn optional(&mut self) -> Option<Option<Cow<'a, str>>> {
-        match self.raw()? {
-            RawParam::Varchar(text) => Some(Some(text.into())),
-            RawParam::Null => Some(None),
-            _ => None,
-        }
+        if self.0.take_null() { Some(None) } else { self.text().map(Some) }
     }
 
     /// Of the items of a list. Each takes at least a byte, so one that lies is refused before it costs
@@ -478,6 +487,28 @@ pub(super) mod tests {
         assert_eq!(StoredDecision::read(&bytes), Err(Unreadable));
     }
 
+    #[test]
+    fn values_of_every_type_are_found_and_read_as_they_were() {
+        use Value::{BigInt, Float, Integer, Null, SmallInt, Timestamp, TinyInt, Varbinary};
+        let event = vec![
+            TinyInt(1),
+            SmallInt(2),
+            Integer(-3),
+            BigInt(4),
+            Float(0.5),
+            Timestamp(6),
+            Null,
+            "é".into(),
+            Varbinary(vec![7]),
+        ];
+        let (decision, mut bytes) = (StoredDecision { event, ..decision() }, Vec::new());
+        decision.write(&mut bytes);
+        let head = DecisionHead::read(&bytes).unwrap();
+        let found: Option<Vec<_>> = (0..9).map(|place| head.beginning_at(place)?.value()).collect();
+        assert_eq!(found.as_ref(), Some(&decision.event));
+        assert_eq!(StoredDecision::read(&bytes), Ok(decision));
+    }
+
     proptest! {
         #[test]
         fn any_bytes(place in 0usize..400, byte in any::<u8>()) {
@@ -486,7 +517,7 @@ pub(super) mod tests {
             let place = place % bytes.len();
             bytes[place] = byte;
             let _ = StoredDecision::read(&bytes);
-            let _ = DecisionHead::read(&bytes).map(|head| head.nth(head.count));
+            let _ = DecisionHead::read(&bytes).map(|head| head.beginning_at(head.count));
         }
     }
 }

@@ -108,9 +108,53 @@ impl<'a> ParamReader<'a> {
         if number == NULL_BIGINT {
             return None;
         }
-        self.cursor = Cursor::new(rest);
-        self.position += 1;
+        self.go_on(Cursor::new(rest));
         Some(number)
+    }
+
+    /// As [`ParamReader::take_integer`], for a timestamp.
+    #[inline(always)]
+    pub fn take_timestamp(&mut self) -> Option<i64> {
+        let mut value = self.value_of(code::TIMESTAMP)?;
+        let micros = value.i64("value").ok().filter(|micros| *micros != NULL_BIGINT)?;
+        self.go_on(value);
+        Some(micros)
+    }
+
+    /// The same for a text.
+    #[inline(always)]
+    pub fn take_str(&mut self) -> Option<&'a str> {
+        let mut value = self.value_of(code::STRING)?;
+        let text = value.nullable_str("value").ok()??;
+        self.go_on(value);
+        Some(text)
+    }
+
+    /// The same for a VARBINARY.
+    #[inline(always)]
+    pub fn take_bytes(&mut self) -> Option<&'a [u8]> {
+        let mut value = self.value_of(code::VARBINARY)?;
+        let bytes = value.nullable_bytes("value").ok()??;
+        self.go_on(value);
+        Some(bytes)
+    }
+
+    /// Takes the NULL of [`ParamWriter::put_null`], and says whether it was next.
+    #[inline(always)]
+    pub fn take_null(&mut self) -> bool {
+        self.value_of(code::NULL).map(|rest| self.go_on(rest)).is_some()
+    }
+
+    /// What follows the next parameter's type code, if it is that one.
+    #[inline(always)]
+    fn value_of(&self, wanted: i8) -> Option<Cursor<'a>> {
+        let (code, rest) = self.cursor.rest().split_first()?;
+        (*code as i8 == wanted && self.position < self.count).then(|| Cursor::new(rest))
+    }
+
+    #[inline(always)]
+    fn go_on(&mut self, rest: Cursor<'a>) {
+        (self.cursor, self.position) = (rest, self.position + 1);
     }
 
     #[inline(always)]

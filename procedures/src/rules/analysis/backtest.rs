@@ -4,7 +4,7 @@
 
 use super::{
     Labels, Past, Period, Progress,
-    chronology::{Change, Chronology, DecidedEvents, MarksDigest, PastDecision, event_mark, paced},
+    chronology::{Change, Chronology, MarksDigest, PastDecision, event_mark, paced},
     deciding,
     figures::{Comparison, Sample},
 };
@@ -64,7 +64,7 @@ impl Backtest<'_> {
     pub fn run(&self, past: &Past<'_>, progress: &mut dyn Progress) -> Result<Json, Abort> {
         let all = self.candidate.map_or_else(|| self.in_force.clone(), CompiledCatalog::policies);
         let policies = deciding(&all, self.pack)?;
-        let mut chronology = Chronology::new(past, &policies, &self.period, progress)?;
+        let chronology = Chronology::new(past, &policies, &self.period, progress)?;
         let former = self.former_policies(past, &chronology)?;
         let mut trials = Vec::new();
         for policy in &policies {
@@ -82,7 +82,7 @@ impl Backtest<'_> {
             lists::make(&mut replay.store, &self.lists_as_made(&policies, &chronology), 0)?;
         }
         let readers: Vec<&Policy> = policies.iter().copied().chain(former.values().flatten()).collect();
-        replay.load(past, &readers, std::mem::take(&mut chronology.events), progress)?;
+        replay.load(past, &readers, &chronology, progress)?;
 
         let end = chronology
             .decisions
@@ -101,7 +101,7 @@ impl Backtest<'_> {
             }
             let done = replay.decide(decision, &mut trials[usize::from(decision.policy)], &former);
             done.map_err(|error| {
-                Abort::user(format!("decision {} can't be made again: {error}", hex(&decision.id)))
+                Abort::user(format!("decision {} can't be made again: {error}", hex(&decision.id())))
             })?;
         }
         Ok(self.result(trials))
@@ -184,25 +184,26 @@ impl Replay {
         const EXTENT: Extent = Extent { newest_rows: 32, has_strings: false };
         let mut rows = RowPrefetch::default();
         for decision in next.iter().take(RowPrefetch::KEYS) {
-            prefetch_bytes(decision.bytes);
+            prefetch_bytes(decision.strings);
             rows.add(&self.store, policies[usize::from(decision.policy)].event.table, decision.key, EXTENT);
         }
         rows.run();
     }
 
     /// Copies the rows that rules read and no decision has written. Windows see them by their own times.
+    /// `policies` begins with those of the chronology.
     fn load(
         &mut self,
         past: &Past<'_>,
         policies: &[&Policy],
-        mut decided: DecidedEvents,
+        chronology: &Chronology<'_>,
         progress: &mut dyn Progress,
     ) -> Result<(), Abort> {
         progress.begin("reading other rows", None);
         for id in policies.iter().flat_map(|policy| tables_read(policy)).collect::<BTreeSet<_>>() {
             let Some(source) = past.catalog().find(&self.store.catalog().table(id).name) else { continue };
             let mut rows = match policies.iter().find(|policy| policy.event.table == id) {
-                Some(policy) => undecided_rows(past, source, policy, &mut decided, progress)?,
+                Some(policy) => undecided_rows(past, source, policy, policies, chronology, progress)?,
                 None => past.rows(source).collect(),
             };
             let source = past.catalog().table(source);
@@ -266,7 +267,7 @@ impl Replay {
                 if let Some(column) =
                     self.store.catalog().table(policy.event.table).column(label.column_name())
                 {
-                    let mut decision = StoredDecision::read(decisions[position].bytes)?;
+                    let mut decision = StoredDecision::read(decisions[position].bytes())?;
                     decision.fit(&policy.event);
                     policy.write_label(&mut self.store, &decision, column, label.label())?;
                 }
@@ -282,7 +283,7 @@ impl Replay {
         trial: &mut Trial<'_>,
         former: &FxHashMap<Ruleset, Vec<Policy>>,
     ) -> Result<(), Abort> {
-        let mut decided = Decided { id: kept.id, decision: StoredDecision::read(kept.bytes)? };
+        let mut decided = Decided { id: kept.id(), decision: StoredDecision::read(kept.bytes())? };
         let decision = &mut decided.decision;
         let of_its_time =
             former.get(&decision.ruleset).into_iter().flatten().find(|policy| policy.name == decision.policy);
@@ -298,7 +299,7 @@ impl Replay {
                 None => policy.evaluate(event, at_us, &facts, policy.muting(store, event, now_us)),
             };
             self.store.rollback_to(mark);
-            let sample = Sample::new(policy, &kept.id, decision, &trial.labels);
+            let sample = Sample::new(policy, &decided.id, decision, &trial.labels);
             trial.comparison.add(&sample, judgement.outcome, &judgement.action, &judgement.rules);
             trial.differing += u64::from(judgement != decision.judgement);
             (decision.judgement, decision.seen, hits) = (judgement, Cow::default(), Some(found.counted));
@@ -351,7 +352,8 @@ fn undecided_rows<'v>(
     past: &Past<'v>,
     id: TableId,
     policy: &Policy,
-    decided: &mut DecidedEvents,
+    policies: &[&Policy],
+    chronology: &Chronology<'_>,
     progress: &mut dyn Progress,
 ) -> Result<Vec<RowRef<'v>>, Abort> {
     let table = past.catalog().table(id);
@@ -364,18 +366,25 @@ fn undecided_rows<'v>(
         Value::Timestamp(at_us) => Some(event_mark(policy, at_us, &column_value(table, row, key))),
         _ => None,
     };
-    let (mut marks, mut digest) = (Vec::with_capacity(decided.marks.len()), MarksDigest::default());
-    past.visit(id, table.columns[key].column_type.fixed_width().is_none(), progress, |row| {
-        marks.extend(mark_of(row).inspect(|mark| digest.add(*mark)));
+    let (has_strings, mut digest) =
+        (table.columns[key].column_type.fixed_width().is_none(), MarksDigest::default());
+    past.visit(id, has_strings, progress, |row| {
+        mark_of(row).into_iter().for_each(|mark| digest.add(mark));
         Ok(())
     })?;
-    if decided.digests.get(&policy.event.table) == Some(&digest) {
+    if chronology.digests.get(&policy.event.table) == Some(&digest) {
         return Ok(Vec::new());
     }
+    let mut decided = chronology.marks(policies, progress)?;
+    let mut marks = Vec::with_capacity(digest.count);
+    past.visit(id, has_strings, progress, |row| {
+        marks.extend(mark_of(row));
+        Ok(())
+    })?;
     marks.sort_unstable_by(paced(progress, |mark| *mark));
-    decided.marks.sort_unstable_by(paced(progress, |mark| *mark));
+    decided.sort_unstable_by(paced(progress, |mark| *mark));
     // For each mark that has more rows than decisions, the decisions: they count for its newest rows.
-    let (mut wanted, mut decided) = (FxHashMap::default(), decided.marks.iter().peekable());
+    let (mut wanted, mut decided) = (FxHashMap::default(), decided.iter().peekable());
     for equal in marks.chunk_by(|one, other| one == other) {
         progress.pace();
         while decided.next_if(|known| **known < equal[0]).is_some() {}

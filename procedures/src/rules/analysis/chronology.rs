@@ -5,8 +5,8 @@ use super::{Past, Period, Progress, rows_of};
 use crate::{
     abort::Abort,
     builtin::tables::{
-        TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLabels, TollgateLabelsRef, TollgateLedgers,
-        TollgateLedgersRef, TollgateLists, TollgateListsRef,
+        TollgateDecisionsRef, TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLabels,
+        TollgateLabelsRef, TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateListsRef,
     },
     rules::{
         Policy,
@@ -22,19 +22,40 @@ use std::{
     cmp::Ordering,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
-use tollgate_schema::{catalog::TableId, row::RowRef, store::KeyTag, types::VARCHAR_DEFAULT, value::Value};
+use tollgate_schema::{
+    catalog::TableId,
+    row::RowRef,
+    store::{KeyTag, prefetch_bytes},
+    types::VARCHAR_DEFAULT,
+    value::Value,
+};
 
-/// A decision of one of the policies.
+/// A decision of one of the policies. It is small, for calls feel it while a process gets new memory.
 pub(super) struct PastDecision<'v> {
     pub(super) decided_us: i64,
-    pub(super) id: DecisionId,
-    pub(super) bytes: &'v [u8],
+    /// Of its row: the id and the stored decision.
+    pub(super) strings: &'v [u8],
     /// Its position among the policies.
     pub(super) policy: u16,
     /// Of its first entity.
     pub(super) key: KeyTag,
     /// It is judged again; others are only history.
     pub(super) is_in_period: bool,
+}
+
+impl<'v> PastDecision<'v> {
+    pub(super) fn id(&self) -> DecisionId {
+        id_of(self.row().id())
+    }
+
+    pub(super) fn bytes(&self) -> &'v [u8] {
+        self.row().decision()
+    }
+
+    /// Its two times are zero: only the strings are kept.
+    fn row(&self) -> TollgateDecisionsRef<'v> {
+        RowRef { fixed: &[0; 2 * size_of::<i64>()], tail: self.strings }.into()
+    }
 }
 
 /// Anything else. At the same time they happen in this order.
@@ -60,22 +81,14 @@ pub(super) struct Chronology<'v> {
     pub(super) changes: Vec<(i64, Change<'v>)>,
     /// Those that decided in the period.
     pub(super) rulesets: FxHashSet<Ruleset>,
-    pub(super) events: DecidedEvents,
-}
-
-/// The events for which decisions are kept.
-#[derive(Default)]
-pub(super) struct DecidedEvents {
-    /// The [`event_mark`] of each, in no order.
-    pub(super) marks: Vec<(i64, u64)>,
-    /// Of those of each table.
+    /// Of the events of each table for which decisions are kept.
     pub(super) digests: FxHashMap<TableId, MarksDigest>,
 }
 
 /// Equal for the same marks in any order, so that two lists are compared without sorting them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct MarksDigest {
-    count: u64,
+    pub(super) count: usize,
     sum: u64,
 }
 
@@ -121,37 +134,56 @@ impl<'v> Chronology<'v> {
         let mut chronology = Chronology::default();
         // What is never written takes no memory; a list that grows is copied again and again.
         chronology.decisions.reserve_exact(past.decisions());
-        chronology.events.marks.reserve_exact(past.decisions());
         past.visit_decisions(progress, |row| {
+            let (strings, row) = (row.tail, TollgateDecisionsRef::from(row));
             let decision = DecisionHead::read(row.decision())?;
             let is_its = |policy: &&Policy| policy.name == decision.policy && policy.pack == decision.pack;
             let Some(position) = policies.iter().position(is_its) else { return Ok(()) };
             let (policy, is_in_period) = (policies[position], period.contains(&decision.at_us));
             let key = &decision.value_at(&policy.event, policy.home())?;
             let mark = event_mark(policy, decision.at_us, key);
-            chronology.events.marks.push(mark);
-            chronology.events.digests.entry(policy.event.table).or_default().add(mark);
+            chronology.digests.entry(policy.event.table).or_default().add(mark);
             let key = key
                 .as_integer()
                 .map_or_else(|| KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)), KeyTag::of_integer);
             chronology.rulesets.extend(is_in_period.then_some(decision.ruleset));
-            let (id, bytes, policy) = (id_of(row.id()), row.decision(), position as u16);
-            chronology.decisions.push(PastDecision {
-                decided_us: row.at(),
-                id,
-                bytes,
-                policy,
-                key,
-                is_in_period,
-            });
+            let (decided_us, policy) = (row.at(), position as u16);
+            chronology.decisions.push(PastDecision { decided_us, strings, policy, key, is_in_period });
             Ok(())
         })?;
-        chronology.decisions.sort_by(paced(progress, |decision: &PastDecision<'_>| decision.decided_us));
+        // Decisions of the same time are of different partitions, and have no order.
+        chronology
+            .decisions
+            .sort_unstable_by(paced(progress, |decision: &PastDecision<'_>| decision.decided_us));
         chronology.add_lists(past);
         chronology.add_labels(past, progress);
         chronology.add_ledgers(past, &policies[0].pack);
         chronology.changes.sort_by_key(|(at_us, change)| (*at_us, !matches!(change, Change::Unlist { .. })));
         Ok(chronology)
+    }
+
+    /// The [`event_mark`] of each decision.
+    pub(super) fn marks(
+        &self,
+        policies: &[&Policy],
+        progress: &mut dyn Progress,
+    ) -> Result<Vec<(i64, u64)>, Abort> {
+        let mut marks = Vec::with_capacity(self.decisions.len());
+        for (_, decision) in self.with_prefetch() {
+            progress.step()?;
+            let (policy, head) =
+                (policies[usize::from(decision.policy)], DecisionHead::read(decision.bytes())?);
+            marks.push(event_mark(policy, head.at_us, &head.value_at(&policy.event, policy.home())?));
+        }
+        Ok(marks)
+    }
+
+    /// The decisions and their positions, for who reads the strings of each.
+    fn with_prefetch(&self) -> impl Iterator<Item = (usize, &PastDecision<'v>)> {
+        const AHEAD: usize = 8;
+        self.decisions.iter().enumerate().inspect(|(position, _)| {
+            self.decisions.get(position + AHEAD).into_iter().for_each(|next| prefetch_bytes(next.strings));
+        })
     }
 
     /// Whether a decision wrote something at that time that is judged again, and so writes it again or not.
@@ -160,7 +192,7 @@ impl<'v> Chronology<'v> {
         let then = &self.decisions[self.decisions.partition_point(|known| known.decided_us < at_us)..];
         then.iter()
             .take_while(|known| known.decided_us == at_us)
-            .any(|known| known.id == id && known.is_in_period)
+            .any(|known| known.id() == id && known.is_in_period)
     }
 
     fn add_lists(&mut self, past: &Past<'v>) {
@@ -189,9 +221,12 @@ impl<'v> Chronology<'v> {
     fn add_labels(&mut self, past: &Past<'v>, progress: &mut dyn Progress) {
         let labels = || past.own_rows(TollgateLabels::ID).map(TollgateLabelsRef::from);
         let mut positions: FxHashMap<_, _> = labels().map(|label| (id_of(label.id()), None)).collect();
-        for (position, decision) in self.decisions.iter().enumerate() {
+        if positions.is_empty() {
+            return;
+        }
+        for (position, decision) in self.with_prefetch() {
             progress.pace();
-            if let Some(known) = positions.get_mut(&decision.id) {
+            if let Some(known) = positions.get_mut(&decision.id()) {
                 *known = Some(position);
             }
         }

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     abort::Abort,
-    builtin::tables::{TollgateDecisions, TollgateDecisionsRef, TollgateRulesets, TollgateRulesetsRef},
+    builtin::tables::{TollgateDecisions, TollgateRulesets, TollgateRulesetsRef},
 };
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
@@ -93,10 +93,10 @@ impl<'v> Past<'v> {
     fn visit_decisions(
         &self,
         progress: &mut dyn Progress,
-        mut visit: impl FnMut(TollgateDecisionsRef<'v>) -> Result<(), Abort>,
+        visit: impl FnMut(RowRef<'v>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
         progress.begin("reading decisions", Some(self.decisions() as u64));
-        self.visit(self.tables.number(TollgateDecisions::ID), true, progress, |row| visit(row.into()))
+        self.visit(self.tables.number(TollgateDecisions::ID), true, progress, visit)
     }
 
     /// How many decisions are kept.

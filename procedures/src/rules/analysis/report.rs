@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     abort::Abort,
-    builtin::tables::{TollgateReviews, TollgateReviewsRef},
+    builtin::tables::{TollgateDecisionsRef, TollgateReviews, TollgateReviewsRef},
     rules::{
         Policies, Policy,
         answer::iso,
@@ -38,6 +38,7 @@ pub fn run(
         reports.push((policy, Report { labels: past.labels(policy, progress)?, ..Report::default() }));
     }
     past.visit_decisions(progress, |row| {
+        let row = TollgateDecisionsRef::from(row);
         let decision = StoredDecision::read(row.decision())?;
         let of_policy =
             reports.iter_mut().find(|(policy, _)| policy.name == decision.policy && pack == decision.pack);
