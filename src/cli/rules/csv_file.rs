@@ -70,7 +70,7 @@ pub(super) fn in_pieces(
     Ok(())
 }
 
-/// Answers the last line if it is left out for being short, as a total is.
+/// Answers the last line if it is left out for being short, as the total of a table with headings is.
 fn read(
     mut file: impl BufRead,
     columns: &Columns,
@@ -90,7 +90,7 @@ fn read(
     while let Some((record, number)) = records.next() {
         let (record, place) = (record?, || format!("line {number}"));
         check_quotes(&record).with_context(place)?;
-        if record.len() < width && records.peek().is_none() {
+        if has_headings && record.len() < width && records.peek().is_none() {
             footer = Some(record);
             break;
         }
@@ -165,6 +165,7 @@ mod tests {
             (b"j1,x\nj2,\"\nj3,y\n", &Columns::First, "line 2: a quote"),
             (b"Ref,Kind\nj1\nj2,x\n", named, "line 2: it has 1 columns"),
             (b"j1\nj\xFC\n", &Columns::First, "line 2: column 1 is not UTF-8"),
+            (b"u1,why\nu2\n", &Columns::First, "line 2: it has 1 columns"),
             (b"Ref\nj1\n", named, "the first line has no Kind"),
         ] {
             assert!(sent(file, columns).starts_with(error), "{error}: {}", sent(file, columns));
