@@ -9,7 +9,7 @@ const LINES_AT_ONCE = 400;
 
 /** The lines that are not empty, each as its cells. */
 function* linesOf(text) {
-  const separator = /^(?:"[^"\n]*"|[^",;\t\n])*([,;\t])/.exec(text)?.[1] ?? ",";
+  const separator = /^[\r\n]*(?:"[^"\n]*"|[^",;\t\n])*([,;\t])/.exec(text)?.[1] ?? ",";
   // Quotes hold no line break, so a stray one does not swallow the lines after it.
   const inQuotes = / *"([^"\n]*(?:""[^"\n]*)*)" */.source;
   const cell = new RegExp(`(?:${inQuotes}|([^${separator}\r\n]*))(${separator}|\r\n|\r|\n|$)`, "y");

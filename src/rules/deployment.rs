@@ -238,11 +238,11 @@ impl Order {
             self.terms = terms;
             return Ok(Approval::Given);
         }
-        let warnings = proposals.iter().map(|(other, terms)| {
-            format!(
-                "{other} has proposed these rules with `{}`; to approve that, ask for the same",
-                terms.command()
-            )
+        let warnings = proposals.iter().map(|(other, terms)| match terms.command() {
+            same if same == self.terms.command() => {
+                format!("the back-test of {other} gave the guard other figures than yours: {other} has to ask again")
+            }
+            command => format!("{other} has proposed these rules with `{command}`; to approve that, ask for the same"),
         });
         Ok(Approval::Missing { warnings: warnings.collect() })
     }

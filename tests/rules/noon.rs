@@ -159,7 +159,7 @@ fn four_eyes_see_the_same_rules() {
 }
 
 #[test]
-fn one_of_two_people_cannot_have_a_rule_demoted_by_a_guard_of_his_own() {
+fn one_of_two_people_can_neither_tighten_nor_loosen_a_guard() {
     let settings =
         Settings { packs: vec![folder("wallet")], keys: "four_eyes = true", ..Settings::default() };
     let server = Server::with(&settings);
@@ -172,11 +172,20 @@ fn one_of_two_people_cannot_have_a_rule_demoted_by_a_guard_of_his_own() {
         http::post(server.http, "/api/v1/packs/wallet", "application/json", &body).unwrap().json()
     };
     deploy("ann", "0s", json!({ "over_limit": 70_000, "burst": 0 }));
-    let answer = deploy("bob", "365d", json!({ "over_limit": 0, "burst": 0, "third_block": 0 }));
+    for (lasts, rules) in [
+        ("1d", json!({ "over_limit": 70_000, "burst": 0 })),
+        ("0s", json!({ "over_limit": 0, "burst": 0 })),
+        ("0s", json!({ "over_limit": 1_000_000, "burst": 0 })),
+        ("0s", json!({ "over_limit": 70_000, "burst": 0, "third_block": 0 })),
+        ("0s", json!({})),
+    ] {
+        assert_eq!(deploy("bob", lasts, rules.clone())["proposal"], true, "{lasts} {rules}");
+    }
+    let answer = deploy("bob", "0s", json!({ "over_limit": 60_000, "burst": 0 }));
     let [guard] = &answer["guards"].as_array().unwrap()[..] else { panic!("{answer}") };
     assert_eq!((&guard["rule"], &guard["expected_percent"]), (&json!("over_limit"), &json!(7.0)));
     assert!(answer["warnings"].to_string().contains("spends.burst gets no guard"), "{answer}");
-    // The shorter time counts, and it begins with the approval.
+    // Its time begins with the approval.
     let history = http::get(server.http, "/api/v1/packs/wallet/history").unwrap().json();
     let lines = history["history"].as_array().unwrap();
     let moment = |json: &Json| parse_moment(json.as_str().unwrap()).unwrap();

@@ -97,9 +97,12 @@ pub struct Terms {
 impl Terms {
     /// `None` if the two ask for different things.
     pub fn agreement(&self, other: &Terms) -> Option<Terms> {
-        let choices = |terms: &Terms| (terms.is_rollback, terms.guard.is_some(), terms.reinstates);
-        let guard = self.guard.as_ref().zip(other.guard.as_ref()).map(|(own, other)| own.common_with(other));
-        (choices(self) == choices(other)).then_some(Terms { guard, ..*self })
+        let guard = match (&self.guard, &other.guard) {
+            (None, None) => None,
+            (own, other) => Some(own.as_ref()?.agreement(other.as_ref()?)?),
+        };
+        let is_same = (self.is_rollback, self.reinstates) == (other.is_rollback, other.reinstates);
+        is_same.then_some(Terms { guard, ..*self })
     }
 
     /// As the command line asks for them: `deploy --guard 1d`.
@@ -192,7 +195,7 @@ pub fn last_guards(history: &[Deployment], ruleset: Ruleset) -> ByRule<Guard> {
 }
 
 /// Who else has proposed these very rules since others were last put in force, and on what terms. Each one's
-/// last word counts, and the latest comes first.
+/// last word counts, and the latest comes first. Nobody has asked to reinstate a rule that was demoted later.
 pub fn proposals_of_others<'h>(
     history: &'h [Deployment],
     ruleset: Ruleset,
@@ -200,10 +203,18 @@ pub fn proposals_of_others<'h>(
 ) -> Vec<(&'h str, Terms)> {
     let mut authors = BTreeSet::from([author.to_lowercase()]);
     let open = history.iter().rev().take_while(|line| !line.puts_in_force());
-    open.filter(|line| line.ruleset == ruleset.0)
-        .filter_map(|line| line.author.as_deref().zip(line.terms()))
-        .filter(|(other, _)| authors.insert(other.to_lowercase()))
-        .collect()
+    let (mut proposals, mut has_later_demotion) = (Vec::new(), false);
+    for line in open {
+        has_later_demotion |= line.kind == DeploymentKind::Demotion;
+        if line.ruleset == ruleset.0
+            && let Some((other, terms)) = line.author.as_deref().zip(line.terms())
+            && authors.insert(other.to_lowercase())
+            && !(terms.reinstates && has_later_demotion)
+        {
+            proposals.push((other, terms));
+        }
+    }
+    proposals
 }
 
 impl KeptRuleset {
@@ -272,4 +283,21 @@ pub(crate) fn record(store: &mut Store, line: &Deployment, now_us: i64) -> Resul
         note: line.note.as_deref().map(clip),
         guards: line.guards.as_deref(),
     })?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proposal_to_reinstate_does_not_reach_beyond_the_next_demotion() {
+        let pack = PackDef { name: "wallet".to_string(), files: Vec::new() };
+        let by_ann =
+            Deployment { author: Some("ann".into()), ..Deployment::new(&pack, DeploymentKind::Proposal) };
+        let proposal = Propose::new(by_ann, &Terms { reinstates: true, ..Terms::default() }, &pack).proposal;
+        let mut history = [Deployment::new(&pack, DeploymentKind::Demotion), proposal];
+        assert_eq!(proposals_of_others(&history, ruleset(&pack), "bob").len(), 1);
+        history.reverse();
+        assert_eq!(proposals_of_others(&history, ruleset(&pack), "bob"), []);
+    }
 }

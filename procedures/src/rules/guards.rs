@@ -40,17 +40,21 @@ pub struct GuardRequest {
 }
 
 impl GuardRequest {
-    /// What both have asked for: the shorter time, the rules that both name, and the greater share of each.
-    /// So nobody can have a rule demoted by making up its back-test.
-    pub(super) fn common_with(&self, other: &GuardRequest) -> GuardRequest {
-        let of_policy = |(policy, rules): (&String, &BTreeMap<String, u32>)| {
-            let others = other.per_million.get(policy)?;
-            let common =
-                rules.iter().filter_map(|(rule, share)| Some((rule.clone(), *share.max(others.get(rule)?))));
-            Some((policy.clone(), common.collect()))
-        };
-        let per_million = self.per_million.iter().filter_map(of_policy).collect();
-        GuardRequest { lasts_us: self.lasts_us.min(other.lasts_us), per_million }
+    /// The guards with the greater share of each rule, if two have asked for the same time and rules, and
+    /// their back-tests are about alike. With made-up figures one of them could else have a rule demoted, or
+    /// leave it unguarded.
+    pub(super) fn agreement(&self, other: &GuardRequest) -> Option<GuardRequest> {
+        const ONE_PERCENT: u32 = 10_000;
+        let count = |request: &GuardRequest| request.per_million.values().map(BTreeMap::len).sum::<usize>();
+        let mut agreed = self.clone();
+        for (policy, rules) in &mut agreed.per_million {
+            for (rule, share) in rules {
+                let theirs = *other.per_million.get(policy)?.get(rule)?;
+                let is_alike = theirs.abs_diff(*share) <= theirs.min(*share).max(ONE_PERCENT);
+                *share = is_alike.then_some(theirs.max(*share))?;
+            }
+        }
+        (self.lasts_us == other.lasts_us && count(self) == count(other)).then_some(agreed)
     }
 
     /// The guards of a pack that goes from one version to another now, and a warning for each rule that is

@@ -90,6 +90,9 @@ fn read(
     while let Some((record, number)) = records.next() {
         let (record, place) = (record?, || format!("line {number}"));
         check_quotes(&record).with_context(place)?;
+        if record.as_slice().trim_ascii().is_empty() {
+            continue;
+        }
         if has_headings && record.len() < width && records.peek().is_none() {
             footer = Some(record);
             break;
@@ -115,18 +118,25 @@ fn check_quotes(record: &ByteRecord) -> Result<()> {
 fn cells(record: &ByteRecord, places: &[usize], width: usize) -> Result<Line> {
     ensure!(record.len() == width, "it has {} columns, and the first line has {width}", record.len());
     let cell = |place: &usize| {
-        let text = String::from_utf8(record[*place].trim_ascii().to_vec()).ok();
-        text.with_context(|| format!("column {} is not UTF-8: save the file in that encoding", place + 1))
+        let (text, column) = (str::from_utf8(&record[*place]).ok(), place + 1);
+        let text =
+            text.with_context(|| format!("column {column} is not UTF-8: save the file in that encoding"))?;
+        // Files that were joined have a byte order mark in the middle.
+        let value = text.trim_start_matches('\u{feff}').trim();
+        ensure!(
+            text.starts_with('"') || !value.starts_with('"'),
+            "column {column} has a space before its quote: take it out"
+        );
+        Ok(value.to_string())
     };
     places.iter().map(cell).collect()
 }
 
-/// What stands between the columns of a file that begins so: the first comma, semicolon or tab of its first
-/// line. Where numbers have a decimal comma, banks write semicolons. Unlike `tollgate load`, it knows no
-/// columns to choose by.
+/// What stands between the columns of a file that begins so: its first comma, semicolon or tab. Where numbers
+/// have a decimal comma, banks write semicolons. Unlike `tollgate load`, it knows no columns to choose by.
 fn first_separator(beginning: &[u8]) -> u8 {
     let mut is_quoted = false;
-    let mut outside_quotes = beginning.iter().copied().take_while(|byte| *byte != b'\n').filter(|byte| {
+    let mut outside_quotes = beginning.iter().copied().filter(|byte| {
         is_quoted ^= *byte == b'"';
         !is_quoted
     });
@@ -155,6 +165,7 @@ mod tests {
             "j1=fraud j2=…"
         );
         assert_eq!(sent(b"j1, fraud\nj2,", &Columns::IdAndLabel), "j1=fraud j2=");
+        assert_eq!(sent("\nk1;x\n;\n \n\u{feff}k2;y\n".as_bytes(), &Columns::First), "k1 k2");
         assert_eq!(sent(b"", &Columns::IdAndLabel), "");
         assert_eq!(sent(&b"j,1\n".repeat(801), &Columns::First).matches('j').count(), 801);
         for (file, columns, error) in [
@@ -166,6 +177,8 @@ mod tests {
             (b"Ref,Kind\nj1\nj2,x\n", named, "line 2: it has 1 columns"),
             (b"j1\nj\xFC\n", &Columns::First, "line 2: column 1 is not UTF-8"),
             (b"u1,why\nu2\n", &Columns::First, "line 2: it has 1 columns"),
+            (b"d1\nd2;stolen\n", &Columns::First, "line 2: it has 2 columns"),
+            (b"j1, \"fraud\"", &Columns::IdAndLabel, "line 1: column 2 has a space"),
             (b"Ref\nj1\n", named, "the first line has no Kind"),
         ] {
             assert!(sent(file, columns).starts_with(error), "{error}: {}", sent(file, columns));

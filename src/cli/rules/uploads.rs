@@ -10,7 +10,7 @@ use crate::{
     cli::{moment, options},
     os::clock,
 };
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 use std::{path::PathBuf, process::ExitCode, time::Duration};
@@ -80,6 +80,7 @@ impl Upload {
 impl Label {
     fn run(self) -> Result<ExitCode> {
         let (Policy { policy, api }, mut labelled, mut unknown) = (&self.policy, 0, Vec::new());
+        ensure!(self.labels.is_none() || self.labels != self.ids, "--ids and --labels name the same column");
         let columns = match (&self.ids, &self.label) {
             (Some(_), _) => Columns::Headings(self.ids.iter().chain(&self.labels).cloned().collect()),
             (None, Some(_)) => Columns::First,
