@@ -103,7 +103,7 @@ export function approvalCommand({ pack }, ruleset, { rollback, guard, reinstate 
     : command(["deploy", pack], { guard, reinstate, ...more });
 }
 
-/** The second person asks for the very same rules on the same terms, and for a guard back-tests them again. */
+/** The second person asks for the same rules on the same terms, and for a guard back-tests them again. */
 export function approval(pack, { files, ruleset }, { author, terms }, changed) {
   const effects = [
     "It judges the next event.",
