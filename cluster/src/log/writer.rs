@@ -80,6 +80,27 @@ struct OpenSegment {
     file: Arc<dyn DiskFile>,
     /// Where the next record goes.
     offset: u64,
+    /// How long the file was when it became this segment.
+    spare_bytes: u64,
+}
+
+/// The unit of the system's cache of files, on most machines.
+const PAGE_BYTES: u64 = 4096;
+
+impl OpenSegment {
+    /// Writes a record behind the last. The system reads a page from the disk before it changes a part of it,
+    /// unless it has it cached, and a spare may be old. So the first write to a page fills it up with zeros.
+    fn append(&mut self, record: &mut Vec<u8>) -> std::io::Result<()> {
+        let (record_bytes, end) = (record.len(), self.offset + record.len() as u64);
+        let page_end = end.next_multiple_of(PAGE_BYTES);
+        if page_end - PAGE_BYTES >= self.offset && page_end <= self.spare_bytes {
+            record.resize((page_end - self.offset) as usize, 0);
+        }
+        self.file.write_at(self.offset, record)?;
+        record.truncate(record_bytes);
+        self.offset = end;
+        Ok(())
+    }
 }
 
 /// Appends to the node log. One per node.
@@ -207,8 +228,7 @@ impl LogWriter {
         let path = self.open_path();
         let open = self.open.as_mut().expect("a segment was opened above");
         let location = Location { segment: open.number, offset: open.offset };
-        open.file.write_at(open.offset, &self.buffer).map_err(LogError::io("write", &path))?;
-        open.offset += self.buffer.len() as u64;
+        open.append(&mut self.buffer).map_err(LogError::io("write", &path))?;
         self.appended_bytes += self.buffer.len() as u64;
         self.ledger.add_record(location, sequence, open.offset);
         for part in &batch.groups {
@@ -276,7 +296,9 @@ impl LogWriter {
         let file = self.spares.start_segment(header)?;
         self.ledger.index.add_segment(number, file.clone());
         self.ledger.add_segment(number, false);
-        self.open = Some(OpenSegment { number, file, offset: SEGMENT_HEADER_BYTES });
+        let path = self.spares.directory().join(segment_name(number));
+        let spare_bytes = file.len().map_err(LogError::io("measure", &path))?;
+        self.open = Some(OpenSegment { number, file, offset: SEGMENT_HEADER_BYTES, spare_bytes });
         Ok(())
     }
 
@@ -340,5 +362,30 @@ impl SpareMaker {
     /// log, one of this is no reason to end: the writer makes a segment itself when it finds no spare.
     pub fn make(&self, pace: &mut Pace<'_>) -> Result<(), LogError> {
         self.spares.make(self.config.segment_bytes, pace)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::{Disk, FaultyDisk};
+    use std::path::Path;
+
+    #[test]
+    fn the_first_write_to_a_page_of_a_spare_fills_it() {
+        let (disk, path, spare_bytes) = (FaultyDisk::new(1), Path::new("spare"), 3 * PAGE_BYTES);
+        disk.overwrite(path, &vec![9; spare_bytes as usize]);
+        let mut open = OpenSegment { number: 1, file: disk.open(path).unwrap(), offset: 64, spare_bytes };
+        // How many bytes of the file are zeros, of records and old.
+        let mut after = |record_bytes: usize| {
+            open.append(&mut vec![1; record_bytes]).unwrap();
+            let bytes = disk.read(path).unwrap();
+            [0, 1, 9].map(|value| bytes.iter().filter(|byte| **byte == value).count())
+        };
+        assert_eq!(after(32), [0, 32, 12_256]);
+        assert_eq!(after(4_000), [0, 4_032, 8_256]);
+        assert_eq!(after(96), [4_000, 4_128, 4_160]);
+        assert_eq!(after(4_008), [4_088, 8_136, 64]);
+        assert_eq!(after(4_096), [0, 12_232, 64], "a file that grows has nothing to read");
     }
 }
