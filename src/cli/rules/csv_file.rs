@@ -1,5 +1,5 @@
-//! CSV files as banks write them, read in pieces. No line is passed over without a word. Never knows: where
-//! the lines go.
+//! CSV files as banks write them, read in pieces. Only blank lines are passed over without a word.
+//! Never knows: where the lines go.
 
 use super::api::progress_bar;
 use anyhow::{Context, Result, ensure};
@@ -58,11 +58,11 @@ pub(super) fn in_pieces(
     let outcome = read(BufReader::new(bar.wrap_read(file)), columns, |lines| {
         send(lines).inspect(|()| sent += lines.len())
     });
-    let footer = outcome.with_context(|| match sent {
+    let has_footer = outcome.with_context(|| match sent {
         0 => path.display().to_string(),
         _ => format!("at least {sent} lines of {} are in, and it is safe to send it again", path.display()),
     })?;
-    if footer.is_some() {
+    if has_footer {
         bar.suspend(|| {
             eprintln!("warning: the last line has fewer columns than the others, and is left out")
         });
@@ -70,12 +70,12 @@ pub(super) fn in_pieces(
     Ok(())
 }
 
-/// Answers the last line if it is left out for being short, as the total of a table with headings is.
+/// Answers whether the last line is left out for being short, as the total of a table with headings is.
 fn read(
     mut file: impl BufRead,
     columns: &Columns,
     mut send: impl FnMut(&[Line]) -> Result<()>,
-) -> Result<Option<ByteRecord>> {
+) -> Result<bool> {
     let has_headings = matches!(columns, Columns::Headings(_));
     let mut reader = csv::ReaderBuilder::new()
         .delimiter(first_separator(file.fill_buf()?))
@@ -85,7 +85,7 @@ fn read(
     let first_line = reader.byte_headers()?.clone();
     check_quotes(&first_line).context("line 1")?;
     let (places, width) = (columns.places(&first_line)?, first_line.len());
-    let (mut piece, mut footer) = (Vec::new(), None);
+    let (mut piece, mut has_footer) = (Vec::new(), false);
     let mut records = reader.byte_records().zip(1 + u64::from(has_headings)..).peekable();
     while let Some((record, number)) = records.next() {
         let (record, place) = (record?, || format!("line {number}"));
@@ -94,10 +94,14 @@ fn read(
             continue;
         }
         if has_headings && record.len() < width && records.peek().is_none() {
-            footer = Some(record);
+            has_footer = true;
             break;
         }
-        piece.push(cells(&record, &places, width).with_context(place)?);
+        let line = cells(&record, &places, width).with_context(place)?;
+        if matches!(columns, Columns::IdAndLabel) {
+            check_label(&line[1]).with_context(place)?;
+        }
+        piece.push(line);
         if piece.len() == LINES_AT_ONCE {
             send(&std::mem::take(&mut piece))?;
         }
@@ -105,7 +109,17 @@ fn read(
     if !piece.is_empty() {
         send(&piece)?;
     }
-    Ok(footer)
+    Ok(has_footer)
+}
+
+/// For a column that nobody has named. A single digit is a label, as the 0 and 1 of published data are.
+fn check_label(label: &str) -> Result<()> {
+    ensure!(
+        label.matches(char::is_numeric).count() < 2 || label.contains(char::is_alphabetic),
+        "{label} looks like an amount: give all one label with --as, or name the columns with --ids and \
+         --labels"
+    );
+    Ok(())
 }
 
 /// CSV allows line breaks in quotes, but then one stray quote swallows the lines after it.
@@ -154,7 +168,10 @@ mod tests {
             all.extend(lines.iter().map(|line| line.join("=")));
             Ok(())
         });
-        outcome.map_or_else(|error| format!("{error:#}"), |footer| all.join(" ") + footer.map_or("", |_| "…"))
+        outcome.map_or_else(
+            |error| format!("{error:#}"),
+            |has_footer| all.join(" ") + if has_footer { "…" } else { "" },
+        )
     }
 
     #[test]
@@ -170,6 +187,8 @@ mod tests {
         assert_eq!(sent(&b"j,1\n".repeat(801), &Columns::First).matches('j').count(), 801);
         for (file, columns, error) in [
             (&b"j1,6000.00,EUR\n"[..], &Columns::IdAndLabel, "a line is not just an id and a label"),
+            (b"j1;60,00\n", &Columns::IdAndLabel, "line 1: 60,00 looks like an amount"),
+            (b"id,amount\nj1,1\nj2,$60\n", &Columns::IdAndLabel, "line 3: $60 looks like an amount"),
             (b"Ref,Kind\nj1,\"Bob\nj2,x\n", named, "line 2: a quote"),
             (b"Ref,Kind\n\"j1,x\nj2,x\n", named, "line 2: a quote"),
             (b"Ref,Kind,\"Name\nj1,x,y\n", named, "line 1: a quote"),
