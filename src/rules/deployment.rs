@@ -12,7 +12,7 @@ use tollgate_procedures::{
     rules::{
         self, Policies, Policy,
         decisions::RulesetFind,
-        deployments::{self, Deployment, DeploymentKind, DeploymentsRead, Propose, Terms},
+        deployments::{self, Deployment, DeploymentKind, DeploymentTerms, DeploymentsRead, Propose},
         guards::{self, Breach, ByRule, Guard},
         policy::Ruleset,
         shadow,
@@ -33,7 +33,7 @@ pub(crate) struct Order {
     pub(crate) note: Option<String>,
     /// The ruleset that the pack must have until then.
     pub(crate) only_over: Option<String>,
-    pub(crate) terms: Terms,
+    pub(crate) terms: DeploymentTerms,
 }
 
 pub(crate) struct Receipt {

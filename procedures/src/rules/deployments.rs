@@ -61,7 +61,7 @@ message! {
         ruleset: i64,
         author: Option<String>,
         note: Option<String>,
-        /// Those that the pack has with it, as it keeps them. A proposal has its [`Terms`] here.
+        /// Those that the pack has with it, as it keeps them. A proposal has its [`DeploymentTerms`] here.
         guards: Option<String>,
         /// It is set when the line is written.
         at_us: i64,
@@ -86,7 +86,7 @@ own_call! {
 
 /// How rules come into force. It decides which of them count, so four eyes have to agree on this, too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct DeploymentTerms {
     /// Tables stay as they are, and rules that were demoted in that version are so again.
     pub is_rollback: bool,
     pub guard: Option<GuardRequest>,
@@ -94,15 +94,15 @@ pub struct Terms {
     pub reinstates: bool,
 }
 
-impl Terms {
+impl DeploymentTerms {
     /// `None` if the two ask for different things.
-    pub fn agreement(&self, other: &Terms) -> Option<Terms> {
+    pub fn agreement(&self, other: &DeploymentTerms) -> Option<DeploymentTerms> {
         let guard = match (&self.guard, &other.guard) {
             (None, None) => None,
             (own, other) => Some(own.as_ref()?.agreement(other.as_ref()?)?),
         };
         let is_same = (self.is_rollback, self.reinstates) == (other.is_rollback, other.reinstates);
-        is_same.then_some(Terms { guard, ..*self })
+        is_same.then_some(DeploymentTerms { guard, ..*self })
     }
 
     /// As the command line asks for them: `deploy --guard 1d`.
@@ -127,7 +127,7 @@ impl Terms {
 }
 
 impl Propose {
-    pub fn new(mut proposal: Deployment, terms: &Terms, pack: &PackDef) -> Propose {
+    pub fn new(mut proposal: Deployment, terms: &DeploymentTerms, pack: &PackDef) -> Propose {
         proposal.guards = Some(serde_json::to_string(terms).expect("its keys are texts"));
         let mut pack = pack.clone();
         pack.files.retain(|(name, _)| !name.ends_with(TEST_SUFFIX));
@@ -155,12 +155,12 @@ impl Deployment {
             "ruleset": Ruleset(self.ruleset).to_string(),
             "author": self.author,
             "note": self.note,
-            "terms": self.terms().as_ref().map(Terms::to_json),
+            "terms": self.terms().as_ref().map(DeploymentTerms::to_json),
         })
     }
 
     /// Of a proposal. One from before they were kept counts as a plain deployment.
-    fn terms(&self) -> Option<Terms> {
+    fn terms(&self) -> Option<DeploymentTerms> {
         let read = || self.guards.as_deref().and_then(|text| serde_json::from_str(text).ok());
         (self.kind == DeploymentKind::Proposal).then(|| read().unwrap_or_default())
     }
@@ -200,7 +200,7 @@ pub fn proposals_of_others<'h>(
     history: &'h [Deployment],
     ruleset: Ruleset,
     author: &str,
-) -> Vec<(&'h str, Terms)> {
+) -> Vec<(&'h str, DeploymentTerms)> {
     let mut authors = BTreeSet::from([author.to_lowercase()]);
     let open = history.iter().rev().take_while(|line| !line.puts_in_force());
     let (mut proposals, mut has_later_demotion) = (Vec::new(), false);
@@ -294,7 +294,9 @@ mod tests {
         let pack = PackDef { name: "wallet".to_string(), files: Vec::new() };
         let by_ann =
             Deployment { author: Some("ann".into()), ..Deployment::new(&pack, DeploymentKind::Proposal) };
-        let proposal = Propose::new(by_ann, &Terms { reinstates: true, ..Terms::default() }, &pack).proposal;
+        let proposal =
+            Propose::new(by_ann, &DeploymentTerms { reinstates: true, ..DeploymentTerms::default() }, &pack)
+                .proposal;
         let mut history = [Deployment::new(&pack, DeploymentKind::Demotion), proposal];
         assert_eq!(proposals_of_others(&history, ruleset(&pack), "bob").len(), 1);
         history.reverse();

@@ -28,7 +28,7 @@ use tollgate_procedures::{
     rules::{
         self,
         answer::iso,
-        deployments::{DeploymentsRead, Terms},
+        deployments::{DeploymentTerms, DeploymentsRead},
         guards::{self, ByRule, Guard, GuardRequest},
         policy::Ruleset,
     },
@@ -182,7 +182,7 @@ async fn deploy(
     let before = known(&shared, &name).ok();
     let name = before.as_ref().map_or(name, |pack| pack.name.clone());
     let guard = wanted.guard.map(|guard| GuardRequest { lasts_us: guard.lasts.0, per_million: guard.rules });
-    let terms = Terms { is_rollback: false, guard, reinstates: wanted.reinstate };
+    let terms = DeploymentTerms { is_rollback: false, guard, reinstates: wanted.reinstate };
     let order = Order { terms, ..order(&caller, &headers, wanted.author, wanted.note) };
     let receipt = order.deploy(&shared, candidate(name.clone(), wanted.files)?).await?;
     answer(&shared, &name, before.as_ref(), &receipt)
