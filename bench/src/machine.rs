@@ -3,7 +3,8 @@
 use std::{
     convert::Infallible,
     fs::File,
-    os::unix::fs::FileExt as _,
+    os::{fd::AsRawFd as _, unix::fs::FileExt as _},
+    path::Path,
     process::Command,
     sync::mpsc::{self, TryRecvError},
     time::Duration,
@@ -35,6 +36,21 @@ pub(crate) fn compiler() -> String {
 pub(crate) fn load_average() -> f64 {
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split_whitespace().next().and_then(|word| word.parse().ok()).unwrap_or(0.0)
+}
+
+/// Takes the files below a path out of the system's cache, as if they had been written long ago. A virtual
+/// machine may do that by itself some minutes later, and its disk then stalls in whatever is being measured.
+#[allow(unsafe_code, reason = "the standard library has no call for it")]
+pub(crate) fn uncache(path: &Path) -> std::io::Result<()> {
+    if path.is_dir() {
+        return path.read_dir()?.try_for_each(|entry| uncache(&entry?.path()));
+    }
+    // The node may have renamed it meanwhile.
+    if let Ok(file) = File::open(path) {
+        // SAFETY: the call takes integers by value, and the descriptor is open while `file` lives.
+        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    }
+    Ok(())
 }
 
 /// Waits until the disk has not stalled for some seconds, or a minute has passed. What the contender before

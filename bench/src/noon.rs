@@ -19,7 +19,8 @@ use crate::{clock, machine};
 
 pub(crate) const LIVE_PER_SECOND: u64 = 2_000;
 /// The tail of a virtual machine changes from minute to minute, so back-tests and quiet times take turns.
-const BACKTESTS: usize = 3;
+/// They are equally long, for the longer of two meets more of the host's stalls.
+const BACKTESTS: usize = 5;
 const QUIET: &str = "nothing else";
 const BACKTEST: &str = "a back-test";
 const FINDINGS: i32 = 2_000;
@@ -93,9 +94,10 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     load.fill(events)?;
     let some = events / 10;
     std::fs::write(ids, (0..some).map(|id| format!("{}\n", id * 10)).collect::<String>())?;
+    machine::uncache(&node.data_dir())?;
     machine::settle()?;
-    let quiet = || {
-        clock::pause(Duration::from_secs(15));
+    let quiet = |seconds| {
+        clock::pause(Duration::from_secs_f64(seconds));
         Ok(())
     };
     // What the machine does to the tail of whoever shares it with any computing.
@@ -111,16 +113,20 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     };
     write_pack(pack, &POLICY.replace("> 3 *", "> 2 *"))?;
     // What the filling has left to do would make a quiet time look worse than it is.
-    load.beside("warming up", quiet)?;
+    load.beside("warming up", || quiet(15.0))?;
     let mut phases = Vec::new();
     for _ in 0..BACKTESTS {
-        phases.push(load.beside(&format!("{BACKTEST} of {events} events"), || {
+        let backtest = load.beside(&format!("{BACKTEST} of {events} events"), || {
             count(&["backtest"], pack, "/policies/0/after/decisions", events)
-        })?);
-        phases.push(load.beside(QUIET, quiet)?);
-        phases.push(load.beside("a loop outside the node that takes a core", busy)?);
+        })?;
+        let seconds = backtest.seconds;
+        phases.extend([backtest, load.beside(QUIET, || quiet(seconds))?]);
     }
     phases.extend([
+        load.beside("`rules verify`, which replays all partitions together", || {
+            count(&["verify"], Path::new("noon"), "/policies/0/after/decisions", events)
+        })?,
+        load.beside("a loop outside the node that takes a core", busy)?,
         load.beside(&format!("{some} chargebacks"), || {
             count(&["label", "--as", "chargeback", "noon.pay"], ids, "/labelled", some)
         })?,
