@@ -54,6 +54,8 @@ pub(crate) struct Job {
     what: &'static str,
     done: u64,
     of: Option<u64>,
+    /// The clock is read only for some of them.
+    advances: u64,
     told: Instant,
 }
 
@@ -62,10 +64,10 @@ impl Progress for Job {
         (self.what, self.done, self.of) = (what, 0, steps);
     }
 
-    fn step(&mut self) -> Result<(), Abort> {
+    fn advance(&mut self, steps: u64) -> Result<(), Abort> {
         self.throttle.step();
-        self.done += 1;
-        if !self.done.is_multiple_of(64) || self.told.elapsed() < TELL_EVERY {
+        (self.done, self.advances) = (self.done + steps, self.advances + 1);
+        if !self.advances.is_multiple_of(64) || self.told.elapsed() < TELL_EVERY {
             return Ok(());
         }
         self.tell()?;
@@ -92,7 +94,7 @@ impl Job {
         let (shared, runtime, (news, receiver)) =
             (shared.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
-            // Where there are several processors, calls have the first to themselves.
+            // Calls have the first processor to themselves, until a reservation chooses another for them.
             keep_to(Processors::Others);
             lower_priority();
             let mut job = Job {
@@ -103,6 +105,7 @@ impl Job {
                 what: "",
                 done: 0,
                 of: None,
+                advances: 0,
                 told: clock::now(),
             };
             let result = work(&mut job);

@@ -1,10 +1,13 @@
 //! A *back-test* judges the past again. It begins with an empty store of its own and replays the chronology
 //! into it with the code that decides, so windows, lists, labels and ledgers are as they were at each event;
 //! and what the rules decide otherwise is the history of the events that follow.
+//!
+//! Rules that keep to their event's partition are replayed one partition after the other. That takes a
+//! fraction of the memory, and more of it stays in the processor's caches.
 
 use super::{
-    Labels, Past, Period, Progress,
-    chronology::{Change, Chronology, MarksDigest, PastDecision, event_mark, paced},
+    Interlude, Labels, Past, Period, Progress,
+    chronology::{Change, Chronology, CommonPast, MarksDigest, PastDecision, event_mark, paced},
     deciding,
     figures::{Comparison, Sample},
 };
@@ -32,7 +35,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 use tollgate_schema::{
-    catalog::TableId,
+    catalog::{TableDef, TableId},
     dynamic,
     record::{column_value, default_value},
     row::RowRef,
@@ -59,52 +62,78 @@ struct Trial<'a> {
     differing: u64,
 }
 
+impl Trial<'_> {
+    fn new(policy: &Policy) -> Trial<'_> {
+        Trial { policy, labels: Labels::default(), comparison: Comparison::default(), differing: 0 }
+    }
+}
+
+/// Nobody notices the time that so many take to be copied.
+const FEW_ROWS: usize = 10_000;
+
 impl Backtest<'_> {
     /// The result, as docs/RULES_AT_NOON.md describes it.
     pub fn run(&self, past: &Past<'_>, progress: &mut dyn Progress) -> Result<Json, Abort> {
         let all = self.candidate.map_or_else(|| self.in_force.clone(), CompiledCatalog::policies);
         let policies = deciding(&all, self.pack)?;
-        let chronology = Chronology::new(past, &policies, &self.period, progress)?;
-        let former = self.former_policies(past, &chronology)?;
-        let mut trials = Vec::new();
-        for policy in &policies {
-            trials.push(Trial {
-                policy,
-                labels: past.labels(policy, progress)?,
-                comparison: Comparison::default(),
-                differing: 0,
-            });
-        }
-        let catalog = self.candidate.map_or(past.catalog(), |candidate| candidate);
-        let mut replay = Replay { store: Store::new(catalog.clone()), effects: Vec::new() };
-        // A list begins with its first entries, also for events before it was made.
-        if self.candidate.is_some() {
-            lists::make(&mut replay.store, &self.lists_as_made(&policies, &chronology), 0)?;
-        }
-        let readers: Vec<&Policy> = policies.iter().copied().chain(former.values().flatten()).collect();
-        replay.load(past, &readers, &chronology, progress)?;
-
-        let end = chronology
-            .decisions
-            .iter()
-            .rposition(|decision| decision.is_in_period)
-            .map_or(0, |last| last + 1);
-        progress.begin("judging", Some(end as u64));
-        let mut changes = chronology.changes.iter().peekable();
-        for (position, decision) in chronology.decisions[..end].iter().enumerate() {
-            progress.step()?;
-            if position % RowPrefetch::KEYS == 0 {
-                replay.prefetch(&chronology.decisions[position..], &policies);
+        let common = CommonPast::new(past, &policies, &self.period, progress)?;
+        let mut trials: Vec<_> = policies.iter().map(|policy| Trial::new(policy)).collect();
+        if self.goes_by_partition(past, &policies, &common) {
+            progress.begin("judging", Some(past.decisions() as u64));
+            for partition in past.partitions() {
+                let replay = self.prepare(&partition, &common, &mut trials, &mut Interlude(progress))?;
+                progress.advance((partition.decisions() - replay.chronology.decisions.len()) as u64)?;
+                replay.run(&mut trials, progress)?;
             }
-            while let Some((at_us, change)) = changes.next_if(|(at_us, _)| *at_us < decision.decided_us) {
-                replay.apply(change, *at_us, &policies, &chronology.decisions)?;
-            }
-            let done = replay.decide(decision, &mut trials[usize::from(decision.policy)], &former);
-            done.map_err(|error| {
-                Abort::user(format!("decision {} can't be made again: {error}", hex(&decision.id())))
-            })?;
+        } else {
+            let replay = self.prepare(past, &common, &mut trials, progress)?;
+            progress.begin("judging", Some(replay.chronology.decisions.len() as u64));
+            replay.run(&mut trials, progress)?;
         }
         Ok(self.result(trials))
+    }
+
+    /// Whether partitions can be replayed apart, and that pays: each needs all lists and replicated tables.
+    /// Without a candidate they can't: which rules were in force shows only when all decisions are read.
+    fn goes_by_partition(&self, past: &Past<'_>, policies: &[&Policy], common: &CommonPast<'_>) -> bool {
+        let Some(candidate) = self.candidate else { return false };
+        let key_of = |table: &TableDef| table.partition_column.map(|key| table.columns[key].name.clone());
+        let mut common_rows = common.lists.len();
+        for id in tables_read(policies).into_iter().chain(policies.iter().map(|policy| policy.event.table)) {
+            let Some(known) = past.catalog().find(&candidate.table(id).name) else { continue };
+            // The rows lie as the present tables have put them.
+            if key_of(past.catalog().table(known)) != key_of(candidate.table(id)) {
+                return false;
+            }
+            common_rows += if past.catalog().is_replicated(known) { past.count(known) } else { 0 };
+        }
+        let repeated_rows = common_rows * (past.views.len() - 1);
+        policies.iter().all(|policy| policy.is_local) && repeated_rows <= FEW_ROWS.max(past.decisions() / 4)
+    }
+
+    /// Reads all that the replay of some partitions needs. The trials get the labels of their events.
+    fn prepare<'v>(
+        &self,
+        past: &Past<'v>,
+        common: &CommonPast<'v>,
+        trials: &mut [Trial<'_>],
+        progress: &mut dyn Progress,
+    ) -> Result<Replay<'v>, Abort> {
+        let policies: Vec<_> = trials.iter().map(|trial| trial.policy).collect();
+        let chronology = Chronology::new(past, common, &policies, &self.period, progress)?;
+        let former = self.former_policies(past, &chronology)?;
+        for trial in trials {
+            trial.labels = past.labels(trial.policy, progress)?;
+        }
+        let catalog = self.candidate.map_or(past.catalog(), |candidate| candidate);
+        let mut sandbox = Sandbox { store: Store::new(catalog.clone()), effects: Vec::new() };
+        // A list begins with its first entries, also for events before it was made.
+        if self.candidate.is_some() {
+            lists::make(&mut sandbox.store, &self.lists_as_made(&policies, &chronology), 0)?;
+        }
+        let readers: Vec<&Policy> = policies.iter().copied().chain(former.values().flatten()).collect();
+        sandbox.load(past, &readers, &chronology, progress)?;
+        Ok(Replay { chronology, former, sandbox })
     }
 
     /// An entry that the pack names only now is not put on a list that is there, so it is left out here too.
@@ -165,13 +194,46 @@ impl Backtest<'_> {
     }
 }
 
-/// One store in the place of all partitions.
-struct Replay {
+/// The past of some partitions, ready to be judged again.
+struct Replay<'v> {
+    chronology: Chronology<'v>,
+    /// The rules of the past, where there is no candidate.
+    former: FxHashMap<Ruleset, Vec<Policy>>,
+    sandbox: Sandbox,
+}
+
+impl Replay<'_> {
+    /// Each decision of the chronology is a step.
+    fn run(mut self, trials: &mut [Trial<'_>], progress: &mut dyn Progress) -> Result<(), Abort> {
+        let Chronology { decisions, changes, .. } = &self.chronology;
+        let policies: Vec<_> = trials.iter().map(|trial| trial.policy).collect();
+        let end = decisions.iter().rposition(|decision| decision.is_in_period).map_or(0, |last| last + 1);
+        let mut changes = changes.iter().peekable();
+        for (position, decision) in decisions[..end].iter().enumerate() {
+            progress.step()?;
+            if position % RowPrefetch::KEYS == 0 {
+                self.sandbox.prefetch(&decisions[position..], &policies);
+            }
+            while let Some((at_us, change)) = changes.next_if(|(at_us, _)| *at_us < decision.decided_us) {
+                progress.advance(0)?;
+                self.sandbox.apply(change, *at_us, &policies, decisions)?;
+            }
+            let done = self.sandbox.decide(decision, &mut trials[usize::from(decision.policy)], &self.former);
+            done.map_err(|error| {
+                Abort::user(format!("decision {} can't be made again: {error}", hex(&decision.id())))
+            })?;
+        }
+        progress.advance((decisions.len() - end) as u64)
+    }
+}
+
+/// One store in the place of the partitions that are replayed.
+struct Sandbox {
     store: Store,
     effects: Vec<u8>,
 }
 
-impl Replay {
+impl Sandbox {
     /// Nothing of it is ever undone or logged.
     fn commit(&mut self) {
         self.store.release_to(self.store.mark());
@@ -200,7 +262,7 @@ impl Replay {
         progress: &mut dyn Progress,
     ) -> Result<(), Abort> {
         progress.begin("reading other rows", None);
-        for id in policies.iter().flat_map(|policy| tables_read(policy)).collect::<BTreeSet<_>>() {
+        for id in tables_read(policies) {
             let Some(source) = past.catalog().find(&self.store.catalog().table(id).name) else { continue };
             let mut rows = match policies.iter().find(|policy| policy.event.table == id) {
                 Some(policy) => undecided_rows(past, source, policy, policies, chronology, progress)?,
@@ -334,15 +396,16 @@ impl Replay {
     }
 }
 
-fn tables_read(policy: &Policy) -> impl Iterator<Item = TableId> {
-    policy.entities.iter().enumerate().flat_map(move |(entity, path)| {
-        let read = path
-            .histories
-            .iter()
-            .enumerate()
-            .filter(move |(history, _)| policy.program.reads_history(entity, *history));
-        read.map(|(_, history)| history.table).chain(path.row)
-    })
+fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {
+    let mut tables = BTreeSet::new();
+    for policy in policies {
+        for (entity, path) in policy.entities.iter().enumerate() {
+            let read =
+                (0..path.histories.len()).filter(|history| policy.program.reads_history(entity, *history));
+            tables.extend(read.map(|history| path.histories[history].table).chain(path.row));
+        }
+    }
+    tables
 }
 
 /// The rows of a policy's table for which no decision is kept, in the order of [`Past::rows`]. Most tables

@@ -5,8 +5,9 @@ use super::{Past, Period, Progress, rows_of};
 use crate::{
     abort::Abort,
     builtin::tables::{
-        TollgateDecisionsRef, TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLabels,
-        TollgateLabelsRef, TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateListsRef,
+        TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries, TollgateFormerEntriesRef,
+        TollgateLabels, TollgateLabelsRef, TollgateLedgers, TollgateLedgersRef, TollgateLists,
+        TollgateListsRef,
     },
     rules::{
         Policy,
@@ -59,6 +60,7 @@ impl<'v> PastDecision<'v> {
 }
 
 /// Anything else. At the same time they happen in this order.
+#[derive(Clone, Copy)]
 pub(super) enum Change<'v> {
     Unlist {
         list: &'v str,
@@ -127,18 +129,18 @@ pub(super) fn paced<T, K: Ord>(
 impl<'v> Chronology<'v> {
     pub(super) fn new(
         past: &Past<'v>,
+        common: &CommonPast<'v>,
         policies: &[&Policy],
         period: &Period,
         progress: &mut dyn Progress,
     ) -> Result<Chronology<'v>, Abort> {
-        let mut chronology = Chronology::default();
+        let mut chronology = Chronology { changes: common.lists.clone(), ..Chronology::default() };
         // What is never written takes no memory; a list that grows is copied again and again.
         chronology.decisions.reserve_exact(past.decisions());
         past.visit_decisions(progress, |row| {
             let (strings, row) = (row.tail, TollgateDecisionsRef::from(row));
             let decision = DecisionHead::read(row.decision())?;
-            let is_its = |policy: &&Policy| policy.name == decision.policy && policy.pack == decision.pack;
-            let Some(position) = policies.iter().position(is_its) else { return Ok(()) };
+            let Some(position) = policy_position(policies, &decision) else { return Ok(()) };
             let (policy, is_in_period) = (policies[position], period.contains(&decision.at_us));
             let key = &decision.value_at(&policy.event, policy.home())?;
             let mark = event_mark(policy, decision.at_us, key);
@@ -155,10 +157,10 @@ impl<'v> Chronology<'v> {
         chronology
             .decisions
             .sort_unstable_by(paced(progress, |decision: &PastDecision<'_>| decision.decided_us));
-        chronology.add_lists(past);
         chronology.add_labels(past, progress);
-        chronology.add_ledgers(past, &policies[0].pack);
-        chronology.changes.sort_by_key(|(at_us, change)| (*at_us, !matches!(change, Change::Unlist { .. })));
+        chronology.add_ledgers(past, common, &policies[0].pack);
+        let order = |(at_us, change): &(i64, Change<'_>)| (*at_us, !matches!(change, Change::Unlist { .. }));
+        chronology.changes.sort_by(paced(progress, order));
         Ok(chronology)
     }
 
@@ -186,38 +188,6 @@ impl<'v> Chronology<'v> {
         })
     }
 
-    /// Whether a decision wrote something at that time that is judged again, and so writes it again or not.
-    fn is_done_again(&self, at_us: i64, decision: Option<DecisionId>) -> bool {
-        let Some(id) = decision else { return false };
-        let then = &self.decisions[self.decisions.partition_point(|known| known.decided_us < at_us)..];
-        then.iter()
-            .take_while(|known| known.decided_us == at_us)
-            .any(|known| known.id() == id && known.is_in_period)
-    }
-
-    fn add_lists(&mut self, past: &Past<'v>) {
-        let present =
-            rows_of(&past.views[0], past.tables.number(TollgateLists::ID)).map(TollgateListsRef::from);
-        let present = present.map(|row| (row.list(), row.entry(), row.at(), row.until(), row.author(), None));
-        let former =
-            past.own_rows(TollgateFormerEntries::ID).map(TollgateFormerEntriesRef::from).map(|row| {
-                (
-                    row.list(),
-                    row.entry(),
-                    row.at(),
-                    row.until(),
-                    row.author(),
-                    (row.was_removed() == 1).then(|| row.ended_at()),
-                )
-            });
-        for (list, entry, at_us, until, author, removed_us) in present.chain(former) {
-            if !self.is_done_again(at_us, lists::decision_of(author)) {
-                self.changes.push((at_us, Change::List { list, entry, until }));
-            }
-            self.changes.extend(removed_us.map(|at_us| (at_us, Change::Unlist { list, entry })));
-        }
-    }
-
     fn add_labels(&mut self, past: &Past<'v>, progress: &mut dyn Progress) {
         let labels = || past.own_rows(TollgateLabels::ID).map(TollgateLabelsRef::from);
         let mut positions: FxHashMap<_, _> = labels().map(|label| (id_of(label.id()), None)).collect();
@@ -235,16 +205,104 @@ impl<'v> Chronology<'v> {
         );
     }
 
-    fn add_ledgers(&mut self, past: &Past<'v>, pack: &str) {
+    fn add_ledgers(&mut self, past: &Past<'v>, common: &CommonPast<'_>, pack: &str) {
         for row in past.own_rows(TollgateLedgers::ID) {
             let entry = TollgateLedgersRef::from(row);
-            if self.is_done_again(entry.at(), entry.decision().map(id_of)) {
+            if common.is_done_again(entry.at(), entry.decision().map(id_of)) {
                 self.changes.extend(entry.revoked_at().map(|at_us| (at_us, Change::Revocation(entry))));
             } else if entry.ledger().split('.').next() == Some(pack) {
                 self.changes.push((entry.at(), Change::LedgerEntry(row)));
             }
         }
     }
+}
+
+fn policy_position(policies: &[&Policy], decision: &DecisionHead<'_>) -> Option<usize> {
+    policies.iter().position(|policy| policy.name == decision.policy && policy.pack == decision.pack)
+}
+
+/// What no partition knows by itself: former rules may have written to others.
+#[derive(Default)]
+pub(super) struct CommonPast<'v> {
+    /// The changes of lists, but for those that are done again.
+    pub(super) lists: Vec<(i64, Change<'v>)>,
+    /// The times and ids of the decisions that are judged again, as far as lists or ledgers may name them.
+    writers: FxHashSet<(i64, DecisionId)>,
+}
+
+impl<'v> CommonPast<'v> {
+    /// `past`: all partitions.
+    pub(super) fn new(
+        past: &Past<'v>,
+        policies: &[&Policy],
+        period: &Period,
+        progress: &mut dyn Progress,
+    ) -> Result<CommonPast<'v>, Abort> {
+        progress.begin("reading lists and ledgers", None);
+        let ledgers = past.own_rows(TollgateLedgers::ID).map(TollgateLedgersRef::from);
+        let writes = ledgers
+            .map(|entry| entry.decision().map(|_| entry.at()))
+            .chain(listings(past).map(|listing| listing.decision.map(|_| listing.at_us)));
+        let times_us: FxHashSet<i64> = writes.inspect(|_| progress.pace()).flatten().collect();
+        let mut common = CommonPast::default();
+        if !times_us.is_empty() {
+            past.visit(past.tables.number(TollgateDecisions::ID), false, progress, |row| {
+                let row = TollgateDecisionsRef::from(row);
+                if times_us.contains(&row.at()) {
+                    let head = DecisionHead::read(row.decision())?;
+                    if period.contains(&head.at_us) && policy_position(policies, &head).is_some() {
+                        common.writers.insert((row.at(), id_of(row.id())));
+                    }
+                }
+                Ok(())
+            })?;
+        }
+        for Listing { list, entry, at_us, until, decision, removed_us } in listings(past) {
+            progress.step()?;
+            if !common.is_done_again(at_us, decision) {
+                common.lists.push((at_us, Change::List { list, entry, until }));
+            }
+            common.lists.extend(removed_us.map(|at_us| (at_us, Change::Unlist { list, entry })));
+        }
+        Ok(common)
+    }
+
+    /// Whether a decision wrote something at that time that is judged again, and so writes it again or not.
+    fn is_done_again(&self, at_us: i64, decision: Option<DecisionId>) -> bool {
+        decision.is_some_and(|id| self.writers.contains(&(at_us, id)))
+    }
+}
+
+/// An entry that a list has or had.
+struct Listing<'v> {
+    list: &'v str,
+    entry: &'v str,
+    at_us: i64,
+    until: Option<i64>,
+    /// `None`: a person made it.
+    decision: Option<DecisionId>,
+    removed_us: Option<i64>,
+}
+
+fn listings<'v>(past: &Past<'v>) -> impl Iterator<Item = Listing<'v>> {
+    let present = rows_of(&past.views[0], past.tables.number(TollgateLists::ID));
+    let present = present.map(TollgateListsRef::from).map(|row| Listing {
+        list: row.list(),
+        entry: row.entry(),
+        at_us: row.at(),
+        until: row.until(),
+        decision: lists::decision_of(row.author()),
+        removed_us: None,
+    });
+    let former = past.own_rows(TollgateFormerEntries::ID).map(TollgateFormerEntriesRef::from);
+    present.chain(former.map(|row| Listing {
+        list: row.list(),
+        entry: row.entry(),
+        at_us: row.at(),
+        until: row.until(),
+        decision: lists::decision_of(row.author()),
+        removed_us: (row.was_removed() == 1).then(|| row.ended_at()),
+    }))
 }
 
 #[cfg(test)]

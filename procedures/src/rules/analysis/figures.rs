@@ -52,13 +52,28 @@ impl<'a> Sample<'a> {
     fn whom(&self) -> String {
         self.decision.event[self.policy.home()].to_string()
     }
+}
 
-    fn add_to_examples(&self, examples: &mut Vec<Json>) {
-        if examples.len() < EXAMPLES_MAX {
-            let own_id = self.policy.event.id.and_then(|id| text_of(&self.decision.event[id]));
-            let id = own_id.map_or_else(|| hex(self.id), String::from);
-            examples.push(json!({ "id": id, "about": self.whom(), "at": iso(self.decision.at_us), "label": self.label }));
+/// The first few of some events, by when they were decided and in whatever order they are added.
+#[derive(Default)]
+struct Examples(BTreeMap<(i64, DecisionId), Json>);
+
+impl Examples {
+    fn add(&mut self, sample: &Sample<'_>) {
+        let Sample { policy, id, decision, label, .. } = *sample;
+        let place = (decision.decided_us, *id);
+        if self.0.len() == EXAMPLES_MAX {
+            let Some(last) = self.0.last_entry().filter(|last| *last.key() > place) else { return };
+            last.remove();
         }
+        let own_id = policy.event.id.and_then(|id| text_of(&decision.event[id]));
+        let id = own_id.map_or_else(|| hex(id), String::from);
+        let at = iso(decision.at_us);
+        self.0.insert(place, json!({ "id": id, "about": sample.whom(), "at": at, "label": label }));
+    }
+
+    fn to_json(&self) -> Json {
+        self.0.values().cloned().collect()
     }
 }
 
@@ -131,7 +146,7 @@ pub(super) struct Scorecard {
     /// The times of the first event and of the last.
     pub(super) times_us: Option<(i64, i64)>,
     pub(super) rules: FxHashMap<String, RuleFigures>,
-    missed: Vec<Json>,
+    missed: Examples,
 }
 
 impl Scorecard {
@@ -149,7 +164,7 @@ impl Scorecard {
         if outcome != Outcome::Accept {
             self.declined.add(sample);
         } else if sample.is_fraud {
-            sample.add_to_examples(&mut self.missed);
+            self.missed.add(sample);
         }
         let is_against = |name: &&Cow<'_, str>| {
             let known = sample.policy.rules.iter().find(|rule| rule.name == **name);
@@ -206,7 +221,7 @@ impl Scorecard {
             "declined": self.declined.to_json(self.all),
             "reviews_a_day": (self.reviews as f64 / days * 10.0).round() / 10.0,
             "rules": rules.collect::<Json>(),
-            "missed": self.missed,
+            "missed": self.missed.to_json(),
         })
     }
 }
@@ -217,7 +232,7 @@ struct Change {
     total: Total,
     by_label: BTreeMap<Option<String>, Total>,
     entities: FxHashSet<String>,
-    examples: Vec<Json>,
+    examples: Examples,
 }
 
 /// What was decided, beside what other rules say of the same events.
@@ -244,7 +259,7 @@ impl Comparison {
             change.total.add(sample);
             change.by_label.entry(sample.label.map(str::to_string)).or_default().add(sample);
             change.entities.insert(sample.whom());
-            sample.add_to_examples(&mut change.examples);
+            change.examples.add(sample);
         }
     }
 
@@ -260,7 +275,7 @@ impl Comparison {
                 "money": change.total.money(),
                 "entities": change.entities.len(),
                 "labels": labels.collect::<Json>(),
-                "examples": change.examples,
+                "examples": change.examples.to_json(),
             })
         });
         json!({ "before": self.before.to_json(), "after": self.after.to_json(), "changes": changes.collect::<Json>() })

@@ -35,10 +35,29 @@ use tollgate_schema::{
 pub trait Progress {
     /// A part of the work begins, of so many steps if that is known.
     fn begin(&mut self, what: &'static str, steps: Option<u64>);
-    /// A step of about a microsecond is done. An error ends the work.
-    fn step(&mut self) -> Result<(), Abort>;
+    /// Work of about a microsecond is done, which counts as so many steps. An error ends the work.
+    fn advance(&mut self, steps: u64) -> Result<(), Abort>;
+    /// The same for one step.
+    fn step(&mut self) -> Result<(), Abort> {
+        self.advance(1)
+    }
     /// A step is done that is not counted and can't end the work, such as some comparisons of a sort.
     fn pace(&mut self) {}
+}
+
+/// For work in between, whose parts and steps are not told: a bar that begins again and again says nothing.
+struct Interlude<'p>(&'p mut dyn Progress);
+
+impl Progress for Interlude<'_> {
+    fn begin(&mut self, _: &'static str, _: Option<u64>) {}
+
+    fn advance(&mut self, _: u64) -> Result<(), Abort> {
+        self.0.advance(0)
+    }
+
+    fn pace(&mut self) {
+        self.0.pace();
+    }
 }
 
 /// Which decisions count, by their events' own times: from the first moment on, and before the second.
@@ -47,7 +66,7 @@ pub type Period = std::ops::Range<i64>;
 /// The label that each event has now.
 type Labels = FxHashMap<DecisionId, String>;
 
-/// All partitions at one moment.
+/// Partitions at one moment: all of them, or one of its [`Past::partitions`].
 pub struct Past<'v> {
     views: &'v [Frozen],
     tables: OwnTables,
@@ -56,6 +75,11 @@ pub struct Past<'v> {
 impl<'v> Past<'v> {
     pub fn new(views: &'v [Frozen]) -> Past<'v> {
         Past { views, tables: OwnTables::new(views[0].catalog()) }
+    }
+
+    /// Each partition by itself, with the replicated tables.
+    fn partitions(&self) -> impl Iterator<Item = Past<'v>> {
+        self.views.chunks(1).map(Past::new)
     }
 
     fn catalog(&self) -> &'v Arc<Catalog> {
@@ -81,10 +105,14 @@ impl<'v> Past<'v> {
         progress: &mut dyn Progress,
         mut visit: impl FnMut(RowRef<'v>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
+        const ROWS_AT_ONCE: usize = 8;
         self.views_of(table).iter().try_for_each(|view| {
             view.pages(table).visit(&mut |rows| {
                 rows.iter().filter(|_| with_strings).for_each(|row| prefetch_bytes(row.tail));
-                rows.iter().try_for_each(|row| progress.step().and_then(|()| visit(*row)))
+                rows.chunks(ROWS_AT_ONCE).try_for_each(|rows| {
+                    progress.advance(rows.len() as u64)?;
+                    rows.iter().try_for_each(|row| visit(*row))
+                })
             })
         })
     }
@@ -101,7 +129,11 @@ impl<'v> Past<'v> {
 
     /// How many decisions are kept.
     fn decisions(&self) -> usize {
-        self.views.iter().map(|view| view.pages(self.tables.number(TollgateDecisions::ID)).count()).sum()
+        self.count(self.tables.number(TollgateDecisions::ID))
+    }
+
+    fn count(&self, table: TableId) -> usize {
+        self.views_of(table).iter().map(|view| view.pages(table).count()).sum()
     }
 
     /// `table`: the `ID` of the generated type of one of the server's own.

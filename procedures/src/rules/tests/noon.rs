@@ -31,7 +31,7 @@ struct Nobody;
 impl Progress for Nobody {
     fn begin(&mut self, _: &'static str, _: Option<u64>) {}
 
-    fn step(&mut self) -> Result<(), Abort> {
+    fn advance(&mut self, _: u64) -> Result<(), Abort> {
         Ok(())
     }
 }
@@ -238,6 +238,32 @@ fn a_back_test_says_what_a_world_with_those_rules_has_decided() {
             .map(|change| change["decisions"].as_u64().unwrap())
             .sum();
         assert!(changed > 20 && told == changed as u64, "{changed} {told}");
+    }
+}
+
+#[test]
+fn partitions_apart_give_what_they_give_together() {
+    // The rules in force write to a list, and to the ledger of a payee in another partition.
+    let in_force = wallet_with(&[
+        ("after = \"0s\"\n", ""),
+        ("\ndevice = ", "\npayee = 'payee_id'\ndevice = "),
+        ("heat = { of = \"wallet\"", "heat = { of = \"payee\""),
+        ("wallet.heat", "payee.heat"),
+    ]);
+    let always = "cents >= 1000 && device.spends.within(\"1h\").size() >= 0'";
+    let [local, wide] =
+        ["cents >= 1000'", always].map(|when| wallet_with(&[("50000", "20000"), ("cents >= 1000'", when)]));
+    let is_local = |pack| World::new(pack).0.registry().policies().find(&spends()).unwrap().is_local;
+    assert_eq!([&in_force, &local, &wide].map(is_local), [false, true, false]);
+    for seed in 0..3 {
+        let mut world = World::new(&in_force);
+        let began_us = world.0.now_us;
+        world.live(seed, 0..600, true);
+        for since_us in [0, began_us.midpoint(world.0.now_us)] {
+            let apart = world.backtest(Some(&local), since_us);
+            assert!(apart["changes"][1].is_object(), "{apart}");
+            assert_eq!(apart, world.backtest(Some(&wide), since_us), "seed {seed}");
+        }
     }
 }
 
