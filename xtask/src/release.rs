@@ -6,15 +6,21 @@ use crate::{
     package::{self, Compression},
     steps::{Steps, Workspace, cargo, printed, succeed},
 };
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use std::{
     fs,
+    net::TcpListener,
     path::{Path, PathBuf},
     process::Command,
+    time::Duration,
 };
 
 /// What the counting server does: taps as they come under full load and one by one, then payments.
 const TRAINING: [&str; 3] = ["--rate 100000 --seconds 15", "--seconds 3", "payments --rate 5000 --seconds 8"];
+
+/// Then it is asked this, in turn, beside a few payments. Code that never ran would be compiled to be small.
+const ANALYSES: [&str; 2] = ["rules backtest payments-pack", "rules report payments_pack"];
+const ANALYSES_DEMO: &str = "payments --rate 500 --seconds 15";
 
 pub(crate) fn run(steps: &mut Steps<'_>) {
     steps.step("a profile-guided build, and its packages", |workspace, _| {
@@ -49,14 +55,32 @@ fn build(workspace: &Workspace, directory: &Path, option: &str, path: &Path) -> 
 }
 
 fn train(server: &Path, data: &Path) -> Result<()> {
+    let directory = data.parent().context("the data is in a directory")?;
+    let tollgate = |arguments: &str| {
+        let mut command = Command::new(server);
+        command.current_dir(directory).args(arguments.split(' '));
+        command
+    };
+    let demo = |arguments: &str, port: u16| {
+        tollgate(&format!("demo {arguments} --volt-port 0 --kafka-port 0 --http-port {port} --data-dir"))
+    };
     for arguments in TRAINING {
-        let mut demo = Command::new(server);
-        demo.current_dir(data.parent().context("the data is in a directory")?);
-        demo.arg("demo").args(arguments.split(' ')).arg("--data-dir").arg(data);
-        succeed(demo.args(["--volt-port", "0", "--http-port", "0", "--kafka-port", "0"]))?;
+        succeed(demo(arguments, 0).arg(data))?;
         fs::remove_dir_all(data)?;
     }
-    Ok(())
+    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let (mut node, mut answers) = (demo(ANALYSES_DEMO, address.port()).arg(data).spawn()?, 0);
+    while node.try_wait()?.is_none() {
+        let analysis = format!("{} --http {address}", ANALYSES[answers % ANALYSES.len()]);
+        // It fails while the node starts or ends.
+        match tollgate(&analysis).output()?.status.success() {
+            true => answers += 1,
+            false => std::thread::park_timeout(Duration::from_millis(200)),
+        }
+    }
+    ensure!(node.wait()?.success() && answers >= ANALYSES.len(), "the demo has not answered {ANALYSES:?}");
+    println!("{answers} back-tests and reports");
+    Ok(fs::remove_dir_all(data)?)
 }
 
 /// The `llvm-profdata` of the compiler's own LLVM: another version cannot read its counts.
