@@ -13,6 +13,8 @@ use std::{
 /// Lines of one request. For a list that is one transaction, which all partitions wait for.
 const LINES_AT_ONCE: usize = 400;
 
+const SEPARATORS: [u8; 3] = *b",;\t";
+
 /// The cells that are wanted of a line.
 type Line = Vec<String>;
 
@@ -26,10 +28,24 @@ pub(super) enum Columns {
 }
 
 impl Columns {
+    /// The [`first_separator`], unless the wanted headings are only found by another.
+    fn separator(&self, beginning: &[u8]) -> u8 {
+        let first = first_separator(beginning);
+        let fits = |separator: &u8| {
+            let mut reader = csv::ReaderBuilder::new().delimiter(*separator).from_reader(beginning);
+            reader.byte_headers().is_ok_and(|line| self.places(line).is_ok())
+        };
+        match self {
+            Columns::Headings(_) => [first].into_iter().chain(SEPARATORS).find(fits).unwrap_or(first),
+            Columns::First | Columns::IdAndLabel => first,
+        }
+    }
+
     fn places(&self, first_line: &ByteRecord) -> Result<Vec<usize>> {
         let place = |heading: &String| {
             let found = first_line.iter().position(|known| known.trim_ascii() == heading.as_bytes());
-            found.with_context(|| format!("the first line has no {heading}"))
+            let known = || first_line.iter().take(20).map(String::from_utf8_lossy).collect::<Vec<_>>();
+            found.with_context(|| format!("the first line has no {heading}; it begins with {:?}", known()))
         };
         match self {
             Columns::First => Ok(vec![0]),
@@ -78,7 +94,7 @@ fn read(
 ) -> Result<bool> {
     let has_headings = matches!(columns, Columns::Headings(_));
     let mut reader = csv::ReaderBuilder::new()
-        .delimiter(first_separator(file.fill_buf()?))
+        .delimiter(columns.separator(file.fill_buf()?))
         .has_headers(has_headings)
         .flexible(true)
         .from_reader(file);
@@ -133,8 +149,10 @@ fn cells(record: &ByteRecord, places: &[usize], width: usize) -> Result<Line> {
     ensure!(record.len() == width, "it has {} columns, and the first line has {width}", record.len());
     let cell = |place: &usize| {
         let (text, column) = (str::from_utf8(&record[*place]).ok(), place + 1);
-        let text =
-            text.with_context(|| format!("column {column} is not UTF-8: save the file in that encoding"))?;
+        // ASCII that is saved as UTF-16 is valid UTF-8, with a NUL beside each letter.
+        let text = text
+            .filter(|text| !text.contains('\0'))
+            .with_context(|| format!("column {column} is not UTF-8: save the file in that encoding"))?;
         // Files that were joined have a byte order mark in the middle.
         let value = text.trim_start_matches('\u{feff}').trim();
         ensure!(
@@ -147,14 +165,14 @@ fn cells(record: &ByteRecord, places: &[usize], width: usize) -> Result<Line> {
 }
 
 /// What stands between the columns of a file that begins so: its first comma, semicolon or tab. Where numbers
-/// have a decimal comma, banks write semicolons. Unlike `tollgate load`, it knows no columns to choose by.
+/// have a decimal comma, banks write semicolons.
 fn first_separator(beginning: &[u8]) -> u8 {
     let mut is_quoted = false;
     let mut outside_quotes = beginning.iter().copied().filter(|byte| {
         is_quoted ^= *byte == b'"';
         !is_quoted
     });
-    outside_quotes.find(|byte| b",;\t".contains(byte)).unwrap_or(b',')
+    outside_quotes.find(|byte| SEPARATORS.contains(byte)).unwrap_or(b',')
 }
 
 #[cfg(test)]
@@ -183,6 +201,7 @@ mod tests {
         );
         assert_eq!(sent(b"j1, fraud\nj2,", &Columns::IdAndLabel), "j1=fraud j2=");
         assert_eq!(sent("\nk1;x\n;\n \n\u{feff}k2;y\n".as_bytes(), &Columns::First), "k1 k2");
+        assert_eq!(sent(b"Sum, EUR;Ref;Kind\n1,5;j1;fraud", named), "j1=fraud");
         assert_eq!(sent(b"", &Columns::IdAndLabel), "");
         assert_eq!(sent(&b"j,1\n".repeat(801), &Columns::First).matches('j').count(), 801);
         for (file, columns, error) in [
@@ -195,6 +214,7 @@ mod tests {
             (b"j1,x\nj2,\"\nj3,y\n", &Columns::First, "line 2: a quote"),
             (b"Ref,Kind\nj1\nj2,x\n", named, "line 2: it has 1 columns"),
             (b"j1\nj\xFC\n", &Columns::First, "line 2: column 1 is not UTF-8"),
+            (b"j\0k\0", &Columns::First, "line 1: column 1 is not UTF-8"),
             (b"u1,why\nu2\n", &Columns::First, "line 2: it has 1 columns"),
             (b"d1\nd2;stolen\n", &Columns::First, "line 2: it has 2 columns"),
             (b"j1, \"fraud\"", &Columns::IdAndLabel, "line 1: column 2 has a space"),

@@ -56,6 +56,9 @@ pub(super) struct List {
     /// Take the entries from the first column of a CSV file
     #[arg(long, value_parser = options::path(), conflicts_with = "entries")]
     file: Option<PathBuf>,
+    /// The file's first line names the columns, and this one has the entries
+    #[arg(long, requires = "file", conflicts_with = "entries")]
+    heading: Option<String>,
     /// How long they count, if not for good: 7d
     #[arg(long = "for", value_name = "TIME", value_parser = moment::duration)]
     lasts: Option<Duration>,
@@ -125,7 +128,10 @@ impl List {
         };
         match &self.file {
             Some(file) => {
-                in_pieces(file, &Columns::First, |lines| send(lines.iter().map(|line| &*line[0]).collect()))
+                let columns = self.heading.clone().map_or(Columns::First, |one| Columns::Headings(vec![one]));
+                in_pieces(file, &columns, |lines| {
+                    send(lines.iter().map(|line| &*line[0]).filter(|entry| !entry.is_empty()).collect())
+                })
             }
             None => send(self.entries.iter().map(String::as_str).collect()),
         }?;
