@@ -368,7 +368,7 @@ impl Policy {
         self.queue_review(tx, decided)?;
         self.alert_of_changes(partitions, home, overtaking, decided)?;
         self.draw_consequences(partitions, decided, hits)?;
-        self.count(decision.judgement.outcome, hits);
+        self.count(&decision.event, at, decision.judgement.outcome, hits);
         Ok(())
     }
 

@@ -5,19 +5,26 @@
 use super::{
     Policies,
     definition::words,
+    own_tables::text_of,
     policy::{Policy, Rule},
 };
+use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::Ordering},
+    hash::BuildHasher as _,
+    sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
 };
-use tollgate_schema::catalog::PackDef;
+use tollgate_schema::{catalog::PackDef, value::Value};
 
 const FILE: &str = "@guards.json";
 
 /// After so many decisions a watch counts anew, so that a quiet morning hides no bad noon.
 const DECISIONS_MAX: u64 = 10_000;
+
+/// So many customers, those whom a rule has declined most, do not count against it. One who tries again and
+/// again could else switch off the rule that stops him.
+const HEAVIEST_CUSTOMERS: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Guard {
@@ -92,7 +99,37 @@ impl Guard {
     }
 }
 
+/// A rule's hits in decisions that did not accept, by a hash of the customer's key; `None` for a policy
+/// without entities.
+#[derive(Debug, Default)]
+pub(super) struct Declines(Mutex<FxHashMap<Option<u64>, u64>>);
+
+impl Declines {
+    pub(super) fn add(&self, customer: Option<&Value>) {
+        let hash = customer.map(|key| FxBuildHasher.hash_one(text_of(key)));
+        *self.counts().entry(hash).or_default() += 1;
+    }
+
+    /// How many there are, and how many without the [`HEAVIEST_CUSTOMERS`].
+    fn totals(&self) -> (u64, u64) {
+        let mut counts: Vec<_> = self.counts().iter().map(|(customer, count)| (*count, *customer)).collect();
+        counts.sort_unstable();
+        let all = counts.iter().map(|(count, _)| count).sum();
+        let heaviest = counts.iter().rev().filter_map(|(count, customer)| customer.and(Some(count)));
+        (all, all - heaviest.take(HEAVIEST_CUSTOMERS).sum::<u64>())
+    }
+
+    fn counts(&self) -> MutexGuard<'_, FxHashMap<Option<u64>, u64>> {
+        self.0.lock().expect("no code panics while it holds the counts")
+    }
+}
+
 impl Rule {
+    /// Its guard, as long as that watches it.
+    pub(super) fn active_guard(&self, now_us: i64) -> Option<Guard> {
+        self.guard.filter(|guard| !guard.is_demoted && now_us < guard.until_us)
+    }
+
     pub(super) fn is_demoted(&self) -> bool {
         self.guard.is_some_and(|guard| guard.is_demoted)
     }
@@ -101,10 +138,7 @@ impl Rule {
 impl Policy {
     /// Whether there is anything to watch.
     pub fn is_guarded(&self, now_us: i64) -> bool {
-        self.rules
-            .iter()
-            .filter_map(|rule| rule.guard)
-            .any(|guard| !guard.is_demoted && now_us < guard.until_us)
+        self.rules.iter().any(|rule| rule.active_guard(now_us).is_some())
     }
 
     /// The names of the rules that are new, changed or demoted, and not final. Others get no guard: an attack
@@ -180,9 +214,8 @@ pub(super) fn attach(pack: &PackDef, policies: &mut [Policy]) {
 /// Compares a policy's counters with its guards.
 pub struct Watch {
     pub policy: Arc<Policy>,
-    /// The counters when it last began to count.
+    /// How many there were when it last began to count.
     decisions: u64,
-    declines: Vec<u64>,
 }
 
 /// A rule that is to be demoted.
@@ -194,20 +227,19 @@ pub struct Breach {
 
 impl Watch {
     pub fn new(policy: Arc<Policy>) -> Watch {
-        Watch { decisions: 0, declines: vec![0; policy.rules.len()], policy }
+        Watch { decisions: 0, policy }
     }
 
     /// The rule that has declined most among those that have exceeded their guards: the others may only have
     /// hit beside it.
     pub fn look(&mut self, now_us: i64) -> Option<Breach> {
         let (policy, counters) = (&self.policy, &self.policy.counters);
-        let declines: Vec<u64> =
-            counters.declines.iter().map(|count| count.load(Ordering::Relaxed)).collect();
+        let declines: Vec<_> = counters.declines.iter().map(Declines::totals).collect();
         let decisions = counters.decisions.load(Ordering::Relaxed) - self.decisions;
         let breaches = policy.rules.iter().enumerate().filter_map(|(position, rule)| {
-            let guard = rule.guard.filter(|guard| !guard.is_demoted && now_us < guard.until_us)?;
-            let declined = declines[position] - self.declines[position];
-            (policy.may_mute(rule) && guard.is_exceeded(declined, decisions))
+            let guard = rule.active_guard(now_us)?;
+            let (declined, counted) = declines[position];
+            (policy.may_mute(rule) && guard.is_exceeded(counted, decisions))
                 .then_some((declined, rule, guard))
         });
         let breach = breaches.max_by_key(|(declined, ..)| *declined).map(|(declined, rule, guard)| {
@@ -219,7 +251,8 @@ impl Watch {
             Breach { rule: name.clone(), reason }
         });
         if breach.is_none() && decisions >= DECISIONS_MAX {
-            (self.decisions, self.declines) = (self.decisions + decisions, declines);
+            self.decisions += decisions;
+            counters.declines.iter().for_each(|declines| declines.counts().clear());
         }
         breach
     }

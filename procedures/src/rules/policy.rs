@@ -5,7 +5,7 @@
 use super::{
     consequences::Consequence,
     formats::Format,
-    guards::Guard,
+    guards::{Declines, Guard},
     input::Input,
     language::{ExpressionId, Facts, Observations, Program, Truth},
     ledgers::Ledger,
@@ -383,14 +383,17 @@ pub struct Counters {
     pub decisions: AtomicU64,
     pub outcomes: [AtomicU64; 5],
     pub hits: Vec<AtomicU64>,
-    /// Hits of rules with a guard in decisions that did not accept.
-    pub(super) declines: Vec<AtomicU64>,
+    /// For each rule; only those with a guard have any.
+    pub(super) declines: Vec<Declines>,
 }
 
 impl Counters {
     pub(super) fn new(rules: usize) -> Counters {
-        let zeros = || (0..rules).map(|_| AtomicU64::new(0)).collect();
-        Counters { hits: zeros(), declines: zeros(), ..Counters::default() }
+        Counters {
+            hits: (0..rules).map(|_| AtomicU64::new(0)).collect(),
+            declines: (0..rules).map(|_| Declines::default()).collect(),
+            ..Counters::default()
+        }
     }
 }
 
@@ -565,13 +568,14 @@ impl Policy {
     }
 
     /// Counts a decision that was made.
-    pub(super) fn count(&self, outcome: Outcome, hits: &[u16]) {
+    pub(super) fn count(&self, event: &[Value], now_us: i64, outcome: Outcome, hits: &[u16]) {
         self.counters.decisions.fetch_add(1, Ordering::Relaxed);
         self.counters.outcomes[outcome as usize].fetch_add(1, Ordering::Relaxed);
         for &hit in hits {
             self.counters.hits[usize::from(hit)].fetch_add(1, Ordering::Relaxed);
-            if outcome != Outcome::Accept && self.rules[usize::from(hit)].guard.is_some() {
-                self.counters.declines[usize::from(hit)].fetch_add(1, Ordering::Relaxed);
+            if outcome != Outcome::Accept && self.rules[usize::from(hit)].active_guard(now_us).is_some() {
+                self.counters.declines[usize::from(hit)]
+                    .add(self.entities.first().map(|first| &event[first.value]));
             }
         }
     }

@@ -7,6 +7,7 @@ use crate::{
     rules::{
         self, PolicyName,
         analysis::{Past, Progress, backtest::Backtest, erasure, report},
+        guards::{self, Guard, Watch},
         labels::{EventLabel, Label},
         ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
         links::LinksFind,
@@ -322,6 +323,22 @@ fn a_suppression_is_for_one_customer_for_a_while_and_not_for_what_is_final() {
     world.suppress("w", &[]).unwrap();
     world.0.call("WALLETS.upsert", ("w", 0)).unwrap();
     assert_eq!(world.spend("w", "4", 1, "d"), "BLOCK");
+}
+
+#[test]
+fn a_few_customers_can_not_have_a_rule_demoted() {
+    let guard = Guard { per_million: 0, until_us: i64::MAX, is_demoted: false };
+    let guards = [("spends".to_string(), [("over_limit".to_string(), guard)].into())].into();
+    let mut world = World::new(&guards::with(wallet_with(&[]), &guards));
+    let policy = world.0.registry().policies().iter().find(|policy| policy.name == "spends");
+    let mut watch = Watch::new(policy.unwrap().clone());
+    let mut demoted_after = |customers: u32| {
+        for number in 0..200 {
+            world.spend(&format!("w{}", number % customers), &format!("{customers} {number}"), 90_000, "d");
+        }
+        watch.look(world.0.now_us).map(|breach| breach.rule)
+    };
+    assert_eq!([1, 10, 20].map(&mut demoted_after), [None, None, Some("over_limit".to_string())]);
 }
 
 #[test]
