@@ -69,6 +69,15 @@ fn a_change_is_tried_deployed_demoted_and_taken_back() {
         "label wallet.spends ~/bank.csv --ids reference --as chargeback",
         "2 labelled, 1 not known",
     );
+    let mut by_sums = server.command(&["rules", "label", "wallet.spends", "--ids", "sum", "--as", "fraud"]);
+    let by_sums = by_sums.arg(analyst.0.path().join("bank.csv")).args(["--http", &server.http.to_string()]);
+    let refusal = by_sums.output().unwrap();
+    assert!(
+        !refusal.status.success()
+            && String::from_utf8_lossy(&refusal.stderr).contains("none of the file's ids")
+    );
+    analyst.rules(&server, "list crowded_devices --file ~/bank.csv --heading reference", "3 put");
+    analyst.rules(&server, "list crowded_devices --remove s41 s3 nobody", "3 removed");
     analyst.edit(&[("50000", "39000")]);
     analyst.rules(&server, "diff ~/wallet", "spends.toml let.is_over_limit\n  - cents");
     analyst.rules(&server, "backtest ~/wallet", "PASS would be BLOCK: 2 decisions about 2 customers, money 81000\n  1 without a label, money 40000\n  1 chargeback");
@@ -113,7 +122,11 @@ fn people_work_on_one_customer() {
         (Analyst::new(), Server::with(&Settings { packs: vec![folder("wallet")], ..Settings::default() }));
     analyst.rules(&server, "ledger give wallet.watched w1 --for 1h", "w1 has 1");
     assert_eq!(spend(&server, 1, 1, 1), "REVIEW");
-    analyst.rules(&server, "suppress wallet.spends w1 --for 1h", "w1 is let past");
+    analyst.rules(&server, "suppress wallet.spends w1 --for 1h --author cleo", "w1 is let past");
+    for lasts in ["1h", "0s"] {
+        analyst.rules(&server, &format!("suppress wallet.spends w2 --for {lasts}"), "w2");
+    }
+    assert!(!analyst.rules(&server, "suppressions wallet.spends", "cleo").contains("w2"));
     assert_eq!(spend(&server, 1, 2, 1), "PASS");
     assert!(ask(&server, &["explain", "s2"]).contains("not counted: suspect"));
     analyst.rules(&server, "ledger appeal wallet.watched w1 --reason unfair", "appealed");

@@ -32,7 +32,7 @@ use tollgate_schema::{
 pub(super) const POINTS_MAX: i64 = 10_000;
 
 /// Entries of one answer.
-const SHOWN_MAX: usize = 200;
+pub(super) const SHOWN_MAX: usize = 200;
 
 /// The table's indexes.
 const OF_HOLDER: usize = 0;
@@ -124,6 +124,16 @@ pub(super) fn entries<'s>(
         .text(clip(holder))
         .rows(store, table, OF_HOLDER, beyond_us)
         .map(TollgateLedgersRef::from)
+}
+
+/// The entries of all holders that are in a state, the oldest first.
+pub(super) fn entries_in_state<'s>(
+    store: &'s Store,
+    table: TableId,
+    ledger: &str,
+    state: EntryState,
+) -> impl Iterator<Item = TollgateLedgersRef<'s>> + use<'s> {
+    IndexKey::of(ledger).state(state as i8).rows(store, table, BY_STATE, 0).map(TollgateLedgersRef::from)
 }
 
 /// A back-test has entries that were revoked later than its time.
@@ -392,8 +402,7 @@ pub(super) fn statement(
 pub(super) fn appeals(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerAppeals) -> Result<Json, Abort> {
     let ((_, ledger), now_us) = (find(policies, &call.pack, &call.ledger)?, tx.now_us());
     let waiting = tx.stores().iter().flat_map(|store| {
-        let key = IndexKey::of(&ledger.full_name).state(EntryState::Appealed as i8);
-        key.rows(store, ledger.table, BY_STATE, 0).take(SHOWN_MAX).map(TollgateLedgersRef::from)
+        entries_in_state(store, ledger.table, &ledger.full_name, EntryState::Appealed).take(SHOWN_MAX)
     });
     let mut waiting: Vec<_> = waiting.collect();
     waiting.sort_by_key(|entry| entry.at());

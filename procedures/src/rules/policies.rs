@@ -112,6 +112,7 @@ impl Policies {
             self.procedure(ledgers::give),
             self.procedure(ledgers::dispute),
             self.procedure(suppression::suppress),
+            self.procedure(suppression::list).read_only(),
             self.procedure(reviews::list).read_only(),
             self.procedure(reviews::work),
             self.procedure(timers::fire),

@@ -5,7 +5,7 @@ use super::{
     Policies, Policy, PolicyName,
     answer::iso,
     decide::random_id,
-    ledgers::{self, NewEntry},
+    ledgers::{self, EntryState, NewEntry},
     own_tables::text_of,
     policy::Rule,
 };
@@ -24,6 +24,35 @@ own_call! {
         reason: Option<String>,
         author: Option<String>,
     }
+}
+
+own_call! {
+    /// How many suppressions are in force, and those that last longest.
+    SuppressionsList("@SuppressionsList") -> Json {
+        policy: PolicyName,
+    }
+}
+
+pub(super) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: SuppressionsList) -> Result<Json, Abort> {
+    let (policy, now_us) = (policies.find(&call.policy)?, tx.now_us());
+    let (table, ledger) = (policy.own_tables.number(TollgateLedgers::ID), policy.suppressions());
+    let given = tx
+        .stores()
+        .iter()
+        .flat_map(|store| ledgers::entries_in_state(store, table, &ledger, EntryState::Given));
+    let mut in_force: Vec<_> = given.filter(|entry| ledgers::counts(entry, now_us)).collect();
+    in_force.sort_by_key(|entry| entry.until());
+    let shown = in_force.iter().rev().take(ledgers::SHOWN_MAX).map(|entry| {
+        json!({
+            "holder": entry.holder(),
+            "rule": entry.rule_name(),
+            "at": iso(entry.at()),
+            "until": iso(entry.until()),
+            "author": entry.author(),
+            "reason": entry.reason(),
+        })
+    });
+    Ok(json!({ "count": in_force.len(), "suppressions": shown.collect::<Json>() }))
 }
 
 pub(super) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress) -> Result<Json, Abort> {

@@ -23,6 +23,8 @@ pub(super) enum Casework {
         #[command(flatten)]
         signature: Signature,
     },
+    /// Show who is let past rules now, and by whom
+    Suppressions(Policy),
     /// Penalties, rewards and tags, and appeals against them
     #[command(subcommand)]
     Ledger(Ledger),
@@ -157,6 +159,9 @@ impl Casework {
                     format!("{holder} is let past {rules} until {}", cell(&answer["until"]))
                 })
             }
+            Casework::Suppressions(Policy { policy, api }) => {
+                api.print(&api.get(&policy.policy_path("suppressions"))?, suppressions)
+            }
             Casework::Ledger(ledger) => ledger.run(),
             Casework::Review(Review::List { policy: Policy { policy, api }, state }) => {
                 api.print(&api.get(&format!("{}?state={state}", policy.policy_path("reviews")))?, reviews)
@@ -225,6 +230,16 @@ fn statement(answer: &Json) -> String {
         answer["balance"],
         entries.map(|entries| table(entries, &columns)).unwrap_or_default()
     )
+}
+
+fn suppressions(answer: &Json) -> String {
+    let (count, shown) = (&answer["count"], items(&answer["suppressions"]));
+    let lines = table(shown, &["holder", "rule", "at", "until", "author", "reason"]);
+    match shown.len() {
+        0 => "none is in force".to_string(),
+        all if *count == all => lines,
+        some => format!("{count} are in force, and these {some} last longest\n{lines}"),
+    }
 }
 
 fn reviews(answer: &Json) -> String {

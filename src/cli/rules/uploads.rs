@@ -101,13 +101,19 @@ impl Label {
             unknown.extend_from_slice(items(&answer["unknown"]));
             Ok(())
         })?;
-        api.print(&json!({ "labelled": labelled, "unknown": unknown }), |_| match unknown.len() {
-            0 => format!("{labelled} labelled"),
-            count => format!(
-                "{labelled} labelled, {count} not known, such as {}",
-                cell(&json!(unknown[..count.min(NAMED_MAX)]))
-            ),
-        })
+        let code =
+            api.print(&json!({ "labelled": labelled, "unknown": unknown }), |_| match unknown.len() {
+                0 => format!("{labelled} labelled"),
+                count => format!(
+                    "{labelled} labelled, {count} not known, such as {}",
+                    cell(&json!(unknown[..count.min(NAMED_MAX)]))
+                ),
+            })?;
+        ensure!(
+            labelled > 0 || unknown.is_empty(),
+            "none of the file's ids is known: check the policy, and name the column of ids with --ids"
+        );
+        Ok(code)
     }
 }
 

@@ -26,7 +26,7 @@ use tollgate_procedures::{
         links::LinksFind,
         masking,
         reviews::{ReviewState, ReviewWork, ReviewsList},
-        suppression::Suppress,
+        suppression::{Suppress, SuppressionsList},
     },
 };
 
@@ -47,6 +47,7 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
         .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/uphold", ruling(EntryState::Upheld))
         .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/revoke", ruling(EntryState::Revoked))
         .route("/api/v1/packs/{pack}/policies/{policy}/suppress", post(suppress))
+        .route("/api/v1/packs/{pack}/policies/{policy}/suppressions", get(suppressions))
         .route("/api/v1/packs/{pack}/policies/{policy}/labels", post(label))
         .route("/api/v1/packs/{pack}/policies/{policy}/reviews", get(reviews).post(review))
         .route("/api/v1/packs/{pack}/policies/{policy}/links", get(links))
@@ -144,6 +145,15 @@ struct Suppression {
     lasts: Length,
     reason: Option<String>,
     author: Option<Person>,
+}
+
+async fn suppressions(
+    node: Node,
+    Extension(caller): Sender,
+    Path(policy): Path<PolicyName>,
+) -> Result<Response, ApiError> {
+    check_keys(&node, &caller, &policy.pack)?;
+    answer(node, SuppressionsList { policy }).await
 }
 
 async fn suppress(

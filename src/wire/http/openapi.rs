@@ -35,6 +35,7 @@ pub(super) const ENDPOINTS: &[(&str, &str, &str)] = &[
     ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/uphold", "Turn an appeal down"),
     ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/revoke", "Revoke entries"),
     ("post", "/api/v1/packs/{pack}/policies/{policy}/suppress", "Let one customer past rules"),
+    ("get", "/api/v1/packs/{pack}/policies/{policy}/suppressions", "Who is let past rules"),
     ("post", "/api/v1/packs/{pack}/policies/{policy}/labels", "Say what became of events"),
     ("get", "/api/v1/packs/{pack}/policies/{policy}/reviews", "The review queue"),
     ("post", "/api/v1/packs/{pack}/policies/{policy}/reviews", "Claim, release or close a review"),

@@ -3,7 +3,7 @@
 //! and what the rules decide otherwise is the history of the events that follow.
 //!
 //! Rules that keep to their event's partition are replayed one partition after the other. That takes a
-//! fraction of the memory, and more of it stays in the processor's caches.
+//! fraction of the memory.
 
 use super::{
     Interlude, Labels, Past, Period, Progress,
