@@ -18,6 +18,8 @@ use crate::wire::volt::{Parameter, any_reply, encode_call};
 use crate::{clock, machine};
 
 pub(crate) const LIVE_PER_SECOND: u64 = 2_000;
+/// A small node places a back-test otherwise beside so many.
+const MANY_PER_SECOND: u64 = 10_000;
 /// The tail of a virtual machine changes from minute to minute, so back-tests and quiet times take turns.
 /// They are equally long, for the longer of two meets more of the host's stalls.
 const BACKTESTS: usize = 5;
@@ -90,7 +92,12 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     let (pack, ids) = (&directory.path().join("noon"), &directory.path().join("ids.csv"));
     write_pack(pack, POLICY)?;
     node.deploy(pack)?;
-    let mut load = Load { socket: node.connect()?, users: events / EVENTS_PER_USER, next_id: 0 };
+    let mut load = Load {
+        socket: node.connect()?,
+        users: events / EVENTS_PER_USER,
+        next_id: 0,
+        per_second: LIVE_PER_SECOND,
+    };
     load.fill(events)?;
     let some = events / 10;
     std::fs::write(ids, (0..some).map(|id| format!("{}\n", id * 10)).collect::<String>())?;
@@ -115,13 +122,17 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     // What the filling has left to do would make a quiet time look worse than it is.
     load.beside("warming up", || quiet(15.0))?;
     let mut phases = Vec::new();
-    for _ in 0..BACKTESTS {
-        let backtest = load.beside(&format!("{BACKTEST} of {events} events"), || {
+    for per_second in [LIVE_PER_SECOND; BACKTESTS].into_iter().chain([MANY_PER_SECOND]) {
+        load.per_second = per_second;
+        let rate =
+            if per_second == LIVE_PER_SECOND { String::new() } else { format!("at {per_second} a second: ") };
+        let backtest = load.beside(&format!("{rate}{BACKTEST} of {events} events"), || {
             count(&["backtest"], pack, "/policies/0/after/decisions", events)
         })?;
         let seconds = backtest.seconds;
-        phases.extend([backtest, load.beside(QUIET, || quiet(seconds))?]);
+        phases.extend([backtest, load.beside(&format!("{rate}{QUIET}"), || quiet(seconds))?]);
     }
+    load.per_second = LIVE_PER_SECOND;
     phases.extend([
         load.beside("`rules verify`, which replays all partitions together", || {
             count(&["verify"], Path::new("noon"), "/policies/0/after/decisions", events)
@@ -191,6 +202,7 @@ struct Load {
     socket: TcpStream,
     users: i32,
     next_id: i32,
+    per_second: u64,
 }
 
 impl Load {
@@ -226,7 +238,7 @@ impl Load {
             let reader = scope.spawn(move || awaited.into_iter().map(latency_ns).collect::<Result<Vec<_>>>());
             let mut due_ns = began_ns;
             while !work.is_finished() && sent.send(()).is_ok() {
-                due_ns += 1_000_000_000 / LIVE_PER_SECOND;
+                due_ns += 1_000_000_000 / self.per_second;
                 clock::pause(Duration::from_nanos(due_ns.saturating_sub(clock::now_ns())));
                 let call = self.next(due_ns);
                 self.socket.write_all(&call)?;

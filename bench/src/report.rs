@@ -280,7 +280,8 @@ pub(crate) fn noon(phases: &[noon::Phase]) -> String {
     }
     let [seconds, beside_ms, quiet_ms] = noon::medians(phases);
     format!(
-        "{}\nMedians: a back-test takes {seconds:.1} s, and the live p99 beside it is {beside_ms:.2} ms, {:.2} x the {quiet_ms:.2} ms beside nothing.\n\nLatencies are those of {} live payments a second, open loop. The last line is another: from sending an event\nthat an `after` rule tags to the answer of the first payment that is blocked for it.\n",
+        "{}\nMedians: a back-test takes {seconds:.1} s, and the live p99 beside it is {beside_ms:.2} ms, {:.2} x the {quiet_ms:.2} ms beside nothing.\n\nLatencies are those of {} live payments a second unless a line says otherwise,\n\
+         open loop. The last line is another: from sending an event\nthat an `after` rule tags to the answer of the first payment that is blocked for it.\n",
         table.text(),
         beside_ms / quiet_ms,
         noon::LIVE_PER_SECOND

@@ -108,6 +108,13 @@ impl StatusBoard {
         }
     }
 
+    /// How many calls of procedures there have been, up to the last tick.
+    pub(crate) fn calls(&self) -> u64 {
+        let calls =
+            |facts: &ExecutorFacts| facts.counters.procedures.iter().map(|it| it.invocations).sum::<u64>();
+        self.executors.iter().map(|facts| calls(&facts.lock())).sum()
+    }
+
     /// Each executor's counters.
     pub fn counters(&self) -> Vec<Counters> {
         self.executors.iter().map(|facts| facts.lock().counters.clone()).collect()

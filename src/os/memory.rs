@@ -6,7 +6,7 @@
 //! Works for a binary whose global allocator is [`Allocator`]: that one sees how far allocations have come.
 //! Elsewhere nothing is asked for ahead and nothing else is different.
 
-use super::{clock, reservation::MEMORY_THREAD, threads::lower_priority, usage};
+use super::{clock, placement::MEMORY_THREAD, threads::lower_priority, usage};
 use crate::config::MemoryConfig;
 use anyhow::{Context, Result};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};

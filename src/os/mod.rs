@@ -1,5 +1,5 @@
 //! What the operating system gives: [`clock`], [`threads`] and a [`throttle`] for those that nobody waits
-//! for, the [`reservation`] of a processor, [`memory`], [`open_files`], how much of each is in use
+//! for, the [`placement`] of long work, [`memory`], [`open_files`], how much of each is in use
 //! ([`usage`], [`process`]), and how threads are asked to end ([`stop`]).
 //!
 //! It never knows: a database.
@@ -9,8 +9,8 @@ pub mod clock;
 pub(crate) mod memory;
 pub(crate) mod open_files;
 pub(crate) mod own_socket;
+pub(crate) mod placement;
 pub(crate) mod process;
-pub(crate) mod reservation;
 pub(crate) mod stop;
 pub(crate) mod threads;
 pub(crate) mod throttle;

@@ -128,8 +128,8 @@ mod tests {
 
     #[test]
     fn the_first_processor_and_the_others_are_all_there_are() {
-        // The end of a reservation in another test would free these threads.
-        let _turn = crate::os::reservation::TURN.lock();
+        // The end of a placement in another test would free these threads.
+        let _turn = crate::os::placement::TURN.lock();
         let before = available();
         let on = |processors| {
             let keep_to_them = move || {

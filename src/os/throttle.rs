@@ -1,7 +1,11 @@
 //! Spreads computing that no call waits for over time, while calls want the processors. A low priority alone
 //! is not enough: such a thread still gets a share of a busy processor, and calls wait behind it.
 
-use super::{clock, reservation::Reservation, threads};
+use super::{
+    clock,
+    placement::{CallCounter, Placement},
+    threads,
+};
 use std::time::{Duration, Instant};
 
 /// Of one thread: the one that makes it and does the steps.
@@ -16,7 +20,7 @@ pub(crate) struct Throttle {
     last_calls: Option<Instant>,
     /// Only long work has them.
     yields: Option<Yields>,
-    reservation: Option<Reservation>,
+    placement: Option<Placement>,
 }
 
 /// When a thread rests for longer than a nap.
@@ -125,7 +129,7 @@ impl Throttle {
             load: ProcessorLoad::new(),
             last_calls: None,
             yields: None,
-            reservation: None,
+            placement: None,
         }
     }
 
@@ -141,10 +145,10 @@ impl Throttle {
         Throttle { rests: Rests::UnderLoad, yields, ..Throttle::new() }
     }
 
-    /// Makes a [`Reservation`], where the machine is that small. The thread must not wait for anything from
-    /// now on: only its steps give the processor back to calls that need it.
-    pub(crate) fn reserve_processor(&mut self) {
-        self.reservation = Reservation::new();
+    /// Makes a [`Placement`], where the machine is that small. The thread must not wait for anything from
+    /// now on: only its steps give both processors back to calls that need them.
+    pub(crate) fn place_beside_calls(&mut self, calls: CallCounter) {
+        self.placement = Placement::new(calls);
     }
 
     /// Called after each small step of the work, of a microsecond or so; rests now and then.
@@ -161,8 +165,7 @@ impl Throttle {
         }
         if now - self.began >= WORK {
             let is_loaded = self.rests == Rests::UnderLoad && self.load.is_high();
-            let reservation = self.reservation.as_mut();
-            let pause = reservation.map_or(Duration::ZERO, |it| it.adjust(now, is_loaded, others_time));
+            let pause = self.placement.as_mut().map_or(Duration::ZERO, |it| it.adjust(now, is_loaded));
             if !pause.is_zero() {
                 std::thread::park_timeout(pause);
             }

@@ -94,7 +94,7 @@ impl Job {
         let (shared, runtime, (news, receiver)) =
             (shared.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
-            // Calls have the first processor to themselves, until a reservation chooses another for them.
+            // Calls have the first processor to themselves, unless a placement moves them.
             keep_to(Processors::Others);
             lower_priority();
             let mut job = Job {
@@ -109,7 +109,7 @@ impl Job {
                 told: clock::now(),
             };
             let result = work(&mut job);
-            // Calls get their processor back before a slow reader is waited for.
+            // Calls get both processors back before a slow reader is waited for.
             drop(job.throttle);
             // Whoever asked may have gone.
             let _ = job.news.blocking_send(News::End(result));
@@ -163,16 +163,17 @@ impl Job {
     }
 
     /// For work that only computes from now on. With `net_core` the operator has placed the threads.
-    fn reserve_processor(&mut self) {
+    fn place_beside_calls(&mut self) {
         if !self.shared.config.net_core {
-            self.throttle.reserve_processor();
+            let board = self.shared.board.clone();
+            self.throttle.place_beside_calls(Box::new(move || board.calls()));
         }
     }
 
     /// A candidate without files stands for the rules of each event's time.
     pub(crate) fn backtest(&mut self, candidate: &PackDef, period: Period) -> Result<Json> {
         let (views, registry) = self.freeze()?;
-        self.reserve_processor();
+        self.place_beside_calls();
         let change = (!candidate.files.is_empty())
             .then(|| SchemaChange::by_pack(&registry, candidate, 0))
             .transpose()?;
@@ -183,7 +184,7 @@ impl Job {
 
     pub(crate) fn report(&mut self, pack: &str, period: &Period) -> Result<Json> {
         let (views, registry) = self.freeze()?;
-        self.reserve_processor();
+        self.place_beside_calls();
         Ok(report::run(&Past::new(&views), registry.policies(), pack, period, self)?)
     }
 

@@ -30,7 +30,7 @@ use crate::{
         clock,
         memory::MemoryThread,
         open_files,
-        reservation::{LOG_THREAD, NET_THREAD},
+        placement::{LOG_THREAD, NET_THREAD},
         threads::{self, Processors},
         usage,
     },
