@@ -69,13 +69,12 @@ fn a_change_is_tried_deployed_demoted_and_taken_back() {
         "label wallet.spends ~/bank.csv --ids reference --as chargeback",
         "2 labelled, 1 not known",
     );
-    let mut by_sums = server.command(&["rules", "label", "wallet.spends", "--ids", "sum", "--as", "fraud"]);
+    let mut by_sums = server.command(&["rules", "label", "wallet.spends", "--ids", "sum", "--as", "Fraud"]);
     let by_sums = by_sums.arg(analyst.0.path().join("bank.csv")).args(["--http", &server.http.to_string()]);
     let refusal = by_sums.output().unwrap();
-    assert!(
-        !refusal.status.success()
-            && String::from_utf8_lossy(&refusal.stderr).contains("none of the file's ids")
-    );
+    let errors = String::from_utf8_lossy(&refusal.stderr);
+    assert!(!refusal.status.success() && errors.contains("none of the file's ids"), "{errors}");
+    assert!(errors.contains("a rule that asks for 'fraud' misses it"), "{errors}");
     analyst.rules(&server, "list crowded_devices --file ~/bank.csv --heading reference", "3 put");
     analyst.rules(&server, "list crowded_devices --remove s41 s3 nobody", "3 removed");
     analyst.edit(&[("50000", "39000")]);
@@ -123,9 +122,13 @@ fn people_work_on_one_customer() {
     analyst.rules(&server, "ledger give wallet.watched w1 --for 1h", "w1 has 1");
     assert_eq!(spend(&server, 1, 1, 1), "REVIEW");
     analyst.rules(&server, "suppress wallet.spends w1 --for 1h --author cleo", "w1 is let past");
-    for lasts in ["1h", "0s"] {
-        analyst.rules(&server, &format!("suppress wallet.spends w2 --for {lasts}"), "w2");
-    }
+    let suppress =
+        |how, expected| analyst.rules(&server, &format!("suppress wallet.spends w2 {how}"), expected);
+    suppress("--for 1h --rule burst", "w2 is let past burst");
+    suppress("--for 1h --rule suspect", "this ends the suppression of burst");
+    assert!(!suppress("--for 1h", "past all rules").contains("ends"));
+    assert!(!analyst.rules(&server, "suppressions wallet.spends w2", "w2").contains("w1"));
+    suppress("--for 0s", "past no rule\nthis ends the suppression of all");
     assert!(!analyst.rules(&server, "suppressions wallet.spends", "cleo").contains("w2"));
     assert_eq!(spend(&server, 1, 2, 1), "PASS");
     assert!(ask(&server, &["explain", "s2"]).contains("not counted: suspect"));

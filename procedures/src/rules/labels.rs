@@ -113,6 +113,17 @@ impl Policy {
         self.event.fraud.iter().any(|fraud| label.is_some_and(|label| fraud.eq_ignore_ascii_case(label)))
     }
 
+    /// Warns of a label of fraud in another case than the policy's: reports count it, and rules miss it.
+    pub fn label_warning(&self, label: &str) -> Option<String> {
+        let declared = self.event.fraud.iter().find(|fraud| fraud.eq_ignore_ascii_case(label))?;
+        self.event.fraud.iter().all(|fraud| fraud != label).then(|| {
+            format!(
+                "'{label}' counts as fraud, but a rule that asks for '{declared}' misses it: \
+                 if you have one, label these events again as '{declared}'"
+            )
+        })
+    }
+
     pub(super) fn has_label(&self, store: &Store, id: &DecisionId, column: usize) -> Result<bool, Abort> {
         let Some(known) = self.decision_in(store, id)? else { return Ok(false) };
         let (table, row) = (store.catalog().table(self.event.table), self.event_row(store, &known.decision)?);

@@ -11,10 +11,10 @@ use super::{
 };
 use crate::{abort::Abort, builtin::tables::TollgateLedgers, own_call::own_call, transaction::MultiTx};
 use serde_json::{Value as Json, json};
-use tollgate_schema::{nearest::did_you_mean, store::Store, value::Value};
+use tollgate_schema::{nearest::did_you_mean, store::Store, typed::Access, value::Value};
 
 own_call! {
-    /// Takes the place of the suppression that the holder had.
+    /// Takes the place of the suppression that the holder had, and answers the rules for which that ends one.
     Suppress("@Suppress") -> Json {
         policy: PolicyName,
         holder: String,
@@ -30,6 +30,8 @@ own_call! {
     /// How many suppressions are in force, and those that last longest.
     SuppressionsList("@SuppressionsList") -> Json {
         policy: PolicyName,
+        /// `None`: everybody's.
+        holder: Option<String>,
     }
 }
 
@@ -41,6 +43,7 @@ pub(super) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppressions
         .iter()
         .flat_map(|store| ledgers::entries_in_state(store, table, &ledger, EntryState::Given));
     let mut in_force: Vec<_> = given.filter(|entry| ledgers::counts(entry, now_us)).collect();
+    in_force.retain(|entry| call.holder.as_ref().is_none_or(|holder| entry.holder() == holder));
     in_force.sort_by_key(|entry| entry.until());
     let shown = in_force.iter().rev().take(ledgers::SHOWN_MAX).map(|entry| {
         json!({
@@ -78,13 +81,22 @@ pub(super) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress
     let key = entity.key(&call.holder)?;
     let (holder, tx, ledger) = (&key.to_string(), &mut tx.partition_of(key), policy.suppressions());
     let (lasts_us, reason, author) = (call.lasts_us, call.reason.as_deref(), call.author.as_deref());
+    let goes_on = |rule: Option<&str>| {
+        lasts_us > 0 && (call.rules.is_empty() || call.rules.iter().any(|name| Some(name.as_str()) == rule))
+    };
+    let (table, now_us) = (policy.own_tables.number(TollgateLedgers::ID), tx.now_us());
+    let ended: Json = ledgers::entries(tx.store(), table, &ledger, holder, now_us)
+        .filter(|entry| ledgers::counts(entry, now_us) && !goes_on(entry.rule_name()))
+        .map(|entry| entry.rule_name())
+        .collect();
     ledgers::revoke_all(tx, &ledger, holder, reason, author)?;
     let named = rules().filter(|rule| call.rules.contains(&rule.name)).map(|rule| Some(rule.name.as_str()));
     for rule in named.chain(call.rules.is_empty().then_some(None)) {
         NewEntry { id: random_id(tx), holder, lasts_us, rule, reason, author, ..NewEntry::default() }
             .write(tx, &ledger)?;
     }
-    Ok(json!({ "holder": holder, "rules": call.rules, "until": iso(tx.now_us() + lasts_us) }))
+    let (at, until) = (iso(now_us), iso(now_us + lasts_us));
+    Ok(json!({ "holder": holder, "rules": call.rules, "at": at, "until": until, "ended": ended }))
 }
 
 impl Policy {

@@ -71,10 +71,12 @@ impl Member {
 
 /// Below `/api/v1`, escaped.
 pub(in crate::cli) fn path(parts: &[&str]) -> String {
-    let escaped = |part: &&str| {
-        form_urlencoded::byte_serialize(part.as_bytes()).collect::<String>().replace('+', "%20")
-    };
-    format!("/api/v1/{}", parts.iter().map(escaped).collect::<Vec<_>>().join("/"))
+    format!("/api/v1/{}", parts.iter().copied().map(escape).collect::<Vec<_>>().join("/"))
+}
+
+/// A text as a part of a path, or as a value of a query.
+pub(super) fn escape(text: &str) -> String {
+    form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20")
 }
 
 impl Api {

@@ -1,6 +1,6 @@
 //! What people do about one customer or one event: suppressions, ledgers, reviews, erasure.
 
-use super::api::{Api, Member, Signature, cell, items, path, table};
+use super::api::{Api, Member, Signature, cell, escape, items, path, table};
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 #[derive(Subcommand)]
 pub(super) enum Casework {
-    /// Let one customer past rules for a while
+    /// Let one customer past rules for a while, in place of the suppression that the customer has
     Suppress {
         #[command(flatten)]
         policy: Policy,
@@ -24,7 +24,12 @@ pub(super) enum Casework {
         signature: Signature,
     },
     /// Show who is let past rules now, and by whom
-    Suppressions(Policy),
+    Suppressions {
+        #[command(flatten)]
+        policy: Policy,
+        /// Only this customer
+        holder: Option<String>,
+    },
     /// Penalties, rewards and tags, and appeals against them
     #[command(subcommand)]
     Ledger(Ledger),
@@ -150,17 +155,11 @@ impl Casework {
         match self {
             Casework::Suppress { policy: Policy { policy, api }, holder, lasts, rule, signature } => {
                 let body = json!({ "holder": holder, "rules": rule, "lasts": lasts, "author": signature.author(), "reason": signature.reason });
-                let rules = if rule.is_empty() {
-                    "all rules that are not final".to_string()
-                } else {
-                    rule.join(", ")
-                };
-                api.print(&api.post(&policy.policy_path("suppress"), &body)?, |answer| {
-                    format!("{holder} is let past {rules} until {}", cell(&answer["until"]))
-                })
+                api.print(&api.post(&policy.policy_path("suppress"), &body)?, suppression)
             }
-            Casework::Suppressions(Policy { policy, api }) => {
-                api.print(&api.get(&policy.policy_path("suppressions"))?, suppressions)
+            Casework::Suppressions { policy: Policy { policy, api }, holder } => {
+                let query = holder.map(|holder| format!("?holder={}", escape(&holder))).unwrap_or_default();
+                api.print(&api.get(&(policy.policy_path("suppressions") + &query))?, suppressions)
             }
             Casework::Ledger(ledger) => ledger.run(),
             Casework::Review(Review::List { policy: Policy { policy, api }, state }) => {
@@ -230,6 +229,22 @@ fn statement(answer: &Json) -> String {
         answer["balance"],
         entries.map(|entries| table(entries, &columns)).unwrap_or_default()
     )
+}
+
+fn suppression(answer: &Json) -> String {
+    let names = |rules: &Json| match items(rules) {
+        [] | [Json::Null] => "all rules that are not final".to_string(),
+        _ => cell(rules),
+    };
+    let (holder, until) = (cell(&answer["holder"]), cell(&answer["until"]));
+    let text = match answer["until"] == answer["at"] {
+        true => format!("{holder} is let past no rule"),
+        false => format!("{holder} is let past {} until {until}", names(&answer["rules"])),
+    };
+    match items(&answer["ended"]) {
+        [] => text,
+        _ => format!("{text}\nthis ends the suppression of {}", names(&answer["ended"])),
+    }
 }
 
 fn suppressions(answer: &Json) -> String {

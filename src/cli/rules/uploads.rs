@@ -13,7 +13,7 @@ use crate::{
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
-use std::{path::PathBuf, process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
 use tollgate_procedures::rules::answer::iso;
 
 /// Unknown ids that are named on a terminal.
@@ -89,6 +89,7 @@ impl Label {
             (None, Some(_)) => Columns::First,
             (None, None) => Columns::IdAndLabel,
         };
+        let mut warnings = BTreeSet::new();
         in_pieces(&self.file, &columns, |lines| {
             let labels = lines.iter().map(|line| {
                 json!([line[0], self.label.as_ref().or(line.get(1)).filter(|label| !label.is_empty())])
@@ -99,8 +100,10 @@ impl Label {
             )?;
             labelled += answer["labelled"].as_u64().unwrap_or(0);
             unknown.extend_from_slice(items(&answer["unknown"]));
+            warnings.extend(items(&answer["warnings"]).iter().map(cell));
             Ok(())
         })?;
+        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         let code =
             api.print(&json!({ "labelled": labelled, "unknown": unknown }), |_| match unknown.len() {
                 0 => format!("{labelled} labelled"),

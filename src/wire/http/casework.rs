@@ -15,7 +15,7 @@ use axum::{
 };
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use std::{num::NonZeroU32, sync::Arc};
+use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
 use tollgate_procedures::{
     own_call::OwnCall,
     rights::Permission,
@@ -147,13 +147,20 @@ struct Suppression {
     author: Option<Person>,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HolderFilter {
+    holder: Option<String>,
+}
+
 async fn suppressions(
     node: Node,
     Extension(caller): Sender,
     Path(policy): Path<PolicyName>,
+    Options(HolderFilter { holder }): Options<HolderFilter>,
 ) -> Result<Response, ApiError> {
     check_keys(&node, &caller, &policy.pack)?;
-    answer(node, SuppressionsList { policy }).await
+    answer(node, SuppressionsList { policy, holder }).await
 }
 
 async fn suppress(
@@ -190,7 +197,11 @@ async fn label(
         // A call that writes nothing waits for no log, and sockets have to be read meanwhile.
         tokio::task::yield_now().await;
     }
-    ok(&json!({ "labelled": all.labels.len() - unknown.len(), "unknown": unknown }))
+    let registry = shared.router.registry();
+    let policy = registry.policies().find(&policy).ok().filter(|_| all.column.is_none());
+    let labels: BTreeSet<&str> = all.labels.iter().filter_map(|(_, label)| label.as_deref()).collect();
+    let warnings: Json = labels.iter().filter_map(|label| policy?.label_warning(label)).collect();
+    ok(&json!({ "labelled": all.labels.len() - unknown.len(), "unknown": unknown, "warnings": warnings }))
 }
 
 #[derive(Deserialize)]
