@@ -91,6 +91,8 @@ fn a_card_is_one_card_at_every_door_and_its_number_is_nowhere() {
     assert!(authorize(&authorization(5, 5000), 200).ends_with("43"));
     let about = |key: &str| http::get(server.http, &format!("/api/v1/decisions/about/{key}")).unwrap();
     assert!(about(PAN).body.contains("is known by its token"));
+    let suppressions = format!("/api/v1/packs/bank/policies/authorizations/suppressions?holder={PAN}");
+    assert!(http::get(server.http, &suppressions).unwrap().body.contains("is known by its token"));
     assert_eq!(about(&token(&server, PAN)).json()["histories"][0]["kind"], "card");
     check_only_tokens_are_kept(&mut server, &[PAN]);
 }

@@ -38,12 +38,16 @@ own_call! {
 pub(super) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: SuppressionsList) -> Result<Json, Abort> {
     let (policy, now_us) = (policies.find(&call.policy)?, tx.now_us());
     let (table, ledger) = (policy.own_tables.number(TollgateLedgers::ID), policy.suppressions());
-    let given = tx
-        .stores()
-        .iter()
-        .flat_map(|store| ledgers::entries_in_state(store, table, &ledger, EntryState::Given));
-    let mut in_force: Vec<_> = given.filter(|entry| ledgers::counts(entry, now_us)).collect();
-    in_force.retain(|entry| call.holder.as_ref().is_none_or(|holder| entry.holder() == holder));
+    let key = call.holder.as_ref().zip(policy.entities.first()).map(|(holder, entity)| entity.key(holder));
+    let holder = key.transpose()?.map(|key| key.to_string());
+    let mut in_force = Vec::new();
+    for store in tx.stores() {
+        match &holder {
+            Some(holder) => in_force.extend(ledgers::entries(store, table, &ledger, holder, now_us)),
+            None => in_force.extend(ledgers::entries_in_state(store, table, &ledger, EntryState::Given)),
+        }
+    }
+    in_force.retain(|entry| ledgers::counts(entry, now_us));
     in_force.sort_by_key(|entry| entry.until());
     let shown = in_force.iter().rev().take(ledgers::SHOWN_MAX).map(|entry| {
         json!({
