@@ -162,7 +162,8 @@ pub(crate) fn taps(figures: &[Figures], simulated_rate: f64, cards: i32, rate: O
         rate.map_or("half of that rate".to_owned(), |rate| format!("{} a second", thousands(rate)));
     format!(
         "{}\n{of_runs}Decisions per second are saturated; latencies are those of an open loop at {open_rate}, from each \
-         call's intended time. {} cards tap at {simulated_rate:.0} simulated taps a second. The outcomes are those of \
+         call's intended time, over the same taps on cards that are loaded anew. \
+         {} cards tap at {simulated_rate:.0} simulated taps a second. The outcomes are those of \
          the saturated phase, which ends after as many taps for each that gets that far, so that all judge the same.\n\n{}",
         speed.text(),
         thousands(f64::from(cards)),

@@ -73,6 +73,11 @@ pub(crate) fn run(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<
     if kind == Kind::Aeron {
         return aeron::run(plan);
     }
+    measure(kind, plan, options).with_context(|| format!("measuring {}", kind.name()))
+}
+
+/// A new contender whose cards have not tapped yet, and the seconds that it took to load them.
+fn prepare(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<(Box<dyn Contender>, f64)> {
     let name = kind.name();
     let mut contender = kind.start(options).with_context(|| format!("starting {name}"))?;
     eprintln!("{name}: {}; loading {} cards", contender.version(), plan.population.len());
@@ -86,36 +91,47 @@ pub(crate) fn run(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<
             .with_context(|| format!("verifying {name}"))?;
     }
     machine::settle()?;
-    measure(kind, plan, &*contender, load_seconds).with_context(|| format!("measuring {name}"))
+    Ok((contender, load_seconds))
 }
 
-fn measure(kind: Kind, plan: &Plan, contender: &dyn Contender, load_seconds: f64) -> anyhow::Result<Figures> {
+fn connect(contender: &dyn Contender, shape: &Shape) -> anyhow::Result<Vec<Connection>> {
+    (0..shape.connections).map(|_| Connection::new(contender.connect()?, contender.codec())).collect()
+}
+
+/// Of the generator, and of the contender.
+fn processor_seconds(contender: &dyn Contender) -> (f64, f64) {
+    (machine::own_processor_seconds(), machine::processor_seconds(contender.process_id()))
+}
+
+fn measure(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Figures> {
     let name = kind.name();
+    let (contender, load_seconds) = prepare(kind, plan, options)?;
     let preferred = contender.shape();
     let shape = Shape {
         connections: plan.connections.unwrap_or(preferred.connections),
         window: plan.window.unwrap_or(preferred.window),
     };
     let mut stream = TapStream::new(plan.seed, plan.population);
-    let mut connections = Vec::new();
-    for _ in 0..shape.connections {
-        connections.push(Connection::new(contender.connect()?, contender.codec())?);
-    }
-    let processor_seconds =
-        || (machine::own_processor_seconds(), machine::processor_seconds(contender.process_id()));
-    let before = processor_seconds();
+    let mut connections = connect(&*contender, &shape)?;
+    let before = processor_seconds(&*contender);
     let closed = Closed { window: shape.window, seconds: plan.seconds, max_calls: plan.max_taps };
     let saturated = closed_loop::run(&closed, &mut || stream.next_tap(), &mut connections, &mut |_, _| {})?;
     let calls = saturated.tally.counts.total() as f64;
-    let after = processor_seconds();
+    let after = processor_seconds(&*contender);
     let per_second = saturated.per_second();
     eprintln!("{name}: {per_second:.0} decisions/s saturated");
 
+    // The open loop judges the same taps again. Later ones find more cards empty and raise more alerts, so
+    // that half of this rate would be more than half of what the contender can do with them.
+    drop((connections, contender));
+    let (contender, _) = prepare(kind, plan, options)?;
+    let mut stream = TapStream::new(plan.seed, plan.population);
+    let mut connections = connect(&*contender, &shape)?;
     let calls_per_s = plan.rate.unwrap_or(per_second / 2.0);
     let open = Open { calls_per_s, seconds: plan.seconds.min(plan.max_taps as f64 / calls_per_s) };
-    let half_before = processor_seconds();
+    let half_before = processor_seconds(&*contender);
     let half = open_loop::run(&open, &mut || stream.next_tap(), &mut connections)?;
-    let half_after = processor_seconds();
+    let half_after = processor_seconds(&*contender);
     let half_calls = half.tally.counts.total() as f64;
     drop(connections);
 

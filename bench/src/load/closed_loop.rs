@@ -1,6 +1,8 @@
 //! The saturated phase: a fixed number of calls always in flight, each reply making room for the next call.
 
-use anyhow::ensure;
+use std::ops::Range;
+
+use anyhow::{Context as _, ensure};
 
 use super::connection::Connection;
 use super::poll;
@@ -35,11 +37,23 @@ impl ClosedResult {
     }
 }
 
-/// A place in the window, taken from the sending of a call to its reply; its number is the call's handle.
-#[derive(Clone, Copy, Default)]
-struct Slot {
-    sent_ns: u64,
-    call: u64,
+/// When the calls were sent. The generator shares its processors and their caches with the contender, so it
+/// keeps one time for all calls of a write.
+#[derive(Default)]
+struct SendTimes(Vec<(Range<u64>, u64)>);
+
+impl SendTimes {
+    /// Records the latencies of calls whose replies have come together.
+    fn record(&self, mut calls: &[u64], now_ns: u64, tally: &mut Tally) -> anyhow::Result<()> {
+        while let Some(first) = calls.first() {
+            let place = self.0.partition_point(|(together, _)| together.end <= *first);
+            let (together, sent_ns) = self.0.get(place).context("a reply with a handle that no call had")?;
+            let count = calls.iter().take_while(|call| together.contains(call)).count();
+            tally.latency_ns.saturating_record_n(now_ns - sent_ns, count as u64);
+            calls = &calls[count..];
+        }
+        Ok(())
+    }
 }
 
 /// Runs the phase; every call is answered when it returns. A card's taps all take the same connection, so
@@ -47,26 +61,27 @@ struct Slot {
 /// number in the phase, from 0.
 pub(crate) fn run(
     plan: &Closed,
-    next_tap: &mut dyn FnMut() -> Tap,
+    next_tap: &mut (impl FnMut() -> Tap + ?Sized),
     connections: &mut [Connection],
-    on_reply: &mut dyn FnMut(u64, &Reply<'_>),
+    on_reply: &mut (impl FnMut(u64, &Reply<'_>) + ?Sized),
 ) -> anyhow::Result<ClosedResult> {
     let mut tally = Tally::new();
-    let mut slots = vec![Slot::default(); plan.window];
-    let mut free: Vec<u32> = (0..plan.window as u32).rev().collect();
+    let mut send_times = SendTimes::default();
     let start_ns = now_ns();
     let deadline_ns = start_ns + (plan.seconds * 1e9) as u64;
     let (mut sent, mut answered) = (0u64, 0u64);
     let mut last_heard_ns = start_ns;
-    let mut interests = Vec::new();
+    let (mut interests, mut handles) = (Vec::new(), Vec::new());
     loop {
         let mut now = now_ns();
-        while now < deadline_ns && sent < plan.max_calls {
-            let Some(slot) = free.pop() else { break };
-            let tap = next_tap();
-            slots[slot as usize] = Slot { sent_ns: now, call: sent };
-            connections[tap.card_id as usize % connections.len()].queue(u64::from(slot), &tap);
-            sent += 1;
+        let calls = sent..plan.max_calls.min(answered + plan.window as u64);
+        if now < deadline_ns && !calls.is_empty() {
+            for call in calls.clone() {
+                let tap = next_tap();
+                connections[tap.card_id as usize % connections.len()].queue(call, &tap);
+            }
+            sent = calls.end;
+            send_times.0.push((calls, now));
         }
         interests.clear();
         for connection in connections.iter_mut() {
@@ -81,18 +96,32 @@ pub(crate) fn run(
         for (connection, interest) in connections.iter_mut().zip(&interests) {
             if interest.readable() {
                 answered += connection.receive(&mut |handle, reply| {
-                    let slot = slots[handle as usize];
-                    tally.reply(&reply, now - slot.sent_ns);
-                    on_reply(slot.call, &reply);
-                    free.push(handle as u32);
+                    tally.count(&reply);
+                    on_reply(handle, &reply);
+                    handles.push(handle);
                 })? as u64;
                 last_heard_ns = now;
             }
         }
+        send_times.record(&handles, now, &mut tally)?;
+        handles.clear();
         ensure!(
             now - last_heard_ns < SILENCE_LIMIT_NS,
             "no reply for a minute, {} calls waiting",
             sent - answered
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reply_has_the_latency_of_its_own_write() {
+        let (times, mut tally) = (SendTimes(vec![(0..3, 10), (3..4, 20), (4..6, 30)]), Tally::new());
+        times.record(&[4, 0, 2, 3, 5, 1], 100, &mut tally).unwrap();
+        assert_eq!([90, 80, 70].map(|ns| tally.latency_ns.count_at(ns)), [3, 1, 2]);
+        assert!(times.record(&[6], 100, &mut tally).is_err());
     }
 }

@@ -69,7 +69,7 @@ impl<Call> Connection<Call> {
     }
 
     /// Reads once and hands every whole reply to `on_reply` with its handle. Returns how many there were.
-    pub(crate) fn receive(&mut self, on_reply: &mut dyn FnMut(u64, Reply<'_>)) -> anyhow::Result<usize> {
+    pub(crate) fn receive(&mut self, on_reply: &mut impl FnMut(u64, Reply<'_>)) -> anyhow::Result<usize> {
         if self.filled == self.input.len() {
             self.input.resize(self.input.len() * 2, 0);
         }

@@ -19,12 +19,10 @@ pub(crate) struct Counts {
 impl Counts {
     #[inline]
     pub(crate) fn add(&mut self, outcome: Outcome) {
-        match outcome {
-            Outcome::Accepted => self.accepted += 1,
-            Outcome::Rejected => self.rejected += 1,
-            Outcome::Fraud => self.fraud += 1,
-            Outcome::Failed => self.failed += 1,
-        }
+        self.accepted += u64::from(outcome == Outcome::Accepted);
+        self.rejected += u64::from(outcome == Outcome::Rejected);
+        self.fraud += u64::from(outcome == Outcome::Fraud);
+        self.failed += u64::from(outcome == Outcome::Failed);
     }
 
     pub(crate) fn total(&self) -> u64 {
@@ -47,8 +45,14 @@ impl Tally {
 
     #[inline]
     pub(crate) fn reply(&mut self, reply: &Reply<'_>, latency_ns: u64) {
-        self.counts.add(reply.outcome);
+        self.count(reply);
         self.latency_ns.saturating_record(latency_ns);
+    }
+
+    /// Counts a reply whose latency is recorded apart.
+    #[inline]
+    pub(crate) fn count(&mut self, reply: &Reply<'_>) {
+        self.counts.add(reply.outcome);
         if reply.outcome == Outcome::Failed && self.first_failure.is_none() {
             self.first_failure = Some(String::from_utf8_lossy(reply.message).into_owned());
         }

@@ -82,20 +82,17 @@ impl TapStream {
     #[inline]
     pub(crate) fn next_tap(&mut self) -> Tap {
         self.time_us += self.step_us;
-        let mut tap = Tap {
-            card_id: 1 + self.random.below(self.cards) as i32,
-            time_ms: self.time_us / 1000,
-            station_id: self.stations.pick(&mut self.random),
-        };
+        let (mut card_id, mut time_ms) = (1 + self.random.below(self.cards) as i32, self.time_us / 1000);
+        let station_id = self.stations.pick(&mut self.random);
         let oddity = self.random.below(256);
         if oddity == 0 {
-            tap.time_ms -= i64::from(self.random.below(600_000));
+            time_ms -= i64::from(self.random.below(600_000));
         } else if oddity == 1 {
-            tap.card_id = self.last.card_id;
-            tap.time_ms = self.last.time_ms + i64::from(self.random.below(1_500));
+            card_id = self.last.card_id;
+            time_ms = self.last.time_ms + i64::from(self.random.below(1_500));
         }
-        self.last = tap;
-        tap
+        self.last = Tap { card_id, time_ms, station_id };
+        Tap { card_id, time_ms, station_id }
     }
 }
 

@@ -5,36 +5,26 @@ use super::WireError;
 /// A cursor over one message. Every read names its field, so that an error can.
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
-    at: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, at: 0 }
+        Self { bytes }
     }
 
     #[inline]
     pub(crate) fn take(&mut self, len: usize, field: &'static str) -> Result<&'a [u8], WireError> {
-        let end = self.at.checked_add(len).filter(|&end| end <= self.bytes.len());
-        let Some(end) = end else {
-            return Err(WireError::new(
-                field,
-                format!("{len} bytes wanted, {} left", self.bytes.len() - self.at),
-            ));
-        };
-        let taken = &self.bytes[self.at..end];
-        self.at = end;
-        Ok(taken)
+        self.bytes.split_off(..len).ok_or_else(|| too_short(field, len, self.bytes.len()))
     }
 
     /// A reader of what is left.
     pub(crate) fn rest(&self) -> Self {
-        Self { bytes: &self.bytes[self.at..], at: 0 }
+        Self::new(self.bytes)
     }
 
     /// What is left.
     pub(crate) fn bytes(&self) -> &'a [u8] {
-        &self.bytes[self.at..]
+        self.bytes
     }
 
     #[inline]
@@ -64,11 +54,16 @@ impl<'a> Reader<'a> {
     }
 
     /// Bytes behind a 32-bit length; empty when the length is negative, which both protocols use for NULL.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn counted(&mut self, field: &'static str) -> Result<&'a [u8], WireError> {
         let len = self.i32(field)?;
         self.take(usize::try_from(len).unwrap_or(0), field)
     }
+}
+
+#[cold]
+fn too_short(field: &'static str, wanted: usize, left: usize) -> WireError {
+    WireError::new(field, format!("{wanted} bytes wanted, {left} left"))
 }
 
 /// The length in the first four bytes; None when fewer are there, an error when it is outside `range`.

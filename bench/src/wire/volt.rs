@@ -133,11 +133,13 @@ impl VoltCodec {
 impl Codec for VoltCodec {
     #[inline]
     fn encode(&mut self, handle: u64, tap: &Tap, out: &mut Vec<u8>) {
-        self.tap[HANDLE_AT..HANDLE_AT + 8].copy_from_slice(&handle.to_be_bytes());
-        self.tap[CARD_AT..CARD_AT + 4].copy_from_slice(&tap.card_id.to_be_bytes());
-        self.tap[TIME_AT..TIME_AT + 8].copy_from_slice(&tap.time_ms.to_be_bytes());
-        self.tap[STATION_AT..STATION_AT + 4].copy_from_slice(&tap.station_id.to_be_bytes());
+        let start = out.len();
         out.extend_from_slice(&self.tap);
+        let call = &mut out[start..start + TAP_BYTES];
+        call[HANDLE_AT..HANDLE_AT + 8].copy_from_slice(&handle.to_be_bytes());
+        call[CARD_AT..CARD_AT + 4].copy_from_slice(&tap.card_id.to_be_bytes());
+        call[TIME_AT..TIME_AT + 8].copy_from_slice(&tap.time_ms.to_be_bytes());
+        call[STATION_AT..STATION_AT + 4].copy_from_slice(&tap.station_id.to_be_bytes());
     }
 
     #[inline]
@@ -161,7 +163,7 @@ impl Codec for VoltCodec {
 /// Handle and the rest of the reply from the table count on, or handle and status text of a failed call.
 type Opened<'a> = Result<(u64, Reader<'a>), (u64, &'a [u8])>;
 
-#[inline]
+#[inline(always)]
 fn open_reply<'a>(reader: &mut Reader<'a>) -> Result<Opened<'a>, WireError> {
     reader.i8("reply version")?;
     let handle = reader.i64("handle")? as u64;

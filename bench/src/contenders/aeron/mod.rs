@@ -47,24 +47,28 @@ fn load(cluster: &mut Cluster, population: Population) -> anyhow::Result<()> {
 }
 
 fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Result<Figures> {
-    // A phase may end before its file does; the next one goes on with the first tap that was not sent.
-    let mut sent = 0;
-    let mut run_phase = |max_calls: u64, pace| -> anyhow::Result<Phase> {
+    let run_phase = |cluster: &mut Cluster, first_call: u64, max_calls: u64, pace| -> anyhow::Result<Phase> {
         let mut stream = TapStream::new(plan.seed, plan.population);
-        let taps = std::iter::repeat_with(|| stream.next_tap()).skip(sent).take(max_calls as usize);
-        let phase = cluster.send(taps.map(|tap| messages::tap(&tap)), pace, &mut |_, _| {})?;
-        sent += phase.calls as usize;
-        Ok(phase)
+        let taps = std::iter::repeat_with(|| stream.next_tap()).skip(first_call as usize);
+        cluster.send(taps.take(max_calls as usize).map(|tap| messages::tap(&tap)), pace, &mut |_, _| {})
     };
     let window = plan.window.unwrap_or(WINDOW);
-    let saturated = run_phase(plan.max_taps, Pace::Closed { window, seconds: plan.seconds })?;
+    let saturated = run_phase(cluster, 0, plan.max_taps, Pace::Closed { window, seconds: plan.seconds })?;
     let counts = saturated.tally.counts;
     let per_second = (counts.total() - counts.failed) as f64 * 1e9 / saturated.elapsed_ns;
     let calls_per_s = plan.rate.unwrap_or(per_second / 2.0);
     let half_calls = plan.max_taps.min((calls_per_s * plan.seconds) as u64);
-    let half = run_phase(half_calls, Pace::Open { calls_per_s })?;
+    // The open loop judges the same taps again, as with every contender.
+    load(cluster, plan.population)?;
+    machine::settle()?;
+    let half = run_phase(cluster, 0, half_calls, Pace::Open { calls_per_s })?;
     let single_calls = MAX_SINGLE_CALLS.min(plan.max_taps);
-    let single = run_phase(single_calls, Pace::Closed { window: 1, seconds: plan.seconds.min(5.0) })?;
+    let single = run_phase(
+        cluster,
+        half.calls,
+        single_calls,
+        Pace::Closed { window: 1, seconds: plan.seconds.min(5.0) },
+    )?;
     Ok(Figures {
         name: Kind::Aeron.name(),
         version: cluster.version.clone(),
