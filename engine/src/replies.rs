@@ -129,7 +129,7 @@ impl ConnectionReplies {
 
 /// Buffers kept, and how large at most: more than a partition has blocks on their way, larger than they
 /// usually are.
-const SPARES_MAX: usize = 16;
+const SPARES_MAX: usize = 32;
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
 impl ReplyBatcher {

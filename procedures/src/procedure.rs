@@ -213,7 +213,7 @@ struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    #[inline]
+    #[inline(always)]
     fn open(procedure: &str, names: &'a [String], bytes: &'a [u8]) -> Result<Arguments<'a>, ParameterError> {
         let reader = ParamReader::new(bytes)?;
         if reader.total() != names.len() {
@@ -222,14 +222,18 @@ impl<'a> Arguments<'a> {
         Ok(Arguments { reader, names })
     }
 
-    #[inline]
+    #[inline(always)]
     fn take<T: FromParameter>(&mut self) -> Result<T, ParameterError> {
         let mut quick = self.reader;
         if let Some(value) = quick.take_integer().and_then(T::from_integer) {
             self.reader = quick;
             return Ok(value);
         }
-        self.take_any()
+        // A copy takes the slow way, so that the reader can stay in registers.
+        let mut slow = Arguments { ..*self };
+        let value = slow.take_any();
+        self.reader = slow.reader;
+        value
     }
 
     #[inline(never)]

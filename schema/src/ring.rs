@@ -7,6 +7,7 @@
 use crate::value::Value;
 
 const TOKENS: usize = 16_384;
+const RUN: usize = 128;
 /// Distance between tokens. The last one reaches a little further, to the end of the numbers.
 const DISTANCE: u32 = 262_143;
 const _: () = assert!((TOKENS as u64 - 1) * (DISTANCE as u64) < 1 << 32);
@@ -17,6 +18,8 @@ pub struct Ring {
     partitions: u16,
     /// Partition of each token, in the order of the tokens.
     slots: Box<[u16; TOKENS]>,
+    /// The partition of each [`RUN`] of tokens that has only one. Unlike `slots`, this stays in the cache.
+    runs: [Option<u8>; TOKENS / RUN],
 }
 
 /// The form of the keys that [`Ring::keys`] makes up.
@@ -53,7 +56,11 @@ impl Ring {
                 slots[token] = to as u16;
             }
         }
-        Ring { partitions, slots }
+        let runs = std::array::from_fn(|run| {
+            let run = &slots[run * RUN..][..RUN];
+            u8::try_from(run[0]).ok().filter(|_| run.iter().all(|partition| *partition == run[0]))
+        });
+        Ring { partitions, slots, runs }
     }
 
     pub fn partitions(&self) -> u16 {
@@ -90,7 +97,8 @@ impl Ring {
         // Tokens lie at even distances, so the slot is a division; the numbers after the last token are still
         // its own.
         let slot = (token as u32 ^ 0x8000_0000) / DISTANCE;
-        self.slots[(slot as usize).min(TOKENS - 1)]
+        let slot = (slot as usize).min(TOKENS - 1);
+        self.runs[slot / RUN].map_or_else(|| self.slots[slot], u16::from)
     }
 
     /// Each token with its partition, lowest first.
@@ -212,6 +220,13 @@ fn avalanche(mut k: u64) -> u64 {
 mod tests {
     use super::*;
     use rand::{Rng, SeedableRng, rngs::SmallRng};
+
+    #[test]
+    fn a_token_belongs_to_the_partition_that_clients_are_told() {
+        for ring in [1, 3, 4, 7, 48].map(Ring::new) {
+            assert!(ring.tokens().all(|(token, partition)| ring.partition_of_token(token) == partition));
+        }
+    }
 
     #[test]
     fn published_hashes() {

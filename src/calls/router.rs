@@ -230,8 +230,24 @@ impl CallRouter {
     }
 
     /// The same, for whoever has the procedure at hand for many calls.
-    #[inline]
+    #[inline(always)]
     pub fn target_of(
+        &self,
+        procedure: &Procedure,
+        parameters: &[u8],
+        destination: Option<i32>,
+    ) -> Result<Target, Refusal> {
+        // Most calls begin with their key, a number.
+        if let Kind::Single { parameter: 0 } = procedure.kind
+            && procedure.parameters[0].column_type.is_integer()
+            && let Some(key) = ParamReader::new(parameters).ok().and_then(|mut reader| reader.take_integer())
+        {
+            return Ok(Target::Partition(self.ring.partition_of_int(key)));
+        }
+        self.target_of_any(procedure, parameters, destination)
+    }
+
+    fn target_of_any(
         &self,
         procedure: &Procedure,
         parameters: &[u8],
@@ -243,11 +259,6 @@ impl CallRouter {
                 let mut reader = ParamReader::new(parameters).map_err(ParameterError::from)?;
                 for _ in 0..parameter {
                     reader.next_param().map_err(ParameterError::from)?;
-                }
-                if key.column_type.is_integer()
-                    && let Some(key) = reader.take_integer()
-                {
-                    return Ok(Target::Partition(self.ring.partition_of_int(key)));
                 }
                 let raw = reader.next_param().map_err(ParameterError::from)?;
                 let Some(raw) = raw else {

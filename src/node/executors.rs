@@ -19,7 +19,8 @@ use tollgate_schema::store::{HistorySlice, SlicePlace, Store};
 #[derive(Clone)]
 pub struct Executors {
     mailboxes: Arc<[Arc<ExecutorMailbox>]>,
-    partitions: PartitionId,
+    /// By partition. Each call asks, and a division takes longer.
+    owners: Arc<[usize]>,
 }
 
 /// How long a thread that no call waits for gives an executor to answer a freeze. It answers when the
@@ -42,7 +43,8 @@ pub struct ExecutorStopped;
 impl Executors {
     /// `mailboxes`: each executor's. Partition p is owned by executor `p % executors`.
     pub fn new(mailboxes: Vec<Arc<ExecutorMailbox>>, partitions: PartitionId) -> Executors {
-        Executors { mailboxes: mailboxes.into(), partitions }
+        let owners = (0..usize::from(partitions)).map(|partition| partition % mailboxes.len()).collect();
+        Executors { mailboxes: mailboxes.into(), owners }
     }
 
     pub fn mailboxes(&self) -> &[Arc<ExecutorMailbox>] {
@@ -55,12 +57,13 @@ impl Executors {
 
     /// How many partitions they have together.
     pub fn partitions(&self) -> PartitionId {
-        self.partitions
+        self.owners.len() as PartitionId
     }
 
-    /// The executor that has a partition.
+    /// The executor that has a partition. The first one refuses calls of a partition that there is not.
+    #[inline]
     pub fn owner_of(&self, partition: PartitionId) -> usize {
-        usize::from(partition) % self.mailboxes.len()
+        self.owners.get(usize::from(partition)).copied().unwrap_or(0)
     }
 
     /// How many inputs wait for each.
@@ -86,7 +89,7 @@ impl Executors {
         let publish = Arc::new(move |view| drop(sender.send(view)));
         self.tell(0, Input::FreezeAll(publish)).context("the executor is gone")?;
         let deadline = clock::now() + longest;
-        let count = usize::from(self.partitions);
+        let count = self.owners.len();
         let mut frozen: Vec<FrozenAt> = Vec::with_capacity(count);
         while frozen.len() < count {
             frozen.push(views.recv_deadline(deadline).context("not every partition answered in time")?);

@@ -76,7 +76,13 @@ impl Policy {
         if !self.program.may_hit(at_us, &facts) {
             return None;
         }
-        let seen = self.observe(event, at_us, &facts);
+        self.judge_first_hit(event, at_us, &facts)
+    }
+
+    /// Most events do not come so far.
+    #[inline(never)]
+    fn judge_first_hit(&self, event: &[Value], at_us: i64, facts: &StoredFacts<'_>) -> Option<usize> {
+        let seen = self.observe(event, at_us, facts);
         let first = self.program.judge(event, at_us, &seen).hits().next()?;
         Some(self.rule_position(first))
     }

@@ -42,7 +42,7 @@ impl<'a> StoredFacts<'a> {
     }
 
     /// The rows of a history up to a time, if the event names their entity and they lie together.
-    #[inline]
+    #[inline(always)]
     fn rows_together(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'a>> {
         let path = &self.policy.entities[entity];
         let HistoryPath { table, index, .. } = path.histories[history];
@@ -66,6 +66,7 @@ enum Key {
 
 impl Key {
     /// `None`: the event does not say whom it is about.
+    #[inline(always)]
     fn new(value: &Value, column_type: Type) -> Option<Key> {
         match value {
             Value::Null => None,

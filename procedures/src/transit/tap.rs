@@ -4,10 +4,9 @@ use crate::{
     abort::Abort,
     results::{Results, ToResults},
 };
-use arrayvec::ArrayString;
 use std::sync::LazyLock;
 use tollgate_schema::{
-    codec::table::TableHeader,
+    codec::table::{RowWriter, TableHeader},
     types::{Type, VARCHAR_DEFAULT},
     value::timestamp,
 };
@@ -61,76 +60,39 @@ impl Answer {
     }
 
     /// The text, without going through the formatting machinery: every tap has one.
-    fn message(self) -> Message {
-        let mut message = Message::default();
+    #[inline]
+    fn put_message(self, row: &mut RowWriter<'_>) {
         match self {
-            Answer::CardInvalid => message.push("Card Invalid"),
-            Answer::CardDisabled => message.push("Card Disabled"),
-            Answer::CardExpired => message.push("Card Expired"),
-            Answer::Fraudulent => message.push("Fraudulent transaction"),
-            Answer::ExitRecorded => {}
+            Answer::CardInvalid => row.put_str("Card Invalid"),
+            Answer::CardDisabled => row.put_str("Card Disabled"),
+            Answer::CardExpired => row.put_str("Card Expired"),
+            Answer::Fraudulent => row.put_str("Fraudulent transaction"),
+            Answer::ExitRecorded => row.put_str(""),
             Answer::InsufficientBalance(cents) => {
-                message.push("Card has insufficient balance: ");
-                message.push_money(cents);
+                with_money("Card has insufficient balance: ", cents, |text| row.put_pieces(text))
             }
             Answer::RemainingBalance(cents) => {
-                message.push("Remaining Balance: ");
-                message.push_money(cents);
+                with_money("Remaining Balance: ", cents, |text| row.put_pieces(text))
             }
             Answer::CardExpires(us) => {
-                message.push("Card Expires: ");
-                message.push(&timestamp::Display(us).to_string());
+                row.put_pieces(&["Card Expires: ", &timestamp::Display(us).to_string()])
             }
-        }
-        message
+        };
     }
 }
 
 /// Cents as answers have them.
 pub(super) fn money(cents: i32) -> String {
-    let mut message = Message::default();
-    message.push_money(cents);
-    message.as_str().to_string()
+    with_money("", cents, |text| text.concat())
 }
 
-/// A short text on the stack.
-#[derive(Default)]
-struct Message(ArrayString<64>);
-
-impl Message {
-    #[inline]
-    fn push(&mut self, text: &str) {
-        self.0.push_str(text);
-    }
-
-    /// Cents as `D.CC`.
-    fn push_money(&mut self, cents: i32) {
-        if cents < 0 {
-            self.0.push('-');
-        }
-        let cents = cents.unsigned_abs();
-        self.push_number(cents / 100);
-        self.0.push('.');
-        self.push_digit(cents / 10);
-        self.push_digit(cents);
-    }
-
-    fn push_number(&mut self, number: u32) {
-        if number >= 10 {
-            self.push_number(number / 10);
-        }
-        self.push_digit(number);
-    }
-
-    /// The number's last one.
-    #[inline]
-    fn push_digit(&mut self, number: u32) {
-        self.0.push(char::from(b'0' + (number % 10) as u8));
-    }
-
-    fn as_str(&self) -> &str {
-        &self.0
-    }
+/// Shows the pieces of some words with cents as `D.CC` behind them.
+#[inline(always)]
+fn with_money<T>(words: &str, cents: i32, show: impl FnOnce(&[&str]) -> T) -> T {
+    let (amount, mut dollars) = (cents.unsigned_abs(), itoa::Buffer::new());
+    let digit = |number: u32| &"0123456789"[number as usize % 10..][..1];
+    let sign = if cents < 0 { "-" } else { "" };
+    show(&[words, sign, dollars.format(amount / 100), ".", digit(amount / 10), digit(amount)])
 }
 
 static HEADER: LazyLock<TableHeader> =
@@ -139,10 +101,7 @@ static HEADER: LazyLock<TableHeader> =
 impl ToResults for Answer {
     #[inline]
     fn to_results(self, results: &mut Results<'_>) {
-        let message = self.message();
-        results.one_row(&HEADER, |row| {
-            row.put_i8(self.accepted()).put_str(message.as_str());
-        });
+        results.one_row(&HEADER, |row| self.put_message(row.put_i8(self.accepted())));
     }
 }
 
@@ -155,14 +114,10 @@ mod tests {
         let texts =
             [(0, "0.00"), (5, "0.05"), (99, "0.99"), (250, "2.50"), (-7, "-0.07"), (100_000, "1000.00")];
         for (cents, text) in texts {
-            let mut message = Message::default();
-            message.push_money(cents);
-            assert_eq!(message.as_str(), text);
+            assert_eq!(money(cents), text);
         }
         for cents in [i32::MIN, i32::MAX] {
-            let mut message = Message::default();
-            message.push_money(cents);
-            assert_eq!(message.as_str().replace('.', ""), cents.to_string());
+            assert_eq!(money(cents).replace('.', ""), cents.to_string());
         }
     }
 }

@@ -120,11 +120,10 @@ pub(super) fn prefetch_hint(store: &Store, tables: &[TableId], parameters: &[u8]
     let tables = ReadTables::new(store, tables);
     let row = tables.cards().find(card_id)?;
     let card = tables.cards().peek(row);
-    if card.card_type() != PAY_PER_RIDE || card.notify() == 0 || card.enabled() == 0 {
-        return None;
-    }
     let station = tables.stations().find(station_id)?;
-    if card.balance() >= i32::from(tables.stations().peek(station).fare()) {
+    // The balance comes first: it is mostly enough, and the processor can guess that.
+    let is_short = card.balance() < i32::from(tables.stations().peek(station).fare());
+    if !is_short || card.card_type() != PAY_PER_RIDE || card.notify() == 0 || card.enabled() == 0 {
         return None;
     }
     tables.cards().prefetch_strings(row);

@@ -27,7 +27,7 @@ impl Table<'_> {
             }
 
             impl<'t> #rows<'t> {
-                #(#[doc = #docs] #[inline] pub fn #signatures { #bodies })*
+                #(#[doc = #docs] #[inline(always)] pub fn #signatures { #bodies })*
             }
 
             #[doc = #writes_doc]
@@ -44,7 +44,7 @@ impl Table<'_> {
                     #rows { store: self.store, id: self.id }
                 }
 
-                #(#[doc = #docs] #[inline] pub fn #signatures { self.read().#calls })*
+                #(#[doc = #docs] #[inline(always)] pub fn #signatures { self.read().#calls })*
 
                 #writes
             }

@@ -145,6 +145,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Fails unless everything was read.
+    #[inline]
     pub fn finish(&self, field: &'static str) -> Result<(), CodecError> {
         match self.bytes.len() {
             0 => Ok(()),

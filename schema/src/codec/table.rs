@@ -202,6 +202,22 @@ impl RowWriter<'_> {
         self
     }
 
+    /// A text that is given in pieces.
+    #[inline(always)]
+    pub fn put_pieces(&mut self, pieces: &[&str]) -> &mut Self {
+        let start = self.out.len();
+        self.put(code::STRING, [0; 4]);
+        for piece in pieces {
+            match piece.as_bytes() {
+                [] => {}
+                [byte] => self.out.push(*byte),
+                bytes => self.out.extend_from_slice(bytes),
+            }
+        }
+        patch_length(self.out, start);
+        self
+    }
+
     #[inline]
     pub fn put_bytes(&mut self, v: &[u8]) -> &mut Self {
         self.put(code::VARBINARY, []);

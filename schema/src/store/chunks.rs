@@ -11,6 +11,7 @@ use super::{
     cow::{CowPages, DIRECTORY_PAGES, page_bytes},
     pages::PageVisitor,
     prefetch::{LINE, pages_ahead, prefetch_line},
+    short_copy,
     tails::Tails,
 };
 use crate::row::{HISTORY_ROW_BYTES_MAX, RowRef, TAIL_PLACE_BYTES};
@@ -566,7 +567,7 @@ impl Chunks {
 
 #[inline]
 fn write_row(stored: &mut [u8], row: RowRef<'_>, tails: &mut Option<Tails>) {
-    stored[..row.fixed.len()].copy_from_slice(row.fixed);
+    short_copy::overwrite(&mut stored[..row.fixed.len()], row.fixed);
     if let Some(tails) = tails {
         stored[row.fixed.len()..].copy_from_slice(&tails.insert(row.tail));
     }

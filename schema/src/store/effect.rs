@@ -146,7 +146,7 @@ impl Effect<'_> {
         push_head(self, out);
         match *self {
             Effect::Put { row, .. } | Effect::DeleteEqual { row, .. } => push_row(row, out),
-            Effect::PutFixed { fixed, .. } => out.extend_from_slice(fixed),
+            Effect::PutFixed { fixed, .. } => super::short_copy::append(out, fixed),
             Effect::Delete { key, .. } => out.extend_from_slice(key),
             Effect::Append { timestamp_us, row, .. } => {
                 out.extend_from_slice(&timestamp_us.to_le_bytes());
@@ -159,7 +159,7 @@ impl Effect<'_> {
 
 #[inline(always)]
 fn push_row(row: RowRef<'_>, out: &mut Vec<u8>) {
-    out.extend_from_slice(row.fixed);
+    super::short_copy::append(out, row.fixed);
     if !row.tail.is_empty() {
         out.extend_from_slice(row.tail);
     }

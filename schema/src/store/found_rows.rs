@@ -31,7 +31,7 @@ impl FoundRows {
         self.keying.as_ref().expect("the table has a primary key")
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find(&self, probe: Probe<'_>) -> Option<u32> {
         self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id)))
     }

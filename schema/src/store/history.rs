@@ -282,7 +282,7 @@ impl HistoryRows {
         self.heads.ids().map(|head| History::new(&self.chunks.pages, ChunkId(head), self.time))
     }
 
-    #[inline]
+    #[inline(always)]
     fn head(&self, probe: Probe<'_>) -> ChunkId {
         let pages = &self.chunks.pages;
         let is_it = |head| probe.is(|| pages.row(&pages.chunk(ChunkId(head)).rows[..pages.row_width()]));
@@ -290,7 +290,7 @@ impl HistoryRows {
     }
 
     /// The head of the row's key, and the key's tag.
-    #[inline]
+    #[inline(always)]
     fn head_of_row(&self, row: RowRef<'_>) -> (ChunkId, u32) {
         let mut scratch = Vec::new();
         let probe = self.keying.probe_row(row, &mut scratch);

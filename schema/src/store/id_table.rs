@@ -6,6 +6,11 @@
 //! is found without looking at the row. The table is cut into segments by the tag's first bits: growing
 //! copies one segment, not all.
 
+use std::hint::select_unpredictable;
+
+/// A search looks at so many entries at once. Nearly all end there.
+pub(super) const NEAR: usize = 4;
+
 const SEGMENT_BITS: u32 = 6;
 const SEGMENTS: usize = 1 << SEGMENT_BITS;
 
@@ -156,6 +161,12 @@ impl Segment {
         }
         let mask = self.entries.len() - 1;
         let mut at = self.home(tag);
+        // The processor can't guess how far from its home an entry lies, so this look has no branch.
+        if let Some(near) = self.entries.get(at..at + NEAR) {
+            let nearer =
+                |found, step: usize| select_unpredictable((near[step] >> 32) as u32 == tag, step, found);
+            at += (0..NEAR).rfold(0, nearer);
+        }
         loop {
             let entry = self.entries[at & mask];
             if entry as u32 == NO_ID {

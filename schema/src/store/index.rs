@@ -14,6 +14,7 @@ use std::{
 
 use super::{
     UniqueKey,
+    entry_number::NumberLayout,
     expression_key::ExpressionKey,
     history::{History, HistoryRows},
     key::{self, KeyColumn},
@@ -34,6 +35,8 @@ pub(crate) struct Index {
     finds: Finds,
     pub(crate) unique: Option<UniqueKey>,
     entries: Entries,
+    /// The quick way to an entry, if there is one.
+    numbers: Option<Box<NumberLayout>>,
     /// What stands for the columns in a unique index on expressions.
     expressions: Option<Box<ExpressionKey>>,
 }
@@ -92,6 +95,7 @@ impl Index {
                     finds: Finds::ByRowId,
                     unique,
                     entries: Entries::Variable(BTreeSet::new()),
+                    numbers: None,
                     expressions: Some(Box::new(ExpressionKey::new(table, expressions))),
                 };
             }
@@ -121,7 +125,8 @@ impl Index {
             }
             _ => Entries::Variable(BTreeSet::new()),
         };
-        Index { columns: columns_of, entry_columns, finds, unique, entries, expressions: None }
+        let numbers = NumberLayout::new(&entry_columns, row_id > 0).map(Box::new);
+        Index { columns: columns_of, entry_columns, finds, unique, entries, numbers, expressions: None }
     }
 
     /// Whether there is anything to keep up to date.
@@ -156,12 +161,14 @@ impl Index {
     /// Adds the row's entry. `id` is the row's number if the table's rows have one.
     #[inline]
     pub(crate) fn insert(&mut self, row: RowRef<'_>, id: u32) {
-        let mut fixed = [0; ENTRY_MAX];
         match &mut self.entries {
             Entries::Clustering => {}
-            Entries::Fixed(leaves) => {
-                leaves.insert(fixed_entry(&self.entry_columns, self.finds, row, id, &mut fixed))
-            }
+            Entries::Fixed(leaves) => match &self.numbers {
+                Some(layout) => leaves.insert_number(layout.number(row, id)),
+                None => {
+                    leaves.insert(fixed_entry(&self.entry_columns, self.finds, row, id, &mut [0; ENTRY_MAX]))
+                }
+            },
             Entries::Variable(set) => {
                 set.extend(any_entry(self.expressions.as_deref(), &self.entry_columns, self.finds, row, id));
             }
@@ -252,6 +259,9 @@ impl Index {
                 let width = leaves.width();
                 let mut entries: Vec<u128> = rows
                     .map(|(id, row)| {
+                        if let Some(layout) = &self.numbers {
+                            return layout.number(row, id);
+                        }
                         let mut fixed = [0; ENTRY_MAX];
                         fixed_entry(columns, finds, row, id, &mut fixed);
                         u128::from_be_bytes(*fixed.first_chunk().expect("it is longer"))

@@ -57,7 +57,7 @@ impl Keying {
     }
 
     /// The key that is this integer; `None` when the key is no integer, or of a type that can't hold it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn probe_integer(&self, value: i64) -> Option<Probe<'static>> {
         let (offset, width) = self.integer?;
         let unused = 64 - 8 * width as u32;
@@ -87,11 +87,15 @@ impl Keying {
     }
 
     /// The key of a row. `scratch` is emptied, and used if the key is no integer.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn probe_row<'a>(&'a self, row: RowRef<'_>, scratch: &'a mut Vec<u8>) -> Probe<'a> {
         if let Some((offset, width)) = self.integer {
             return probe_integer(offset, width, row.integer(offset, width));
         }
+        self.probe_columns(row, scratch)
+    }
+
+    fn probe_columns<'a>(&'a self, row: RowRef<'_>, scratch: &'a mut Vec<u8>) -> Probe<'a> {
         scratch.clear();
         for column in &self.columns {
             key::push_column(row, *column, scratch);

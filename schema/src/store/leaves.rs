@@ -114,6 +114,22 @@ impl Leaf {
         near.unwrap_or_else(|| self.partition_point(entry.len(), |other| is_less(other, entry)))
     }
 
+    /// Adds an entry if it surely belongs at the end, and all bytes of its number fit there. Whatever lies
+    /// behind the last entry only makes that one's number larger.
+    #[inline]
+    fn append(&mut self, entry: u128, width: usize) -> Option<()> {
+        let number = |bytes: &[u8]| bytes.first_chunk().copied().map(u128::from_be_bytes);
+        let last = &mut self.bytes[self.len.checked_sub(1)? * width..];
+        if entry <= number(last)? || entry >= number(&self.high)? {
+            return None;
+        }
+        *last[width..].first_chunk_mut()? = entry.to_be_bytes();
+        prefetch_line(last.as_ptr().wrapping_add(LINE));
+        self.last_place = self.len;
+        self.len += 1;
+        Some(())
+    }
+
     #[inline]
     fn insert(&mut self, place: usize, entry: &[u8]) {
         let (at, end) = (place * entry.len(), self.len * entry.len());
@@ -203,7 +219,6 @@ impl Leaves {
     }
 
     /// Adds an entry, if it is not there yet.
-    #[inline]
     pub(crate) fn insert(&mut self, entry: &[u8]) {
         assert!(entry.len() == self.width, "an entry of {} bytes, not {}", entry.len(), self.width);
         let number = self.leaf_of(entry);
@@ -217,6 +232,17 @@ impl Leaves {
             leaf.insert(place, entry);
         } else {
             self.split(number, place, entry);
+        }
+    }
+
+    /// The same for an entry that is the upper bytes of a number, whose others are zero. One that comes behind
+    /// the last of its finger's leaf takes two comparisons and one write.
+    #[inline]
+    pub(crate) fn insert_number(&mut self, entry: u128) {
+        let (width, bytes) = (self.width, entry.to_be_bytes());
+        let finger = self.finger(&bytes);
+        if self.leaves[self.fingers[finger] as usize].append(entry, width).is_none() {
+            self.insert(&bytes[..width]);
         }
     }
 
@@ -453,7 +479,7 @@ mod tests {
     #[test]
     fn it_holds_what_a_set_holds() {
         let mut random = SmallRng::seed_from_u64(5);
-        for (round, width) in [(0u32, 5), (1, 14), (2, 39), (3, 39)] {
+        for (round, width) in [(0u32, 5), (1, 14), (2, 39), (3, 39), (6, 14), (9, 16)] {
             let mut leaves = Leaves::new(width, 1);
             let mut model = BTreeSet::new();
             for step in 0..20_000u32 {
@@ -464,8 +490,12 @@ mod tests {
                     _ => u32::MAX - step,
                 };
                 let new = entry(random.random_range(0..5) * 63 + 3, second, width);
-                leaves.insert(&new);
-                leaves.insert(&new);
+                for _ in 0..2 {
+                    match width <= 16 && random.random() {
+                        true => leaves.insert_number(u128::from_be_bytes(*pad(&new).first_chunk().unwrap())),
+                        false => leaves.insert(&new),
+                    }
+                }
                 model.insert(new);
                 // Deleted more and more, then all.
                 if random.random_range(0..20_000) < step {

@@ -5,7 +5,7 @@ use super::{
     chunks::{ChunkId, NO_CHUNK},
     found_rows::FoundRows,
     history::HistoryRows,
-    id_table::{IdTable, bytes_tag, integer_tag},
+    id_table::{IdTable, NEAR, bytes_tag, integer_tag},
     table::Body,
     view::View,
 };
@@ -114,11 +114,11 @@ impl<'a> RowPrefetch<'a> {
 }
 
 #[inline]
-fn prefetch_entry(ids: &IdTable, tag: u32) {
+pub(super) fn prefetch_entry(ids: &IdTable, tag: u32) {
     if let Some(address) = ids.address(tag) {
         prefetch_line(address);
         // A search may go on in the next line.
-        prefetch_line(address.wrapping_add(2));
+        prefetch_line(address.wrapping_add(NEAR - 1));
     }
 }
 

@@ -11,6 +11,7 @@ use super::{
     key::KeyColumn,
     keying::Keying,
     shape::{Shape, key_column},
+    short_copy,
     stream::StreamRows,
     totals::TableTotals,
     view_plan::ViewPlan,
@@ -195,7 +196,7 @@ impl Table {
             self.totals.insert(RowRef { fixed, tail: old.tail }, &self.body);
             self.totals.remove(old, &self.body);
         }
-        self.rows_mut().rows.pages.fixed_mut(id).copy_from_slice(fixed);
+        short_copy::overwrite(self.rows_mut().rows.pages.fixed_mut(id), fixed);
     }
 
     /// Takes a row's entries out, after the row itself.

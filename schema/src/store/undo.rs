@@ -1,7 +1,7 @@
 //! The log of inverse changes, in one arena: added at the end, taken from the end by a rollback, forgotten
 //! from the front when a block is committed. Knows nothing of how a change is undone.
 
-use super::prefetch::prefetch_behind;
+use super::{prefetch::prefetch_behind, short_copy};
 use crate::catalog::TableId;
 
 /// What undoes a change; the payload of each in brackets.
@@ -76,10 +76,11 @@ impl Undo {
     #[inline(always)]
     pub(crate) fn push(&mut self, inverse: Inverse, table: TableId, parts: &[&[u8]]) {
         let length: usize = parts.iter().map(|part| part.len()).sum();
-        self.bytes.reserve(length + TRAILER);
         prefetch_behind(&self.bytes);
-        for part in parts.iter().filter(|part| !part.is_empty()) {
-            self.bytes.extend_from_slice(part);
+        for part in parts {
+            if !part.is_empty() {
+                short_copy::append(&mut self.bytes, part);
+            }
         }
         let [low, high] = table.to_le_bytes();
         let [a, b, c, d] = (length as u32).to_le_bytes();

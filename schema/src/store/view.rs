@@ -9,7 +9,7 @@ use super::{
     exact_sum::Overflow,
     id_table::IdTable,
     keying::Keying,
-    prefetch::{prefetch_bytes, prefetch_line},
+    prefetch::{prefetch_bytes, prefetch_entry},
     rows::{RowPages, Rows},
     values::StoredValues,
     view_plan::{AggregateKind, ViewPlan},
@@ -124,7 +124,7 @@ impl View {
     #[inline]
     pub(crate) fn prefetch(&self, group: &[u8]) -> u32 {
         let tag = self.keying.probe_encoded(group).tag;
-        self.ids.address(tag).into_iter().for_each(prefetch_line);
+        prefetch_entry(&self.ids, tag);
         tag
     }
 

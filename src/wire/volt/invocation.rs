@@ -73,7 +73,7 @@ impl<'a> Invocation<'a> {
     }
 
     /// `body`: the frame without its length. The parameters are left unread.
-    #[inline]
+    #[inline(always)]
     pub fn read(body: &'a [u8]) -> Result<Invocation<'a>, InvocationError> {
         let mut cursor = Cursor::new(body);
         let mut call = Invocation::new("", 0, &[]);
@@ -87,7 +87,7 @@ impl<'a> Invocation<'a> {
     }
 
     /// Everything up to the handle; the version.
-    #[inline]
+    #[inline(always)]
     fn read_head(&mut self, cursor: &mut Cursor<'a>) -> Result<u8, CodecError> {
         let version = cursor.u8("version")?;
         match version {

@@ -52,7 +52,8 @@ impl Precondition {
     pub(super) fn is_met(&self, at_us: i64, facts: &impl Facts) -> bool {
         let range = self.range.at(at_us);
         let (mut limits, mut is_met) = (self.after_us.iter(), false);
-        facts.visit_history(usize::from(self.entity), usize::from(self.history), range.until_us, |row| {
+        let (entity, history) = (usize::from(self.entity), usize::from(self.history));
+        facts.visit_history_without_strings(entity, history, range.until_us, |row| {
             let Some(limit) = limits.next() else { return false };
             let time_us = row.integer(self.time_offset, 8);
             is_met = limit.is_some_and(|after_us| time_us > at_us.saturating_add(after_us));

@@ -45,7 +45,7 @@ pub(super) struct ConnectionSink {
 
 /// Buffers a connection keeps, and how large at most: a thousand connections must not hold memory worth
 /// speaking of.
-const SPARES: usize = 2;
+const SPARES: usize = 4;
 const SPARE_BYTES_MAX: usize = 256 << 10;
 
 pub(super) struct Outgoing {
