@@ -8,12 +8,19 @@ use super::{
     backlog::EventBatch,
     executors::Executors,
     mailbox::{Done, Mailbox, RunOn, Worker},
+    pacing::Pacing,
     status_board::StatusBoard,
     stream_slice::SliceRequest,
     thread::spawn,
     watchdog::Watchdog,
 };
-use crate::{limits, os::clock};
+use crate::{
+    limits,
+    os::{
+        clock,
+        threads::{Affinity, Processors},
+    },
+};
 use crossbeam::channel::Sender;
 use parking_lot::{MutexGuard, RwLock};
 use std::{
@@ -109,6 +116,7 @@ pub(crate) type ExecutorMailbox = Mailbox<Executor>;
 pub struct ExecutorContext {
     pub executors: Executors,
     pub board: Arc<StatusBoard>,
+    pub pacing: Arc<Pacing>,
     /// How far each stream reaches.
     pub high_watermarks: Arc<HighWatermarks>,
     /// Looks after calls that take long.
@@ -143,6 +151,8 @@ pub struct Executor {
     /// For how many of them something has waited for all partitions.
     waited_ticks: u64,
     stopping: bool,
+    /// Of its own thread.
+    affinity: Affinity,
 }
 
 /// Memory is measured this often: it walks the tables.
@@ -188,6 +198,8 @@ impl Worker for Executor {
         self.looks_again = !self.postponed.is_empty();
         if self.number == 0 {
             self.note_wait(if self.waits_for_all() { self.waited_ticks + 1 } else { 0 });
+        } else {
+            self.affinity.keep_if(self.context.pacing.wants_net_core(clock::stopwatch_us()));
         }
         self.engine.tick();
         self.engine.expire(clock::wall_us(), &self.context.retention.read());
@@ -223,6 +235,7 @@ impl Executor {
             ticks: 0,
             waited_ticks: 0,
             stopping: false,
+            affinity: Affinity::new(Processors::Others),
         }
     }
 
@@ -317,7 +330,7 @@ impl Executor {
         mailbox.room.add_permits(std::mem::take(&mut self.taken));
         let now_us = clock::wall_us();
         if !Engine::wants_all(&batches) {
-            self.engine.run(&batches, now_us);
+            self.context.pacing.run_calls(|| self.engine.run(&batches, now_us));
         } else if self.has_postponed_calls() || !self.with_all(|engine, _| engine.run(&batches, now_us)) {
             let over_all = batches.iter_mut().filter_map(take_calls_over_all);
             self.postponed.extend(over_all.map(Input::Calls));

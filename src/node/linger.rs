@@ -26,8 +26,8 @@ pub(super) struct Linger {
 }
 
 impl Linger {
-    /// Learns from a sync, and answers until when calls may be gathered for the next one.
-    pub(super) fn after_sync(&mut self, began: Instant, ended: Instant) -> Instant {
+    /// Learns from a sync, and answers until when calls may be gathered for the next one, if at all.
+    pub(super) fn after_sync(&mut self, began: Instant, ended: Instant) -> Option<Instant> {
         let took = ended - began;
         let (periods, linger) = self.stall.map_or((u128::MAX, Duration::ZERO), |(at, linger)| {
             ((ended - at).as_micros() / MEMORY.as_micros(), linger)
@@ -40,7 +40,7 @@ impl Linger {
             self.stall = Some((ended, linger));
         }
         self.usual = (self.usual * 31 + took) / 32;
-        if linger < LINGER_MIN { began } else { began + linger }
+        (linger >= LINGER_MIN).then(|| began + linger)
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
         let lingers = syncs_us.map(|us| {
             let began = now;
             now += Duration::from_micros(us);
-            linger.after_sync(began, now) - began
+            linger.after_sync(began, now).unwrap_or(began) - began
         });
         lingers.last().expect("some syncs")
     }

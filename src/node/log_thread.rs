@@ -1,8 +1,15 @@
 //! The log thread: takes every batch that waits, writes them, syncs once, answers. The only thread that waits
 //! for the disk while replies wait for it.
 
-use super::{linger::Linger, status_board::StatusBoard};
-use crate::os::clock;
+use super::{
+    linger::Linger,
+    pacing::{self, Pacing},
+    status_board::StatusBoard,
+};
+use crate::os::{
+    clock,
+    threads::{Affinity, Processors},
+};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use std::{
     sync::Arc,
@@ -33,10 +40,11 @@ pub(crate) fn run(
     requests: Receiver<Request>,
     persisted: impl Fn(u64),
     board: Arc<StatusBoard>,
+    pacing: &Pacing,
     sync_every: Option<Duration>,
 ) -> Result<(), LogError> {
     let mut due = SyncDue { interval: sync_every, deadline: None };
-    let mut linger = Linger::default();
+    let (mut linger, mut affinity) = (Linger::default(), Affinity::new(Processors::Others));
     loop {
         let first = match due.deadline {
             None => requests.recv().map_err(|_| RecvTimeoutError::Disconnected),
@@ -44,13 +52,21 @@ pub(crate) fn run(
         };
         let mut waiting = Vec::new();
         match first {
-            Ok(Request::Append(first)) => {
+            Ok(Request::Append(mut batch)) => {
+                waiting = fill_batch(&mut batch, &requests, pacing);
                 let began = clock::now();
-                waiting = write_batch(&mut writer, first, &requests, &persisted, &board)?;
-                let ended = clock::now();
+                write_batch(&mut writer, &batch, &persisted, &board)?;
+                let (ended, now_us) = (clock::now(), clock::stopwatch_us());
                 due.appended(ended);
-                if sync_every.is_none() {
-                    gather(&requests, linger.after_sync(began, ended));
+                affinity.keep_if(pacing.wants_net_core(now_us));
+                if sync_every.is_none()
+                    && let Some(until) = linger.after_sync(began, ended)
+                {
+                    pacing.note_stalls(now_us);
+                    // Paced calls have been gathered by the net thread.
+                    if !pacing.is_on(now_us) {
+                        gather(&requests, until);
+                    }
                 }
             }
             Ok(request) => waiting.push(request),
@@ -93,19 +109,17 @@ fn gather(requests: &Receiver<Request>, until: Instant) {
     }
 }
 
-/// Writes everything that waits as one record, then answers whoever waits for it; returns what asks for
-/// a sync.
-fn write_batch(
-    writer: &mut LogWriter,
-    mut batch: LogBatch,
-    requests: &Receiver<Request>,
-    persisted: &dyn Fn(u64),
-    board: &StatusBoard,
-) -> Result<Vec<Request>, LogError> {
+/// Adds everything that waits to a batch, and the rest of a paced round; returns what asks for a sync.
+fn fill_batch(batch: &mut LogBatch, requests: &Receiver<Request>, pacing: &Pacing) -> Vec<Request> {
+    let (deadline, now_us) = (clock::now() + pacing::ROUND_WAIT, clock::stopwatch_us());
+    let receive = || match pacing.is_round_open(now_us) {
+        true => requests.recv_deadline(deadline).ok(),
+        false => requests.try_recv().ok(),
+    };
     let mut waiting = Vec::new();
     let mut bytes = batch.data_bytes();
     while bytes < RECORD_BYTES
-        && let Ok(next) = requests.try_recv()
+        && let Some(next) = receive()
     {
         match next {
             Request::Append(next) => {
@@ -115,15 +129,25 @@ fn write_batch(
             request => waiting.push(request),
         }
     }
+    waiting
+}
+
+/// Writes a batch as one record, then answers whoever waits for it.
+fn write_batch(
+    writer: &mut LogWriter,
+    batch: &LogBatch,
+    persisted: &dyn Fn(u64),
+    board: &StatusBoard,
+) -> Result<(), LogError> {
     let started = clock::now();
-    writer.append(&batch)?;
+    writer.append(batch)?;
     let took_us = started.elapsed().as_micros() as u64;
     persisted(batch.ready_number());
     let mut facts = board.log.lock();
     facts.stats = writer.stats();
     facts.syncs += 1;
     facts.sync_us += took_us;
-    Ok(waiting)
+    Ok(())
 }
 
 /// When the log must be synced beyond what an append does: never with sync durability, where each append
@@ -173,8 +197,9 @@ mod tests {
         let (answer, answers) = unbounded();
         let persisted = move |number| answer.send(number).expect("somebody waits");
         let hour = Duration::from_secs(3600);
-        let thread =
-            std::thread::spawn(move || run(opened.writer, queue, persisted, Arc::default(), Some(hour)));
+        let thread = std::thread::spawn(move || {
+            run(opened.writer, queue, persisted, Arc::default(), &Pacing::default(), Some(hour))
+        });
         let append = |first_index| {
             let batch = LogBatch {
                 groups: vec![GroupAppend::of_blocks(0, 1, first_index, vec![Bytes::from_static(b"block")])],

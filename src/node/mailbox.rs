@@ -7,8 +7,17 @@
 //!
 //! Runs on: the net thread, the log thread, executor threads. It never knows: what the work is.
 
-use super::thread;
-use crate::{limits, os::clock};
+use super::{
+    pacing::{self, Intake, Pacing},
+    thread,
+};
+use crate::{
+    limits,
+    os::{
+        clock,
+        threads::{Affinity, Processors},
+    },
+};
 use crossbeam::queue::SegQueue;
 use parking_lot::{Mutex, MutexGuard};
 use std::{
@@ -16,6 +25,7 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering, fence},
     },
+    task::Poll,
     thread::Thread,
     time::Duration,
 };
@@ -241,16 +251,41 @@ impl Helper {
 
     /// Helps these executors for as long as it is polled. What is put down in the moment that it ends waits
     /// for the next tick.
-    pub async fn help<W: Worker>(&self, mailboxes: &[Arc<Mailbox<W>>]) {
+    pub async fn help<W: Worker>(&self, mailboxes: &[Arc<Mailbox<W>>], pacing: &Pacing) {
         self.present.store(true, Ordering::Release);
         let _present = Present(&self.present);
+        let (mut intake, mut affinity) = (Intake::default(), Affinity::new(Processors::First));
         loop {
             self.called.notified().await;
+            let began_us = clock::stopwatch_us();
+            let calls = mailboxes.iter().map(|mailbox| mailbox.weight.load(Ordering::Relaxed)).sum();
             // While the helper has the first executor.
             mailboxes.iter().skip(1).for_each(|mailbox| mailbox.share());
             mailboxes.iter().for_each(|mailbox| mailbox.help());
+            let ended_us = clock::stopwatch_us();
+            affinity.keep_if(pacing.wants_net_core(ended_us));
+            if intake.after_round(pacing, calls, began_us, ended_us) {
+                // The whole thread pauses, or each packet would wake it. Replies leave before that, and those
+                // that were committed meanwhile before the next calls are read.
+                yield_to_ready_tasks().await;
+                std::thread::park_timeout(pacing::PAUSE);
+                mailboxes.iter().for_each(|mailbox| mailbox.help());
+            }
         }
     }
+}
+
+/// Unlike tokio's `yield_now`, it does not have the runtime ask its sockets for more.
+async fn yield_to_ready_tasks() {
+    let mut has_yielded = false;
+    let poll = std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    });
+    poll.await;
 }
 
 struct Present<'a>(&'a AtomicBool);
@@ -351,8 +386,9 @@ mod tests {
             let (helped, all) = (&helper, mailboxes.clone());
             let helping = scope.spawn(move || {
                 runtime.block_on(async {
+                    let pacing = Pacing::default();
                     tokio::select! {
-                        () = helped.help(&all) => {}
+                        () = helped.help(&all, &pacing) => {}
                         _ = stopped => {}
                     }
                 })
@@ -441,8 +477,9 @@ mod tests {
             let (helped, mailboxes) = (&helper, [mailbox.clone()]);
             let helping = scope.spawn(move || {
                 runtime.block_on(async {
+                    let pacing = Pacing::default();
                     tokio::select! {
-                        () = helped.help(&mailboxes) => {}
+                        () = helped.help(&mailboxes, &pacing) => {}
                         _ = stopped => {}
                     }
                 })

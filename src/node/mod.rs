@@ -13,6 +13,7 @@ mod linger;
 pub(crate) mod log_thread;
 pub(crate) mod mailbox;
 pub(crate) mod memory_provider;
+pub mod pacing;
 pub mod recover;
 pub mod recovery_progress;
 pub(crate) mod replication;

@@ -82,6 +82,28 @@ pub(crate) fn keep_to(processors: Processors) {
     }
 }
 
+/// Lets one thread keep to some processors at times.
+#[derive(Debug)]
+pub(crate) struct Affinity {
+    processors: Processors,
+    is_kept: bool,
+}
+
+impl Affinity {
+    pub(crate) fn new(processors: Processors) -> Affinity {
+        Affinity { processors, is_kept: false }
+    }
+
+    /// The calling thread keeps to them, or may use all again. The system is only told of a change.
+    pub(crate) fn keep_if(&mut self, is_wanted: bool) {
+        match (std::mem::replace(&mut self.is_kept, is_wanted), is_wanted) {
+            (false, true) => keep_to(self.processors),
+            (true, false) => set_processors(CALLER, &allowed_processors()),
+            _ => {}
+        }
+    }
+}
+
 /// As the id of a thread: the calling one.
 pub(super) const CALLER: i32 = 0;
 
@@ -124,6 +146,18 @@ mod tests {
     /// How many processors the calling thread may use.
     fn available() -> usize {
         std::thread::available_parallelism().map_or(1, usize::from)
+    }
+
+    #[test]
+    fn a_thread_gets_its_processors_back() {
+        let _turn = crate::os::placement::TURN.lock();
+        let mut affinity = Affinity::new(Processors::First);
+        let after = move |is_wanted| {
+            affinity.keep_if(is_wanted);
+            available()
+        };
+        let seen = std::thread::spawn(move || [false, true, true, false].map(after)).join();
+        assert_eq!(seen.expect("no panic"), [available(), 1, 1, available()]);
     }
 
     #[test]

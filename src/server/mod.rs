@@ -16,6 +16,7 @@ use crate::{
         executors::Executors,
         log_thread,
         mailbox::{Helper, RunOn},
+        pacing::Pacing,
         recover::{NodeState, Recovery},
         recovery_progress::RecoveryProgress,
         replication::Replication,
@@ -156,7 +157,7 @@ impl Node {
             );
         }
         shared.executors.refresh(LEADING_MAX);
-        let net = start_net(listeners, shared.clone(), threads.helper.clone(), duties.clone(), relays)?;
+        let net = start_net(listeners, shared.clone(), &threads, duties.clone(), relays)?;
         let Addresses {
             volt: volt_address,
             http: http_address,
@@ -294,6 +295,7 @@ fn recover(
 /// Every thread but the front ends'.
 struct Threads {
     helper: Arc<Helper>,
+    pacing: Arc<Pacing>,
     executors: Vec<JoinHandle<()>>,
     log: JoinHandle<()>,
     snapshots: SnapshotThread,
@@ -316,7 +318,7 @@ impl Threads {
         let NodeData { state: NodeState { partitions, snapshots: files, report }, member, consensus, writer } =
             data;
         let ring = Arc::new(Ring::new(config.partitions));
-        let helper = Arc::new(Helper::default());
+        let (helper, pacing) = (Arc::new(Helper::default()), Arc::new(pacing(&config)));
         let mailboxes = (0..config.executor_count()).map(|_| Arc::new(ExecutorMailbox::new(helper.clone())));
         let executors = Executors::new(mailboxes.collect(), config.partitions);
         let ((to_log, log_requests), (to_snapshots, snapshot_requests)) = (unbounded(), unbounded());
@@ -364,8 +366,9 @@ impl Threads {
         let (growth, syncs) = (Growth::new(report.log_bytes), move || board.log.lock().syncs);
         let threads = Threads {
             helper,
-            log: start_log(&shared, writer, log_requests)?,
-            executors: start_executors(&shared, partitions, retention)?,
+            log: start_log(&shared, writer, log_requests, pacing.clone())?,
+            executors: start_executors(&shared, partitions, retention, pacing.clone())?,
+            pacing,
             snapshots: SnapshotThread::start(source, files, growth, (to_snapshots, snapshot_requests))?,
             backup: start_backup(&shared)?,
             watchdog: shared.watchdog.start()?,
@@ -385,6 +388,7 @@ fn start_log(
     shared: &Shared,
     writer: LogWriter,
     requests: Receiver<log_thread::Request>,
+    pacing: Arc<Pacing>,
 ) -> Result<JoinHandle<()>> {
     let (replication, board, config) =
         (shared.replication.clone(), shared.board.clone(), shared.config.clone());
@@ -395,8 +399,16 @@ fn start_log(
             threads::keep_to(Processors::Others);
         }
         let persisted = |number| replication.change(|consensus| consensus.persisted(number));
-        Ok(log_thread::run(writer, requests, persisted, board, config.sync_every())?)
+        Ok(log_thread::run(writer, requests, persisted, board, &pacing, config.sync_every())?)
     })
+}
+
+/// A cluster's commit outlasts the pause. With more than two processors, woken threads find one of their own.
+fn pacing(config: &Config) -> Pacing {
+    match config.cluster.is_on() {
+        true => Pacing::default(),
+        false => Pacing::allowed(!config.net_core && threads::processors() == 2),
+    }
 }
 
 fn start_backup(shared: &Shared) -> Result<Option<BackupThread>> {
@@ -412,6 +424,7 @@ fn start_executors(
     shared: &Shared,
     mut partitions: Vec<Partition>,
     retention: Arc<RwLock<Retention>>,
+    pacing: Arc<Pacing>,
 ) -> Result<Vec<JoinHandle<()>>> {
     let Shared { config, executors, replication, router, .. } = shared;
     let compare_every = Duration::from_millis(config.cluster.compare_every_ms);
@@ -430,6 +443,7 @@ fn start_executors(
         watchdog: shared.watchdog.clone(),
         short_procedures: shared.short_procedures.clone(),
         retention,
+        pacing,
         is_in_cluster: config.cluster.is_on(),
         holds_long_calls: false.into(),
     });
@@ -491,11 +505,11 @@ async fn tell_recovery(http: &TcpListener, tls: Option<Arc<ServerTls>>, progress
 fn start_net(
     listeners: Listeners,
     shared: Arc<Shared>,
-    helper: Arc<Helper>,
+    threads: &Threads,
     duties: Arc<LeaderDuties>,
     relays: mpsc::UnboundedReceiver<Arrival>,
 ) -> Result<NetThread> {
-    let net_core = shared.config.net_core;
+    let (net_core, helper, pacing) = (shared.config.net_core, threads.helper.clone(), threads.pacing.clone());
     let addresses = listeners.addresses()?;
     let Listeners { runtime, volt, http, kafka, postgres } = listeners;
     let (volt, kafka) = {
@@ -516,7 +530,7 @@ fn start_net(
         runtime.block_on(async move {
             let front = Front::new(shared.clone());
             let executors = shared.executors.clone();
-            let help = tokio::spawn(async move { helper.help(executors.mailboxes()).await });
+            let help = tokio::spawn(async move { helper.help(executors.mailboxes(), &pacing).await });
             let front_watch = tokio::spawn(front.clone().watch());
             let volt = tokio::spawn(wire::volt::server::serve(volt, front.clone()));
             let http =
