@@ -9,11 +9,14 @@ use crate::load::connection::Connection;
 use crate::load::open_loop::{self, Open};
 use crate::load::single::{self, Caller};
 use crate::transit::population::Population;
-use crate::transit::stream::TapStream;
+use crate::transit::stream::{TapStream, VerificationStream};
 use crate::{clock, machine, verify};
 
 /// Calls of the one-at-a-time phase at most: enough for a median.
 pub(crate) const MAX_SINGLE_CALLS: u64 = 20_000;
+
+/// Untimed calls before the open loop.
+const WARMING_CALLS: u64 = 5_000;
 
 /// What the command line decides.
 pub(crate) struct Plan {
@@ -127,6 +130,10 @@ fn measure(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Figures
     let (contender, _) = prepare(kind, plan, options)?;
     let mut stream = TapStream::new(plan.seed, plan.population);
     let mut connections = connect(&*contender, &shape)?;
+    // A new connection may be slow at first, as PostgreSQL's are. Taps of other cards warm it.
+    let mut others = VerificationStream::new(plan.seed, plan.population);
+    let warming = Closed { max_calls: WARMING_CALLS.min(plan.max_taps), ..closed };
+    closed_loop::run(&warming, &mut || others.next_tap(), &mut connections, &mut |_, _| {})?;
     let calls_per_s = plan.rate.unwrap_or(per_second / 2.0);
     let open = Open { calls_per_s, seconds: plan.seconds.min(plan.max_taps as f64 / calls_per_s) };
     let half_before = processor_seconds(&*contender);

@@ -371,7 +371,9 @@ impl Config {
 
     /// Executor threads to start.
     pub fn executor_count(&self) -> usize {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        // They are counted at the start: a thread that asks later may keep to one of them.
+        static CORES: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
+        let cores = *CORES.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from));
         let wanted = if self.executors == 0 { cores - cores / 4 } else { self.executors };
         wanted.clamp(1, usize::from(self.partitions))
     }

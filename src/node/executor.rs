@@ -424,6 +424,7 @@ impl Executor {
         context.watchdog.watch(departure.engine.running());
         let (hand_over, handed_over) = crossbeam::channel::bounded(1);
         let thread = spawn("long call", move || {
+            Affinity::disinherit();
             if let Ok(departure) = handed_over.recv() {
                 run_long_call(&context, number, departure);
             }

@@ -258,18 +258,19 @@ impl Helper {
         loop {
             self.called.notified().await;
             let began_us = clock::stopwatch_us();
+            affinity.keep_if(pacing.wants_net_core(began_us));
             let calls = mailboxes.iter().map(|mailbox| mailbox.weight.load(Ordering::Relaxed)).sum();
             // While the helper has the first executor.
             mailboxes.iter().skip(1).for_each(|mailbox| mailbox.share());
             mailboxes.iter().for_each(|mailbox| mailbox.help());
-            let ended_us = clock::stopwatch_us();
-            affinity.keep_if(pacing.wants_net_core(ended_us));
-            if intake.after_round(pacing, calls, began_us, ended_us) {
+            if intake.after_round(pacing, calls, began_us, clock::stopwatch_us()) {
                 // The whole thread pauses, or each packet would wake it. Replies leave before that, and those
                 // that were committed meanwhile before the next calls are read.
                 yield_to_ready_tasks().await;
                 std::thread::park_timeout(pacing::PAUSE);
                 mailboxes.iter().for_each(|mailbox| mailbox.help());
+                // Sockets have their turn between any two pauses.
+                tokio::task::yield_now().await;
             }
         }
     }

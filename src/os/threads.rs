@@ -1,7 +1,10 @@
 //! How many processors there are, and how the system's scheduler is asked to treat the node's threads. What
 //! is asked is a wish: a system that refuses one serves as well, with longer waits.
 
-use std::sync::OnceLock;
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicUsize, Ordering},
+};
 
 /// How many processors the process may use, whichever of them the calling thread keeps to.
 pub(crate) fn processors() -> u32 {
@@ -22,6 +25,7 @@ pub(crate) fn lower_priority() {
 
 /// For a thread started by one that keeps to a single processor: it would begin there, and stay.
 pub(crate) fn leave_inherited_processor() {
+    Affinity::disinherit();
     let mut others = allowed_processors();
     if let [inherited] = processors_of(CALLER)[..]
         && others.len() > 1
@@ -89,7 +93,23 @@ pub(crate) struct Affinity {
     is_kept: bool,
 }
 
+/// How many threads keep to their [`Affinity`] now.
+static KEPT_AFFINITIES: AtomicUsize = AtomicUsize::new(0);
+
+impl Drop for Affinity {
+    fn drop(&mut self) {
+        KEPT_AFFINITIES.fetch_sub(usize::from(self.is_kept), Ordering::Relaxed);
+    }
+}
+
 impl Affinity {
+    /// For a new thread, which would keep for good to the processors that its parent keeps to for a time.
+    pub(crate) fn disinherit() {
+        if KEPT_AFFINITIES.load(Ordering::Relaxed) > 0 {
+            set_processors(CALLER, &allowed_processors());
+        }
+    }
+
     pub(crate) fn new(processors: Processors) -> Affinity {
         Affinity { processors, is_kept: false }
     }
@@ -97,8 +117,14 @@ impl Affinity {
     /// The calling thread keeps to them, or may use all again. The system is only told of a change.
     pub(crate) fn keep_if(&mut self, is_wanted: bool) {
         match (std::mem::replace(&mut self.is_kept, is_wanted), is_wanted) {
-            (false, true) => keep_to(self.processors),
-            (true, false) => set_processors(CALLER, &allowed_processors()),
+            (false, true) => {
+                KEPT_AFFINITIES.fetch_add(1, Ordering::Relaxed);
+                keep_to(self.processors);
+            }
+            (true, false) => {
+                set_processors(CALLER, &allowed_processors());
+                KEPT_AFFINITIES.fetch_sub(1, Ordering::Relaxed);
+            }
             _ => {}
         }
     }
@@ -154,6 +180,11 @@ mod tests {
         let mut affinity = Affinity::new(Processors::First);
         let after = move |is_wanted| {
             affinity.keep_if(is_wanted);
+            let child = std::thread::spawn(|| {
+                leave_inherited_processor();
+                available()
+            });
+            assert_eq!(child.join().expect("no panic"), processors() as usize);
             available()
         };
         let seen = std::thread::spawn(move || [false, true, true, false].map(after)).join();
