@@ -226,6 +226,17 @@ mod tests {
     }
 
     #[test]
+    fn a_paced_round_is_written_although_an_executor_never_ends_its_part() {
+        let ((requests, queue), pacing) = (unbounded(), Pacing::always_on());
+        let part = |index| LogBatch { groups: vec![GroupAppend::of_blocks(0, 1, index, vec![Bytes::new()])] };
+        requests.send(Request::Append(part(2))).expect("the queue is here");
+        requests.send(Request::Stop).expect("the queue is here");
+        let mut batch = part(1);
+        pacing.run_calls(|| assert!(matches!(fill_batch(&mut batch, &queue, &pacing)[..], [Request::Stop])));
+        assert_eq!(batch.groups.len(), 2);
+    }
+
+    #[test]
     fn async_appends_are_synced_within_the_interval_of_the_first() {
         let interval = Some(Duration::from_millis(200));
         let (mut due, start) = (SyncDue { interval, deadline: None }, clock::now());

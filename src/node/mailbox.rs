@@ -464,6 +464,11 @@ mod tests {
     /// done, once, although no tick ever finds what nobody was woken for.
     #[test]
     fn whatever_is_put_down_is_done_without_a_tick() {
+        check_all_is_done(&Pacing::default());
+        check_all_is_done(&Pacing::always_on());
+    }
+
+    fn check_all_is_done(pacing: &Pacing) {
         const ROUNDS: u64 = 1000;
         const EACH: u64 = 24;
         let helper = Arc::new(Helper::default());
@@ -478,9 +483,8 @@ mod tests {
             let (helped, mailboxes) = (&helper, [mailbox.clone()]);
             let helping = scope.spawn(move || {
                 runtime.block_on(async {
-                    let pacing = Pacing::default();
                     tokio::select! {
-                        () = helped.help(&mailboxes, &pacing) => {}
+                        () = helped.help(&mailboxes, pacing) => {}
                         _ = stopped => {}
                     }
                 })

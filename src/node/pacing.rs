@@ -45,6 +45,11 @@ impl Pacing {
         Pacing { is_allowed: true, may_place_threads, ..Pacing::default() }
     }
 
+    #[cfg(test)]
+    pub(super) fn always_on() -> Pacing {
+        Pacing { on_until_us: u64::MAX.into(), ..Pacing::default() }
+    }
+
     /// Syncs have stalled again and again.
     pub(super) fn note_stalls(&self, now_us: u64) {
         if self.is_allowed {

@@ -112,6 +112,7 @@ enum Fate {
     Replaced(StoredTable),
 }
 
+#[allow(clippy::large_enum_variant, reason = "there are few, and only during a change")]
 enum IndexFate {
     /// The one at that place.
     Stays(usize),
