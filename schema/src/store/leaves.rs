@@ -235,8 +235,8 @@ impl Leaves {
         }
     }
 
-    /// The same for an entry that is the upper bytes of a number, whose others are zero. One that comes behind
-    /// the last of its finger's leaf takes two comparisons and one write.
+    /// The same for an entry that is the upper bytes of a number, whose others are zero. One that comes
+    /// behind the last of its finger's leaf takes two comparisons and one write.
     #[inline]
     pub(crate) fn insert_number(&mut self, entry: u128) {
         let (width, bytes) = (self.width, entry.to_be_bytes());
