@@ -136,7 +136,8 @@ function move(step) {
 document.addEventListener("keydown", (event) => {
   const { target, key } = event;
   if (key === "Escape" && target === field) field.blur();
-  const isTyping = target.closest("input, select, textarea, dialog");
+  // A dialog keeps the keyboard for a moment after it was closed.
+  const isTyping = target.closest("input, select, textarea, dialog[open]");
   if (isTyping || event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey) return;
   if (key === "j") move(1);
   else if (key === "k") move(-1);

@@ -87,9 +87,9 @@ const tasks = {
     const keys = page.getByRole("dialog", { name: "Keys" });
     await keys.waitFor();
     await checkAccessibility(page);
-    await page.keyboard.press("Escape");
+    // The second key comes before the browser has drawn anything.
+    await Promise.all([page.keyboard.press("Escape"), page.keyboard.press("p")]);
     await keys.waitFor({ state: "hidden" });
-    await page.keyboard.press("p");
     await page.getByRole("button", { name: "Go on" }).waitFor();
     await page.keyboard.press("p");
     await page.getByRole("button", { name: "Pause" }).waitFor();

@@ -294,6 +294,8 @@ async function passes(name, check) {
     return true;
   } catch (error) {
     console.log(`FAILED: ${name}\n${error.stack}`);
+    // The summary of a test run has only the last line of the errors.
+    console.error(`${name}: ${error.stack.replaceAll(/\s+/g, " ").slice(0, 700)}`);
     for (const context of browser.contexts()) {
       console.log(context.complaints.join("\n"));
       await picture(context.pages()[0], `failed-${name.replaceAll(/\W+/g, "-")}`, true);
