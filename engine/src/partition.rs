@@ -37,7 +37,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
-    codec::response::{self, Tables},
+    codec::response,
     fingerprint::LegacyCatalogs,
     store::{CatalogChangeError, EffectError, Frozen, HistorySlice, Mark, Scope, Store},
 };
@@ -122,8 +122,6 @@ pub struct Partition {
     untold_logs: Vec<logs::LogEnd>,
     /// Sessions kept here, at most.
     pub sessions_max: u64,
-    /// Result tables of the call that runs.
-    tables: Vec<u8>,
     /// Takes the views that the nodes compare.
     pub comparer: Option<Publish>,
 }
@@ -217,7 +215,6 @@ impl Partition {
             ends: None,
             untold_logs: Vec::new(),
             sessions_max: limits::SESSIONS_MAX,
-            tables: Vec::new(),
             comparer: None,
         }
     }
@@ -274,12 +271,10 @@ impl Partition {
         }
         let timestamp_us = self.next_timestamp_us(now_us);
         let mark = self.store.mark();
-        self.tables.clear();
+        let start = response::begin_success(&mut self.open.replies.bytes);
         let outcome = self.execute(registered, batch.parameters(call), timestamp_us, running);
-        let start = self.open.replies.bytes.len();
-        let outcome = outcome.and_then(|(count, decision)| {
-            let tables = Tables { count, bytes: &self.tables };
-            response::write_success(&mut self.open.replies.bytes, call.handle, tables);
+        let outcome = outcome.and_then(|(tables, decision)| {
+            response::end_success(&mut self.open.replies.bytes, start, call.handle, tables);
             if call.identity.is_none() {
                 return Ok(decision);
             }
@@ -300,6 +295,7 @@ impl Partition {
                 // The error may name a table that goes with the transaction.
                 let catalog = self.store.catalog().clone();
                 self.store.rollback_to(mark);
+                self.open.replies.bytes.truncate(start);
                 if begins_again(&abort, running) {
                     return CallOutcome::Interrupted;
                 }
@@ -309,8 +305,8 @@ impl Partition {
         }
     }
 
-    /// Runs a procedure's code: how many result tables it left in `tables`, and what it decided. After an
-    /// error its writes are still there, to be undone.
+    /// Runs a procedure's code: how many result tables it appended to the open replies, and what it decided.
+    /// After an error its writes and what it appended are still there, to be undone.
     #[inline]
     fn execute(
         &mut self,
@@ -328,7 +324,7 @@ impl Partition {
         let number = running.begin(Some(self.id), registered.id);
         let tx = Tx::new(&mut self.store, &registered.tables, timestamp_us, timestamp_us as u64);
         let mut tx = tx.interrupted_by(&running.interrupt, number).asking(registered.asked.as_deref());
-        let mut results = Results::new(&mut self.tables);
+        let mut results = Results::new(&mut self.open.replies.bytes);
         // A panic is a bug of one procedure: it must not take the partition down with it.
         let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
         running.over();

@@ -20,7 +20,7 @@ use tollgate_procedures::{
     registry::Registered,
 };
 use tollgate_schema::{
-    codec::response::{self, Tables},
+    codec::response,
     store::{Mark, WriteError},
 };
 
@@ -58,11 +58,11 @@ impl Partition {
         let outcome = self.carry_out(registered, &head, records, now_us, observer);
         match outcome {
             Ok((admission, base_offset)) => {
-                self.tables.clear();
-                let mut results = Results::new(&mut self.tables);
+                let start = response::begin_success(&mut self.open.replies.bytes);
+                let mut results = Results::new(&mut self.open.replies.bytes);
                 results.message(&Appended { admission, base_offset, first_offset: 0 });
-                let tables = Tables { count: results.tables(), bytes: &self.tables };
-                response::write_success(&mut self.open.replies.bytes, call.handle, tables);
+                let tables = results.tables();
+                response::end_success(&mut self.open.replies.bytes, start, call.handle, tables);
                 self.open.replies.close_frame(&batch.sink, batch.received_us);
                 self.wrote_since(mark);
                 CallOutcome::Committed(Default::default())
@@ -140,9 +140,11 @@ impl Partition {
                 IngestCall::Unreadable(reason) => reason.to_string(),
                 IngestCall::Parameters(parameters) => {
                     let timestamp_us = self.next_timestamp_us(now_us);
-                    let mark = self.store.mark();
-                    self.tables.clear();
-                    match self.execute(registered, parameters, timestamp_us, observer.running) {
+                    let (mark, replies_end) = (self.store.mark(), self.open.replies.bytes.len());
+                    let outcome = self.execute(registered, parameters, timestamp_us, observer.running);
+                    // A producer is not told the results of its records.
+                    self.open.replies.bytes.truncate(replies_end);
+                    match outcome {
                         Ok((_, decision)) => {
                             (observer.count)(CallOutcome::Committed(decision));
                             continue;

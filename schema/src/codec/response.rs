@@ -151,17 +151,34 @@ const SUCCESS_HEAD: [u8; 4 + HEAD_BYTES] =
 /// Appends a successful response as a frame: the quick way, equal to [`Response::write`] without texts.
 #[inline]
 pub fn write_success(out: &mut Vec<u8>, handle: i64, tables: Tables<'_>) {
-    let length = HEAD_BYTES + tables.bytes.len();
+    out.reserve(SUCCESS_HEAD.len() + tables.bytes.len());
+    let start = begin_success(out);
+    out.extend_from_slice(tables.bytes);
+    end_success(out, start, handle, tables.count);
+}
+
+/// Begins a successful response whose tables the caller appends. Answers where its frame starts.
+#[inline]
+pub fn begin_success(out: &mut Vec<u8>) -> usize {
+    let start = out.len();
+    out.extend_from_slice(&SUCCESS_HEAD);
+    start
+}
+
+/// Completes the frame of [`begin_success`] behind so many tables. One that is too long becomes a failure, as
+/// in [`Response::write`].
+#[inline]
+pub fn end_success(out: &mut Vec<u8>, start: usize, handle: i64, tables: u16) {
+    let length = out.len() - start - 4;
     if length > FRAME_BYTES_MAX - TEXT_SLACK_BYTES {
-        return Response::success(handle, tables).write(out);
+        out.truncate(start);
+        out.shrink_to_fit();
+        return write_failure(out, handle, Status::OperationalFailure, TOO_LONG);
     }
-    let mut head = SUCCESS_HEAD;
+    let head = &mut out[start..][..SUCCESS_HEAD.len()];
     head[..4].copy_from_slice(&(length as i32).to_be_bytes());
     head[5..13].copy_from_slice(&handle.to_be_bytes());
-    head[20..].copy_from_slice(&tables.count.to_be_bytes());
-    out.reserve(head.len() + tables.bytes.len());
-    out.extend_from_slice(&head);
-    out.extend_from_slice(tables.bytes);
+    head[20..].copy_from_slice(&tables.to_be_bytes());
 }
 
 /// Appends a failure as a frame.
@@ -261,9 +278,9 @@ mod tests {
     #[test]
     fn a_result_too_long_for_a_frame_is_told_as_such() {
         let bytes = vec![0; FRAME_BYTES_MAX];
-        let mut out = Vec::new();
+        let mut out = b"earlier".to_vec();
         write_success(&mut out, 3, Tables { count: 1, bytes: &bytes });
-        let read = Response::read(&out[4..]).unwrap();
+        let read = Response::read(&out.strip_prefix(b"earlier").unwrap()[4..]).unwrap();
         assert_eq!(
             (read.handle, read.status, read.status_text),
             (3, Status::OperationalFailure, Some(TOO_LONG))
