@@ -21,6 +21,10 @@ const BYTES_AHEAD: usize = 2048;
 const PROCEDURE_ROWS: usize = 4;
 const POLICY_ROWS: usize = 32;
 
+/// A hint costs every call some lookups, and only spares time where it foresees something. It is worth that
+/// if one in so many does.
+const HINTS_PER_GAIN_MAX: usize = 8;
+
 /// A call whose turn comes.
 #[derive(Clone, Copy)]
 pub(crate) struct UpcomingCall<'a> {
@@ -104,11 +108,13 @@ pub(crate) struct Prefetcher<'a, I> {
     group: Vec<UpcomingCall<'a>>,
     /// Calls of the group that have had their turn.
     done: usize,
+    /// False once the hints of a group have foreseen too little.
+    asks_hints: bool,
 }
 
 impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
     pub(crate) fn new(calls: I) -> Prefetcher<'a, I> {
-        Prefetcher { calls, group: Vec::with_capacity(RowPrefetch::KEYS), done: 0 }
+        Prefetcher { calls, group: Vec::with_capacity(RowPrefetch::KEYS), done: 0, asks_hints: true }
     }
 
     /// A call's turn comes.
@@ -118,17 +124,17 @@ impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
             self.done = 0;
             self.group.clear();
             self.group.extend(self.calls.by_ref().take(RowPrefetch::KEYS));
-            prefetch(&self.group, stores);
+            prefetch_rows(&self.group, stores);
+            self.asks_hints = self.asks_hints && follow_hints(&self.group, stores);
         }
         self.done += 1;
     }
 }
 
 #[inline(never)]
-fn prefetch<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) {
-    let calls = || group.iter().filter_map(|call| Some((call, stores.store(call.partition?)?)));
+fn prefetch_rows<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) {
     let (mut rows, mut scratch) = (RowPrefetch::default(), Vec::new());
-    for (call, store) in calls() {
+    for (call, store) in group.iter().filter_map(|call| Some((call, stores.store(call.partition?)?))) {
         let Some(key) = call.key(&mut scratch) else { continue };
         let procedure = &call.registered.procedure;
         let newest_rows = if procedure.policy.is_some() { POLICY_ROWS } else { PROCEDURE_ROWS };
@@ -136,10 +142,19 @@ fn prefetch<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) {
         call.registered.reads_tables.iter().for_each(|table| rows.add(store, *table, key, extent));
     }
     rows.run();
-    let foreseen = calls().filter_map(|(UpcomingCall { registered, parameters, .. }, store)| {
-        Some((store, registered.procedure.prefetch_hint?(store, &registered.tables, parameters)?))
+}
+
+/// Asks for what the procedures foresee, and answers whether that was worth it.
+#[inline(never)]
+fn follow_hints<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) -> bool {
+    let mut hints = 0;
+    let foreseen = group.iter().filter_map(|call| {
+        let (hint, store) = (call.registered.procedure.prefetch_hint?, stores.store(call.partition?)?);
+        hints += 1;
+        Some((store, hint(store, &call.registered.tables, call.parameters)?))
     });
     let foreseen: Vec<_> = foreseen.collect();
     foreseen.iter().for_each(|(store, group)| store.prefetch_group_row(*group));
     foreseen.iter().for_each(|(store, group)| store.prefetch_group_strings(*group));
+    hints <= foreseen.len() * HINTS_PER_GAIN_MAX
 }

@@ -39,7 +39,8 @@ type MultiCode = Box<dyn Fn(&mut MultiTx<'_>, &[u8], &mut Results<'_>) -> Result
 
 /// Looks, some calls before its turn, at what a call with these parameters will do, and asks for the strings
 /// of rows and the group of a view that it needs then. Changes no answer: a wrong guess costs time. `tables`:
-/// the store's number of each table of the procedure's schema.
+/// the store's number of each table of the procedure's schema. While it mostly answers `None`, few calls are
+/// shown to it.
 pub type Foresee = fn(store: &Store, tables: &[TableId], parameters: &[u8]) -> Option<GroupAhead>;
 
 /// The code of a procedure; its parameters arrive as the bytes the caller sent.
