@@ -1,5 +1,6 @@
 //! The log thread: takes every batch that waits, writes them, syncs once, answers. The only thread that waits
-//! for the disk while replies wait for it.
+//! for the disk while replies wait for it. On a machine that stalls it lets batches gather first, by a
+//! [linger](super::linger) or by [pacing].
 
 use super::{
     linger::Linger,
@@ -58,6 +59,9 @@ pub(crate) fn run(
                 write_batch(&mut writer, &batch, &persisted, &board)?;
                 let (ended, now_us) = (clock::now(), clock::stopwatch_us());
                 due.appended(ended);
+                if pacing.is_on(now_us) {
+                    board.log.lock().paced_syncs += 1;
+                }
                 affinity.keep_if(pacing.wants_net_core(now_us));
                 if sync_every.is_none()
                     && let Some(until) = linger.after_sync(began, ended)

@@ -3,7 +3,7 @@
 //! thread does that itself once it has read what there is: a lone call wakes no other thread then but the
 //! log's. Where more waits than a wake-up is worth, the owners of all executors but the first do theirs
 //! meanwhile. When more has come than gets done so, the executors' own threads take over, and the net thread
-//! only brings.
+//! only brings. Under [pacing] the net thread pauses between its rounds.
 //!
 //! Runs on: the net thread, the log thread, executor threads. It never knows: what the work is.
 

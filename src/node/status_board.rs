@@ -49,6 +49,8 @@ pub struct PartitionRole {
 pub struct LogFacts {
     pub stats: LogStats,
     pub syncs: u64,
+    /// Those of them that were made while the node paced its calls.
+    pub paced_syncs: u64,
     /// Time in write and sync.
     pub sync_us: u64,
 }

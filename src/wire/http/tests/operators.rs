@@ -131,6 +131,7 @@ fn metrics_tell_what_happened() {
         "tollgate_log_bytes",
         "tollgate_log_segments",
         "tollgate_log_syncs_total",
+        "tollgate_log_paced_syncs_total",
         "tollgate_table_bytes{table=\"ACCOUNTS\",kind=\"rows\"}",
     ];
     for series in positive {
