@@ -54,6 +54,9 @@ pub(crate) struct Tollgate {
 }
 
 impl Tollgate {
+    /// For taps that go on beside something else that is measured.
+    pub(crate) const CONNECTIONS: usize = 4;
+
     /// Starts a node on a fresh data directory. `durability` is "sync" or "async".
     pub(crate) fn start(
         options: &Options,
@@ -256,7 +259,7 @@ impl Contender for Tollgate {
     }
 
     fn shape(&self) -> Shape {
-        Shape { connections: 4, window: 16_384 }
+        Shape { connections: 1, window: 16_384 }
     }
 
     fn load(&mut self, population: Population) -> anyhow::Result<()> {

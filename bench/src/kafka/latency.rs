@@ -43,7 +43,7 @@ pub(super) fn of_decisions(node: &Tollgate, population: Population) -> anyhow::R
     let entries = entries_of_distinct_cards(population);
     let call_of_card: BTreeMap<i32, u64> = entries.iter().map(|tap| tap.card_id).zip(0..).collect();
     let mut connections = Vec::new();
-    for _ in 0..node.shape().connections {
+    for _ in 0..Tollgate::CONNECTIONS {
         connections.push(Connection::new(node.connect()?, node.codec())?);
     }
     let mut first = entries.iter().copied();

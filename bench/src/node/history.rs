@@ -81,7 +81,7 @@ pub(crate) fn tables_with(node: &Tollgate, taps: u64) -> anyhow::Result<BTreeMap
 
 /// As many connections as suit the node.
 pub(crate) fn connections(node: &Tollgate) -> anyhow::Result<Vec<Connection>> {
-    (0..node.shape().connections).map(|_| Connection::new(node.connect()?, node.codec())).collect()
+    (0..Tollgate::CONNECTIONS).map(|_| Connection::new(node.connect()?, node.codec())).collect()
 }
 
 /// A closed loop in which no call may fail.

@@ -165,7 +165,7 @@ fn procedures(history: &History, options: &Options) -> anyhow::Result<Vec<(&'sta
                 let codec = || Box::new(RechargeCodec { procedure: format!("{name}{ending}"), parameters });
                 let connect = |_| Connection::new(node.connect()?, codec());
                 let mut connections =
-                    (0..node.shape().connections).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
+                    (0..Tollgate::CONNECTIONS).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
                 *rate += history::saturate(&plan, &mut stream, &mut connections)?.per_second() / TURNS as f64;
             }
         }
