@@ -158,3 +158,42 @@ fn follow_hints<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) -> b
     foreseen.iter().for_each(|(store, group)| store.prefetch_group_strings(*group));
     hints <= foreseen.len() * HINTS_PER_GAIN_MAX
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+    use tollgate_procedures::{Abort, Procedure, Registry, Tx};
+    use tollgate_schema::{catalog::TableId, store::GroupAhead};
+
+    thread_local!(static HINTS: Cell<usize> = const { Cell::new(0) });
+
+    /// It foresees a group for any call with parameters.
+    fn hint(store: &Store, _tables: &[TableId], parameters: &[u8]) -> Option<GroupAhead> {
+        HINTS.set(HINTS.get() + 1);
+        parameters.first()?;
+        store.prefetch_group(store.catalog().find("names")?, parameters)
+    }
+
+    fn echo(_tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
+        Ok(id)
+    }
+
+    #[test]
+    fn hints_end_with_the_first_group_in_which_few_foresee_something() {
+        let ddl = "CREATE TABLE cards (id BIGINT NOT NULL, name VARCHAR(9), PRIMARY KEY (id));
+            PARTITION TABLE cards ON COLUMN id;
+            CREATE VIEW names (name, total) AS SELECT name, COUNT(*) FROM cards GROUP BY name;";
+        let procedure = Procedure::single("Echo", ["id"], echo).touching(["cards"]).foreseeing(hint);
+        let registry = Registry::new().schema("test", ddl, vec![procedure]).unwrap();
+        let registered = registry.get(registry.find("Echo").unwrap());
+        let store = Store::new(registry.catalog().clone());
+        for (one_in, expected) in [(16, RowPrefetch::KEYS), (8, 100), (1, 100)] {
+            let parameters = (0..100).map(|call| if call % one_in == 0 { &b"name"[..] } else { b"" });
+            let calls = parameters.map(|parameters| UpcomingCall::in_partition(registered, 0, parameters));
+            let mut prefetcher = Prefetcher::new(calls);
+            (0..100).for_each(|_| prefetcher.advance(&store));
+            assert_eq!(HINTS.take(), expected, "one in {one_in}");
+        }
+    }
+}
