@@ -56,12 +56,9 @@ pub(crate) fn run(
             Ok(Request::Append(mut batch)) => {
                 waiting = fill_batch(&mut batch, &requests, pacing);
                 let began = clock::now();
-                write_batch(&mut writer, &batch, &persisted, &board)?;
+                write_batch(&mut writer, &batch, &persisted, &board, pacing)?;
                 let (ended, now_us) = (clock::now(), clock::stopwatch_us());
                 due.appended(ended);
-                if pacing.is_on(now_us) {
-                    board.log.lock().paced_syncs += 1;
-                }
                 affinity.keep_if(pacing.wants_net_core(now_us));
                 if sync_every.is_none()
                     && let Some(until) = linger.after_sync(began, ended)
@@ -142,6 +139,7 @@ fn write_batch(
     batch: &LogBatch,
     persisted: &dyn Fn(u64),
     board: &StatusBoard,
+    pacing: &Pacing,
 ) -> Result<(), LogError> {
     let started = clock::now();
     writer.append(batch)?;
@@ -150,6 +148,7 @@ fn write_batch(
     let mut facts = board.log.lock();
     facts.stats = writer.stats();
     facts.syncs += 1;
+    facts.paced_syncs += u64::from(pacing.is_on(clock::stopwatch_us()));
     facts.sync_us += took_us;
     Ok(())
 }
@@ -227,6 +226,19 @@ mod tests {
         drop(requests);
         thread.join().expect("no panic").expect("no failure");
         assert_eq!(survive(), 2, "at the end all of it is");
+    }
+
+    #[test]
+    fn paced_syncs_are_counted_among_all() {
+        let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
+        let opened = log::open(Arc::new(FaultyDisk::new(1)), Path::new("/log"), config);
+        let (mut writer, board) = (opened.expect("an empty log").writer, StatusBoard::default());
+        for (index, pacing) in (1..).zip([Pacing::default(), Pacing::always_on(), Pacing::always_on()]) {
+            let groups = vec![GroupAppend::of_blocks(0, 1, index, vec![Bytes::from_static(b"block")])];
+            write_batch(&mut writer, &LogBatch { groups }, &|_| (), &board, &pacing).expect("a sound disk");
+        }
+        let facts = board.log.lock();
+        assert_eq!((facts.syncs, facts.paced_syncs), (3, 2));
     }
 
     #[test]

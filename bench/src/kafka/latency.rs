@@ -13,13 +13,13 @@ use super::{
     sender::Sender,
 };
 use crate::{
-    contenders::{Contender as _, tollgate::Tollgate},
+    contenders::tollgate::Tollgate,
     load::{
         closed_loop::{self, Closed},
-        connection::Connection,
         open_loop::{self, Open, Schedule},
         tally::Tally,
     },
+    node::history,
     transit::{
         population::Population,
         stream::{Tap, TapStream},
@@ -42,10 +42,7 @@ const VALUE_BYTES: usize = 64;
 pub(super) fn of_decisions(node: &Tollgate, population: Population) -> anyhow::Result<Figure> {
     let entries = entries_of_distinct_cards(population);
     let call_of_card: BTreeMap<i32, u64> = entries.iter().map(|tap| tap.card_id).zip(0..).collect();
-    let mut connections = Vec::new();
-    for _ in 0..Tollgate::CONNECTIONS {
-        connections.push(Connection::new(node.connect()?, node.codec())?);
-    }
+    let mut connections = history::connections(node)?;
     let mut first = entries.iter().copied();
     let closed = Closed { window: 1_000, seconds: f64::from(u16::MAX), max_calls: CALLS };
     let mut next = || first.next().expect("the loop asks for no more than max_calls");
