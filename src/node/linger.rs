@@ -16,31 +16,42 @@ const MEMORY: Duration = Duration::from_secs(1);
 const LINGER_MIN: Duration = Duration::from_micros(500);
 const LINGER_MAX: Duration = Duration::from_millis(2);
 
+/// A stall justifies a linger of this fraction of its own length. Any disk takes a few milliseconds now and
+/// then, and a longer linger would delay more calls by more than such a stall does.
+const STALL_PER_LINGER: u32 = 6;
+
 /// What has been learnt from the syncs so far.
 #[derive(Debug, Default)]
 pub(super) struct Linger {
     /// A moving average of the syncs' durations.
     usual: Duration,
-    /// When the last stall ended, and the linger from then on.
-    stall: Option<(Instant, Duration)>,
+    last_stall: Option<Instant>,
+    /// When a stall last justified a linger, and that linger.
+    peak: Option<(Instant, Duration)>,
 }
 
 impl Linger {
-    /// Learns from a sync, and answers until when calls may be gathered for the next one, if at all.
-    pub(super) fn after_sync(&mut self, began: Instant, ended: Instant) -> Option<Instant> {
+    /// Learns from a sync, and answers whether it has stalled soon after another.
+    pub(super) fn note_sync(&mut self, began: Instant, ended: Instant) -> bool {
         let took = ended - began;
-        let (periods, linger) = self.stall.map_or((u128::MAX, Duration::ZERO), |(at, linger)| {
-            ((ended - at).as_micros() / MEMORY.as_micros(), linger)
-        });
-        let mut linger = linger / (1 << periods.min(31));
-        if took >= STALL_MIN.max(self.usual * STALL_FACTOR) {
-            if periods == 0 {
-                linger = (linger * 2).clamp(LINGER_MIN, LINGER_MAX);
-            }
-            self.stall = Some((ended, linger));
-        }
+        let is_stall = took >= STALL_MIN.max(self.usual * STALL_FACTOR);
         self.usual = (self.usual * 31 + took) / 32;
-        (linger >= LINGER_MIN).then(|| began + linger)
+        let stalls_again = is_stall && self.last_stall.replace(ended).is_some_and(|at| ended - at < MEMORY);
+        if stalls_again {
+            let before = self.at(ended).unwrap_or_default();
+            let linger = (before * 2).clamp(LINGER_MIN, LINGER_MAX).min(took / STALL_PER_LINGER);
+            if linger >= before {
+                self.peak = Some((ended, linger));
+            }
+        }
+        stalls_again
+    }
+
+    /// For how long from the start of a sync calls may be gathered for the next one, if at all.
+    pub(super) fn at(&self, now: Instant) -> Option<Duration> {
+        let (since, peak) = self.peak?;
+        let periods = (now - since).as_micros() / MEMORY.as_micros();
+        Some(peak / (1 << periods.min(31))).filter(|linger| *linger >= LINGER_MIN)
     }
 }
 
@@ -55,7 +66,8 @@ mod tests {
         let lingers = syncs_us.map(|us| {
             let began = now;
             now += Duration::from_micros(us);
-            linger.after_sync(began, now).unwrap_or(began) - began
+            linger.note_sync(began, now);
+            linger.at(now).unwrap_or_default()
         });
         lingers.last().expect("some syncs")
     }
@@ -63,6 +75,14 @@ mod tests {
     /// Syncs of 0.2 ms, of which the last of each period stalls.
     fn stalling(period: usize, periods: usize) -> impl Iterator<Item = u64> {
         (1..=period * periods).map(move |sync| if sync % period == 0 { 12_000 } else { 200 })
+    }
+
+    #[test]
+    fn short_stalls_neither_begin_a_long_linger_nor_keep_one() {
+        let short = |stall_us| stalling(400, 50).map(move |us| us.min(stall_us));
+        assert_eq!(linger_after(short(2_500)), Duration::ZERO);
+        assert_eq!(linger_after(short(6_000)), Duration::from_millis(1));
+        assert_eq!(linger_after(stalling(400, 10).chain(short(2_500))), Duration::ZERO);
     }
 
     #[test]

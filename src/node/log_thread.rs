@@ -60,14 +60,14 @@ pub(crate) fn run(
                 let (ended, now_us) = (clock::now(), clock::stopwatch_us());
                 due.appended(ended);
                 affinity.keep_if(pacing.wants_net_core(now_us));
-                if sync_every.is_none()
-                    && let Some(until) = linger.after_sync(began, ended)
-                {
+                if sync_every.is_none() && linger.note_sync(began, ended) {
                     pacing.note_stalls(now_us);
-                    // Paced calls have been gathered by the net thread.
-                    if !pacing.is_on(now_us) {
-                        gather(&requests, until);
-                    }
+                }
+                // Paced calls have been gathered by the net thread.
+                if !pacing.is_on(now_us)
+                    && let Some(linger) = linger.at(ended)
+                {
+                    gather(&requests, began + linger);
                 }
             }
             Ok(request) => waiting.push(request),
@@ -110,9 +110,10 @@ fn gather(requests: &Receiver<Request>, until: Instant) {
     }
 }
 
-/// Adds everything that waits to a batch, and the rest of a paced round; returns what asks for a sync.
+/// Adds everything that waits to a batch, and the rest of its round; returns what asks for a sync.
 fn fill_batch(batch: &mut LogBatch, requests: &Receiver<Request>, pacing: &Pacing) -> Vec<Request> {
     let (deadline, now_us) = (clock::now() + pacing::ROUND_WAIT, clock::stopwatch_us());
+    pacing.wait_for_small_round(deadline);
     let receive = || match pacing.is_round_open(now_us) {
         true => requests.recv_deadline(deadline).ok(),
         false => requests.try_recv().ok(),

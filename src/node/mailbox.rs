@@ -259,10 +259,7 @@ impl Helper {
             self.called.notified().await;
             let began_us = clock::stopwatch_us();
             affinity.keep_if(pacing.wants_net_core(began_us));
-            let calls = mailboxes.iter().map(|mailbox| mailbox.weight.load(Ordering::Relaxed)).sum();
-            // While the helper has the first executor.
-            mailboxes.iter().skip(1).for_each(|mailbox| mailbox.share());
-            mailboxes.iter().for_each(|mailbox| mailbox.help());
+            let calls = run_round(mailboxes, pacing);
             if intake.after_round(pacing, calls, began_us, clock::stopwatch_us()) {
                 // The whole thread pauses, or each packet would wake it. Replies leave before that, and those
                 // that were committed meanwhile before the next calls are read.
@@ -274,6 +271,17 @@ impl Helper {
             }
         }
     }
+}
+
+/// Helps each executor once, and answers how many calls were waiting.
+fn run_round<W: Worker>(mailboxes: &[Arc<Mailbox<W>>], pacing: &Pacing) -> usize {
+    let weights = mailboxes.iter().map(|mailbox| mailbox.weight.load(Ordering::Relaxed));
+    let (calls, most) = weights.fold((0, 0), |(sum, most), weight| (sum + weight, weight.max(most)));
+    let _round = (most < calls && most < limits::CALLS_WORTH_A_WAKE).then(|| pacing.begin_small_round());
+    // While the helper has the first executor.
+    mailboxes.iter().skip(1).for_each(|mailbox| mailbox.share());
+    mailboxes.iter().for_each(|mailbox| mailbox.help());
+    calls
 }
 
 /// Unlike tokio's `yield_now`, it does not have the runtime ask its sockets for more.

@@ -3,11 +3,14 @@
 //! still until the next period. So the net thread pauses after each round of calls, and the log syncs once
 //! for the round. The figures are in docs/DESIGN.md, "Where does the tail come from?".
 //!
+//! A round of a few calls gets a single sync on any machine, for the rest of it takes less time than a sync.
+//!
 //! Time is an argument, in microseconds of the stopwatch. It never knows: what the calls are.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// It is longer than a host polls for a wake-up, and mostly longer than the round's sync.
@@ -37,6 +40,7 @@ pub struct Pacing {
     stalls_until_us: AtomicU64,
     on_until_us: AtomicU64,
     running_executors: AtomicUsize,
+    small_round: Mutex<()>,
 }
 
 impl Pacing {
@@ -71,6 +75,16 @@ impl Pacing {
         self.running_executors.fetch_add(1, Relaxed);
         work();
         self.running_executors.fetch_sub(1, Relaxed);
+    }
+
+    /// The net thread is about to run a few calls of several executors, and keeps the guard until it has.
+    pub(super) fn begin_small_round(&self) -> Option<MutexGuard<'_, ()>> {
+        self.is_allowed.then(|| self.small_round.try_lock()).flatten()
+    }
+
+    /// Returns when all of a small round has reached the log, or at the deadline: a call may take long.
+    pub(super) fn wait_for_small_round(&self, deadline: Instant) {
+        drop(self.small_round.try_lock_until(deadline));
     }
 
     /// Whether more of a paced round is about to reach the log.
@@ -115,6 +129,7 @@ impl Intake {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::os::clock;
 
     /// How many of 200 rounds, 2 ms apart, are followed by a pause.
     fn pauses(pacing: &Pacing, from_us: u64, calls: usize, round_us: u64) -> usize {
@@ -147,6 +162,20 @@ mod tests {
             assert_eq!(pauses(&pacing, 400_000, calls, round_us), expected, "{calls} calls");
             assert!(!pacing.wants_net_core(500_000));
         }
+    }
+
+    #[test]
+    fn the_log_waits_for_a_small_round_until_it_ends_or_until_the_deadline() {
+        let pacing = Pacing::allowed(false);
+        let round = pacing.begin_small_round();
+        let deadline = clock::now() + Duration::from_millis(20);
+        pacing.wait_for_small_round(deadline);
+        assert!(clock::now() >= deadline);
+        std::thread::scope(|scope| {
+            scope.spawn(|| pacing.wait_for_small_round(deadline + Duration::from_secs(3_600)));
+            drop(round);
+        });
+        assert!(Pacing::default().begin_small_round().is_none());
     }
 
     #[test]
