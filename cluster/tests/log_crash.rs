@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tollgate_cluster::disk::{Disk, FaultyDisk, Keep};
 use tollgate_cluster::log::{
-    self, Durability, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, OpenedLog,
+    self, Durability, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, NewSpare, OpenedLog,
 };
 
 const DIRECTORY: &str = "log";
@@ -167,7 +167,7 @@ fn run(disk: &FaultyDisk, batches: &[LogBatch], durability: Durability) -> (usiz
             return (durable, done + 1);
         }
         let maker = opened.writer.spare_maker();
-        if done % 5 == 2 && maker.wanted() && maker.make(&mut |_| Ok(())).is_err() {
+        if done % 5 == 2 && maker.wanted() && maker.begin().and_then(NewSpare::fill).is_err() {
             return (if durability == Durability::Sync { done + 1 } else { durable }, done + 1);
         }
         match durability {

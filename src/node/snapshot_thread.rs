@@ -4,6 +4,7 @@
 //! rows leave the disk when that is wanted: [`scrub`].
 
 mod scrub;
+mod spares;
 
 use super::{
     executor::{Input, News},
@@ -152,9 +153,10 @@ impl SnapshotThread {
 
 impl Snapshots {
     fn run(&mut self, requests: &Receiver<Request>) {
+        let mut spare = None;
         loop {
             let before_bytes = self.appended_bytes();
-            match requests.recv_timeout(LOOK_EVERY) {
+            match requests.recv_timeout(if spare.is_some() { spares::FILL_EVERY } else { LOOK_EVERY }) {
                 Ok(Request::Stop) | Err(RecvTimeoutError::Disconnected) => return,
                 Ok(Request::Take(reply)) => {
                     // Whoever asked may have gone.
@@ -179,29 +181,7 @@ impl Snapshots {
                     }
                 }
             }
-            self.make_spares(before_bytes);
-        }
-    }
-
-    /// Segments that the log will go on in. Without them the log thread makes its own, and calls wait for it;
-    /// so a disk without room for more is no trouble yet, and is left to those who write.
-    ///
-    /// To make one slows the log's syncs. So a node that has written much makes all that it keeps while it is
-    /// idle: while no more than `before_bytes` are appended.
-    fn make_spares(&self, before_bytes: u64) {
-        let spares = &self.source.spares;
-        let is_idle = || before_bytes > spares.segment_bytes() / 2 && self.appended_bytes() == before_bytes;
-        let is_wanted = || spares.wanted() || is_idle() && !spares.is_full();
-        while is_wanted() && !self.stop.is_stopped() && self.has_room_for(spares.segment_bytes()) {
-            let mut pace = Pace::new(&self.source.config.snapshot, &self.stop);
-            if let Err(error) = spares.make(&mut |bytes| pace.spend(bytes)) {
-                if !self.stop.is_stopped() {
-                    let error = &error as &dyn std::error::Error;
-                    let reason = error.source().unwrap_or(error);
-                    tracing::warn!("a spare log segment could not be made, the log makes its own: {reason}");
-                }
-                return;
-            }
+            spare = self.make_spares(spare, before_bytes);
         }
     }
 
@@ -347,12 +327,13 @@ mod tests {
     };
     use tollgate_schema::{catalog::Catalog, store::Store};
 
-    /// Writes a snapshot of an empty partition; how often the log was synced for it, none of its files being
-    /// there.
-    fn syncs_before_a_snapshot(durability: Durability) -> usize {
-        let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new("/snapshots"));
-        disk.create_dir(directory).expect("a directory");
-        let no_spares = LogConfig { spares_at_open: 0, ..LogConfig::default() };
+    const DIRECTORY: &str = "/snapshots";
+    const SEGMENT_BYTES: u64 = 4 << 20;
+
+    /// Those of a new node with one partition, and what they ask of its log.
+    fn snapshots(disk: &Arc<FaultyDisk>, config: Config) -> (Snapshots, Receiver<log_thread::Request>) {
+        disk.create_dir(Path::new(DIRECTORY)).expect("a directory");
+        let no_spares = LogConfig { spares_at_open: 0, segment_bytes: SEGMENT_BYTES, ..LogConfig::default() };
         let mut opened = log::open(disk.clone(), Path::new("/log"), no_spares).expect("an empty log");
         let mailbox = Arc::new(ExecutorMailbox::new(Arc::default()));
         let (executors, (log, requests)) = (Executors::new(vec![mailbox], 1), bounded(0));
@@ -362,10 +343,44 @@ mod tests {
         let source = SnapshotSource {
             replication: Replication::new(FOUNDER, consensus, log, executors.clone(), transport),
             spares: opened.writer.spare_maker(),
-            config: Arc::new(Config { partitions: 1, durability, ..Config::default() }),
+            config: Arc::new(Config { partitions: 1, ..config }),
             executors,
             board: Arc::default(),
         };
+        let place = SnapshotDirectory {
+            disk: disk.clone(),
+            path: DIRECTORY.into(),
+            database: Default::default(),
+            legacy: Arc::default(),
+        };
+        let files = SnapshotFiles::new(place, vec![None]);
+        (Snapshots { source, stop: Arc::default(), files, growth: Growth::new(0), seal: None }, requests)
+    }
+
+    #[test]
+    fn spares_are_filled_as_the_log_grows_and_at_once_when_it_rests() {
+        let mut config = Config { data_dir: std::env::temp_dir(), ..Config::default() };
+        config.limits.disk_free_bytes = 0;
+        let disk = Arc::new(FaultyDisk::new(1));
+        let ((snapshots, _), mut spare) = (snapshots(&disk, config), None);
+        let filled_kib = [9_000, 1, 1_024, 1_024, 9_000, 1, 0].map(|grown_kib: u64| {
+            let before_bytes = snapshots.appended_bytes();
+            snapshots.source.board.log.lock().stats.appended_bytes += grown_kib << 10;
+            spare = snapshots.make_spares(spare.take(), before_bytes);
+            let log = Path::new("/log");
+            let names =
+                disk.list(log).expect("it is there").into_iter().filter(|name| name.starts_with("spare-"));
+            names.map(|name| disk.read(&log.join(name)).expect("it is there").len() >> 10).sum::<usize>()
+        });
+        assert_eq!(filled_kib, [0, 512, 2_560, 4_608, 8_192, 8_192, 16_384]);
+        assert!(spare.is_none() && snapshots.source.spares.is_full());
+    }
+
+    /// Writes a snapshot of an empty partition; how often the log was synced for it, none of its files being
+    /// there.
+    fn syncs_before_a_snapshot(durability: Durability) -> usize {
+        let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new(DIRECTORY));
+        let (mut snapshots, requests) = snapshots(&disk, Config { durability, ..Config::default() });
         let seen = disk.clone();
         let log_thread = std::thread::spawn(move || {
             let mut syncs = 0;
@@ -377,15 +392,6 @@ mod tests {
             }
             syncs
         });
-        let place = SnapshotDirectory {
-            disk: disk.clone(),
-            path: directory.into(),
-            database: Default::default(),
-            legacy: Arc::default(),
-        };
-        let files = SnapshotFiles::new(place, vec![None]);
-        let mut snapshots =
-            Snapshots { source, stop: Arc::default(), files, growth: Growth::new(0), seal: None };
         let frozen = FrozenAt {
             partition: 0,
             position: Position { term: 2, index: 2 },

@@ -69,14 +69,13 @@ pub type Pace<'a> = dyn FnMut(u64) -> io::Result<()> + 'a;
 
 /// Fills `[from, to)` of a file with zeros, so that later writes there need no new blocks and their sync no
 /// journal entry.
-pub fn write_zeros(file: &dyn DiskFile, from: u64, to: u64, pace: &mut Pace<'_>) -> io::Result<()> {
+pub fn write_zeros(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()> {
     let zeros = vec![0u8; ZERO_CHUNK_BYTES];
     let mut offset = from;
     while offset < to {
         let chunk_bytes = (to - offset).min(ZERO_CHUNK_BYTES as u64);
         file.write_at(offset, &zeros[..chunk_bytes as usize])?;
         offset += chunk_bytes;
-        pace(chunk_bytes)?;
     }
     Ok(())
 }

@@ -24,6 +24,7 @@ pub use inspect::{
     EntrySummary, GroupSummary, LogReport, RecordSummary, SegmentSummary, Sound, inspect, verify,
 };
 pub use recover::{OpenedLog, RecoveredGroup, RecoveryReport, open};
+pub use segment::NewSpare;
 pub(crate) use view::LogView;
 pub use view::SnapshotMeta;
 pub use writer::{Durability, LogConfig, LogStats, LogWriter, SpareMaker};

@@ -1,15 +1,12 @@
 //! Segment files: their names, and the pool of spare ones.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::error::LogError;
 use super::format::{COUNT_MAX, FORMAT_VERSION, SegmentHeader};
-use crate::disk::{Disk, DiskFile, Pace, write_zeros};
-
-/// A spare is synced each time this much of it was zeroed, so that no single sync holds up the log's own for
-/// long.
-const SPARE_SYNC_BYTES: u64 = 512 << 10;
+use crate::disk::{Disk, DiskFile, write_zeros};
 
 pub(super) fn segment_name(number: u64) -> String {
     format!("{number:016x}.log")
@@ -84,36 +81,11 @@ impl SparePool {
         self.disk.remove(&path).map_err(LogError::io("remove", &path))
     }
 
-    /// Fills a new spare with zeros. If that can't be done, or `pace` ends it, nothing is left of it.
-    pub(super) fn make(&self, segment_bytes: u64, pace: &mut Pace<'_>) -> Result<(), LogError> {
+    pub(super) fn begin(self: &Arc<Self>, segment_bytes: u64) -> Result<NewSpare, LogError> {
         let number = self.new_number();
         let path = self.path(number);
         let file = self.disk.create(&path).map_err(LogError::io("create", &path))?;
-        if let Err(error) = self.fill(&path, &*file, segment_bytes, pace) {
-            drop(file);
-            // If it can't be removed either, the next start does it.
-            let _ = self.disk.remove(&path);
-            return Err(error);
-        }
-        self.pool().ready.push(number);
-        Ok(())
-    }
-
-    fn fill(
-        &self,
-        path: &Path,
-        file: &dyn DiskFile,
-        segment_bytes: u64,
-        pace: &mut Pace<'_>,
-    ) -> Result<(), LogError> {
-        let mut from = 0;
-        while from < segment_bytes {
-            let to = (from + SPARE_SYNC_BYTES).min(segment_bytes);
-            write_zeros(file, from, to, pace).map_err(LogError::io("fill", path))?;
-            file.sync().map_err(LogError::io("sync", path))?;
-            from = to;
-        }
-        self.sync_directory()
+        Ok(NewSpare { spares: self.clone(), number, file, unwritten: 0..segment_bytes })
     }
 
     /// Turns a spare, or a new empty file if there is none, into the named segment. Durable on return.
@@ -182,6 +154,50 @@ impl SparePool {
     }
 }
 
+/// A spare that is being filled with zeros. If it is dropped before it is full, nothing is left of it.
+pub struct NewSpare {
+    spares: Arc<SparePool>,
+    number: u64,
+    file: Arc<dyn DiskFile>,
+    unwritten: Range<u64>,
+}
+
+impl NewSpare {
+    /// So much is written and synced at once, so that no single sync holds up the log's own for long.
+    pub const STEP_BYTES: u64 = 512 << 10;
+
+    /// Fills all that is left of it.
+    pub fn fill(mut self) -> Result<(), LogError> {
+        while let Some(unfinished) = self.fill_step()? {
+            self = unfinished;
+        }
+        Ok(())
+    }
+
+    /// Fills one more step, and answers the spare unless it is full and has joined the pool.
+    pub fn fill_step(mut self) -> Result<Option<NewSpare>, LogError> {
+        let (path, Range { start, end }) = (self.spares.path(self.number), self.unwritten.clone());
+        let to = end.min(start + Self::STEP_BYTES);
+        write_zeros(&*self.file, start, to).map_err(LogError::io("fill", &path))?;
+        self.file.sync().map_err(LogError::io("sync", &path))?;
+        if to == end {
+            self.spares.sync_directory()?;
+            self.spares.pool().ready.push(self.number);
+        }
+        self.unwritten.start = to;
+        Ok((to < end).then_some(self))
+    }
+}
+
+impl Drop for NewSpare {
+    fn drop(&mut self) {
+        if !self.unwritten.is_empty() {
+            // If it can't be removed, the next start does it.
+            let _ = self.spares.disk.remove(&self.spares.path(self.number));
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -189,14 +205,15 @@ mod tests {
 
     /// Or a full disk would get one more file with every try.
     #[test]
-    fn a_spare_that_can_not_be_filled_leaves_nothing() {
+    fn a_spare_that_is_given_up_leaves_nothing() {
         let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new("/log"));
         disk.create_dir(directory).unwrap();
-        let pool = SparePool::new(disk.clone(), directory.to_path_buf());
-        let full = pool.make(1 << 20, &mut |_| Err(std::io::ErrorKind::StorageFull.into()));
-        assert!(full.is_err() && pool.ready_count() == 0);
+        let pool = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
+        let half = pool.begin(1 << 20).unwrap().fill_step().unwrap();
+        assert!(half.is_some() && pool.ready_count() == 0);
+        drop(half);
         assert_eq!(disk.list(directory).unwrap(), Vec::<String>::new());
-        pool.make(1 << 20, &mut |_| Ok(())).unwrap();
+        pool.begin(1 << 20).unwrap().fill().unwrap();
         assert_eq!((disk.list(directory).unwrap().len(), pool.ready_count()), (1, 1));
     }
 

@@ -15,9 +15,9 @@ use super::format::{
 };
 use super::index::Location;
 use super::ledger::{GroupState, Ledger, SegmentState};
-use super::segment::{SparePool, segment_name};
+use super::segment::{NewSpare, SparePool, segment_name};
 use crate::DatabaseId;
-use crate::disk::{DiskFile, Pace};
+use crate::disk::DiskFile;
 use crate::planted_bug::PlantedBug;
 
 /// When an append counts as done.
@@ -358,10 +358,10 @@ impl SpareMaker {
         self.spares.remove_discarded()
     }
 
-    /// Makes one spare segment: writes it full of zeros and syncs it in steps. Unlike other errors of the
-    /// log, one of this is no reason to end: the writer makes a segment itself when it finds no spare.
-    pub fn make(&self, pace: &mut Pace<'_>) -> Result<(), LogError> {
-        self.spares.make(self.config.segment_bytes, pace)
+    /// Begins a spare segment. Unlike other errors of the log, one of a spare is no reason to end: the writer
+    /// makes a segment itself when it finds none.
+    pub fn begin(&self) -> Result<NewSpare, LogError> {
+        self.spares.begin(self.config.segment_bytes)
     }
 }
 
