@@ -173,7 +173,7 @@ impl Snapshots {
                     let behind = self.growth.behind(self.appended_bytes());
                     let is_due = behind > self.source.config.snapshot.log_bytes
                         || self.source.replication.read(Consensus::needs_snapshots);
-                    if is_due && self.take().is_err() {
+                    if is_due && self.take().is_err() && !self.stop.is_stopped() {
                         tracing::warn!("the log grows on until a snapshot succeeds");
                     }
                     if let Err(error) = self.scrub() {
@@ -181,7 +181,7 @@ impl Snapshots {
                     }
                 }
             }
-            spare = self.make_spares(spare, before_bytes);
+            spare = self.make_spares(spare, before_bytes, clock::now() + spares::STINT);
         }
     }
 
@@ -328,6 +328,7 @@ mod tests {
     use tollgate_schema::{catalog::Catalog, store::Store};
 
     const DIRECTORY: &str = "/snapshots";
+    const HOUR: Duration = Duration::from_secs(3_600);
     const SEGMENT_BYTES: u64 = 4 << 20;
 
     /// Those of a new node with one partition, and what they ask of its log.
@@ -357,16 +358,29 @@ mod tests {
         (Snapshots { source, stop: Arc::default(), files, growth: Growth::new(0), seal: None }, requests)
     }
 
+    fn leaving_free(bytes: u64) -> Config {
+        let mut config = Config { data_dir: std::env::temp_dir(), ..Config::default() };
+        config.limits.disk_free_bytes = bytes;
+        config
+    }
+
+    #[test]
+    fn a_spare_waits_when_its_time_is_up_and_is_given_up_when_the_disk_fills() {
+        let (mut snapshots, _) = snapshots(&Arc::new(FaultyDisk::new(1)), leaving_free(0));
+        let spare = snapshots.make_spares(None, 0, clock::now());
+        assert_eq!(spare.as_ref().map(log::NewSpare::missing_bytes), Some(SEGMENT_BYTES));
+        snapshots.source.config = Arc::new(leaving_free(u64::MAX));
+        assert!(snapshots.make_spares(spare, 0, clock::now()).is_none());
+    }
+
     #[test]
     fn spares_are_filled_as_the_log_grows_and_at_once_when_it_rests() {
-        let mut config = Config { data_dir: std::env::temp_dir(), ..Config::default() };
-        config.limits.disk_free_bytes = 0;
         let disk = Arc::new(FaultyDisk::new(1));
-        let ((snapshots, _), mut spare) = (snapshots(&disk, config), None);
+        let ((snapshots, _), mut spare) = (snapshots(&disk, leaving_free(0)), None);
         let filled_kib = [9_000, 1, 1_024, 1_024, 9_000, 1, 0].map(|grown_kib: u64| {
             let before_bytes = snapshots.appended_bytes();
             snapshots.source.board.log.lock().stats.appended_bytes += grown_kib << 10;
-            spare = snapshots.make_spares(spare.take(), before_bytes);
+            spare = snapshots.make_spares(spare.take(), before_bytes, clock::now() + HOUR);
             let log = Path::new("/log");
             let names =
                 disk.list(log).expect("it is there").into_iter().filter(|name| name.starts_with("spare-"));

@@ -166,6 +166,12 @@ impl NewSpare {
     /// So much is written and synced at once, so that no single sync holds up the log's own for long.
     pub const STEP_BYTES: u64 = 512 << 10;
 
+    /// How much more of the disk it will take.
+    #[must_use]
+    pub fn missing_bytes(&self) -> u64 {
+        self.unwritten.end - self.unwritten.start
+    }
+
     /// Fills all that is left of it.
     pub fn fill(mut self) -> Result<(), LogError> {
         while let Some(unfinished) = self.fill_step()? {

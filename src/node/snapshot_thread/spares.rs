@@ -5,21 +5,30 @@
 //! node hurries, and makes all that it keeps if it has written much. Never knows: what is in the log.
 
 use super::{Pace, Snapshots};
+use crate::os::clock;
 use anyhow::Result;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tollgate_cluster::log::NewSpare;
 
 /// A spare that was begun gets at least one step this often.
 pub(super) const FILL_EVERY: Duration = Duration::from_millis(200);
+
+/// Snapshots wait no longer for spares, even if the log takes them as fast as they are made.
+pub(super) const STINT: Duration = Duration::from_secs(2);
 
 /// Spares are filled so many times as fast as the log grows, so that they catch up with it.
 const LEAD: u64 = 2;
 
 impl Snapshots {
     /// Goes on with `spare` or begins one, and answers what is unfinished. `before_bytes` had been appended
-    /// when the thread began its last wait.
-    pub(super) fn make_spares(&self, spare: Option<NewSpare>, before_bytes: u64) -> Option<NewSpare> {
-        self.fill_spares(spare, before_bytes).unwrap_or_else(|error| {
+    /// when the thread began its last wait. No step begins after `until`.
+    pub(super) fn make_spares(
+        &self,
+        spare: Option<NewSpare>,
+        before_bytes: u64,
+        until: Instant,
+    ) -> Option<NewSpare> {
+        self.fill_spares(spare, before_bytes, until).unwrap_or_else(|error| {
             if !self.stop.is_stopped() {
                 let reason = error.root_cause();
                 tracing::warn!("a spare log segment could not be made, the log makes its own: {reason}");
@@ -28,7 +37,12 @@ impl Snapshots {
         })
     }
 
-    fn fill_spares(&self, mut spare: Option<NewSpare>, before_bytes: u64) -> Result<Option<NewSpare>> {
+    fn fill_spares(
+        &self,
+        mut spare: Option<NewSpare>,
+        before_bytes: u64,
+        until: Instant,
+    ) -> Result<Option<NewSpare>> {
         let maker = &self.source.spares;
         let has_written_much = before_bytes > maker.segment_bytes() / 2;
         let mut pace = Pace::new(&self.source.config.snapshot, &self.stop);
@@ -38,11 +52,15 @@ impl Snapshots {
             let appended_bytes = self.appended_bytes();
             let is_idle = appended_bytes == before_bytes;
             let is_wanted = || maker.wanted() || is_idle && has_written_much && !maker.is_full();
+            // Since it was begun, old segments may have become spares, or others have filled the disk.
+            spare = spare.filter(|spare| !maker.is_full() && self.has_room_for(spare.missing_bytes()));
             if spare.is_none() && is_wanted() && self.has_room_for(maker.segment_bytes()) {
                 spare = Some(maker.begin()?);
             }
             let is_due = is_idle || pace.spent < LEAD * (appended_bytes - counted_from);
-            let Some(unfinished) = spare.take_if(|_| is_due) else { return Ok(spare) };
+            let Some(unfinished) = spare.take_if(|_| is_due && clock::now() < until) else {
+                return Ok(spare);
+            };
             spare = unfinished.fill_step()?;
             pace.spend(NewSpare::STEP_BYTES)?;
         }
