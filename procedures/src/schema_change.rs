@@ -355,8 +355,9 @@ impl NewRules {
         if new.is_empty() {
             return NewRules::default();
         }
-        let rulesets = new.iter().map(|pack| (pack.name.clone(), rules::ruleset(pack))).collect();
-        let deployments = new.iter().map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
+        let deployments: Vec<_> =
+            new.iter().map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
+        let rulesets = deployments.iter().map(|line| (line.pack.clone(), Ruleset(line.ruleset))).collect();
         let replaced = before.packs.iter().filter(|old| new.iter().any(|pack| pack.name == old.name));
         let predecessors = replaced.map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
         NewRules {

@@ -333,7 +333,9 @@ impl SchemaChanges {
 }
 
 /// Does something that takes long on a thread of its own, behind those that calls wait for.
-async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, SchemaRefusal> {
+pub(crate) async fn beside<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, SchemaRefusal> {
     on_thread(move || {
         lower_priority();
         work()

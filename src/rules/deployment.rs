@@ -2,7 +2,10 @@
 //! is one change of the schema, planned over the pack that is in force when its turn has come.
 
 use crate::{
-    calls::{own, schema_change::SchemaRefusal},
+    calls::{
+        own,
+        schema_change::{SchemaRefusal, beside},
+    },
     security::Caller,
     status::node::Shared,
 };
@@ -80,8 +83,22 @@ pub(crate) async fn version(
     Err(SchemaRefusal::Unknown(format!("the files of ruleset {ruleset} of {} are not kept", pack.name)))
 }
 
+/// Of a pack that is in force. Its policies know it, and to hash a thousand rules takes milliseconds.
+pub(crate) fn ruleset_in_force(registry: &Registry, pack: &PackDef) -> Ruleset {
+    registry
+        .policies()
+        .of_pack(&pack.name)
+        .next()
+        .map_or_else(|| rules::ruleset(pack), |policy| policy.ruleset)
+}
+
+/// Hashes a new pack where no call waits for that.
+async fn with_ruleset(pack: PackDef) -> Result<(Ruleset, PackDef), SchemaRefusal> {
+    beside(move || (rules::ruleset(&pack), pack)).await
+}
+
 fn ruleset_of(registry: &Registry, pack: &str) -> String {
-    in_force(registry, pack).map_or("none".to_string(), |known| rules::ruleset(known).to_string())
+    in_force(registry, pack).map_or("none".to_string(), |known| ruleset_in_force(registry, known).to_string())
 }
 
 impl Order {
@@ -151,10 +168,10 @@ impl Order {
         pack: PackDef,
         mut guards: ByRule<Guard>,
     ) -> Result<Receipt, SchemaRefusal> {
-        let (ruleset, is_rollback) = (rules::ruleset(&pack), self.terms.is_rollback);
+        let ((ruleset, pack), is_rollback) = (with_ruleset(pack).await?, self.terms.is_rollback);
         let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
         if shared.wants_four_eyes()
-            && let Approval::Missing { warnings } = self.seek_approval(shared, &pack).await?
+            && let Approval::Missing { warnings } = self.seek_approval(shared, &pack, ruleset).await?
         {
             let registry = shared.router.registry();
             self.check(&registry, &pack.name)?;
@@ -225,7 +242,12 @@ impl Order {
     }
 
     /// With an approval, the order gets the terms that the two agree on.
-    async fn seek_approval(&mut self, shared: &Shared, pack: &PackDef) -> Result<Approval, SchemaRefusal> {
+    async fn seek_approval(
+        &mut self,
+        shared: &Shared,
+        pack: &PackDef,
+        ruleset: Ruleset,
+    ) -> Result<Approval, SchemaRefusal> {
         let refusal = || {
             SchemaRefusal::User(
                 "this server wants four eyes on a change of rules: name its author".to_string(),
@@ -233,7 +255,7 @@ impl Order {
         };
         let author = self.author.clone().ok_or_else(refusal)?;
         let history = self.history(shared, &pack.name).await?;
-        let proposals = deployments::proposals_of_others(&history, rules::ruleset(pack), &author);
+        let proposals = deployments::proposals_of_others(&history, ruleset, &author);
         if let Some(terms) = proposals.iter().find_map(|(_, terms)| self.terms.agreement(terms)) {
             self.terms = terms;
             return Ok(Approval::Given);
@@ -252,7 +274,7 @@ impl Order {
         if !candidate.files.is_empty() {
             shared.admit_new_text()?;
         }
-        let (ruleset, before) = (rules::ruleset(&candidate), shared.router.registry());
+        let ((ruleset, candidate), before) = (with_ruleset(candidate).await?, shared.router.registry());
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &candidate.name)?;
             let pack = in_force(registry, &candidate.name)?;

@@ -212,6 +212,11 @@ impl Store {
         mut known: BTreeMap<TableId, StoredTable>,
         now_us: i64,
     ) -> Result<BTreeMap<TableId, StoredTable>, CatalogChangeError> {
+        // Most deployments change nothing but rules, and calls wait meanwhile.
+        if known.is_empty() && catalog.tables == self.catalog.tables {
+            (self.catalog, self.fingerprint) = (catalog, Default::default());
+            return Ok(BTreeMap::new());
+        }
         let shapes: Arc<[Shape]> = shapes(&catalog).into();
         let mut fates: Vec<Fate> = Vec::with_capacity(shapes.len());
         for id in 0..shapes.len() as TableId {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     calls::{own, schema_change::SchemaRefusal},
-    rules::deployment::{Order, Receipt, in_force, version},
+    rules::deployment::{Order, Receipt, in_force, ruleset_in_force, version},
     security::Caller,
     status::node::Shared,
 };
@@ -24,6 +24,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_procedures::{
+    Registry,
     registry::RegistryError,
     rules::{
         self,
@@ -76,7 +77,7 @@ async fn list(State(shared): Node) -> Result<Response, ApiError> {
         let files = pack.files.iter().filter(|(name, _)| !rules::is_attachment(name));
         json!({
             "pack": pack.name,
-            "ruleset": rules::ruleset(pack).to_string(),
+            "ruleset": ruleset_in_force(&registry, pack).to_string(),
             "shadow": rules::shadow::pack_of(pack).map(|shadow| rules::ruleset(&shadow).to_string()),
             "guards": guards_of(pack),
             "policies": policies.map(|policy| policy.name.as_str()).collect::<Json>(),
@@ -129,18 +130,13 @@ fn order(caller: &Caller, headers: &HeaderMap, author: Option<Person>, note: Opt
     }
 }
 
-fn answer(
-    shared: &Shared,
-    name: &str,
-    before: Option<&PackDef>,
-    receipt: &Receipt,
-) -> Result<Response, ApiError> {
+fn answer(shared: &Shared, name: &str, before: &Registry, receipt: &Receipt) -> Result<Response, ApiError> {
     let answer = json!({
         "pack": name,
         "ruleset": receipt.ruleset.to_string(),
-        "before": before.map(|pack| rules::ruleset(pack).to_string()),
+        "before": in_force(before, name).ok().map(|pack| ruleset_in_force(before, pack).to_string()),
         "proposal": receipt.is_proposal,
-        "guards": known(shared, name).map_or(json!([]), |pack| guards_of(&pack)),
+        "guards": in_force(&shared.router.registry(), name).map_or(json!([]), guards_of),
         "warnings": receipt.warnings,
     });
     json_response(if receipt.is_proposal { StatusCode::ACCEPTED } else { StatusCode::OK }, to_json(&answer)?)
@@ -179,13 +175,13 @@ async fn deploy(
     if wanted.files.is_empty() {
         return Err(ApiError::parameter("files", "a pack has at least one file, with a policy"));
     }
-    let before = known(&shared, &name).ok();
-    let name = before.as_ref().map_or(name, |pack| pack.name.clone());
+    let before = shared.router.registry();
+    let name = in_force(&before, &name).map_or(name, |pack| pack.name.clone());
     let guard = wanted.guard.map(|guard| GuardRequest { lasts_us: guard.lasts.0, per_million: guard.rules });
     let terms = DeploymentTerms { is_rollback: false, guard, reinstates: wanted.reinstate };
     let order = Order { terms, ..order(&caller, &headers, wanted.author, wanted.note) };
     let receipt = order.deploy(&shared, candidate(name.clone(), wanted.files)?).await?;
-    answer(&shared, &name, before.as_ref(), &receipt)
+    answer(&shared, &name, &before, &receipt)
 }
 
 #[derive(Deserialize)]
@@ -263,7 +259,8 @@ async fn roll_back(
     headers: HeaderMap,
     JsonBody(wanted): JsonBody<Rollback>,
 ) -> Result<Response, ApiError> {
-    let before = known(&shared, &name)?;
+    let registry = shared.router.registry();
+    let before = in_force(&registry, &name)?;
     // Whoever sends a key means to send the request again, and each time would go one version further back.
     if identity(&headers)?.is_some() && wanted.to.is_none() && !headers.contains_key(header::IF_MATCH) {
         let reason =
@@ -274,7 +271,7 @@ async fn roll_back(
     let receipt = order(&caller, &headers, wanted.author, wanted.note)
         .roll_back(&shared, &before.name, to.transpose()?)
         .await?;
-    answer(&shared, &before.name, Some(&before), &receipt)
+    answer(&shared, &before.name, &registry, &receipt)
 }
 
 async fn history(State(shared): Node, Path(name): Path<String>) -> Result<Response, ApiError> {
