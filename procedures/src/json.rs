@@ -23,6 +23,14 @@ pub fn value_like(text: &str, wanted: impl fmt::Display) -> Result<Value, String
     })
 }
 
+/// What [`value_of`] makes of a JSON string that has no escape and fits the declared type, without a copy.
+#[inline]
+pub(crate) fn plain_text(text: &str, declared: Type) -> Option<&str> {
+    let Type::Varchar { max, .. } = declared else { return None };
+    let inner = text.strip_prefix('"')?.strip_suffix('"')?;
+    (inner.len() <= max as usize && !inner.contains('\\')).then_some(inner)
+}
+
 /// A JSON value as a value of the declared type; else the reason.
 pub fn value_of(text: &str, declared: Type) -> Result<Value, String> {
     // A TINYINT stands for a truth value, for which VoltDB has no type.

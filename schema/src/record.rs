@@ -102,6 +102,23 @@ impl ColumnWriter<'_> {
         Ok(())
     }
 
+    /// A VARBINARY takes what `write` appends, without a copy in between.
+    ///
+    /// # Panics
+    /// If the column is of another type.
+    #[inline]
+    pub fn put_binary(self, write: impl FnOnce(&mut Vec<u8>)) -> Result<(), RowError> {
+        let Type::Varbinary { max } = self.column.column_type else {
+            panic!("{} is no VARBINARY", self.column.name)
+        };
+        let start = self.tail.len();
+        write_tail(&[], self.tail);
+        write(self.tail);
+        let (length, bytes) = self.tail[start..].split_first_chunk_mut().expect("it has only appended");
+        *length = (bytes.len() as u32).to_le_bytes();
+        check_binary_length(bytes, max).map_err(|error| refused(self.table, self.column, error))
+    }
+
     /// `now_us`: the transaction's time.
     pub fn put_default(self, now_us: i64) -> Result<(), RowError> {
         let default = default_value(self.column, now_us);

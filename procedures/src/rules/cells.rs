@@ -1,7 +1,7 @@
 //! What a decision tells, as the cells of its answer and of its rows. Texts are borrowed, or put together in
 //! memory that the caller lends. Never knows: how the decision came about.
 
-use super::{decide::Decided, policy::Told, stored::DecisionId};
+use super::{decide::Decided, policy::Told, stored::DecisionId, texts::Texts};
 use std::{borrow::Cow, fmt::Write as _};
 use tollgate_schema::{
     record::{ColumnWriter, RowError},
@@ -24,7 +24,7 @@ pub(super) enum ListForm {
 }
 
 /// Most texts that are put together fit into so many bytes.
-const SCRATCH_BYTES: usize = 512;
+const SCRATCH_BYTES: usize = 1024;
 
 impl Decided<'_> {
     #[inline]
@@ -40,9 +40,9 @@ impl Decided<'_> {
             Told::Level => text(&judgement.level),
             Told::Action => Cell::Text(&judgement.action),
             Told::Severity => text(&judgement.severity),
-            Told::Reasons => composed(scratch, |out| form.push(&judgement.reasons, "; ", out)),
-            Told::Advice => composed(scratch, |out| form.push(&judgement.advice, "; ", out)),
-            Told::Rules => composed(scratch, |out| form.push(&judgement.rules, " ", out)),
+            Told::Reasons => form.cell(&judgement.reasons, scratch),
+            Told::Advice => form.cell(&judgement.advice, scratch),
+            Told::Rules => composed(scratch, |out| form.push_names(&judgement.rules, out)),
             Told::Customer => text(&judgement.customer),
             Told::Coverage => value(i16::from(judgement.coverage).into()),
             Told::Ruleset => composed(scratch, |out| {
@@ -90,33 +90,41 @@ impl Cell<'_> {
 }
 
 impl ListForm {
-    /// `separator`: of the form without brackets.
-    fn push(self, texts: &[Cow<'_, str>], separator: &str, out: &mut String) {
-        if let ListForm::Text = self {
-            let separators = std::iter::once("").chain(std::iter::repeat(separator));
-            return separators.zip(texts).for_each(|(separator, text)| out.extend([separator, text]));
+    fn cell<'a>(self, texts: &'a Texts, scratch: &'a mut String) -> Cell<'a> {
+        match self {
+            ListForm::Text => Cell::Text(texts.joined()),
+            ListForm::Json => composed(scratch, |out| push_json(texts.iter(), is_plain(texts.joined()), out)),
         }
-        out.push('[');
-        for (place, text) in texts.iter().enumerate() {
-            if place > 0 {
-                out.push(',');
-            }
-            push_json_text(text, out);
+    }
+
+    fn push_names(self, names: &[Cow<'_, str>], out: &mut String) {
+        let names = || names.iter().map(|name| &**name);
+        match self {
+            ListForm::Text => out.extend(names().flat_map(|name| [" ", name]).skip(1)),
+            ListForm::Json => push_json(names(), names().all(is_plain), out),
         }
-        out.push(']');
     }
 }
 
-/// Few texts need an escape, and a search that does not end early looks at many bytes at once.
+/// Whether JSON needs no escape for a text. A search that does not end early looks at many bytes at once.
 #[inline]
-fn push_json_text(text: &str, out: &mut String) {
-    let is_special = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
-    if text.bytes().fold(false, |has_one, byte| has_one | is_special(byte)) {
-        return out.push_str(&serde_json::to_string(text).expect("a text is JSON"));
+fn is_plain(text: &str) -> bool {
+    !text.bytes().fold(false, |has_one, byte| has_one | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
+}
+
+/// Appends an array.
+fn push_json<'a>(mut texts: impl Iterator<Item = &'a str>, are_plain: bool, out: &mut String) {
+    if !are_plain {
+        return out.push_str(&serde_json::to_string(&Vec::from_iter(texts)).expect("texts are JSON"));
     }
-    out.push('"');
-    out.push_str(text);
-    out.push('"');
+    let Some(first) = texts.next() else { return out.push_str("[]") };
+    out.push_str("[\"");
+    out.push_str(first);
+    for text in texts {
+        out.push_str("\",\"");
+        out.push_str(text);
+    }
+    out.push_str("\"]");
 }
 
 /// Appends the 32 digits by which a decision is shown.
@@ -142,11 +150,15 @@ mod tests {
         ) {
             let texts: Vec<Cow<'_, str>> = texts.into_iter().map(Cow::from).collect();
             let [mut json, mut joined, mut digits] = [const { String::new() }; 3];
-            ListForm::Json.push(&texts, "; ", &mut json);
-            ListForm::Text.push(&texts, "; ", &mut joined);
+            ListForm::Json.push_names(&texts, &mut json);
+            ListForm::Text.push_names(&texts, &mut joined);
             push_hex(&id, &mut digits);
+            let reasons = texts.iter().map(|text| &**text).collect();
+            let cell = |form: ListForm| form.cell(&reasons, &mut String::new()).into_value();
+            prop_assert_eq!(cell(ListForm::Json), Value::Varchar(json.clone()));
+            prop_assert_eq!(cell(ListForm::Text), Value::Varchar(texts.join("; ")));
             prop_assert_eq!(json, serde_json::to_string(&texts).unwrap());
-            prop_assert_eq!(joined, texts.join("; "));
+            prop_assert_eq!(joined, texts.join(" "));
             prop_assert_eq!(digits, format!("{:032x}", u128::from_be_bytes(id)));
         }
     }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateDecisions},
+    builtin::tables::Tables,
     parameter::{ParameterError, value_of},
     procedure::{Code, Kind, Procedure},
     results::{Results, TableHeader},
@@ -366,15 +366,12 @@ impl Policy {
         if let Some((stream, fills)) = &self.publish {
             self.insert(tx, *stream, fills, decided)?;
         }
-        let mut bytes = Vec::with_capacity(768);
-        decision.write(&mut bytes);
-        let (at, expires) = (decision.decided_us, self.expiry_us(decision));
-        tx.tollgate_decisions().insert(TollgateDecisions { id, at, expires, decision: &bytes })?;
+        self.own_tables.keep_decision(tx.store_mut(), id, decision, self.expiry_us(decision))?;
         self.set_timers(tx, id)?;
         self.queue_review(tx, decided)?;
         self.alert_of_changes(partitions, home, overtaking, decided)?;
         self.draw_consequences(partitions, decided, hits)?;
-        self.count(&decision.event, at, decision.judgement.outcome, hits);
+        self.count(&decision.event, decision.decided_us, decision.judgement.outcome, hits);
         Ok(())
     }
 

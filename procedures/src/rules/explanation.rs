@@ -158,7 +158,7 @@ fn sentence(decision: &StoredDecision<'_>) -> String {
     } else if judgement.reasons.is_empty() {
         sentence.push_str(&format!(": {}.", judgement.rules.join(", ")));
     } else {
-        sentence.push_str(&format!(": {}.", judgement.reasons.join("; ")));
+        sentence.push_str(&format!(": {}.", judgement.reasons.joined()));
     }
     if !decision.circumstances.muted.is_empty() {
         let muted = decision.circumstances.muted.join(", ");

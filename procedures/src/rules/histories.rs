@@ -13,6 +13,7 @@ use super::{
     parse_id,
     policy::{Fill, Judgement, Told},
     stored::{Circumstances, StoredDecision},
+    texts::Texts,
 };
 use crate::{
     abort::Abort,
@@ -420,7 +421,7 @@ impl Events<'_> {
             if !is_judged_otherwise {
                 (judgement.rules, judgement.reasons) = (again.rules, again.reasons);
             } else if refuses(outcome) {
-                judgement.reasons.push("By rules, lists or events that have changed since".into());
+                judgement.reasons.push("By rules, lists or events that have changed since");
             }
         }
         let decision = StoredDecision {
@@ -453,8 +454,8 @@ fn judgement<'a>(outcome: Outcome, reason: Option<String>) -> Judgement<'a> {
         severity: None,
         coverage: 100,
         rules: Vec::new(),
-        reasons: reason.into_iter().map(Into::into).collect(),
-        advice: Vec::new(),
+        reasons: reason.as_deref().into_iter().collect(),
+        advice: Texts::default(),
         customer: None,
     }
 }

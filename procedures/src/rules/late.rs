@@ -80,9 +80,8 @@ impl Policy {
             let (was, would) = (&decision.judgement.action, &judgement.action);
             if was != would {
                 let late = &late.decision.event[self.event.id.expect("it was checked")];
-                judgement
-                    .reasons
-                    .insert(0, format!("{was} would have been {would} if {late} had come in time").into());
+                let news = format!("{was} would have been {would} if {late} had come in time");
+                judgement.reasons = std::iter::once(&*news).chain(judgement.reasons.iter()).collect();
                 self.alert(
                     &mut partitions.at(home),
                     &Decided { id, decision: StoredDecision { judgement, ..decision } },

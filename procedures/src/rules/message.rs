@@ -40,6 +40,12 @@ pub fn read(
     for (input, parameter) in inputs.iter().zip(parameters) {
         let refused = |reason| MessageError::Member { member: input.member(), reason };
         let found = objects.find(&input.path).map_err(refused)?;
+        if input.reading == Reading::Value
+            && let Some(text) = found.and_then(|raw| json::plain_text(raw.get(), parameter.column_type))
+        {
+            writer.put_str(text);
+            continue;
+        }
         let value = match found {
             Some(raw) => value_of(raw.get(), input.reading, parameter).map_err(refused)?,
             None if input.reading == Reading::Given => Value::from(false),
@@ -224,6 +230,7 @@ mod tests {
         check(r#"{"a": 1}"#, "a.b", "a.b: a is no object");
         check(r#"{"a": "x", "a": "y"}"#, "a", "a: is given twice");
         check(r#"{"a": 1}"#, "a", "a: 1 is a number, not VARCHAR");
+        assert!(read_columns(r#"{"a": "ten bytes!"}"#, &[("a", TEXT, false)]).is_err());
         check("[1]", "a", "it is not the JSON object that was expected");
         check(r#"{"a": "x""#, "a", "it is not the JSON object that was expected");
     }

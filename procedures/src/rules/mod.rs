@@ -64,6 +64,7 @@ pub mod schedules;
 pub mod shadow;
 pub mod stored;
 pub mod suppression;
+pub mod texts;
 pub mod timers;
 pub mod tokens;
 mod warnings;

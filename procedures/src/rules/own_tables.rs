@@ -16,6 +16,7 @@ use crate::{
 use std::{borrow::Cow, ops::Bound, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
+    dynamic,
     ring::Ring,
     row::RowRef,
     store::{KeyTag, Store, key},
@@ -44,6 +45,24 @@ impl OwnTables {
     /// Asks for the place of a decision that will be kept: ids are spread over all of memory.
     pub(super) fn prefetch_decision(&self, store: &Store, id: &DecisionId) {
         store.prefetch_key(self.number(TollgateDecisions::ID), KeyTag::of_encoded(&IndexKey::of(id).0));
+    }
+
+    /// The decision is written straight into its row: the generated type would copy it twice on the way.
+    pub(super) fn keep_decision(
+        &self,
+        store: &mut Store,
+        id: &DecisionId,
+        decision: &StoredDecision<'_>,
+        expires_us: i64,
+    ) -> Result<(), Abort> {
+        let (table, now_us) = (self.number(TollgateDecisions::ID), decision.decided_us);
+        Ok(dynamic::insert_columns(store, table, now_us, |_, writer| match writer.column.name.as_str() {
+            "ID" => writer.put_binary(|out| out.extend_from_slice(id)),
+            "AT" => writer.put_value(&Value::Timestamp(now_us)),
+            "EXPIRES" => writer.put_value(&Value::Timestamp(expires_us)),
+            "DECISION" => writer.put_binary(|out| decision.write(out)),
+            _ => writer.put_default(now_us),
+        })?)
     }
 
     pub(super) fn decision(

@@ -13,16 +13,15 @@ use super::{
     own_tables::OwnTables,
     schedules::Schedule,
     shadow::Shadow,
+    texts::{TEXTS_BYTES_MAX, Texts},
     timers::FollowUp,
 };
 use crate::{parameter::Parameter, transaction::Outcome};
-use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 use std::{
     borrow::Cow,
     cmp::Reverse,
     fmt,
-    hash::BuildHasher as _,
     sync::atomic::{AtomicU64, Ordering},
 };
 use tollgate_schema::{catalog::TableId, types::Type, value::Value};
@@ -416,8 +415,8 @@ pub struct Judgement<'a> {
     pub coverage: i8,
     /// The names of the rules that hit.
     pub rules: Vec<Cow<'a, str>>,
-    pub reasons: Vec<Cow<'a, str>>,
-    pub advice: Vec<Cow<'a, str>>,
+    pub reasons: Texts,
+    pub advice: Texts,
     pub customer: Option<Cow<'a, str>>,
 }
 
@@ -485,7 +484,7 @@ impl Policy {
     }
 
     /// What a caller is told who cannot wait for the rules.
-    pub(super) fn fallback<'a>(&'a self, reason: &'a str) -> Judgement<'a> {
+    pub(super) fn fallback(&self, reason: &str) -> Judgement<'_> {
         Judgement {
             outcome: self.outcome(&self.past_deadline),
             action: Cow::from(&self.past_deadline),
@@ -494,8 +493,8 @@ impl Policy {
             severity: None,
             coverage: 0,
             rules: Vec::new(),
-            reasons: vec![reason.into()],
-            advice: Vec::new(),
+            reasons: Texts::from_iter([reason]),
+            advice: Texts::default(),
             customer: None,
         }
     }
@@ -506,10 +505,11 @@ impl Policy {
         let Case { event, at_us, seen } = *case;
         let conditions = self.rules.iter().map(|rule| rule.condition);
         let unknown = conditions.filter(|id| self.program.holds(*id, event, at_us, seen) == Truth::Unknown);
-        let mut missing =
-            fitting_texts(unknown.map(|id| self.program.lacks(id, event, at_us, seen).what.into()));
+        let missing =
+            Texts::fitting(unknown, |id, out| *out += &self.program.lacks(id, event, at_us, seen).what);
+        let mut missing: Vec<&str> = missing.iter().collect();
         if missing.len() > NAMED_MAX {
-            missing.splice(NAMED_MAX.., ["and more".into()]);
+            missing.splice(NAMED_MAX.., ["and more"]);
         }
         format!("Missing: {}", missing.join(", "))
     }
@@ -520,7 +520,8 @@ impl Policy {
         let hit = || hits.iter().map(|&position| &self.rules[usize::from(position)]);
         let text = |id| self.program.text(id, case.event, case.at_us, case.seen);
         let deciding = hit().filter(|rule| rule.action.is_some()).min_by_key(|rule| Reverse(rule.precedence));
-        let mut reasons = fitting_texts(hit().filter_map(|rule| rule.reason.map(text)));
+        let write = self.program.text_writer(case.event, case.at_us, case.seen);
+        let mut reasons = Texts::fitting(hit().filter_map(|rule| rule.reason), write);
         let (mut score, mut level) = (None, None);
         let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&self.otherwise);
         if let Some(scoring) = &self.scoring {
@@ -530,7 +531,7 @@ impl Policy {
                 (score, level, action) = (Some(known), Some(Cow::from(&reached.level)), &reached.action);
             } else {
                 (score, level) = (Some(NO_SCORE), Some(NO_LEVEL.into()));
-                reasons.push(self.what_is_missing(case).into());
+                reasons.push(&self.what_is_missing(case));
                 // Nobody gets past the rules that hit by leaving out what others need.
                 if self.outcome(&reached.action) as u8 > self.outcome(action) as u8 {
                     action = &reached.action;
@@ -556,7 +557,7 @@ impl Policy {
             severity,
             coverage,
             reasons,
-            advice: fitting_texts(hit().filter_map(|rule| rule.advise.as_ref().map(Cow::from))),
+            advice: Texts::fitting(hit().filter_map(|rule| rule.advise.as_ref()), |text, out| *out += text),
             customer: customer.map(|id| cut(text(id), TEXTS_BYTES_MAX)),
             rules: hit().map(|rule| Cow::from(&rule.name)).collect(),
         }
@@ -603,10 +604,6 @@ impl Scoring {
 /// Groups of rules whose points are limited, in one policy.
 pub(super) const GROUPS_MAX: usize = 32;
 
-/// Of all reasons of a decision together, and of its text for the customer. They may repeat what the caller
-/// has sent, and a decision has to fit the row that keeps it.
-const TEXTS_BYTES_MAX: usize = 128 << 10;
-
 #[inline]
 fn cut(mut text: Cow<'_, str>, bytes: usize) -> Cow<'_, str> {
     if text.len() > bytes {
@@ -614,42 +611,4 @@ fn cut(mut text: Cow<'_, str>, bytes: usize) -> Cow<'_, str> {
         text.to_mut().truncate(end);
     }
     text
-}
-
-/// Each text once, in its order, as far as there is room; empty ones say nothing.
-fn fitting_texts<'a>(texts: impl Iterator<Item = Cow<'a, str>>) -> Vec<Cow<'a, str>> {
-    // A bit for each hash spares most comparisons.
-    let (mut found, mut hashes, mut room) = (Vec::new(), 0_u128, TEXTS_BYTES_MAX);
-    let most = texts.size_hint().1.unwrap_or(0);
-    for text in texts.filter(|text| !text.is_empty()) {
-        let bit = 1 << (FxBuildHasher.hash_one(text.as_bytes()) % 128);
-        if hashes & bit == 0 || !found.contains(&text) {
-            found.reserve(most.saturating_sub(found.len()));
-            let Some(left) = room.checked_sub(text.len()) else {
-                found.extend(Some(cut(text, room)).filter(|text| !text.is_empty()));
-                break;
-            };
-            room = left;
-            found.push(text);
-        }
-        hashes |= bit;
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn texts_are_told_once_and_as_far_as_they_fit() {
-        let numbers = || (0..300).map(|number: u32| Cow::from(number.to_string()));
-        assert_eq!(
-            fitting_texts(numbers().chain(["".into()]).chain(numbers())),
-            numbers().collect::<Vec<_>>()
-        );
-        let long = "é".repeat(TEXTS_BYTES_MAX);
-        let told = fitting_texts(["a", &long, "b"].into_iter().map(Cow::from));
-        assert_eq!(told, ["a", &long[..TEXTS_BYTES_MAX - 2]]);
-    }
 }

@@ -2,7 +2,10 @@
 //! long as the event's row stays, so its form never changes but by a new version. It is a parameter set: each
 //! value says its type.
 
-use super::policy::{EventTable, Judgement, Ruleset};
+use super::{
+    policy::{EventTable, Judgement, Ruleset},
+    texts::Texts,
+};
 use crate::{abort::Abort, parameter::Parameter, transaction::Outcome};
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
@@ -151,9 +154,9 @@ impl StoredDecision<'_> {
             };
         }
         writer.put_i8(judgement.coverage);
-        for texts in [&judgement.rules, &judgement.reasons, &judgement.advice] {
-            write_texts(&mut writer, texts);
-        }
+        write_texts(&mut writer, judgement.rules.iter());
+        write_texts(&mut writer, judgement.reasons.iter());
+        write_texts(&mut writer, judgement.advice.iter());
         writer.finish();
     }
 
@@ -166,7 +169,7 @@ impl StoredDecision<'_> {
         let Circumstances { muted, row_values, shadow } = self.circumstances;
         let [policy, pack, action] = [policy, pack, action].map(own);
         let [level, severity, customer] = [level, severity, customer].map(|text| text.map(own));
-        let [rules, reasons, advice, muted] = [rules, reasons, advice, muted].map(all);
+        let [rules, muted] = [rules, muted].map(all);
         let shadow = shadow.map(|ShadowJudgement { ruleset, outcome, action, rules }| ShadowJudgement {
             ruleset,
             outcome,
@@ -244,7 +247,7 @@ impl<'a> DecisionHead<'a> {
         let (level, severity, customer) = (rest.optional()?, rest.optional()?, rest.optional()?);
         let coverage = i8::try_from(rest.integer()?).ok()?;
         let rules = rest.list(Values::text)?;
-        let (reasons, advice) = (rest.list(Values::text)?, rest.list(Values::text)?);
+        let (reasons, advice) = (rest.texts()?, rest.texts()?);
         let (columns, circumstances) = match (columns.strip_suffix(&CIRCUMSTANCES), last) {
             (Some(columns), Some(bytes)) => {
                 event.pop();
@@ -298,7 +301,7 @@ impl Circumstances<'_> {
     fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(64);
         let mut writer = ParamWriter::new(&mut bytes);
-        write_texts(&mut writer, &self.muted);
+        write_texts(&mut writer, self.muted.iter());
         writer.put_i16(self.row_values.len() as i16);
         for (mark, value) in &self.row_values {
             writer.put_i64(*mark).put_i8(value.is_some().into());
@@ -309,7 +312,7 @@ impl Circumstances<'_> {
         writer.put_i8(self.shadow.is_some().into());
         if let Some(shadow) = &self.shadow {
             writer.put_i64(shadow.ruleset.0).put_i8(shadow.outcome as i8).put_str(&shadow.action);
-            write_texts(&mut writer, &shadow.rules);
+            write_texts(&mut writer, shadow.rules.iter());
         }
         writer.finish();
         bytes
@@ -317,10 +320,10 @@ impl Circumstances<'_> {
 }
 
 #[inline]
-fn write_texts(writer: &mut ParamWriter<'_>, texts: &[Cow<'_, str>]) {
+fn write_texts(writer: &mut ParamWriter<'_>, texts: impl ExactSizeIterator<Item = impl AsRef<str>>) {
     writer.put_i16(texts.len() as i16);
     for text in texts {
-        writer.put_str(text);
+        writer.put_str(text.as_ref());
     }
 }
 
@@ -413,6 +416,16 @@ impl<'a> Values<'a> {
     }
 
     #[inline(always)]
+    fn texts(&mut self) -> Option<Texts> {
+        let count = self.count()?;
+        let mut texts = Texts::with_capacity(count);
+        for _ in 0..count {
+            texts.push(self.0.take_str()?);
+        }
+        Some(texts)
+    }
+
+    #[inline(always)]
     fn optional(&mut self) -> Option<Option<Cow<'a, str>>> {
         if self.0.take_null() { Some(None) } else { self.text().map(Some) }
     }
@@ -468,8 +481,8 @@ pub(super) mod tests {
                 severity: None,
                 coverage: 100,
                 rules: vec!["no_device".into()],
-                reasons: vec!["No device".into(), "é".into()],
-                advice: Vec::new(),
+                reasons: Texts::from_iter(["No device", "é"]),
+                advice: Texts::default(),
                 customer: Some("".into()),
             },
         }

@@ -360,7 +360,11 @@ pub struct RowReader<'a> {
 impl RowReader<'_> {
     /// All cells, owned.
     pub fn to_values(self) -> Result<Vec<Value>, CodecError> {
-        self.map(|cell| cell.map(|c| c.to_value().expect("a cell is a plain value"))).collect()
+        let mut values = Vec::with_capacity(self.types.len());
+        for cell in self {
+            values.push(cell?.to_value().expect("a cell is a plain value"));
+        }
+        Ok(values)
     }
 }
 

@@ -8,7 +8,7 @@ use super::{
     error::ExpressionError,
     names::Names,
     parser::{self, Piece},
-    program::{ConditionPart, Expression, Program, TemplatePiece},
+    program::{ConditionPart, Expression, Program, Template},
     scores::{ModelCall, ModelInput},
     syntax::{Form, Syntax},
 };
@@ -85,12 +85,14 @@ impl Compiler<'_> {
     pub fn template(&mut self, text: &str) -> Result<ExpressionId, ExpressionError> {
         let pieces = parser::parse_template(text)?;
         self.checker.begin(text);
-        let mut checked = Vec::with_capacity(pieces.len());
+        let mut checked = Template::default();
         for piece in pieces {
-            checked.push(match piece {
-                Piece::Text(text) => TemplatePiece::Text(text),
-                Piece::Expression(syntax) => TemplatePiece::Value(self.checker.scalar(&syntax)?),
-            });
+            match piece {
+                Piece::Text(text) => checked.words.push_str(&text),
+                Piece::Expression(syntax) => {
+                    checked.values.push((checked.words.len() as u32, self.checker.scalar(&syntax)?))
+                }
+            }
         }
         Ok(self.add(Expression::Template(checked)))
     }

@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, sync::Arc};
 
+use smallvec::SmallVec;
 use tollgate_schema::value::Value;
 
 use super::{
@@ -75,7 +76,7 @@ pub struct Part {
 pub(super) enum Expression {
     Condition { node: NodeId, parts: Vec<ConditionPart> },
     Value(NodeId),
-    Template(Vec<TemplatePiece>),
+    Template(Template),
 }
 
 #[derive(Debug)]
@@ -85,10 +86,12 @@ pub(super) struct ConditionPart {
     pub(super) seen: Vec<Seen>,
 }
 
-#[derive(Debug)]
-pub(super) enum TemplatePiece {
-    Text(String),
-    Value(NodeId),
+#[derive(Debug, Default)]
+pub(super) struct Template {
+    /// All that is not in braces.
+    pub(super) words: String,
+    /// Each with the byte of the words before which it stands.
+    pub(super) values: SmallVec<[(u32, NodeId); 2]>,
 }
 
 /// How a missing value is shown in texts.
@@ -181,22 +184,49 @@ impl Program {
 
     /// The text of a template. A missing value is shown as `?`.
     pub fn text(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> Cow<'_, str> {
-        let Expression::Template(pieces) = self.expression(id) else { panic!("{id:?} is no template") };
-        if let [TemplatePiece::Text(text)] = &pieces[..] {
-            return Cow::Borrowed(text);
+        let Template { words, values } = self.template(id);
+        if values.is_empty() {
+            return Cow::Borrowed(words);
         }
-        let scope = self.judging(event, at_us, seen);
         let mut text = String::with_capacity(64);
-        for piece in pieces {
-            match piece {
-                TemplatePiece::Text(piece) => text.push_str(piece),
-                TemplatePiece::Value(node) => match scope.scalar(*node) {
-                    Ok(value) => value.append_to(&mut text),
-                    Err(_) => text.push_str(UNKNOWN),
-                },
-            }
-        }
+        self.text_writer(event, at_us, seen)(id, &mut text);
         Cow::Owned(text)
+    }
+
+    /// The same for many templates: it appends the text of each that it is given.
+    #[inline]
+    pub fn text_writer(
+        &self,
+        event: &[Value],
+        at_us: i64,
+        seen: &Observations,
+    ) -> impl Fn(ExpressionId, &mut String) {
+        move |id, out| {
+            let (Template { words, values }, mut written) = (self.template(id), 0);
+            for &(place, node) in values {
+                if written < place as usize {
+                    out.push_str(&words[written..place as usize]);
+                    written = place as usize;
+                }
+                let scope = self.judging(event, at_us, seen);
+                let shown = match self.code.kind(node) {
+                    Kind::Integer => {
+                        scope.integer(node).map(|it| out.push_str(itoa::Buffer::new().format(it)))
+                    }
+                    _ => scope.scalar(node).map(|value| value.append_to(out)),
+                };
+                if shown.is_err() {
+                    out.push_str(UNKNOWN);
+                }
+            }
+            out.push_str(&words[written..]);
+        }
+    }
+
+    #[inline]
+    fn template(&self, id: ExpressionId) -> &Template {
+        let Expression::Template(template) = self.expression(id) else { panic!("{id:?} is no template") };
+        template
     }
 
     /// What a condition that is [`Truth::Unknown`] lacks.
@@ -235,13 +265,9 @@ impl Program {
 
     /// The nodes that an expression of any kind evaluates.
     pub(super) fn roots(&self, id: ExpressionId) -> Vec<NodeId> {
-        let value = |piece: &TemplatePiece| match piece {
-            TemplatePiece::Value(node) => Some(*node),
-            TemplatePiece::Text(_) => None,
-        };
         match self.expression(id) {
             Expression::Condition { node, .. } | Expression::Value(node) => vec![*node],
-            Expression::Template(pieces) => pieces.iter().filter_map(value).collect(),
+            Expression::Template(template) => template.values.iter().map(|(_, node)| *node).collect(),
         }
     }
 

@@ -137,7 +137,6 @@ impl<'a> Scalar<'a> {
     #[inline]
     pub(super) fn append_to(&self, out: &mut String) {
         match self {
-            Scalar::Integer(number) => out.push_str(itoa::Buffer::new().format(*number)),
             Scalar::Text(text) => out.push_str(text),
             other => write!(out, "{other}").expect("a String takes all text"),
         }

@@ -1,12 +1,11 @@
 //! How many of some numbers a value reaches, mostly told by one look into a table. Knows nothing of
 //! conditions.
 //!
-//! The numbers from the lowest threshold to the highest are cut into buckets of equal width. There are many
-//! more buckets than thresholds, so in most of them all values reach the same ones. Only the others are
-//! searched.
+//! The numbers from the lowest threshold to the highest are cut into buckets of equal width. There are more
+//! buckets than thresholds, so most of them have one or none. Only the others are searched.
 
 /// There are at most so many buckets for each threshold, and two more: below all and above all.
-const BUCKETS_PER_THRESHOLD: u64 = 16;
+const BUCKETS_PER_THRESHOLD: u64 = 4;
 
 #[derive(Debug)]
 pub(super) struct Thresholds {
@@ -14,8 +13,8 @@ pub(super) struct Thresholds {
     lowest: i64,
     /// A bucket is `1 << shift` wide.
     shift: u32,
-    /// How many thresholds the first value of each bucket reaches, and how many its last one.
-    buckets: Vec<(u32, u32)>,
+    /// How many thresholds the first value of each bucket reaches, and the value behind the last bucket.
+    buckets: Vec<u32>,
 }
 
 impl Thresholds {
@@ -26,9 +25,7 @@ impl Thresholds {
         let shift = u64::BITS - (span / (BUCKETS_PER_THRESHOLD * sorted.len() as u64)).leading_zeros();
         let reached = |value: i128| sorted.partition_point(|other| i128::from(*other) <= value) as u32;
         let first_of = |bucket: i128| i128::from(lowest) + (bucket << shift);
-        let buckets = (-1..=i128::from(span >> shift) + 1)
-            .map(|bucket| (reached(first_of(bucket)), reached(first_of(bucket + 1) - 1)))
-            .collect();
+        let buckets = (-1..=i128::from(span >> shift) + 2).map(|bucket| reached(first_of(bucket))).collect();
         Thresholds { sorted, lowest, shift, buckets }
     }
 
@@ -36,11 +33,12 @@ impl Thresholds {
     #[inline(always)]
     pub(super) fn reached_by(&self, value: i64) -> usize {
         let above = (value.wrapping_sub(self.lowest) as u64 >> self.shift) as usize;
-        let above = above.min(self.buckets.len().wrapping_sub(2)).wrapping_add(1);
-        let (least, most) = self.buckets[std::hint::select_unpredictable(value < self.lowest, 0, above)];
-        let (least, most) = (least as usize, most as usize);
-        if least == most {
-            return least;
+        let above = above.min(self.buckets.len().wrapping_sub(3)).wrapping_add(1);
+        let bucket = std::hint::select_unpredictable(value < self.lowest, 0, above);
+        let (least, most) = (self.buckets[bucket] as usize, self.buckets[bucket + 1] as usize);
+        if most <= least + 1 {
+            // No bucket ends before the lowest threshold, so there is one to ask, and nothing to guess.
+            return most - usize::from(value < self.sorted[most - 1]);
         }
         least + self.sorted[least..most].partition_point(|other| *other <= value)
     }
