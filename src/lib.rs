@@ -47,7 +47,7 @@ use tollgate_procedures::{Registry, transit};
 
 /// What a crate with procedures of its own needs, its `main` too: `use tollgate::prelude::*;`.
 pub mod prelude {
-    pub use crate::os::memory::Allocator;
+    pub use crate::os::allocator::Allocator;
     pub use tollgate_procedures::prelude::*;
 }
 

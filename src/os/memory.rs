@@ -3,82 +3,19 @@
 //! which the executor that touched it answers nobody. So a thread of its own touches the pages next in line
 //! before an executor does.
 //!
-//! Works for a binary whose global allocator is [`Allocator`]: that one sees how far allocations have come.
-//! Elsewhere nothing is asked for ahead and nothing else is different.
+//! Works for a binary whose global allocator is [ours](super::allocator), which sees how far allocations have
+//! come. Elsewhere nothing is asked for ahead and nothing else is different.
 
-use super::{clock, placement::MEMORY_THREAD, threads::lower_priority, usage};
+use super::{allocator::HIGHEST, clock, placement::MEMORY_THREAD, threads::lower_priority, usage};
 use crate::config::MemoryConfig;
 use anyhow::{Context, Result};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use std::{
-    alloc::{GlobalAlloc, Layout},
     path::{Path, PathBuf},
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::atomic::Ordering,
     thread::JoinHandle,
     time::Duration,
 };
-
-/// mimalloc, with an eye on how far into its memory it has come.
-pub struct Allocator(mimalloc::MiMalloc);
-
-/// The end of the highest allocation so far; 0: another allocator is in use.
-static HIGHEST: AtomicUsize = AtomicUsize::new(0);
-
-/// Smaller allocations lie on pages that a larger one will stand next to soon enough.
-const NOTED_BYTES_MIN: usize = 1024;
-
-impl Allocator {
-    #[allow(clippy::new_without_default, reason = "it is made in a static")]
-    pub const fn new() -> Allocator {
-        Allocator(mimalloc::MiMalloc)
-    }
-}
-
-#[inline]
-fn note(start: *mut u8, bytes: usize) {
-    if bytes >= NOTED_BYTES_MIN {
-        let end = start as usize + bytes;
-        // Rarely true, so the line stays shared among the processors.
-        if end > HIGHEST.load(Ordering::Relaxed) {
-            HIGHEST.fetch_max(end, Ordering::Relaxed);
-        }
-    }
-}
-
-#[allow(unsafe_code, reason = "an allocator is unsafe by its trait")]
-// SAFETY: every method hands its arguments to mimalloc's own implementation of the same method and its result
-// back, unchanged; `note` looks at addresses as numbers only.
-unsafe impl GlobalAlloc for Allocator {
-    #[inline]
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise is the one that is asked for.
-        let start = unsafe { self.0.alloc(layout) };
-        note(start, layout.size());
-        start
-    }
-
-    #[inline]
-    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise is the one that is asked for.
-        let start = unsafe { self.0.alloc_zeroed(layout) };
-        note(start, layout.size());
-        start
-    }
-
-    #[inline]
-    unsafe fn realloc(&self, old: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        // SAFETY: the caller's promise is the one that is asked for.
-        let start = unsafe { self.0.realloc(old, layout, bytes) };
-        note(start, bytes);
-        start
-    }
-
-    #[inline]
-    unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise is the one that is asked for.
-        unsafe { self.0.dealloc(start, layout) }
-    }
-}
 
 /// How long freed memory stays with the process before it goes back to the system: long enough that the
 /// copies one snapshot makes necessary find what those of the one before left.

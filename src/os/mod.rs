@@ -1,9 +1,10 @@
 //! What the operating system gives: [`clock`], [`threads`] and a [`throttle`] for those that nobody waits
-//! for, the [`placement`] of long work, [`memory`], [`open_files`], how much of each is in use
-//! ([`usage`], [`process`]), and how threads are asked to end ([`stop`]).
+//! for, the [`placement`] of long work, [`memory`] and its [`allocator`], [`open_files`], how much of each is
+//! in use ([`usage`], [`process`]), and how threads are asked to end ([`stop`]).
 //!
 //! It never knows: a database.
 
+pub(crate) mod allocator;
 pub(crate) mod child;
 pub mod clock;
 pub(crate) mod memory;
