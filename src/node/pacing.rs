@@ -3,7 +3,7 @@
 //! still until the next period. So the net thread pauses after each round of calls, and the log syncs once
 //! for the round. The figures are in docs/DESIGN.md, "Where does the tail come from?".
 //!
-//! A round of a few calls gets a single sync on any machine, for the rest of it takes less time than a sync.
+//! Stalls or not, a single node syncs once for a round of a few calls: its rest takes less time than a sync.
 //!
 //! Time is an argument, in microseconds of the stopwatch. It never knows: what the calls are.
 

@@ -4,17 +4,14 @@
 use super::{
     call,
     error::ApiError,
-    policies::{self, PAST_DEADLINE},
+    policies::{self, Answer, PAST_DEADLINE},
 };
 use crate::{
     calls::{router::Refusal, single::OneCall},
     os::clock,
     status::node::Shared,
 };
-use axum::{
-    http::{StatusCode, Uri, header},
-    response::{IntoResponse, Response},
-};
+use axum::http::{StatusCode, Uri};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -27,7 +24,7 @@ pub(super) async fn decide(
     (procedure, policy): (ProcedureId, &Arc<Policy>),
     body: &[u8],
     deadline: Option<Instant>,
-) -> Result<Response, ApiError> {
+) -> Result<Answer, ApiError> {
     let door = policy.http.as_ref().expect("it was found by its path");
     let message = door.format.read(body, &door.inputs, &policy.event.parameters);
     let message = message.map_err(|error| policies::unreadable(policy, error))?;
@@ -60,7 +57,7 @@ pub(super) async fn decide(
     let rows: Vec<_> = rows.iter().map(|(policy, row)| (&**policy, &row[..])).collect();
     let answer = message.answer(door, &rows, clock::wall_us());
     if answer.is_empty() && status == StatusCode::OK {
-        return Ok(StatusCode::NO_CONTENT.into_response());
+        return Ok(Answer { status: StatusCode::NO_CONTENT, media_type: None, body: answer });
     }
-    Ok((status, [(header::CONTENT_TYPE, door.format.media_type())], answer).into_response())
+    Ok(Answer { status, media_type: Some(door.format.media_type()), body: answer })
 }

@@ -3,14 +3,16 @@
 
 use super::{
     access::{self, Action, Need},
+    body,
     error::ApiError,
-    policies, schemas, spans,
+    policies::{self, Answer},
+    schemas, spans,
 };
-use crate::{ports::client::Voucher, security::Caller, status::node::Shared};
+use crate::{os::clock, ports::client::Voucher, security::Caller, status::node::Shared};
 use axum::{
     Router,
     extract::Request,
-    http::{HeaderMap, StatusCode, header},
+    http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
 use hyper::service::Service;
@@ -38,7 +40,7 @@ impl Handlers {
             true => Box::pin(self.route(request, voucher)).await,
             false => Box::pin(self.decide(request, voucher)).await,
         };
-        let mut response =
+        let response =
             answer.unwrap_or_else(
                 |error| if is_registry { schemas::refusal(&error) } else { error.into_response() },
             );
@@ -48,10 +50,26 @@ impl Handlers {
         {
             spans::end(tracer, span, response.status());
         }
-        if let Some(challenge) = challenge.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
-            response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
-        }
-        response
+        with_challenge(response, challenge)
+    }
+
+    /// Whether only a policy can answer the request, and nobody traces it.
+    pub(super) fn is_event(&self, head: &Parts) -> bool {
+        self.shared.tracer.is_none() && !is_server_path(head.uri.path())
+    }
+
+    /// As [`Handlers::answer`], for an event whose body is at hand. The error is the refusal.
+    pub(super) async fn answer_event(
+        &self,
+        head: &Parts,
+        body: &[u8],
+        voucher: &Voucher,
+    ) -> Result<Answer, Response> {
+        let refusal =
+            |error: ApiError| with_challenge(error.into_response(), access::challenge(&head.headers));
+        let caller = self.caller(Need::Login, &head.headers, voucher).await.map_err(refusal)?;
+        let policy = policies::policy_for(&self.shared, head).map_err(refusal)?;
+        policies::decide(&self.shared, &caller, policy, head, body, clock::now()).await.map_err(refusal)
     }
 
     async fn caller(&self, need: Need, headers: &HeaderMap, voucher: &Voucher) -> Result<Caller, ApiError> {
@@ -72,7 +90,10 @@ impl Handlers {
 
     async fn decide(&self, request: Request, voucher: &Voucher) -> Result<Response, ApiError> {
         let caller = self.caller(Need::Login, request.headers(), voucher).await?;
-        policies::decide(&self.shared, &caller, request).await
+        let (began, (head, body)) = (clock::now(), request.into_parts());
+        let policy = policies::policy_for(&self.shared, &head)?;
+        let body = body::read(body).await?;
+        Ok(policies::decide(&self.shared, &caller, policy, &head, &body, began).await?.into_response())
     }
 
     async fn route(&self, mut request: Request, voucher: &Voucher) -> Result<Response, ApiError> {
@@ -90,4 +111,11 @@ impl Handlers {
         }
         Ok(response)
     }
+}
+
+fn with_challenge(mut response: Response, challenge: Option<HeaderValue>) -> Response {
+    if let Some(challenge) = challenge.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    response
 }

@@ -11,7 +11,8 @@
 //! go on to the leader, unless their [`max_age`] lets a follower answer;
 //! [`schemas`], the schema registry; [`openapi`], all of it described; [`console`],
 //! pages for people; [`error`], every refusal; [`pages`], which web pages may ask for any of it; [`body`] and
-//! [`connection`], what a peer may cost; [`spans`], which requests are traced.
+//! [`connection`], what a peer may cost; [`spans`], which requests are traced; [`events`] and
+//! [`event_head`], connections that bring nothing but events.
 //!
 //! Runs on: net threads. It never knows: rows, the log.
 
@@ -29,6 +30,8 @@ mod connection;
 mod console;
 mod decisions;
 mod error;
+mod event_head;
+mod events;
 mod exports;
 mod handlers;
 mod health;
@@ -70,6 +73,8 @@ use axum::{
     routing::{get, post},
 };
 use error::ApiError;
+#[doc(hidden)]
+pub use event_head::EventHead;
 use pages::Pages;
 use std::sync::Arc;
 use tollgate_procedures::Procedure;

@@ -48,11 +48,19 @@ pub(super) async fn guard<F: Future<Output = Response>>(
         Err(error) => error.into_response(),
         Ok(()) => next(Request::from_parts(parts, body)).await,
     };
-    let headers = response.headers_mut();
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    headers.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
-    headers.insert(&CORP, HeaderValue::from_static(if is_shared { "cross-origin" } else { "same-origin" }));
+    for (name, value) in headers(is_shared) {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
     response
+}
+
+/// What every answer tells browsers. `is_shared`: any page may have it.
+pub(super) fn headers(is_shared: bool) -> [(HeaderName, &'static str); 3] {
+    [
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::X_FRAME_OPTIONS, "DENY"),
+        (CORP.clone(), if is_shared { "cross-origin" } else { "same-origin" }),
+    ]
 }
 
 impl Pages {
@@ -62,7 +70,7 @@ impl Pages {
         Pages { names, jsonp: config.http.jsonp }
     }
 
-    fn judge(&self, request: &Parts) -> Result<(), ApiError> {
+    pub(super) fn judge(&self, request: &Parts) -> Result<(), ApiError> {
         self.check_host(&request.headers)?;
         if !self.is_shared(request) {
             check_page(request)?;

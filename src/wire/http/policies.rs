@@ -3,10 +3,10 @@
 //! restart. A caller who gives a deadline is answered by then, without a score if need be.
 
 use super::{
-    bank_messages, body,
+    bank_messages,
     call::{self, Reply},
     error::ApiError,
-    procedures::{identity, json_response},
+    procedures::identity,
 };
 use crate::{
     calls::{router::Refusal, single::OneCall},
@@ -15,9 +15,9 @@ use crate::{
     status::node::Shared,
 };
 use axum::{
-    extract::Request,
-    http::{HeaderMap, Method, StatusCode, Uri, request::Parts},
-    response::Response,
+    body::Body,
+    http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header, request::Parts},
+    response::{IntoResponse, Response},
 };
 use std::{
     sync::Arc,
@@ -36,39 +36,65 @@ use tollgate_schema::value::Value;
 /// The reason in an answer that could not wait for the rules.
 pub(super) const PAST_DEADLINE: &str = "Not judged within the deadline";
 
-pub(super) async fn decide(
-    shared: &Arc<Shared>,
-    caller: &Caller,
-    request: Request,
-) -> Result<Response, ApiError> {
-    let began = clock::now();
-    let (Parts { method, uri, headers, .. }, body) = request.into_parts();
-    let (mut procedure, mut policy) = policy_at(shared, &uri)?;
+pub(super) static DEADLINE_MS: HeaderName = HeaderName::from_static("deadline-ms");
+
+/// What a policy answers.
+pub(super) struct Answer {
+    pub(super) status: StatusCode,
+    /// `None`: there is no body.
+    pub(super) media_type: Option<&'static str>,
+    pub(super) body: Vec<u8>,
+}
+
+impl IntoResponse for Answer {
+    fn into_response(self) -> Response {
+        let headers = self.media_type.map(|it| [(header::CONTENT_TYPE, HeaderValue::from_static(it))]);
+        (self.status, headers, Body::from(self.body)).into_response()
+    }
+}
+
+/// The policy that a request asks, if it asks rightly.
+pub(super) fn policy_for(
+    shared: &Shared,
+    Parts { method, uri, .. }: &Parts,
+) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
+    let policy = policy_at(shared, uri)?;
     if method != Method::POST {
         let text = format!("{} does not take {method}: it judges what is sent by POST", uri.path());
         return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", text));
     }
-    let body = body::read(body).await?;
-    let identity = identity(&headers)?;
-    let deadline = deadline(&headers, began)?;
+    Ok(policy)
+}
+
+/// `began`: from when the caller's deadline counts.
+pub(super) async fn decide(
+    shared: &Arc<Shared>,
+    caller: &Caller,
+    (mut procedure, mut policy): (ProcedureId, Arc<Policy>),
+    Parts { uri, headers, .. }: &Parts,
+    body: &[u8],
+    began: Instant,
+) -> Result<Answer, ApiError> {
+    let identity = identity(headers)?;
+    let deadline = deadline(headers, began)?;
     loop {
         caller.check_call(&shared.router.registry(), procedure)?;
         if policy.http.as_ref().is_some_and(|door| !matches!(door.format, Format::Json)) {
-            let answer = Box::pin(bank_messages::decide(shared, &uri, (procedure, &policy), &body, deadline));
+            let answer = Box::pin(bank_messages::decide(shared, uri, (procedure, &policy), body, deadline));
             return answer.await.map_err(|error| as_member(&policy, error));
         }
-        let error = match judge(shared, &policy, procedure, &body, identity, deadline).await {
+        let error = match judge(shared, &policy, procedure, body, identity, deadline).await {
             Ok(Some(reply)) => {
-                let (policy, row) = row_of(shared, &uri, policy, &reply)?;
-                return respond(StatusCode::OK, &policy, &row, began);
+                let (policy, row) = row_of(shared, uri, policy, &reply)?;
+                return Ok(respond(StatusCode::OK, &policy, &row, began));
             }
             Ok(None) => {
-                return fallback(shared, &policy, &body, began).map_err(|error| as_member(&policy, error));
+                return fallback(shared, &policy, body, began).map_err(|error| as_member(&policy, error));
             }
             Err(error) => as_member(&policy, error),
         };
         // What was refused by rules that another deployment has replaced may be right by those of now.
-        let now = policy_at(shared, &uri)?;
+        let now = policy_at(shared, uri)?;
         if !error.status.is_client_error() || Arc::ptr_eq(&now.1, &policy) {
             return Err(error);
         }
@@ -91,7 +117,7 @@ pub(super) fn nothing_at(uri: &Uri) -> ApiError {
 
 /// Until when the caller waits, if it says so.
 fn deadline(headers: &HeaderMap, began: Instant) -> Result<Option<Instant>, ApiError> {
-    let Some(value) = headers.get("deadline-ms") else { return Ok(None) };
+    let Some(value) = headers.get(&DEADLINE_MS) else { return Ok(None) };
     match value.to_str().ok().and_then(|text| text.parse::<u32>().ok()) {
         Some(ms @ 1..) => Ok(Some(began + Duration::from_millis(ms.into()))),
         _ => {
@@ -139,9 +165,9 @@ pub(super) fn unreadable(policy: &Policy, error: MessageError) -> ApiError {
 
 /// The answer without a score. Its status is 202, because it acknowledges nothing: the event is still judged,
 /// so that the windows of later ones count it, unless the node ends first.
-fn fallback(shared: &Shared, policy: &Policy, body: &[u8], began: Instant) -> Result<Response, ApiError> {
+fn fallback(shared: &Shared, policy: &Policy, body: &[u8], began: Instant) -> Result<Answer, ApiError> {
     let row = policy.fallback_answer(&parameters_of(shared, policy, body)?, clock::wall_us(), PAST_DEADLINE);
-    respond(StatusCode::ACCEPTED, policy, &row.map_err(Refusal::Parameter)?, began)
+    Ok(respond(StatusCode::ACCEPTED, policy, &row.map_err(Refusal::Parameter)?, began))
 }
 
 /// The one row of the reply, behind its policy. `policy`: as it was when the call was made; the one that
@@ -166,10 +192,10 @@ pub(super) fn row_of(
     Ok((policy, row))
 }
 
-fn respond(status: StatusCode, policy: &Policy, row: &[Value], began: Instant) -> Result<Response, ApiError> {
+fn respond(status: StatusCode, policy: &Policy, row: &[Value], began: Instant) -> Answer {
     let mut json = Vec::with_capacity(512);
     policy.write_json(row, began.elapsed().as_micros() as f64 / 1000.0, &mut json);
-    json_response(status, json)
+    Answer { status, media_type: Some("application/json"), body: json }
 }
 
 /// Callers know members of their JSON, not parameters.

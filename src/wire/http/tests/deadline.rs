@@ -2,14 +2,11 @@
 
 use super::Server;
 use serde_json::json;
-use std::collections::BTreeMap;
 
 #[test]
 fn a_caller_with_a_deadline_is_answered_without_a_score_and_the_event_still_counts() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
-    let files: BTreeMap<_, _> = tollgate_procedures::packs::PAYMENTS.iter().copied().collect();
-    assert_eq!(server.post("/api/v1/packs/payments", &json!({ "files": files }).to_string()).status, 200);
+    let server = Server::with_payments(directory.path());
     let pay = |id: &str, amount: i64, deadline: &str| {
         let body = json!({
             "user_id": "u1", "merchant_id": "m1", "payment_method": "card",

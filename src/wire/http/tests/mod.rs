@@ -3,6 +3,7 @@
 mod calls;
 mod console;
 mod deadline;
+mod events;
 mod idempotency;
 mod operators;
 mod peers;
@@ -120,6 +121,13 @@ impl Server {
         let server = Server { node: Some(Node::start(config, registry()).expect("the server starts")) };
         // Calls are refused until each partition has a leader.
         while server.get("/api/v1/health").status != 200 {}
+        server
+    }
+
+    fn with_payments(directory: &Path) -> Server {
+        let server = Server::start(directory);
+        let files = Json::from_iter(tollgate_procedures::packs::PAYMENTS.iter().copied());
+        assert_eq!(server.post("/api/v1/packs/payments", &format!(r#"{{"files":{files}}}"#)).status, 200);
         server
     }
 

@@ -1,0 +1,74 @@
+//! A connection that brings only events is answered as hyper answers any other.
+
+use super::{Answer, Client, Server};
+use serde_json::json;
+use std::{collections::BTreeMap, net::Shutdown};
+
+const HEALTH: &str = "GET /api/v1/health HTTP/1.1\r\nHost: localhost\r\n\r\n";
+
+fn payment(user: &str, amount: i64) -> String {
+    let body = json!({
+        "user_id": user, "merchant_id": "m1", "payment_method": "card",
+        "transaction_id": user, "transaction_amount": amount,
+    })
+    .to_string();
+    let head = "POST /api/v1/risk/assess HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json";
+    format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+}
+
+fn ask(client: &mut Client, request: &str) -> Answer {
+    client.write(request.as_bytes());
+    client.read()
+}
+
+/// All of an answer that does not depend on the clock.
+fn timeless(answer: &Answer) -> serde_json::Value {
+    let (mut body, mut headers) = (answer.json(), BTreeMap::from_iter(answer.headers.clone()));
+    body["processing_time_ms"].take();
+    httpdate::parse_http_date(&headers.remove("date").unwrap()).unwrap();
+    headers.remove("content-length").unwrap();
+    json!([answer.status, headers, body])
+}
+
+#[test]
+fn answers_and_refusals_are_those_of_any_connection() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::with_payments(directory.path());
+    let changed = |from, to| payment("u1", 5).replace(from, to);
+    for (request, status) in [
+        (payment("u2", 50_000), 200),
+        (payment("u1", 6), 409),
+        (payment("u3", 0), 422),
+        (changed("{", "["), 400),
+        (changed("Host", "Deadline-Ms: x\r\nHost"), 400),
+        (changed("assess", "nothing"), 404),
+        (changed("POST", "PUT"), 405),
+        (changed("localhost", "elsewhere"), 421),
+        (changed("Host", "Origin: http://elsewhere\r\nHost"), 403),
+        (changed("application/json", "text/plain"), 415),
+    ] {
+        let [ours, hypers] = [&payment("u1", 5), HEALTH].map(|first| {
+            let mut client = server.connect();
+            assert_eq!(ask(&mut client, first).status, 200);
+            ask(&mut client, &request)
+        });
+        assert_eq!((ours.status, timeless(&ours)), (status, timeless(&hypers)), "{request}");
+        // Only the order of the headers tells who has written an answer.
+        assert!(status != 200 || ours.headers[1].0 != hypers.headers[1].0);
+    }
+}
+
+#[test]
+fn requests_are_answered_in_their_order_wherever_they_are_cut() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::with_payments(directory.path());
+    let rest = [&payment("bb", 50), HEALTH, &payment("c", 500)].concat();
+    for cut in (0..rest.len()).step_by(7) {
+        let mut client = server.connect();
+        assert_eq!(ask(&mut client, &(payment("a", 5) + &rest[..cut])).json()["user_id"], "a");
+        client.write(&rest.as_bytes()[cut..]);
+        client.stream.get_ref().shutdown(Shutdown::Write).unwrap();
+        let users = [(); 3].map(|()| client.read().json()["user_id"].take());
+        assert_eq!(json!(users), json!(["bb", null, "c"]), "cut at {cut}");
+    }
+}
