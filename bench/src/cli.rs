@@ -83,6 +83,8 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..=500_000))]
         calls: u32,
     },
+    /// A thousand rules are compiled, and put in force beside live payments
+    Deployment(TollgateArgs),
     /// A back-test, a chargeback file and a long list beside live payments, and how soon a finding is in
     /// force
     Noon {

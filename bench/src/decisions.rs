@@ -6,6 +6,7 @@ use std::sync::{Arc, atomic::Ordering};
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
 use tollgate_engine::call::{Arrival, Batch, Call, Form, ReplySink, Target};
+use tollgate_engine::engine::Engine;
 use tollgate_engine::failure::FailedCall;
 use tollgate_procedures::{Registry, packs, registry::ProcedureId};
 use tollgate_schema::{catalog::PackDef, codec::ParamWriter, value::Decimal};
@@ -18,6 +19,8 @@ use crate::{clock, many_rules};
 pub(crate) const START_US: i64 = 1_772_445_600_000_000;
 /// Calls of one round of the log.
 pub(crate) const BATCH_CALLS: u32 = 128;
+/// A machine changes its speed from second to second, so the policies take turns of so many calls.
+const TURN_CALLS: u32 = 200 * BATCH_CALLS;
 
 #[derive(Serialize)]
 pub(crate) struct Figure {
@@ -33,11 +36,20 @@ type Events = fn(u32, &mut ParamWriter<'_>);
 pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
     let files = packs::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     let payments = PackDef { name: "payments".to_string(), files: files.collect() };
-    Ok(vec![
-        measure("100 rules, 8 windows, a list", &many_rules::pack(100), "Pay", payment, calls)?,
-        measure("1,000 rules, 8 windows, a list", &many_rules::pack(1_000), "Pay", payment, calls)?,
-        measure("AssessPayment", &payments, "AssessPayment", assessment, calls)?,
-    ])
+    let mut trials = [
+        Trial::new("100 rules, 8 windows, a list", &many_rules::pack(100), "Pay", payment)?,
+        Trial::new("1,000 rules, 8 windows, a list", &many_rules::pack(1_000), "Pay", payment)?,
+        Trial::new("AssessPayment", &payments, "AssessPayment", assessment)?,
+    ];
+    trials.iter_mut().for_each(|trial| _ = trial.decide(0..calls));
+    for turn in pieces(calls..2 * calls, TURN_CALLS) {
+        trials.iter_mut().for_each(|trial| trial.timed_ns += trial.decide(turn.clone()));
+    }
+    trials.iter().map(|trial| trial.figure(calls)).collect()
+}
+
+fn pieces(numbers: Range<u32>, length: u32) -> impl Iterator<Item = Range<u32>> {
+    numbers.clone().step_by(length as usize).map(move |first| first..numbers.end.min(first + length))
 }
 
 /// Ten thousand users pay four times a day, so that the longest window comes to hold 28 payments.
@@ -55,34 +67,52 @@ fn assessment(number: u32, out: &mut ParamWriter<'_>) {
     out.put_str(&format!("device{user}")).put_i8(0).put_i8(0).put_i8(1).put_str("DE");
 }
 
-fn measure(title: &str, pack: &PackDef, name: &str, events: Events, calls: u32) -> anyhow::Result<Figure> {
-    let registry = Arc::new(Registry::new().pack(pack)?);
-    let procedure = registry.find(name).context("the pack has no such procedure")?;
-    let (mut engine, mut log) = (engine::leading(&registry, 1), ManualLog::default());
-    let mut now_us = START_US;
-    let [_, timed_ns] = [0..calls, calls..2 * calls].map(|numbers| {
-        let firsts = numbers.clone().step_by(BATCH_CALLS as usize);
-        let batch_from = |first| {
-            [batch(procedure, Target::Partition(0), events, first..numbers.end.min(first + BATCH_CALLS))]
-        };
-        let batches: Vec<_> = firsts.map(batch_from).collect();
+/// One policy in an engine of its own.
+struct Trial {
+    title: &'static str,
+    registry: Arc<Registry>,
+    procedure: ProcedureId,
+    events: Events,
+    engine: Engine,
+    log: ManualLog,
+    timed_ns: u64,
+}
+
+impl Trial {
+    fn new(title: &'static str, pack: &PackDef, name: &str, events: Events) -> anyhow::Result<Trial> {
+        let registry = Arc::new(Registry::new().pack(pack)?);
+        let procedure = registry.find(name).context("the pack has no such procedure")?;
+        let engine = engine::leading(&registry, 1);
+        Ok(Trial { title, registry, procedure, events, engine, log: ManualLog::default(), timed_ns: 0 })
+    }
+
+    /// Decides the events of these numbers, and answers how many nanoseconds that took.
+    fn decide(&mut self, numbers: Range<u32>) -> u64 {
+        let rounds = pieces(numbers, BATCH_CALLS).map(|numbers| {
+            let now_us = START_US + 1_000 * i64::from(numbers.end);
+            ([batch(self.procedure, Target::Partition(0), self.events, numbers)], now_us)
+        });
+        let rounds: Vec<_> = rounds.collect();
         let began_ns = clock::now_ns();
-        for batch in &batches {
-            now_us += 1_000 * i64::from(BATCH_CALLS);
-            engine.run(batch, now_us);
-            log.settle(&mut engine);
+        for (batches, now_us) in &rounds {
+            self.engine.run(batches, *now_us);
+            self.log.settle(&mut self.engine);
         }
         clock::now_ns() - began_ns
-    });
-    let counters = &registry.get(procedure).procedure.policy.as_ref().context("it has no policy")?.counters;
-    let decided = counters.decisions.load(Ordering::Relaxed);
-    ensure!(decided == 2 * u64::from(calls), "{title}: only {decided} events were decided");
-    let hits: u64 = counters.hits.iter().map(|hits| hits.load(Ordering::Relaxed)).sum();
-    Ok(Figure {
-        policy: title.to_owned(),
-        decisions_per_s: f64::from(calls) * 1e9 / timed_ns as f64,
-        hits: hits as f64 / decided as f64,
-    })
+    }
+
+    fn figure(&self, calls: u32) -> anyhow::Result<Figure> {
+        let policy =
+            self.registry.get(self.procedure).procedure.policy.as_ref().context("it has no policy")?;
+        let decided = policy.counters.decisions.load(Ordering::Relaxed);
+        ensure!(decided == 2 * u64::from(calls), "{}: only {decided} events were decided", self.title);
+        let hits: u64 = policy.counters.hits.iter().map(|hits| hits.load(Ordering::Relaxed)).sum();
+        Ok(Figure {
+            policy: self.title.to_owned(),
+            decisions_per_s: f64::from(calls) * 1e9 / self.timed_ns as f64,
+            hits: hits as f64 / decided as f64,
+        })
+    }
 }
 
 pub(crate) fn batch(

@@ -3,6 +3,9 @@
 //! bench knows the server from the outside only: it starts the binary and speaks the VoltDB protocol to it
 //! through an encoder of its own. Only rules and whole decisions are measured in process, too.
 
+#[allow(unreachable_pub, reason = "the server exports it")]
+#[path = "../../src/os/allocator.rs"]
+mod allocator;
 #[path = "../../tests/support/cables.rs"]
 mod cables;
 mod cards;
@@ -11,6 +14,7 @@ mod clock;
 mod cluster;
 mod contenders;
 mod decisions;
+mod deployment;
 #[path = "../../tests/support/engine.rs"]
 mod engine;
 mod installation;
@@ -98,6 +102,10 @@ fn main() -> anyhow::Result<()> {
         Command::Decisions { calls } => {
             let figures = decisions::run(calls)?;
             publish(&output, "decisions", &figures.iter().collect::<Vec<_>>(), &report::decisions(&figures))
+        }
+        Command::Deployment(tollgate) => {
+            let figures = deployment::run(&tollgate.options())?;
+            publish(&output, "deployment", &Vec::from_iter(&figures), &deployment::report(&figures))
         }
         Command::Permissions => {
             let figures = permissions::run()?;

@@ -22,7 +22,7 @@ use crate::taps::Figures;
 use crate::windows;
 
 /// Sections of the results file, in its order.
-const SECTIONS: [(&str, &str); 17] = [
+const SECTIONS: [(&str, &str); 18] = [
     ("taps", "ValidateEntry beside its peers"),
     ("cluster", "Three nodes beside one"),
     ("upgrade", "A rolling upgrade under load"),
@@ -38,6 +38,7 @@ const SECTIONS: [(&str, &str); 17] = [
     ("decisions", "Whole decisions in process"),
     ("permissions", "The check of a permission"),
     ("windows", "Large entities beside small ones"),
+    ("deployment", "A thousand rules are deployed"),
     ("noon", "Rules at noon"),
     ("risk", "What Tollgate's rules replace"),
 ];

@@ -1,0 +1,115 @@
+//! `bench deployment`: how long a thousand rules take to compile, and what payments feel when they are put in
+//! force.
+
+use std::{collections::BTreeMap, fmt::Write as _, net::TcpStream};
+
+use anyhow::{Result, ensure};
+use serde::Serialize;
+use serde_json::json;
+use tollgate_procedures::{Registry, rules::CompiledCatalog};
+
+use crate::contenders::Options;
+use crate::contenders::tollgate::{Purpose, Tollgate};
+use crate::load::callers::{self, Calls};
+use crate::load::connection::Connection;
+use crate::transit::random::Random;
+use crate::wire::http::{HttpCodec, post};
+use crate::{clock, machine, many_rules, median::middle};
+
+const RULES: usize = 1_000;
+const ROUNDS: usize = 9;
+const CALLERS: usize = 128;
+/// The load is offered for so long at a time, until a deployment is done.
+const SLICE_SECONDS: f64 = 0.5;
+
+#[derive(Serialize)]
+pub(crate) struct Figure {
+    what: String,
+    median_ms: f64,
+    worst_ms: f64,
+}
+
+impl Figure {
+    fn new(what: String, rounds_ms: Vec<f64>) -> Figure {
+        let worst_ms = rounds_ms.iter().copied().fold(0.0, f64::max);
+        Figure { what, worst_ms, median_ms: middle(rounds_ms, f64::total_cmp) }
+    }
+}
+
+pub(crate) fn run(options: &Options) -> Result<Vec<Figure>> {
+    let registry = Registry::new().pack(&many_rules::pack(RULES))?;
+    let compilations = (0..ROUNDS).map(|_| timed(|| CompiledCatalog::from(registry.catalog().clone())).1);
+    let mut figures = vec![Figure::new("compiling, in process".to_owned(), compilations.collect())];
+    let node = Tollgate::start(options, "sync", Purpose::State)?;
+    deploy(&node)?;
+    let connect = |_| Connection::new(TcpStream::connect(node.http())?, Box::new(HttpCodec));
+    let mut connections = (0..CALLERS).map(connect).collect::<Result<Vec<_>>>()?;
+    let mut random = Random::new(1);
+    machine::settle()?;
+    for (load, per_second) in [("5,000 a second", Some(5_000.0)), ("saturated", None)] {
+        let calls = Calls { per_second, seconds: SLICE_SECONDS, max_calls: u64::MAX };
+        let mut slowest_ms = || {
+            let tally =
+                callers::run(&calls, &mut || payment(&mut random), &mut connections, &mut |_, _| {})?.tally;
+            ensure!(tally.counts.failed == 0, "a payment failed: {:?}", tally.first_failure);
+            Ok(tally.max_latency_ms())
+        };
+        let rounds = (0..ROUNDS).map(|_| round(&node, &mut slowest_ms)).collect::<Result<Vec<_>>>()?;
+        figures.extend(MEASURES.iter().enumerate().map(|(place, measure)| {
+            Figure::new(format!("{load}: {measure}"), rounds.iter().map(|round| round[place]).collect())
+        }));
+    }
+    Ok(figures)
+}
+
+const MEASURES: [&str; 4] = [
+    "a deployment, as its author waits for it",
+    "its transaction holds the partitions",
+    "the slowest reply meanwhile",
+    "the slowest reply in as long a time without one",
+];
+
+/// The [`MEASURES`] of one deployment. `slowest_ms` offers a slice of the load.
+fn round(node: &Tollgate, slowest_ms: &mut impl FnMut() -> Result<f64>) -> Result<[f64; 4]> {
+    std::thread::scope(|scope| {
+        let deployment = scope.spawn(|| deploy(node));
+        let mut beside = vec![slowest_ms()?];
+        while !deployment.is_finished() {
+            beside.push(slowest_ms()?);
+        }
+        let quiet = beside.iter().map(|_| slowest_ms()).collect::<Result<_>>()?;
+        let [beside, quiet] = [beside, quiet].map(|slices| slices.into_iter().fold(0.0, f64::max));
+        Ok([deployment.join().expect("it does not panic")?, node.schema_hold_ms()?, beside, quiet])
+    })
+}
+
+/// Puts a ruleset in force that the node has never seen, and answers how many milliseconds that took.
+fn deploy(node: &Tollgate) -> Result<f64> {
+    let mut files = BTreeMap::from_iter(many_rules::pack(RULES).files);
+    let policy = files.get_mut("payments.toml").expect("it has the rules");
+    writeln!(policy, "[http]\npath = '/pay'\n# {}", clock::now_ns())?;
+    let body = json!({ "files": files }).to_string();
+    let (outcome, ms) = timed(|| node.post("/api/v1/packs/payments", &body));
+    outcome.map(|()| ms)
+}
+
+fn payment(random: &mut Random) -> Vec<u8> {
+    let [user, amount, risk] = [100_000, 10_000, 10_000].map(|bound| random.below(bound));
+    let risks = format_args!(r#""merchant_risk":{risk},"country_risk":{risk}"#);
+    post("/pay", &format!(r#"{{"user_id":{user},"amount":{amount},{risks}}}"#))
+}
+
+fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
+    let began_ns = clock::now_ns();
+    (work(), (clock::now_ns() - began_ns) as f64 / 1e6)
+}
+
+pub(crate) fn report(figures: &[Figure]) -> String {
+    let lines =
+        figures.iter().map(|it| format!("| {} | {:.2} | {:.2} |\n", it.what, it.median_ms, it.worst_ms));
+    format!(
+        "| | median ms | worst ms |\n|---|--:|--:|\n{}\nEach of {ROUNDS} rounds replaces the {RULES} \
+         rules that judge the payments of {CALLERS} callers over HTTP. No payment failed.\n",
+        lines.collect::<String>()
+    )
+}
