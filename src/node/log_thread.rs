@@ -11,7 +11,7 @@ use crate::os::{
     clock,
     threads::{Affinity, Processors},
 };
-use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam::channel::{Receiver, RecvError, RecvTimeoutError, Select, Sender};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -48,7 +48,7 @@ pub(crate) fn run(
     let (mut linger, mut affinity) = (Linger::default(), Affinity::new(Processors::Others));
     loop {
         let first = match due.deadline {
-            None => requests.recv().map_err(|_| RecvTimeoutError::Disconnected),
+            None => sleep_for_next(&requests).map_err(|_| RecvTimeoutError::Disconnected),
             Some(deadline) => requests.recv_deadline(deadline),
         };
         let mut waiting = Vec::new();
@@ -97,6 +97,14 @@ pub(crate) fn run(
     }
 }
 
+/// `recv` yields the processor several times before it sleeps. A thread that has yielded can't be woken: on a
+/// busy machine the next batch would wait until the others have used up their slices.
+fn sleep_for_next(requests: &Receiver<Request>) -> Result<Request, RecvError> {
+    let mut select = Select::new();
+    select.recv(requests);
+    select.select().recv(requests)
+}
+
 /// Lets requests pile up until then, as long as more keep coming: callers who wait for their replies before
 /// they call again would wait in vain.
 fn gather(requests: &Receiver<Request>, until: Instant) {
@@ -113,7 +121,6 @@ fn gather(requests: &Receiver<Request>, until: Instant) {
 /// Adds everything that waits to a batch, and the rest of its round; returns what asks for a sync.
 fn fill_batch(batch: &mut LogBatch, requests: &Receiver<Request>, pacing: &Pacing) -> Vec<Request> {
     let (deadline, now_us) = (clock::now() + pacing::ROUND_WAIT, clock::stopwatch_us());
-    pacing.wait_for_small_round(deadline);
     let receive = || match pacing.is_round_open(now_us) {
         true => requests.recv_deadline(deadline).ok(),
         false => requests.try_recv().ok(),
@@ -234,7 +241,9 @@ mod tests {
         let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
         let opened = log::open(Arc::new(FaultyDisk::new(1)), Path::new("/log"), config);
         let (mut writer, board) = (opened.expect("an empty log").writer, StatusBoard::default());
-        for (index, pacing) in (1..).zip([Pacing::default(), Pacing::always_on(), Pacing::always_on()]) {
+        for (index, pacing) in
+            (1..).zip([Pacing::default(), Pacing::always_on(false), Pacing::always_on(false)])
+        {
             let groups = vec![GroupAppend::of_blocks(0, 1, index, vec![Bytes::from_static(b"block")])];
             write_batch(&mut writer, &LogBatch { groups }, &|_| (), &board, &pacing).expect("a sound disk");
         }
@@ -244,7 +253,7 @@ mod tests {
 
     #[test]
     fn a_paced_round_is_written_although_an_executor_never_ends_its_part() {
-        let ((requests, queue), pacing) = (unbounded(), Pacing::always_on());
+        let ((requests, queue), pacing) = (unbounded(), Pacing::always_on(false));
         let part = |index| LogBatch { groups: vec![GroupAppend::of_blocks(0, 1, index, vec![Bytes::new()])] };
         requests.send(Request::Append(part(2))).expect("the queue is here");
         requests.send(Request::Stop).expect("the queue is here");

@@ -3,12 +3,12 @@
 //! thread does that itself once it has read what there is: a lone call wakes no other thread then but the
 //! log's. Where more waits than a wake-up is worth, the owners of all executors but the first do theirs
 //! meanwhile. When more has come than gets done so, the executors' own threads take over, and the net thread
-//! only brings. Under [pacing] the net thread pauses between its rounds.
+//! only brings. Under [`Pacing`] the net thread pauses between its rounds.
 //!
 //! Runs on: the net thread, the log thread, executor threads. It never knows: what the work is.
 
 use super::{
-    pacing::{self, Intake, Pacing},
+    pacing::{Intake, Pacing, Pause},
     thread,
 };
 use crate::{
@@ -133,7 +133,8 @@ impl<W: Worker> Mailbox<W> {
         self.call(by);
     }
 
-    fn call(&self, by: RunOn) {
+    /// Has what was put down done.
+    pub(super) fn call(&self, by: RunOn) {
         // The work was put down before; whoever lets go of the executor looks at it after that.
         fence(Ordering::SeqCst);
         if self.worker.is_locked() {
@@ -236,6 +237,8 @@ impl<W: Worker> Mailbox<W> {
 #[derive(Default)]
 pub struct Helper {
     called: Notify,
+    /// Its thread, during a pause in which it wants to be woken.
+    sleeper: Mutex<Option<Thread>>,
     present: AtomicBool,
 }
 
@@ -245,13 +248,20 @@ impl Helper {
         let present = self.present.load(Ordering::Acquire);
         if present {
             self.called.notify_one();
+            let sleeper = self.sleeper.lock().take();
+            sleeper.iter().for_each(Thread::unpark);
         }
         present
     }
 
     /// Helps these executors for as long as it is polled. What is put down in the moment that it ends waits
-    /// for the next tick.
-    pub async fn help<W: Worker>(&self, mailboxes: &[Arc<Mailbox<W>>], pacing: &Pacing) {
+    /// for the next tick. `gather` runs a round so that its parts share one sync.
+    pub async fn help<W: Worker>(
+        &self,
+        mailboxes: &[Arc<Mailbox<W>>],
+        pacing: &Pacing,
+        gather: impl Fn(&dyn Fn()),
+    ) {
         self.present.store(true, Ordering::Release);
         let _present = Present(&self.present);
         let (mut intake, mut affinity) = (Intake::default(), Affinity::new(Processors::First));
@@ -259,28 +269,50 @@ impl Helper {
             self.called.notified().await;
             let began_us = clock::stopwatch_us();
             affinity.keep_if(pacing.wants_net_core(began_us));
-            let calls = run_round(mailboxes, pacing);
-            if intake.after_round(pacing, calls, began_us, clock::stopwatch_us()) {
-                // The whole thread pauses, or each packet would wake it. Replies leave before that, and those
-                // that were committed meanwhile before the next calls are read.
-                yield_to_ready_tasks().await;
-                std::thread::park_timeout(pacing::PAUSE);
-                mailboxes.iter().for_each(|mailbox| mailbox.help());
-                // Sockets have their turn between any two pauses.
-                tokio::task::yield_now().await;
+            let calls = run_round(mailboxes, &gather);
+            if let Some(pause) = intake.after_round(pacing, calls, began_us, clock::stopwatch_us()) {
+                self.pause(pause, mailboxes).await;
             }
         }
+    }
+
+    /// The whole thread pauses, or each packet would wake it. Replies leave before that, and those that were
+    /// committed meanwhile before the next calls are read.
+    async fn pause<W: Worker>(&self, pause: Pause, mailboxes: &[Arc<Mailbox<W>>]) {
+        let began = clock::now();
+        yield_to_ready_tasks().await;
+        match pause {
+            Pause::Sleep(length) => std::thread::park_timeout(length),
+            Pause::RepliesOnly(length) => {
+                while let Some(left) = length.checked_sub(began.elapsed()) {
+                    *self.sleeper.lock() = Some(std::thread::current());
+                    if !mailboxes.iter().any(|mailbox| mailbox.has_work() && !mailbox.worker.is_locked()) {
+                        std::thread::park_timeout(left);
+                    }
+                    *self.sleeper.lock() = None;
+                    mailboxes.iter().for_each(|mailbox| mailbox.help());
+                    yield_to_ready_tasks().await;
+                }
+            }
+        }
+        mailboxes.iter().for_each(|mailbox| mailbox.help());
+        // Sockets have their turn between any two pauses.
+        tokio::task::yield_now().await;
     }
 }
 
 /// Helps each executor once, and answers how many calls were waiting.
-fn run_round<W: Worker>(mailboxes: &[Arc<Mailbox<W>>], pacing: &Pacing) -> usize {
+fn run_round<W: Worker>(mailboxes: &[Arc<Mailbox<W>>], gather: impl Fn(&dyn Fn())) -> usize {
     let weights = mailboxes.iter().map(|mailbox| mailbox.weight.load(Ordering::Relaxed));
     let (calls, most) = weights.fold((0, 0), |(sum, most), weight| (sum + weight, weight.max(most)));
-    let _round = (most < calls && most < limits::CALLS_WORTH_A_WAKE).then(|| pacing.begin_small_round());
     // While the helper has the first executor.
     mailboxes.iter().skip(1).for_each(|mailbox| mailbox.share());
-    mailboxes.iter().for_each(|mailbox| mailbox.help());
+    let help_all = || mailboxes.iter().for_each(|mailbox| mailbox.help());
+    // The rest of a small round takes less time than a sync.
+    match most < calls && most < limits::CALLS_WORTH_A_WAKE {
+        true => gather(&help_all),
+        false => help_all(),
+    }
     calls
 }
 
@@ -397,7 +429,7 @@ mod tests {
                 runtime.block_on(async {
                     let pacing = Pacing::default();
                     tokio::select! {
-                        () = helped.help(&all, &pacing) => {}
+                        () = helped.help(&all, &pacing, |round| round()) => {}
                         _ = stopped => {}
                     }
                 })
@@ -473,7 +505,8 @@ mod tests {
     #[test]
     fn whatever_is_put_down_is_done_without_a_tick() {
         check_all_is_done(&Pacing::default());
-        check_all_is_done(&Pacing::always_on());
+        check_all_is_done(&Pacing::always_on(false));
+        check_all_is_done(&Pacing::always_on(true));
     }
 
     fn check_all_is_done(pacing: &Pacing) {
@@ -492,7 +525,7 @@ mod tests {
             let helping = scope.spawn(move || {
                 runtime.block_on(async {
                     tokio::select! {
-                        () = helped.help(&mailboxes, pacing) => {}
+                        () = helped.help(&mailboxes, pacing, |round| round()) => {}
                         _ = stopped => {}
                     }
                 })

@@ -3,18 +3,20 @@
 //! still until the next period. So the net thread pauses after each round of calls, and the log syncs once
 //! for the round. The figures are in docs/DESIGN.md, "Where does the tail come from?".
 //!
-//! Stalls or not, a single node syncs once for a round of a few calls: its rest takes less time than a sync.
+//! In a cluster a round wakes threads and disks on all nodes, so there a much slower stream is paced.
 //!
 //! Time is an argument, in microseconds of the stopwatch. It never knows: what the calls are.
 
-use parking_lot::{Mutex, MutexGuard};
 use std::{
     sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// It is longer than a host polls for a wake-up, and mostly longer than the round's sync.
-pub(super) const PAUSE: Duration = Duration::from_micros(500);
+const PAUSE: Duration = Duration::from_micros(500);
+
+/// A leader begins a round so often. Its work counts towards that, so a busy one does not pause at all.
+const CLUSTER_ROUND_EVERY_US: u64 = 1_300;
 
 /// The log waits so long for the executors that are still at their part of a round.
 pub(super) const ROUND_WAIT: Duration = Duration::from_micros(400);
@@ -27,6 +29,7 @@ const PERIOD_US: u64 = 25_000;
 
 /// Slower streams are not paced: their callers may wait for each reply, and would get less done.
 const CALLS_PER_MS_MIN: u64 = 200;
+const CLUSTER_CALLS_PER_MS_MIN: u64 = 5;
 
 /// After a larger or a longer round the node is behind, and has no time for a pause.
 const ROUND_CALLS_MAX: usize = 1_500;
@@ -35,30 +38,30 @@ const ROUND_US_MAX: u64 = 1_200;
 /// What the net thread, the log thread and the executors tell each other about it.
 #[derive(Debug, Default)]
 pub struct Pacing {
-    is_allowed: bool,
+    is_in_cluster: bool,
     may_place_threads: bool,
     stalls_until_us: AtomicU64,
     on_until_us: AtomicU64,
     running_executors: AtomicUsize,
-    small_round: Mutex<()>,
 }
 
 impl Pacing {
-    /// Pacing that may begin; the default one never does.
-    pub(crate) fn allowed(may_place_threads: bool) -> Pacing {
-        Pacing { is_allowed: true, may_place_threads, ..Pacing::default() }
+    pub(crate) fn of_single_node(may_place_threads: bool) -> Pacing {
+        Pacing { may_place_threads, ..Pacing::default() }
+    }
+
+    pub(crate) fn of_cluster() -> Pacing {
+        Pacing { is_in_cluster: true, ..Pacing::default() }
     }
 
     #[cfg(test)]
-    pub(super) fn always_on() -> Pacing {
-        Pacing { on_until_us: u64::MAX.into(), ..Pacing::default() }
+    pub(super) fn always_on(is_in_cluster: bool) -> Pacing {
+        Pacing { is_in_cluster, on_until_us: u64::MAX.into(), ..Pacing::default() }
     }
 
     /// Syncs have stalled again and again.
     pub(super) fn note_stalls(&self, now_us: u64) {
-        if self.is_allowed {
-            self.stalls_until_us.store(now_us + STALL_MEMORY_US, Relaxed);
-        }
+        self.stalls_until_us.store(now_us + STALL_MEMORY_US, Relaxed);
     }
 
     pub(super) fn is_on(&self, now_us: u64) -> bool {
@@ -77,20 +80,19 @@ impl Pacing {
         self.running_executors.fetch_sub(1, Relaxed);
     }
 
-    /// The net thread is about to run a few calls of several executors, and keeps the guard until it has.
-    pub(super) fn begin_small_round(&self) -> Option<MutexGuard<'_, ()>> {
-        self.is_allowed.then(|| self.small_round.try_lock()).flatten()
-    }
-
-    /// Returns when all of a small round has reached the log, or at the deadline: a call may take long.
-    pub(super) fn wait_for_small_round(&self, deadline: Instant) {
-        drop(self.small_round.try_lock_until(deadline));
-    }
-
     /// Whether more of a paced round is about to reach the log.
     pub(super) fn is_round_open(&self, now_us: u64) -> bool {
         self.is_on(now_us) && self.running_executors.load(Relaxed) > 0
     }
+}
+
+/// For how long the net thread reads no socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pause {
+    /// It does nothing else either.
+    Sleep(Duration),
+    /// It is woken to send the replies of what is committed.
+    RepliesOnly(Duration),
 }
 
 /// The calls that the net thread has taken in lately.
@@ -98,44 +100,55 @@ impl Pacing {
 pub(super) struct Intake {
     since_us: u64,
     calls: u64,
+    /// In a cluster: when the last round was over, with its pause.
+    resumed_us: u64,
 }
 
 impl Intake {
-    /// Counts a round, and answers whether a pause follows it.
+    /// Counts a round, and answers the pause that follows it.
     pub(super) fn after_round(
         &mut self,
         pacing: &Pacing,
         calls: usize,
         began_us: u64,
         ended_us: u64,
-    ) -> bool {
+    ) -> Option<Pause> {
         let keeps_up = calls <= ROUND_CALLS_MAX && ended_us - began_us <= ROUND_US_MAX;
         if keeps_up {
             self.calls += calls as u64;
         }
         let elapsed_us = ended_us - self.since_us;
         if elapsed_us >= PERIOD_US {
-            let is_dense = self.calls * 1_000 >= CALLS_PER_MS_MIN * elapsed_us;
+            let calls_per_ms_min =
+                if pacing.is_in_cluster { CLUSTER_CALLS_PER_MS_MIN } else { CALLS_PER_MS_MIN };
+            let is_dense = self.calls * 1_000 >= calls_per_ms_min * elapsed_us;
             if is_dense && ended_us < pacing.stalls_until_us.load(Relaxed) {
                 // It outlasts a stall and the backlog behind it.
                 pacing.on_until_us.store(ended_us + 4 * PERIOD_US, Relaxed);
             }
-            *self = Intake { since_us: ended_us, calls: 0 };
+            (self.since_us, self.calls) = (ended_us, 0);
         }
-        calls > 0 && keeps_up && pacing.is_on(ended_us)
+        if calls == 0 || !keeps_up || !pacing.is_on(ended_us) {
+            return None;
+        }
+        if !pacing.is_in_cluster {
+            return Some(Pause::Sleep(PAUSE));
+        }
+        let pause_us = (self.resumed_us + CLUSTER_ROUND_EVERY_US).saturating_sub(ended_us);
+        self.resumed_us = ended_us + pause_us;
+        (pause_us > 0).then(|| Pause::RepliesOnly(Duration::from_micros(pause_us)))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::os::clock;
 
     /// How many of 200 rounds, 2 ms apart, are followed by a pause.
     fn pauses(pacing: &Pacing, from_us: u64, calls: usize, round_us: u64) -> usize {
-        let mut intake = Intake { since_us: from_us, calls: 0 };
+        let mut intake = Intake { since_us: from_us, ..Intake::default() };
         let ends_us = (1..=200).map(|round| from_us + round * 2_000);
-        ends_us.filter(|end_us| intake.after_round(pacing, calls, end_us - round_us, *end_us)).count()
+        ends_us.filter_map(|end_us| intake.after_round(pacing, calls, end_us - round_us, end_us)).count()
     }
 
     fn after_stalls(pacing: Pacing) -> Pacing {
@@ -145,18 +158,35 @@ mod tests {
 
     #[test]
     fn only_a_dense_stream_on_a_machine_that_stalls_is_paced() {
-        let stalling = || after_stalls(Pacing::allowed(true));
+        let stalling = || after_stalls(Pacing::of_single_node(true));
         assert_eq!(pauses(&stalling(), 0, 400, 500), 188, "from the end of the first period");
         assert_eq!(pauses(&stalling(), 0, 399, 500), 0, "a slow stream");
         assert_eq!(pauses(&stalling(), STALL_MEMORY_US, 400, 500), 0, "stalls of long ago");
-        assert_eq!(pauses(&Pacing::allowed(true), 0, 400, 500), 0, "a calm machine");
-        assert_eq!(pauses(&after_stalls(Pacing::default()), 0, 400, 500), 0, "not allowed");
+        assert_eq!(pauses(&Pacing::of_single_node(true), 0, 400, 500), 0, "a calm machine");
+    }
+
+    #[test]
+    fn a_leader_pauses_for_what_its_work_leaves_of_a_round() {
+        let last_pause = |calls, work_us| {
+            let (pacing, mut intake, mut now_us) = (after_stalls(Pacing::of_cluster()), Intake::default(), 0);
+            let mut pause_us = 0;
+            while now_us < 1_000_000 {
+                now_us += pause_us + work_us;
+                pause_us = match intake.after_round(&pacing, calls, now_us - 100, now_us) {
+                    Some(Pause::RepliesOnly(pause)) => pause.as_micros() as u64,
+                    _ => 0,
+                };
+            }
+            pause_us
+        };
+        assert_eq!([300, 1_000, 1_400].map(|work_us| last_pause(13, work_us)), [1_000, 300, 0]);
+        assert_eq!(last_pause(1, 300), 0, "a caller who waits for each reply");
     }
 
     #[test]
     fn pauses_end_at_once_when_the_node_is_behind_and_soon_when_calls_are_few() {
         for (calls, round_us, expected) in [(1_501, 500, 0), (400, 1_201, 0), (0, 5, 0), (1, 5, 44)] {
-            let pacing = after_stalls(Pacing::allowed(true));
+            let pacing = after_stalls(Pacing::of_single_node(true));
             pauses(&pacing, 0, 400, 500);
             assert!(pacing.wants_net_core(400_000));
             assert_eq!(pauses(&pacing, 400_000, calls, round_us), expected, "{calls} calls");
@@ -165,22 +195,8 @@ mod tests {
     }
 
     #[test]
-    fn the_log_waits_for_a_small_round_until_it_ends_or_until_the_deadline() {
-        let pacing = Pacing::allowed(false);
-        let round = pacing.begin_small_round();
-        let deadline = clock::now() + Duration::from_millis(20);
-        pacing.wait_for_small_round(deadline);
-        assert!(clock::now() >= deadline);
-        std::thread::scope(|scope| {
-            scope.spawn(|| pacing.wait_for_small_round(deadline + Duration::from_secs(3_600)));
-            drop(round);
-        });
-        assert!(Pacing::default().begin_small_round().is_none());
-    }
-
-    #[test]
     fn the_log_waits_only_for_an_executor_that_runs_paced_calls() {
-        let pacing = after_stalls(Pacing::allowed(false));
+        let pacing = after_stalls(Pacing::of_single_node(false));
         pacing.run_calls(|| assert!(!pacing.is_round_open(0)));
         pauses(&pacing, 0, 400, 500);
         pacing.run_calls(|| assert!(pacing.is_round_open(400_000)));

@@ -11,7 +11,7 @@ use super::{
 use crate::{limits, os::clock};
 use bytes::Bytes;
 use crossbeam::channel::Sender;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::{sync::Arc, time::Instant};
 use tokio::sync::{mpsc, watch};
 use tollgate_cluster::{
@@ -26,19 +26,40 @@ pub struct Replication(Arc<Inner>);
 
 struct Inner {
     member: u64,
-    state: Mutex<(Consensus, Actions)>,
+    state: Mutex<State>,
     log: Sender<log_thread::Request>,
     executors: Executors,
     backlog: CommitBacklog,
-    transport: mpsc::UnboundedSender<TransportTask>,
+    network: Arc<dyn Network>,
+    offers: mpsc::UnboundedSender<SnapshotOffer>,
     leadership: watch::Sender<Leadership>,
 }
 
-/// What the peers' thread is to do.
-#[allow(clippy::large_enum_variant, reason = "nearly all are frames")]
-pub(crate) enum TransportTask {
-    Send(u64, Frame),
-    Fetch(SnapshotOffer),
+struct State {
+    consensus: Consensus,
+    actions: Actions,
+    /// See [`Replication::gather`].
+    is_gathering: bool,
+}
+
+impl State {
+    fn change<T>(&mut self, work: impl FnOnce(&mut Consensus) -> T) -> T {
+        self.consensus.set_time(Now { steady_us: clock::stopwatch_us(), wall_us: clock::wall_us() });
+        // Tasks of a runtime outlive a panic, and must not go on with a state that it left half changed.
+        let guard = EndOnPanic;
+        let outcome = work(&mut self.consensus);
+        self.consensus.poll(&mut self.actions);
+        std::mem::forget(guard);
+        outcome
+    }
+}
+
+/// The way to the other members. Frames may get lost on it, and no call of it waits.
+pub(crate) trait Network: Send + Sync {
+    /// Puts a frame behind those that wait for the member.
+    fn queue(&self, member: u64, frame: Frame);
+    /// Sends all that wait.
+    fn flush(&self);
 }
 
 /// Who runs calls, as far as this node knows.
@@ -60,18 +81,20 @@ impl Replication {
         consensus: Consensus,
         log: Sender<log_thread::Request>,
         executors: Executors,
-        transport: mpsc::UnboundedSender<TransportTask>,
+        network: Arc<dyn Network>,
+        offers: mpsc::UnboundedSender<SnapshotOffer>,
     ) -> Replication {
         let nobody = Leadership { tenure: None, is_serving: false, other: None, vacant_since: clock::now() };
-        let (state, leadership) = (Mutex::new((consensus, Actions::default())), watch::Sender::new(nobody));
+
         Replication(Arc::new(Inner {
             member,
-            state,
+            state: Mutex::new(State { consensus, actions: Actions::default(), is_gathering: false }),
             log,
             executors,
             backlog: CommitBacklog::default(),
-            transport,
-            leadership,
+            network,
+            offers,
+            leadership: watch::Sender::new(nobody),
         }))
     }
 
@@ -82,45 +105,69 @@ impl Replication {
 
     /// Looks at the state machine, for a moment.
     pub(crate) fn read<T>(&self, look: impl FnOnce(&Consensus) -> T) -> T {
-        look(&self.0.state.lock().0)
+        look(&self.0.state.lock().consensus)
     }
 
     /// Changes the state machine and hands on what it wants done, under the lock so that the order stays.
     pub(crate) fn change<T>(&self, work: impl FnOnce(&mut Consensus) -> T) -> T {
-        let Inner { member, state, executors, transport, .. } = &*self.0;
-        let (consensus, actions) = &mut *state.lock();
-        consensus.set_time(Now { steady_us: clock::stopwatch_us(), wall_us: clock::wall_us() });
-        // Tasks of a runtime outlive a panic, and must not go on with a state that it left half changed.
-        let guard = EndOnPanic;
-        let outcome = work(consensus);
-        consensus.poll(actions);
-        std::mem::forget(guard);
-        let frames = actions.frames.drain(..).map(|(to, frame)| TransportTask::Send(to, frame));
-        // Without the peers' thread they are lost, as on any network.
-        frames
-            .chain(actions.fetch.take().map(TransportTask::Fetch))
-            .for_each(|task| drop(transport.send(task)));
+        let mut state = self.0.state.lock();
+        let outcome = state.change(work);
+        self.release(state);
+        outcome
+    }
+
+    /// What is proposed during `work` reaches the log and the followers together, so each syncs once for it.
+    pub(crate) fn gather(&self, work: impl FnOnce()) {
+        self.0.state.lock().is_gathering = true;
+        work();
+        let mut state = self.0.state.lock();
+        state.is_gathering = false;
+        self.release(state);
+    }
+
+    fn release(&self, mut state: MutexGuard<'_, State>) {
+        let State { consensus, actions, .. } = &mut *state;
+        let has_frames = !actions.frames.is_empty();
+        let news_for = self.hand_on(consensus, actions);
+        // A thread that is woken often takes the waker's processor, and would then wait for this lock.
+        drop(state);
+        if has_frames {
+            self.0.network.flush();
+        }
+        if let Some(by) = news_for {
+            self.0.executors.mailboxes().iter().for_each(|mailbox| mailbox.call(by));
+        }
+    }
+
+    /// Answers who is to be called if the executors have news.
+    fn hand_on(&self, consensus: &Consensus, actions: &mut Actions) -> Option<RunOn> {
+        let Inner { member, executors, network, offers, .. } = &*self.0;
+        actions.frames.drain(..).for_each(|(to, frame)| network.queue(to, frame));
+        if let Some(offer) = actions.fetch.take() {
+            // Nobody takes it when the node stops.
+            let _ = offers.send(offer);
+        }
         if !actions.appends.is_empty() {
             self.ask_log(log_thread::Request::Append(LogBatch {
                 groups: std::mem::take(&mut actions.appends),
             }));
         }
-        if !actions.events.is_empty() {
+        let news_for = (!actions.events.is_empty()).then(|| {
             let events = self.0.backlog.add(std::mem::take(&mut actions.events));
+            executors.mailboxes().iter().for_each(|mailbox| mailbox.answers.push(News::Log(events.clone())));
             // A follower's net thread passes calls on, and must not be held by a long entry.
-            let by = match consensus.tenure() {
+            match consensus.tenure() {
                 Some(_) => RunOn::NetThread,
                 None if self.backlog_bytes() < limits::FOLLOWER_BYTES_WORTH_A_WAKE => RunOn::NextTick,
                 None => RunOn::Owner,
-            };
-            executors.mailboxes().iter().for_each(|mailbox| mailbox.answer(News::Log(events.clone()), by));
-        }
+            }
+        });
         let (tenure, other) = (consensus.tenure(), consensus.leader().filter(|leader| leader != member));
         let known = self.leadership();
         if (known.tenure, known.other) != (tenure, other) {
             self.publish(|known| *known = Leadership { tenure, other, is_serving: false, ..*known });
         }
-        outcome
+        news_for
     }
 
     /// If the log thread is gone the process is ending, and whoever waits for an answer hears of that.
@@ -163,10 +210,65 @@ impl Replication {
 
 impl ReplicatedLog for Replication {
     fn propose(&mut self, tenure: Tenure, data: Bytes) -> Option<Position> {
-        self.change(|consensus| consensus.propose(tenure, data))
+        let mut state = self.0.state.lock();
+        let position = state.change(|consensus| consensus.propose(tenure, data));
+        if !state.is_gathering {
+            self.release(state);
+        }
+        position
     }
 
     fn prove(&mut self, tenure: Tenure) -> Option<ProofRequest> {
         self.change(|consensus| consensus.prove(tenure))
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::node::executor::ExecutorMailbox;
+    use std::path::Path;
+    use tollgate_cluster::{
+        consensus::{FOUNDER, GROUP, MemberConfig},
+        disk::FaultyDisk,
+        log::{self, LogConfig, RecoveredGroup},
+    };
+
+    struct NoNetwork;
+
+    impl Network for NoNetwork {
+        fn queue(&self, _member: u64, _frame: Frame) {}
+        fn flush(&self) {}
+    }
+
+    /// That of a single node with one partition, whose executor does not run.
+    pub(crate) fn alone(group: RecoveredGroup, log: Sender<log_thread::Request>) -> (Replication, Executors) {
+        let executors = Executors::new(vec![Arc::new(ExecutorMailbox::new(Arc::default()))], 1);
+        let alone = MemberConfig { member: FOUNDER, name: String::new(), recent_bytes_max: 0, seed: 1 };
+        let (consensus, offers) = (Consensus::new(alone, group).unwrap(), mpsc::unbounded_channel().0);
+        (Replication::new(FOUNDER, consensus, log, executors.clone(), Arc::new(NoNetwork), offers), executors)
+    }
+
+    #[test]
+    fn gathered_proposals_reach_the_log_as_one_batch() {
+        let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
+        let mut opened = log::open(Arc::new(FaultyDisk::new(1)), Path::new("/log"), config).unwrap();
+        let (log, requests) = crossbeam::channel::unbounded();
+        let (replication, _) = alone(opened.take_group(GROUP), log);
+        let persist = |request| {
+            let log_thread::Request::Append(batch) = request else { panic!("nothing else is asked") };
+            replication.change(|consensus| consensus.persisted(batch.ready_number()));
+            batch.data_bytes()
+        };
+        let written_bytes = || requests.try_iter().map(persist).collect::<Vec<_>>();
+        replication.change(|_| ());
+        written_bytes();
+        let tenure = replication.leadership().tenure.unwrap();
+        let propose =
+            || ["a", "bc"].into_iter().for_each(|data| _ = replication.clone().propose(tenure, data.into()));
+        replication.gather(propose);
+        assert_eq!(written_bytes(), [3]);
+        propose();
+        assert_eq!(written_bytes(), [1, 2]);
     }
 }

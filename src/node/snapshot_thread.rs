@@ -317,10 +317,10 @@ impl<'a> Pace<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::{executor::ExecutorMailbox, snapshot_files::SnapshotDirectory};
+    use crate::node::{replication, snapshot_files::SnapshotDirectory};
     use crossbeam::channel::bounded;
     use tollgate_cluster::{
-        consensus::{FOUNDER, GROUP, MemberConfig},
+        consensus::GROUP,
         disk::{Disk, FaultyDisk},
         log::{self, LogConfig},
         replica::Position,
@@ -336,13 +336,10 @@ mod tests {
         disk.create_dir(Path::new(DIRECTORY)).expect("a directory");
         let no_spares = LogConfig { spares_at_open: 0, segment_bytes: SEGMENT_BYTES, ..LogConfig::default() };
         let mut opened = log::open(disk.clone(), Path::new("/log"), no_spares).expect("an empty log");
-        let mailbox = Arc::new(ExecutorMailbox::new(Arc::default()));
-        let (executors, (log, requests)) = (Executors::new(vec![mailbox], 1), bounded(0));
-        let alone = MemberConfig { member: FOUNDER, name: String::new(), recent_bytes_max: 0, seed: 1 };
-        let consensus = Consensus::new(alone, opened.take_group(GROUP)).expect("an empty log");
-        let (transport, _) = tokio::sync::mpsc::unbounded_channel();
+        let (log, requests) = bounded(0);
+        let (replication, executors) = replication::tests::alone(opened.take_group(GROUP), log);
         let source = SnapshotSource {
-            replication: Replication::new(FOUNDER, consensus, log, executors.clone(), transport),
+            replication,
             spares: opened.writer.spare_maker(),
             config: Arc::new(Config { partitions: 1, ..config }),
             executors,

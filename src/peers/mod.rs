@@ -4,8 +4,8 @@
 //! In reading order: `profile`, what a node says of itself; `link`, a connection and its greeting;
 //! `joining`, how a data directory comes to belong to a cluster; `roster`, the nodes that are known;
 //! `cluster`, the handle of front ends, with the `report` for operators; `transport`, the thread that
-//! carries frames; `transfer`, snapshots on their way; `relay`, clients that are passed on to the leader;
-//! `comparer`, digests of the rows.
+//! carries frames, and `outlet`, where they leave; `transfer`, snapshots on their way; `relay`, clients that
+//! are passed on to the leader; `comparer`, digests of the rows.
 //!
 //! It never knows: a client's protocol, what is in a round.
 
@@ -13,6 +13,7 @@ pub(crate) mod cluster;
 pub(crate) mod comparer;
 pub(crate) mod joining;
 pub(crate) mod link;
+pub(crate) mod outlet;
 pub(crate) mod profile;
 pub(crate) mod relay;
 pub mod report;

@@ -5,7 +5,8 @@
 
 use super::{
     cluster::Cluster,
-    link::{self, Greeting, Link, Purpose},
+    link::{Greeting, Link, Purpose},
+    outlet::{Outlet, Outlets},
     relay::{self, Arrival},
     roster::Roster,
     transfer::{Download, Transfers},
@@ -15,7 +16,6 @@ use crate::{
     limits,
     node::{
         directory::MemberIdentity,
-        replication::TransportTask,
         snapshot_files::SnapshotDirectory,
         snapshot_thread,
         thread::{guarded, join, spawn},
@@ -34,8 +34,10 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{
+    io::AsyncReadExt,
     net::{TcpListener, TcpSocket, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
+    task::JoinSet,
     time::{MissedTickBehavior, interval, sleep},
 };
 use tollgate_cluster::consensus::{Consensus, Frame, SnapshotOffer, TICK_MS};
@@ -45,15 +47,14 @@ const REDIAL_AFTER: Duration = Duration::from_millis(100);
 const UPKEEP_EVERY: Duration = Duration::from_millis(500);
 /// A node that is no member is forgotten when it was not heard at so many upkeeps.
 const STRANGER_UPKEEPS_MAX: u32 = 10;
-/// Frames are put together up to this size before they are written.
-const WRITE_BYTES: usize = 256 << 10;
 
 /// What the thread works with.
 pub(crate) struct TransportParts {
     pub(crate) config: Arc<Config>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) socket: TcpSocket,
-    pub(crate) tasks: mpsc::UnboundedReceiver<TransportTask>,
+    pub(crate) outlets: Arc<Outlets>,
+    pub(crate) offers: mpsc::UnboundedReceiver<SnapshotOffer>,
     /// To the net thread. Each has a place at the peers' port, so they are bounded.
     pub(crate) relays: mpsc::UnboundedSender<Arrival>,
     pub(crate) snapshots: SnapshotDirectory,
@@ -74,8 +75,9 @@ struct Transport {
     relays: mpsc::UnboundedSender<Arrival>,
     transfers: Transfers,
     retention: Arc<RwLock<Retention>>,
-    /// By member: the urgent connection, then that for entries.
-    queues: Mutex<BTreeMap<u64, [mpsc::Sender<Frame>; 2]>>,
+    outlets: Arc<Outlets>,
+    /// By member: the tasks that keep its connections. They end when they are dropped.
+    senders: Mutex<BTreeMap<u64, JoinSet<()>>>,
 }
 
 impl PeersThread {
@@ -84,7 +86,8 @@ impl PeersThread {
             config,
             cluster,
             socket,
-            tasks,
+            outlets,
+            offers,
             relays,
             snapshots,
             snapshot_requests,
@@ -103,7 +106,8 @@ impl PeersThread {
             config,
             cluster,
             retention,
-            queues: Mutex::default(),
+            outlets,
+            senders: Mutex::default(),
         });
         let (stop, stopped) = oneshot::channel();
         let thread = spawn("peers", move || {
@@ -114,7 +118,7 @@ impl PeersThread {
                 tokio::spawn(transport.clone().keep_up());
                 tokio::spawn(transport.clone().greet_seeds());
                 tokio::spawn(transport.clone().tick());
-                tokio::spawn(transport.dispatch(tasks));
+                tokio::spawn(transport.take_offers(offers));
                 // Ends when told to, or when the node is dropped.
                 let _ = stopped.await;
             });
@@ -145,16 +149,9 @@ impl Transport {
         }
     }
 
-    async fn dispatch(self: Arc<Self>, mut tasks: mpsc::UnboundedReceiver<TransportTask>) {
-        while let Some(task) = tasks.recv().await {
-            match task {
-                TransportTask::Send(member, frame) => {
-                    if let Some(queues) = self.queues.lock().get(&member) {
-                        let _ = queues[usize::from(frame.is_bulk())].try_send(frame);
-                    }
-                }
-                TransportTask::Fetch(offer) => drop(tokio::spawn(self.clone().fetch(offer))),
-            }
+    async fn take_offers(self: Arc<Self>, mut offers: mpsc::UnboundedReceiver<SnapshotOffer>) {
+        while let Some(offer) = offers.recv().await {
+            tokio::spawn(self.clone().fetch(offer));
         }
     }
 
@@ -163,12 +160,12 @@ impl Transport {
         let roster = self.cluster.roster.lock().clone();
         for profile in roster.all().filter(|profile| profile.member != self.cluster.own.member) {
             self.cluster.replication.change(|consensus| consensus.introduce(profile.member, &profile.name));
-            let connect = |is_urgent| {
-                let (queue, frames) = mpsc::channel(limits::PEER_FRAMES_WAITING_MAX);
-                tokio::spawn(self.clone().keep_sending(profile.member, is_urgent, frames));
-                queue
-            };
-            self.queues.lock().entry(profile.member).or_insert_with(|| [true, false].map(connect));
+            self.senders.lock().entry(profile.member).or_insert_with(|| {
+                let outlets: [Arc<Outlet>; 2] = Default::default();
+                self.outlets.0.write().insert(profile.member, outlets.clone());
+                let send = |(outlet, is_urgent)| self.clone().keep_sending(profile.member, is_urgent, outlet);
+                outlets.into_iter().zip([true, false]).map(send).collect()
+            });
         }
         *self.retention.write() = self.cluster.retention();
     }
@@ -195,19 +192,17 @@ impl Transport {
     }
 
     /// Keeps one connection to a member until that is forgotten.
-    async fn keep_sending(self: Arc<Self>, member: u64, is_urgent: bool, mut frames: mpsc::Receiver<Frame>) {
+    async fn keep_sending(self: Arc<Self>, member: u64, is_urgent: bool, outlet: Arc<Outlet>) {
         let node = self.cluster.roster.lock().get(member).map(|profile| profile.name.clone());
         let mut was_reached = None;
-        while !frames.is_closed() {
+        loop {
             let next_attempt = clock::now() + REDIAL_AFTER;
             let dialled = self.dial(member, Purpose::Frames).await;
             let is_news = is_urgent && was_reached.replace(dialled.is_ok()) != Some(dialled.is_ok());
-            // What has waited is out of date.
-            while frames.try_recv().is_ok() {}
             match dialled {
                 Ok(link) => {
                     is_news.then(|| tracing::info!(node, member, "a node is reached"));
-                    let ended = send_frames(link, &mut frames).await;
+                    let ended = send_frames(link, &outlet).await;
                     tracing::debug!(node, ?ended, "a connection to a node ended");
                 }
                 Err(error) => {
@@ -254,7 +249,7 @@ impl Transport {
     async fn receive_frames(&self, member: u64, mut link: Link) -> Result<()> {
         let mut frames = Vec::new();
         // A node that was forgotten has to greet again.
-        while self.queues.lock().contains_key(&member) {
+        while self.senders.lock().contains_key(&member) {
             frames.push(Frame::decode(&link.receive(limits::PEER_FRAME_BYTES_MAX).await?)?);
             while let Some(next) = link.buffered(limits::PEER_FRAME_BYTES_MAX)? {
                 frames.push(Frame::decode(&next)?);
@@ -362,7 +357,7 @@ impl Transport {
     /// `unheard`: for how many upkeeps each node has been neither a member nor alive.
     fn forget_strangers(&self, unheard: &mut BTreeMap<u64, u32>) {
         let nodes = self.cluster.replication.read(Consensus::view).members;
-        let known: Vec<u64> = self.queues.lock().keys().copied().collect();
+        let known: Vec<u64> = self.senders.lock().keys().copied().collect();
         // A node that is behind does not know who is a member by now.
         let strangers = known
             .into_iter()
@@ -370,7 +365,8 @@ impl Transport {
         *unheard =
             strangers.map(|member| (member, unheard.get(&member).map_or(1, |count| count + 1))).collect();
         for (&member, _) in unheard.iter().filter(|&(_, &count)| count >= STRANGER_UPKEEPS_MAX) {
-            self.queues.lock().remove(&member);
+            self.senders.lock().remove(&member);
+            self.outlets.0.write().remove(&member);
             self.cluster.roster.lock().forget(member);
             self.cluster.replication.change(|consensus| consensus.forget(member));
             *self.retention.write() = self.cluster.retention();
@@ -378,23 +374,11 @@ impl Transport {
     }
 }
 
-async fn send_frames(mut link: Link, frames: &mut mpsc::Receiver<Frame>) -> io::Result<()> {
-    let mut bytes = Vec::new();
-    loop {
-        let first = tokio::select! {
-            frame = frames.recv() => frame,
-            // The other end sends nothing: this ends when its process does.
-            ended = link.receive(0) => return ended.map(drop),
-        };
-        let Some(first) = first else { return Ok(()) };
-        link::put_message(&mut bytes, |out| first.encode(out));
-        while bytes.len() < WRITE_BYTES
-            && let Ok(next) = frames.try_recv()
-        {
-            link::put_message(&mut bytes, |out| next.encode(out));
-        }
-        link.send(&bytes).await?;
-        bytes.clear();
-        bytes.shrink_to(8 * WRITE_BYTES);
+async fn send_frames(link: Link, outlet: &Outlet) -> io::Result<()> {
+    let (mut read, write) = link.into_stream()?.into_split();
+    tokio::select! {
+        failure = outlet.serve(write) => failure,
+        // The other end sends nothing: this ends when its process does.
+        ended = read.read_u8() => ended.map(drop),
     }
 }

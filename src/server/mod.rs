@@ -38,6 +38,7 @@ use crate::{
     peers::{
         cluster::Cluster,
         comparer,
+        outlet::Outlets,
         profile::Profile,
         relay::Arrival,
         transport::{PeersThread, TransportParts},
@@ -322,8 +323,9 @@ impl Threads {
         let mailboxes = (0..config.executor_count()).map(|_| Arc::new(ExecutorMailbox::new(helper.clone())));
         let executors = Executors::new(mailboxes.collect(), config.partitions);
         let ((to_log, log_requests), (to_snapshots, snapshot_requests)) = (unbounded(), unbounded());
-        let (to_transport, tasks) = mpsc::unbounded_channel();
-        let replication = Replication::new(member, consensus, to_log, executors.clone(), to_transport);
+        let (outlets, (to_fetch, offers)) = (Arc::new(Outlets::default()), mpsc::unbounded_channel());
+        let replication =
+            Replication::new(member, consensus, to_log, executors.clone(), outlets.clone(), to_fetch);
         // Until the schemas are brought into the data, only the server itself calls.
         let procedures = Arc::new(SharedRegistry::from(registry.without_tables()));
         let start_ms = directory.cluster_start_ms;
@@ -355,7 +357,8 @@ impl Threads {
             config: config.clone(),
             cluster,
             socket,
-            tasks,
+            outlets,
+            offers,
             snapshots: files.directory.clone(),
             snapshot_requests: to_snapshots.clone(),
             retention: retention.clone(),
@@ -403,11 +406,11 @@ fn start_log(
     })
 }
 
-/// A cluster's commit outlasts the pause. With more than two processors, woken threads find one of their own.
+/// With more than two processors, woken threads find one of their own.
 fn pacing(config: &Config) -> Pacing {
     match config.cluster.is_on() {
-        true => Pacing::default(),
-        false => Pacing::allowed(!config.net_core && threads::processors() == 2),
+        true => Pacing::of_cluster(),
+        false => Pacing::of_single_node(!config.net_core && threads::processors() == 2),
     }
 }
 
@@ -529,8 +532,10 @@ fn start_net(
         }
         runtime.block_on(async move {
             let front = Front::new(shared.clone());
-            let executors = shared.executors.clone();
-            let help = tokio::spawn(async move { helper.help(executors.mailboxes(), &pacing).await });
+            let (executors, replication) = (shared.executors.clone(), shared.replication.clone());
+            let help = tokio::spawn(async move {
+                helper.help(executors.mailboxes(), &pacing, |round| replication.gather(round)).await
+            });
             let front_watch = tokio::spawn(front.clone().watch());
             let volt = tokio::spawn(wire::volt::server::serve(volt, front.clone()));
             let http =

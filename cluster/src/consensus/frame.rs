@@ -106,6 +106,12 @@ impl Frame {
         matches!(self, Frame::Raft(message) if message.is_append())
     }
 
+    /// How much data the entries in it have.
+    #[must_use]
+    pub fn entry_bytes(&self) -> usize {
+        if let Frame::Raft(message) = self { message.entry_bytes() } else { 0 }
+    }
+
     /// Appends its bytes.
     pub fn encode(&self, out: &mut Vec<u8>) {
         fn json(kind: u8, value: &impl Serialize, out: &mut Vec<u8>) {

@@ -61,6 +61,10 @@ impl RaftMessage {
         self.0.msg_type == MessageType::MsgAppend
     }
 
+    pub(crate) fn entry_bytes(&self) -> usize {
+        self.0.entries.iter().map(|entry| entry.data.len()).sum()
+    }
+
     /// Whether the leader asks its receiver to take over.
     #[must_use]
     pub fn is_handover(&self) -> bool {
