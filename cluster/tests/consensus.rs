@@ -201,3 +201,19 @@ fn a_copy_that_differs_from_the_majority_s_is_given_up() {
     assert_eq!(verdict(1), Ok(9));
     assert_eq!(verdict(2), Err(BadCopy::Differs { partition: 3, index: 9, table: "B".into() }));
 }
+
+#[test]
+fn ticks_come_a_beat_at_a_time_only_while_the_log_rests_and_all_are_heard() {
+    let mut nodes = Nodes::three();
+    nodes.propose();
+    assert_eq!([0, 1].map(|node| nodes.0[node].consensus.tick_ahead()), [1, 1]);
+    nodes.run(SECOND);
+    for _ in 0..100 {
+        assert_eq!([0, 1, 2].map(|node| nodes.0[node].consensus.tick_ahead()), [4; 3]);
+        nodes.exchange();
+    }
+    assert_eq!(nodes.leader(), Some(0));
+    assert_eq!([(); 3].map(|()| nodes.0[1].consensus.tick_ahead()), [4, 4, 1], "silence");
+    nodes.0[2].consensus.peer_is_gone(1);
+    assert_eq!(nodes.0[2].consensus.tick_ahead(), 1);
+}

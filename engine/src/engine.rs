@@ -623,6 +623,11 @@ impl Engine {
         self.partitions.iter_mut().flatten().for_each(|partition| partition.tick(&mut self.reply_batcher));
     }
 
+    /// Whether something is under way that goes by ticks.
+    pub fn needs_ticks(&self) -> bool {
+        !self.is_complete() || self.partitions().any(Partition::needs_ticks)
+    }
+
     /// On a follower the procedures go by the tables of the first partition, so that they are compiled before
     /// it has to take over.
     pub fn follow_leader_s_catalog(&self) {

@@ -137,6 +137,11 @@ impl Expiry {
         self.tables.iter().map(|expiring| expiring.expired)
     }
 
+    /// Whether a walk is under way, or some table is to be looked at more often than once a second.
+    pub(crate) fn needs_ticks(&self) -> bool {
+        self.tables.iter().any(|expiring| expiring.pages_left > 0 || expiring.ttl.max_frequency > 1)
+    }
+
     /// Deletes what is due at `now_us`, a bounded number of rows.
     pub(crate) fn run(&mut self, store: &mut Store, now_us: i64, keep: &Retention) {
         for expiring in &mut self.tables {

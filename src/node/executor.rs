@@ -30,7 +30,7 @@ use std::{
     },
     time::Duration,
 };
-use tollgate_cluster::consensus::ReplicatedLog;
+use tollgate_cluster::consensus::{LogEvent, ReplicatedLog};
 use tollgate_engine::{
     call::{Batch, PartitionId, Target},
     engine::{Engine, Freshness, LongCallRun},
@@ -150,6 +150,8 @@ pub struct Executor {
     ticks: u64,
     /// For how many of them something has waited for all partitions.
     waited_ticks: u64,
+    /// For how many of them the log has not grown and nothing has waited.
+    quiet_ticks: u64,
     stopping: bool,
     /// Of its own thread.
     affinity: Affinity,
@@ -189,6 +191,9 @@ impl Worker for Executor {
         self.run_gathered(mailbox);
         self.flush(self.engine.rounds_in_flight() < limits::ROUNDS_IN_FLIGHT_MAX);
         self.begin_long_calls();
+        // By then the memory of the last change has been measured.
+        mailbox
+            .set_idle(self.quiet_ticks > MEMORY_TICKS && self.engine.is_complete() && !self.waits_for_all());
         let is_done = self.stopping && self.engine.rounds_in_flight() == 0 && self.engine.is_complete();
         Ok(if is_done { Done::ForGood } else { Done::ForNow })
     }
@@ -203,6 +208,8 @@ impl Worker for Executor {
         }
         self.engine.tick();
         self.engine.expire(clock::wall_us(), &self.context.retention.read());
+        let is_quiet = self.postponed.is_empty() && !self.engine.needs_ticks();
+        self.quiet_ticks = if is_quiet { self.quiet_ticks + 1 } else { 0 };
         if self.context.is_in_cluster {
             self.engine.follow_leader_s_catalog();
         }
@@ -234,6 +241,7 @@ impl Executor {
             looks_again: false,
             ticks: 0,
             waited_ticks: 0,
+            quiet_ticks: 0,
             stopping: false,
             affinity: Affinity::new(Processors::Others),
         }
@@ -242,6 +250,9 @@ impl Executor {
     /// A follower that catches up always has news, and the thread that holds it has other work, too.
     fn take_news(&mut self, mailbox: &ExecutorMailbox) -> Result<(), Fatal> {
         for news in std::iter::from_fn(|| mailbox.answers.pop()).take(limits::NEWS_PER_LOOP_MAX) {
+            if !matches!(&news, News::Log(batch) if matches!(batch.events[..], [LogEvent::Proof(_)])) {
+                self.quiet_ticks = 0;
+            }
             match news {
                 News::Log(batch) => batch.events.iter().try_for_each(|event| self.engine.hear(event))?,
                 News::Snapshot(partition, state) => self.engine.install(partition, state)?,

@@ -80,10 +80,15 @@ pub struct Mailbox<W: Worker> {
     owner: OnceLock<Thread>,
     helper: Arc<Helper>,
     closed: AtomicBool,
+    /// The worker has nothing that needs each tick.
+    is_idle: AtomicBool,
 }
 
 /// A helper does not stay longer with one executor: it has others, and sockets.
 const HELPER_STEPS_MAX: usize = 4;
+
+/// Nearly all that an idle node costs is its wake-ups.
+const IDLE_TICKS: u32 = 10;
 
 impl<W: Worker> Mailbox<W> {
     pub fn new(helper: Arc<Helper>) -> Mailbox<W> {
@@ -96,6 +101,7 @@ impl<W: Worker> Mailbox<W> {
             owner: OnceLock::new(),
             helper,
             closed: AtomicBool::new(false),
+            is_idle: AtomicBool::new(false),
         }
     }
 
@@ -141,9 +147,17 @@ impl<W: Worker> Mailbox<W> {
             return;
         }
         match by {
-            RunOn::NextTick => {}
+            RunOn::NextTick if !self.is_idle.load(Ordering::Relaxed) => {}
             RunOn::NetThread if self.helper.call() => {}
-            RunOn::NetThread | RunOn::Owner => self.wake_owner(),
+            RunOn::NextTick | RunOn::NetThread | RunOn::Owner => self.wake_owner(),
+        }
+    }
+
+    /// An idle worker gets only one tick in [`IDLE_TICKS`]. Whoever holds it says so.
+    pub(super) fn set_idle(&self, is_idle: bool) {
+        if self.is_idle.load(Ordering::Relaxed) != is_idle {
+            self.is_idle.store(is_idle, Ordering::Relaxed);
+            self.wake_owner();
         }
     }
 
@@ -187,8 +201,10 @@ impl<W: Worker> Mailbox<W> {
     /// Works until the worker is done for good, or fails. On the worker's own thread.
     pub fn work(&self, tick: Duration) -> Result<(), Fatal> {
         let _ = self.owner.set(std::thread::current());
-        let mut tick_due = clock::now() + tick;
+        let mut last_tick = clock::now();
         while !self.closed.load(Ordering::Acquire) {
+            let tick_due =
+                last_tick + if self.is_idle.load(Ordering::Relaxed) { tick * IDLE_TICKS } else { tick };
             // Under load there is always work: time passes all the same.
             let is_tick = clock::now() >= tick_due;
             let seat = match is_tick {
@@ -201,7 +217,7 @@ impl<W: Worker> Mailbox<W> {
             };
             let Some(worker) = seat.as_mut() else { continue };
             if is_tick {
-                tick_due = clock::now() + tick;
+                last_tick = clock::now();
                 worker.on_tick();
             }
             // After a tick too: what it changed has to leave, though nobody put anything down.

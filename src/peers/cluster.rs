@@ -43,7 +43,7 @@ const LEADER_WAIT_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_
 const SETTLE_MAX: Duration = Duration::from_millis(500);
 /// A node that has not answered a question by then is left out.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
-const TICK: Duration = Duration::from_millis(TICK_MS);
+pub(super) const TICK: Duration = Duration::from_millis(TICK_MS);
 
 /// This node among the others.
 pub struct Cluster {

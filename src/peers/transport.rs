@@ -4,7 +4,7 @@
 //! small and urgent, so that a large round holds up no beat. Frames that find no connection are lost.
 
 use super::{
-    cluster::Cluster,
+    cluster::{Cluster, TICK},
     link::{Greeting, Link, Purpose},
     outlet::{Outlet, Outlets},
     relay::{self, Arrival},
@@ -38,11 +38,13 @@ use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
     task::JoinSet,
-    time::{MissedTickBehavior, interval, sleep},
+    time::{sleep, sleep_until, timeout_at},
 };
-use tollgate_cluster::consensus::{Consensus, Frame, SnapshotOffer, TICK_MS};
+use tollgate_cluster::consensus::{Consensus, Frame, SnapshotOffer};
 use tollgate_engine::expiry::Retention;
 
+/// A tick that is later than this puts off those after it.
+const TICK_LATE_MAX: Duration = Duration::from_millis(5);
 const REDIAL_AFTER: Duration = Duration::from_millis(100);
 const UPKEEP_EVERY: Duration = Duration::from_millis(500);
 /// A node that is no member is forgotten when it was not heard at so many upkeeps.
@@ -136,16 +138,19 @@ impl PeersThread {
 
 impl Transport {
     async fn tick(self: Arc<Self>) {
-        let mut every = interval(Duration::from_millis(TICK_MS));
-        // After a pause of this process the peers' frames come first: they were not silent.
-        every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (replication, mut due) = (&self.cluster.replication, clock::now());
         loop {
-            every.tick().await;
-            let replication = &self.cluster.replication;
-            replication.change(|consensus| {
+            let leader = replication.leadership().other;
+            let ticks = replication.change(|consensus| {
                 consensus.set_applying(replication.backlog_bytes() >= limits::FOLLOWER_BACKLOG_BYTES);
-                consensus.tick();
+                consensus.tick_ahead()
             });
+            // After a pause of this process the peers' frames come first: they were not silent.
+            due = due.max(clock::now() - TICK_LATE_MAX) + TICK * ticks as u32;
+            if timeout_at(due.into(), replication.wait_for(|now| now.other != leader)).await.is_ok() {
+                due = due.min(clock::now() + TICK);
+                sleep_until(due.into()).await;
+            }
         }
     }
 
@@ -212,7 +217,7 @@ impl Transport {
                     }
                 }
             }
-            tokio::time::sleep_until(next_attempt.into()).await;
+            sleep_until(next_attempt.into()).await;
         }
     }
 

@@ -281,6 +281,19 @@ impl Consensus {
         }
     }
 
+    /// Ticks, and answers how often: the next call is due after so many times [`TICK_MS`], or when the leader
+    /// changes. While the log rests and all is well, nothing happens between beats, so their ticks come at once.
+    pub fn tick_ahead(&mut self) -> u64 {
+        let is_heard = |peer: &Peer| peer.heard_at.is_some_and(|at| self.ticks - at <= BEAT_TICKS);
+        let is_idle = self.leader().is_some()
+            && self.commits.oldest() == self.replica.last_index()
+            && !self.replica.waits_for_disk()
+            && self.peers.values().all(is_heard);
+        let ticks = if is_idle { BEAT_TICKS } else { 1 };
+        (0..ticks).for_each(|_| self.tick());
+        ticks
+    }
+
     fn send_beat(&mut self) {
         self.broadcast(&Frame::Beat(self.beat()));
     }

@@ -151,6 +151,10 @@ impl Partition {
         }
     }
 
+    pub(crate) fn needs_ticks(&self) -> bool {
+        !self.pending.is_empty() || self.serves() && self.expiry.needs_ticks()
+    }
+
     fn give_up_pending(&mut self, reply_batcher: &mut ReplyBatcher) {
         self.pending.drain(..).for_each(|block| reply_batcher.add(block.replies.unknown()));
     }

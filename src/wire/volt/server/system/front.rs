@@ -26,10 +26,10 @@ pub(crate) struct Front {
     pub(super) initiated: Mutex<BTreeMap<(i64, ProcedureId), Calls>>,
 }
 
-/// How often a change of procedures or members is looked for; a new leader is told at once.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How often a change of members is looked for; a new leader and new procedures are told at once.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Looks in an interval of latency and processor time: five seconds.
-const LOOKS_PER_INTERVAL: u32 = 20;
+const LOOKS_PER_INTERVAL: u32 = 10;
 
 impl Front {
     pub(crate) fn new(shared: Arc<Shared>) -> Arc<Front> {
@@ -64,13 +64,13 @@ impl Front {
             let known = replication.leadership().other;
             tokio::select! {
                 _ = every.tick() => looks += 1,
+                () = self.shared.schema_changes.next() => {}
                 _ = replication.wait_for(|now| now.other != known) => {}
             }
-            self.subscribers.tell_changes(
-                &facts::topology(&self),
-                &self.procedures(),
-                self.shared.router.ring(),
-            );
+            if !self.subscribers.is_empty() {
+                let ring = self.shared.router.ring();
+                self.subscribers.tell_changes(&facts::topology(&self), &self.procedures(), ring);
+            }
             if looks == LOOKS_PER_INTERVAL {
                 looks = 0;
                 self.shared.latency.end_interval(clock::wall_us() / 1000);

@@ -75,6 +75,10 @@ impl Subscribers {
             }
         }
     }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
 }
 
 impl Subscriber {
