@@ -3,7 +3,7 @@
 
 use super::{BackupPlace, S3Config, backup, units};
 use crate::{format::Format, outgoing::Url};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind},
@@ -76,7 +76,7 @@ impl Default for ExportConfig {
 }
 
 /// What is promised.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExportMode {
     AtLeastOnce,
@@ -93,7 +93,7 @@ impl ExportMode {
 }
 
 /// What a message's value is, or a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ExportFormat {
     Csv,

@@ -30,7 +30,7 @@ pub struct KafkaConfig {
 }
 
 /// One of `[[kafka.topics]]`: a plain topic, unless it says what its records do or where they come from.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TopicConfig {
     pub name: String,

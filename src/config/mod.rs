@@ -6,6 +6,7 @@ mod cluster;
 pub(crate) mod export;
 mod kafka;
 mod parse;
+pub(crate) mod replicated;
 pub(crate) mod schema_registry;
 mod security;
 mod tokens;

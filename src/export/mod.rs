@@ -29,8 +29,8 @@ mod verdict;
 use crate::{
     calls::{router::CallRouter, schema_change::SchemaUser},
     config::{
-        Config,
         export::{ExportConfig, ExportMode},
+        replicated::ReplicatedConfig,
     },
     format::{Encoder, Options},
     node::{executors::Executors, thread::join},
@@ -94,11 +94,11 @@ pub struct SourceNode {
 }
 
 /// The streams and tables that the configuration exports stay while the server runs.
-pub(crate) struct ExportedStreams(pub(crate) Arc<Config>);
+pub(crate) struct ExportedStreams(pub(crate) Arc<ReplicatedConfig>);
 
 impl SchemaUser for ExportedStreams {
     fn check(&self, registry: &Registry) -> Result<(), String> {
-        let checked = check(&self.0.export, registry.catalog());
+        let checked = check(&self.0.exports(), registry.catalog());
         checked.map_err(|error| format!("the configuration exports it, and after this change {error:#}"))
     }
 

@@ -74,6 +74,11 @@ pub enum Input {
     Compare {
         partition: PartitionId,
     },
+    /// Keep so many replies for idempotency keys in the partition.
+    KeepSessions {
+        partition: PartitionId,
+        rows: u64,
+    },
     /// Let this look at the engine, once all that came before is taken, and the partition, if it names one,
     /// is back from a long call.
     Look {
@@ -94,6 +99,7 @@ impl Input {
             Input::Slice(request) => Some(request.wanted.partition),
             Input::Freeze { partition, .. }
             | Input::FreezeSlice { partition, .. }
+            | Input::KeepSessions { partition, .. }
             | Input::Advance { partition }
             | Input::Compare { partition } => Some(*partition),
             Input::Look { partition, .. } => *partition,
@@ -321,6 +327,9 @@ impl Executor {
             }
             Input::Compare { partition } => {
                 self.engine.partition_mut(partition).expect("its owner is asked").compare();
+            }
+            Input::KeepSessions { partition, rows } => {
+                self.engine.partition_mut(partition).expect("its owner is asked").sessions_max = rows;
             }
             Input::Look { look, .. } => look(&self.engine),
             Input::Stop => self.stopping = true,

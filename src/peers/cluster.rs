@@ -9,7 +9,7 @@ use super::{
     roster::Roster,
 };
 use crate::{
-    config::Config,
+    config::{Config, replicated::ReplicatedConfig},
     limits,
     node::{
         executors::{Executors, LocalCopy},
@@ -49,6 +49,7 @@ pub(super) const TICK: Duration = Duration::from_millis(TICK_MS);
 pub struct Cluster {
     pub(super) replication: Replication,
     executors: Executors,
+    data_config: Arc<ReplicatedConfig>,
     pub(super) connector: Connector,
     pub(crate) own: Profile,
     /// Known once the cluster is founded.
@@ -91,17 +92,20 @@ impl Cluster {
         id: Option<u64>,
         start_ms: i64,
         config: &Config,
+        data_config: Arc<ReplicatedConfig>,
         replication: Replication,
         executors: Executors,
     ) -> Result<Cluster> {
         let mut roster = Roster::read(&config.data_dir)?;
         let connector = Connector::new(&config.cluster.tls)?;
         roster.enter(&mut own);
+        data_config.set_file_edition(own.config_edition);
         let (id, roster) = (id.map(OnceLock::from).unwrap_or_default(), Mutex::new(roster));
         let (admission, is_drained, is_stopping) = Default::default();
         Ok(Cluster {
             replication,
             executors,
+            data_config,
             connector,
             own,
             id,
@@ -365,9 +369,9 @@ impl Cluster {
         self.members().into_iter().filter(|(view, _)| is_offered(view)).map(|(_, profile)| profile).collect()
     }
 
-    /// What any known node would keep: a leader whose file lacks an export must not trim its rows.
+    /// What the cluster or any known node's file would keep: one wrong file must delete nothing.
     pub(crate) fn retention(&self) -> Retention {
-        let mut retention = self.own.settings.retention.clone();
+        let mut retention = self.data_config.get().retention.clone();
         self.roster.lock().all().for_each(|profile| retention.widen(&profile.settings.retention));
         retention
     }
@@ -377,6 +381,14 @@ impl Cluster {
         let roster = self.roster.lock();
         let newest = roster.all().max_by_key(|profile| profile.schemas_edition);
         newest.is_none_or(|newest| newest.settings.has_schemas_of(&self.own.settings))
+    }
+
+    /// Whether every member runs, and has in its file what this node has of the replicated configuration.
+    pub(crate) fn do_files_agree(&self) -> bool {
+        let (views, roster) = (self.replication.read(Consensus::view).members, self.roster.lock());
+        let agrees = |profile: &Profile| profile.config_checksum == self.own.config_checksum;
+        let mut members = views.iter().filter(|view| view.role.is_member());
+        members.all(|view| view.is_alive && roster.get(view.member).is_some_and(agrees))
     }
 
     /// Whether a member's file says otherwise about four eyes than this node's.
@@ -405,6 +417,12 @@ impl Cluster {
         if self.replication.change(|consensus| consensus.set_warning(subject, text)) {
             text.into_iter().for_each(|text| tracing::error!("{text}"));
         }
+    }
+
+    pub(super) fn warn_of_older_file(&self) {
+        let text = "this node goes by the cluster's configuration, which is newer than its file's: restart it \
+                    with the file that was changed last";
+        self.warn("file", self.data_config.overrides_file().then_some(text));
     }
 
     pub(crate) fn report(&self) -> ClusterReport {

@@ -1,6 +1,10 @@
 //! What a node says of itself to the others: where it is, and what its own files say about the data.
 
-use crate::{config::Config, os::clock, ports::listeners::Addresses};
+use crate::{
+    config::{Config, replicated::DataConfig},
+    os::clock,
+    ports::listeners::Addresses,
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::SocketAddr};
 use tollgate_engine::expiry::Retention;
@@ -34,6 +38,12 @@ pub(crate) struct Profile {
     pub(crate) settings: DataSettings,
     /// Grows whenever a node starts with other schemas or packs than it had, beyond that of all others.
     pub(crate) schemas_edition: u64,
+    /// Of its file's [`DataConfig`]; `None` of programs that replicate none.
+    #[serde(default)]
+    pub(crate) config_checksum: Option<u32>,
+    /// When it first started with that in place of another, in milliseconds since 1970; 0 if it never did.
+    #[serde(default)]
+    pub(crate) config_edition: u64,
 }
 
 /// A port of a host whose name is looked up at each use.
@@ -79,6 +89,8 @@ impl Profile {
             kafka_advertised: advertised.unwrap_or_else(|| at(ports.kafka)),
             settings: DataSettings::new(config, registry),
             schemas_edition: 0,
+            config_checksum: Some(DataConfig::of(config).checksum()),
+            config_edition: 0,
         }
     }
 }

@@ -334,6 +334,8 @@ impl Transport {
         let (mut written, mut unheard) = (Roster::default(), BTreeMap::new());
         loop {
             self.forget_strangers(&mut unheard);
+            *self.retention.write() = self.cluster.retention();
+            self.cluster.warn_of_older_file();
             let roster = self.cluster.roster.lock().clone();
             if roster != written || self.cluster.id.get().is_none() {
                 let (transport, news) = (self.clone(), (roster != written).then(|| roster.clone()));
@@ -374,7 +376,6 @@ impl Transport {
             self.outlets.0.write().remove(&member);
             self.cluster.roster.lock().forget(member);
             self.cluster.replication.change(|consensus| consensus.forget(member));
-            *self.retention.write() = self.cluster.retention();
         }
     }
 }

@@ -226,7 +226,8 @@ impl Security {
         method: &str,
     ) -> Result<Caller, LoginRefusal> {
         check_name(name).map_err(|refusal| self.refuse("", origin, &format!("{method}: {refusal}")))?;
-        let roles = groups.filter_map(|group| self.config.security.groups.get(group)).flatten();
+        let config = self.data_config.get();
+        let roles = groups.filter_map(|group| config.groups.get(group)).flatten();
         let roles: std::collections::BTreeSet<String> = roles.cloned().collect();
         let identity = Identity { name: name.to_string(), group_roles: Some(roles.into_iter().collect()) };
         let reason = "he is in none of security.groups and is no user without a password, or is disabled";

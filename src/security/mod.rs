@@ -29,7 +29,10 @@ use crate::{
         own::Calls,
         router::{CallRouter, Refusal},
     },
-    config::{Config, Password, UserConfig},
+    config::{
+        Config, Password, UserConfig,
+        replicated::{ReplicatedConfig, UserRoles},
+    },
     node::{executors::Executors, replication::Replication},
     os::clock,
     peers::cluster::Cluster,
@@ -45,7 +48,7 @@ use parking_lot::{Mutex, RwLock};
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
     time::Duration,
@@ -53,7 +56,7 @@ use std::{
 use tollgate_procedures::{
     Registry,
     builtin::{
-        accounts::{self as rows, AccountsChange},
+        accounts::{self as rows, AccountEntry, AccountsChange},
         audit::AuditEvent,
     },
     registry::ProcedureId,
@@ -66,6 +69,12 @@ use verifier::{Hash, Verifier};
 const REFRESH_EVERY: Duration = Duration::from_millis(200);
 /// A change is tried so often while its node has not seen the newest rows.
 const CHANGE_TRIES: usize = 5;
+/// The name of the entry with a cluster's configuration.
+const CONFIG_ENTRY: &str = "cluster/configuration";
+
+/// For a user whose password is not in this node's file yet. Without any, single sign-on would lead to him.
+static UNKNOWN_PASSWORD: LazyLock<Verifier> =
+    LazyLock::new(|| Verifier::new(&random_text(), &clock::secret()));
 
 /// Why the accounts are not changed.
 #[derive(Debug, thiserror::Error)]
@@ -91,10 +100,12 @@ pub struct SecurityStatus {
 /// What all ports of a node share.
 pub(crate) struct Security {
     config: Arc<Config>,
+    data_config: Arc<ReplicatedConfig>,
     router: Arc<CallRouter>,
     executors: Executors,
     replication: Replication,
-    configured: BTreeMap<String, Arc<User>>,
+    /// Of the passwords in this node's file, by user.
+    file_verifiers: BTreeMap<String, Verifier>,
     accounts: RwLock<Arc<Accounts>>,
     /// That of the accounts, for those who look at each call whether it is still theirs.
     edition: AtomicI64,
@@ -132,6 +143,7 @@ impl Security {
     /// It knows no rows until [`Security::read`] is called.
     pub(crate) fn new(
         config: Arc<Config>,
+        data_config: Arc<ReplicatedConfig>,
         router: Arc<CallRouter>,
         executors: Executors,
         replication: Replication,
@@ -142,10 +154,11 @@ impl Security {
             audit: Audit::new(&config.cluster.name),
             provider: Provider::new(&config.security.oidc).context("[security.oidc]")?,
             config,
+            data_config,
             router,
             executors,
             replication,
-            configured: BTreeMap::new(),
+            file_verifiers: BTreeMap::new(),
             accounts: RwLock::default(),
             edition: AtomicI64::new(0),
             is_open: AtomicBool::new(false),
@@ -157,21 +170,42 @@ impl Security {
             logins_refused: AtomicU64::new(0),
             denials: AtomicU64::new(0),
         };
-        let user = |user: &UserConfig| {
-            let made = security.configured_user(user).with_context(|| format!("users: {:?}", user.name))?;
-            Ok((user.name.clone(), Arc::new(made)))
-        };
-        security.configured = security.config.users.iter().map(user).collect::<Result<_>>()?;
+        for user in &security.config.users {
+            let verifier =
+                security.verifier_in_file(user).with_context(|| format!("users: {:?}", user.name))?;
+            security.file_verifiers.extend(verifier.map(|verifier| (user.name.clone(), verifier)));
+        }
         Ok(security)
     }
 
-    fn configured_user(&self, config: &UserConfig) -> Result<User> {
+    fn verifier_in_file(&self, config: &UserConfig) -> Result<Option<Verifier>> {
         accounts::check_name(&config.name)?;
         let password = Password::read(&config.password_file)?.or_else(|| config.password.clone());
         let password = password.as_ref().map(Password::reveal);
         password.map(accounts::check_password).transpose()?;
-        let verifier = password.map(|password| Verifier::new(password, &self.seed_of(&config.name)));
-        Ok(User { roles: config.roles.clone(), verifier, is_configured: true, ..User::default() })
+        Ok(password.map(|password| Verifier::new(password, &self.seed_of(&config.name))))
+    }
+
+    /// Follows the cluster's configuration, which is one of the entries, and adds its users to the others.
+    fn read_entries(&self, version: i64, entries: &[AccountEntry]) -> Accounts {
+        self.data_config
+            .follow(entries.iter().find(|entry| entry.name == CONFIG_ENTRY).map(|entry| &*entry.json));
+        let user = |(name, user): (&String, &UserRoles)| {
+            let verifier = || self.file_verifiers.get(name).unwrap_or_else(|| &*UNKNOWN_PASSWORD).clone();
+            let (roles, verifier) = (user.roles.clone(), user.has_password.then(verifier));
+            (name.clone(), Arc::new(User { roles, verifier, is_configured: true, ..User::default() }))
+        };
+        Accounts::read(version, entries, &self.data_config.get().users.iter().map(user).collect())
+    }
+
+    /// Makes that the cluster's configuration. It is kept with the accounts, for it names users.
+    pub(crate) async fn store_config(&self, json: String) -> Result<()> {
+        let _turn = self.changing.lock().await;
+        let put = vec![AccountEntry { name: CONFIG_ENTRY.to_string(), json }];
+        let call = AccountsChange { version: self.accounts().version, put, remove: Vec::new(), event: None };
+        let is_stored = Calls::in_need(&self.router).run_with(Some(0), call).await?;
+        self.read_changes().await;
+        is_stored.then_some(()).context("the accounts have changed meanwhile")
     }
 
     /// What the salts of a name are made of that has no row. Who could compute that could tell them from
@@ -182,11 +216,11 @@ impl Security {
 
     /// Takes the accounts of partition 0 as a start has found them, and says what is wrong with them.
     pub(crate) fn read(&self, store: &Store) {
-        let rows = Accounts::read(rows::version(store), &rows::entries(store), &self.configured);
+        let rows = self.read_entries(rows::version(store), &rows::entries(store));
         self.install(rows, store.catalog().roles.clone());
         let accounts = self.accounts();
         let named =
-            self.configured.values().map(|user| &user.roles).chain(self.config.security.groups.values());
+            self.config.users.iter().map(|user| &user.roles).chain(self.config.security.groups.values());
         for role in named.flatten().filter(|role| accounts.grants_of(role).is_none()) {
             tracing::warn!(
                 "the configuration names the role {role}, which allows nothing until `tollgate role set` makes it"
@@ -226,7 +260,7 @@ impl Security {
                 .then(|| (version, rows::entries(store), roles.clone()))
         });
         if let Ok(Some((version, entries, roles))) = found.await {
-            self.install(Accounts::read(version, &entries, &self.configured), roles);
+            self.install(self.read_entries(version, &entries), roles);
         }
     }
 

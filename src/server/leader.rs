@@ -4,12 +4,12 @@
 
 use crate::{
     export::{self, Exports},
-    node::thread::guarded,
+    node::{executor::Input, thread::guarded},
     os::clock,
     status::node::Shared,
     wire::kafka::server::KafkaPort,
 };
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use std::{
     sync::Arc,
@@ -87,9 +87,38 @@ impl LeaderDuties {
         }
         shared.router.registry().path_warnings().for_each(|warning| tracing::warn!("{warning}"));
         shared.schemas.forget();
-        shared.security.refresh().await;
-        self.tolerate(tenure, "the Kafka port is closed while it leads", self.kafka.open().await)?;
-        self.tolerate(tenure, "nothing is exported while it leads", self.start_exports()).map(drop)
+        self.read_config().await?;
+        let is_open =
+            self.tolerate(tenure, "the Kafka port is closed while it leads", self.kafka.open().await)?;
+        let exports = self.tolerate(tenure, "nothing is exported while it leads", self.start_exports())?;
+        self.tolerate(tenure, "rows wait for an export while it leads", self.check_targets())?;
+        // A file that does not work here must not come to count for the other nodes.
+        if let Some(json) = shared.data_config.proposal().filter(|_| is_open && exports) {
+            let stored = shared.security.store_config(json).await;
+            self.tolerate(tenure, "the other nodes do not get its configuration", stored)?;
+        }
+        Ok(())
+    }
+
+    /// Finds out which configuration this tenure goes by.
+    async fn read_config(&self) -> Result<()> {
+        let Shared { security, data_config, cluster, executors, .. } = &*self.shared;
+        security.refresh().await;
+        // The log's is of a node that has left, or of the cluster that a backup came from.
+        if data_config.overrides_file() && cluster.as_ref().is_some_and(|cluster| cluster.do_files_agree()) {
+            data_config.prefer_file();
+        }
+        let rows = data_config.get().session_rows;
+        for partition in 0..executors.partitions() {
+            executors.tell(executors.owner_of(partition), Input::KeepSessions { partition, rows })?;
+        }
+        Ok(())
+    }
+
+    fn check_targets(&self) -> Result<()> {
+        let names = self.shared.data_config.exports_without_target();
+        ensure!(names.is_empty(), "its file lacks [[export]] {}, which says where they go", names.join(", "));
+        Ok(())
     }
 
     /// What keeps a node alone from starting must not end a leader: its successors have the same files, and
@@ -105,10 +134,10 @@ impl LeaderDuties {
     }
 
     fn start_exports(&self) -> Result<()> {
-        let (config, registry) = (&self.shared.config, self.shared.router.registry());
-        export::check(&config.export, registry.catalog())?;
-        self.shared.exports.begin(&config.export, registry.catalog(), config.partitions);
-        *self.exports.lock() = Some(Exports::start(&config.export, &self.shared.source())?);
+        let (exports, registry) = (self.shared.data_config.exports(), self.shared.router.registry());
+        export::check(&exports, registry.catalog())?;
+        self.shared.exports.begin(&exports, registry.catalog(), self.shared.config.partitions);
+        *self.exports.lock() = Some(Exports::start(&exports, &self.shared.source())?);
         Ok(())
     }
 

@@ -133,7 +133,7 @@ impl Node {
         let peers = peers.map(|socket| (socket, to_net));
         let (shared, threads) = Threads::start(config, &registry, &directory, data, addresses, peers)?;
         let duties = LeaderDuties::new(shared.clone());
-        let exported = Arc::new(ExportedStreams(shared.config.clone()));
+        let exported = Arc::new(ExportedStreams(shared.data_config.clone()));
         let user: Weak<ExportedStreams> = Arc::downgrade(&exported);
         shared.schema_changes.tell(user);
         let listeners = listeners.recovered();
@@ -340,14 +340,23 @@ impl Threads {
         )?;
         let (config, board) = (shared.config.clone(), shared.board.clone());
         let _ = shared.addresses.set(addresses);
-        security::check(&shared, directory, partitions[0].store(), &addresses)?;
         if let Some((socket, _)) = &peers {
             let own = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
             let id = directory.member.as_ref().map(|identity| identity.cluster);
-            let cluster = Cluster::new(own, id, start_ms, &config, replication.clone(), executors.clone())?;
+            let data_config = shared.data_config.clone();
+            let cluster = Cluster::new(
+                own,
+                id,
+                start_ms,
+                &config,
+                data_config,
+                replication.clone(),
+                executors.clone(),
+            )?;
             shared.cluster = Some(Arc::new(cluster));
             leader::check(&shared, partitions[0].store())?;
         }
+        security::check(&shared, directory, partitions[0].store(), &addresses)?;
         let retention = shared.cluster.as_deref().map_or_else(|| config.retention(), Cluster::retention);
         let retention = Arc::new(RwLock::new(retention));
         *board.recovery.lock() =
@@ -434,7 +443,6 @@ fn start_executors(
     let comparer = || comparer::start(replication.clone(), executors.clone(), compare_every);
     let comparer = config.cluster.is_on().then(comparer).transpose()?;
     for partition in &mut partitions {
-        partition.sessions_max = config.sessions.rows;
         partition.comparer.clone_from(&comparer);
         partition.tell_high_watermarks(shared.high_watermarks.clone());
     }

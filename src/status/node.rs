@@ -10,7 +10,7 @@ use crate::{
         schema_change::{SchemaChanges, SchemaRefusal},
         slots::Slots,
     },
-    config::Config,
+    config::{Config, replicated::ReplicatedConfig},
     export::{SourceNode, facts::ExportFacts},
     node::{
         executors::Executors, memory_provider::MemoryProvider, replication::Replication, snapshot_thread,
@@ -41,6 +41,8 @@ use tollgate_schema::ring::Ring;
 /// The whole node, for front ends only.
 pub struct Shared {
     pub config: Arc<Config>,
+    /// What it has counts in place of the same in `config`.
+    pub(crate) data_config: Arc<ReplicatedConfig>,
     pub router: Arc<CallRouter>,
     pub executors: Executors,
     pub replication: Replication,
@@ -106,7 +108,14 @@ impl Shared {
         let schemas = Arc::new(Schemas::new(&config.schema_registry, router.clone())?);
         let (config, board) = (Arc::new(config), Arc::new(StatusBoard::new(executors.count())));
         let memory = MemoryProvider { config: config.clone(), board: board.clone() };
-        let security = Security::new(config.clone(), router.clone(), executors.clone(), replication.clone());
+        let data_config = Arc::new(ReplicatedConfig::new(&config));
+        let security = Security::new(
+            config.clone(),
+            data_config.clone(),
+            router.clone(),
+            executors.clone(),
+            replication.clone(),
+        );
         let security = Arc::new(security?);
         let recorder = security.clone();
         let witness: Witness = Arc::new(move |protocol, peer, reason| {
@@ -117,6 +126,7 @@ impl Shared {
             security,
             tracer: Tracer::start(&config)?.map(Arc::new),
             config,
+            data_config,
             schema_changes: Arc::new(SchemaChanges::new(
                 router.clone(),
                 executors.clone(),
@@ -175,7 +185,9 @@ impl Shared {
 
     /// Whether this node or any other member wants them: a failover must not switch a control off.
     pub(crate) fn wants_four_eyes(&self) -> bool {
-        self.config.four_eyes || self.cluster.as_ref().is_some_and(|cluster| cluster.differs_in_four_eyes())
+        self.config.four_eyes
+            || self.data_config.get().four_eyes
+            || self.cluster.as_ref().is_some_and(|cluster| cluster.differs_in_four_eyes())
     }
 
     /// Refuses a user's DDL or rules while some member could not read all that this program takes. What was

@@ -1,7 +1,11 @@
 //! Users, sessions and the audit trail are the cluster's, at whichever node somebody comes in.
 
 use super::*;
-use crate::support::{certificates::Authority, cluster::Cluster, line};
+use crate::support::{
+    certificates::Authority,
+    cluster::{Cluster, report},
+    line,
+};
 
 #[test]
 fn any_node_lets_in_the_same_users_before_and_after_a_failover() {
@@ -63,4 +67,39 @@ fn clients_with_certificates_are_passed_on_over_the_nodes_own_tls() {
     let mut connection = wait::until(|| Connection::open_as(&follower.volt.into(), &gate).ok()).unwrap();
     line::new_card(&mut connection, 1, 0);
     assert!(sql(&mut connection, "DROP TABLE trips").status_text.contains("user gate-7 may not"));
+}
+
+#[test]
+fn a_leader_with_an_older_file_goes_by_the_users_and_topics_of_the_cluster() {
+    let made = format!(
+        "[[users]]\nname = 'former'\npassword = '{PASSWORD}'\nroles = ['admin']\n[[kafka.topics]]\nname = 'former'\n"
+    );
+    let mut cluster = Cluster::start(&Settings { made, ..secured() });
+    let restart_with = |node: &mut Server, from, to| {
+        assert!(node.stop().success());
+        node.change_config(from, to);
+        node.restart();
+    };
+    let lead = |cluster: &mut Cluster, leader: usize| {
+        cluster.leader();
+        let node = &cluster.nodes[leader];
+        printed(&command(node, &["cluster", "transfer", &leader.to_string()], ""), true);
+        let status = |name| node.request(&user(name), "GET", "/api/v1/users", "").unwrap().status;
+        let has_topic = |name| fetch(&mut kafka(node, "admin"), name).error == ErrorCode::None;
+        (["former", "latter"].map(has_topic), ["former", "latter"].map(status))
+    };
+    restart_with(&mut cluster.nodes[1], "'former'", "'latter'");
+    assert_eq!(lead(&mut cluster, 1), ([false, true], [401, 200]));
+    // The new password is in no file here.
+    assert_eq!(lead(&mut cluster, 2), ([false, true], [401, 401]));
+    let warns = || report(&cluster.nodes[0]).nodes[0].view.warnings.concat().contains("newer than its file");
+    wait::until(|| warns().then_some(())).expect("a follower says that its file is old");
+
+    cluster.nodes.iter_mut().for_each(Server::kill);
+    cluster.nodes.iter_mut().for_each(Server::start_unwatched);
+    assert_eq!(lead(&mut cluster, 0), ([false, true], [401, 401]));
+
+    // When all files agree they count, whoever leads.
+    restart_with(&mut cluster.nodes[1], "'latter'", "'former'");
+    assert_eq!(lead(&mut cluster, 2), ([true, false], [200, 401]));
 }

@@ -57,10 +57,9 @@ impl KafkaFront {
     pub(crate) async fn open(shared: Arc<Shared>) -> anyhow::Result<Arc<KafkaFront>> {
         let (config, registry) = (&shared.config, shared.router.registry());
         let topics = Topics::new(shared.high_watermarks.clone());
-        topics.declare(&registry, &config.kafka.topics, config.partitions)?;
-        let catalog = registry.catalog();
-        let exported =
-            config.export.iter().filter(|export| !export.is_lake()).flat_map(|export| &export.streams);
+        topics.declare(&registry, &shared.data_config.get().topics, config.partitions)?;
+        let (catalog, exports) = (registry.catalog(), shared.data_config.exports());
+        let exported = exports.iter().filter(|export| !export.is_lake()).flat_map(|export| &export.streams);
         let exported =
             exported.filter_map(|name| catalog.find(name)).map(|id| catalog.table(id).name.as_str());
         topics.add_export_errors(exported, shared.config.partitions);
@@ -135,13 +134,15 @@ impl KafkaFront {
 impl SchemaUser for KafkaFront {
     fn check(&self, registry: &Registry) -> Result<(), String> {
         let config = &self.shared.config;
-        let checked = self.topics.check(registry, &config.kafka.topics, config.partitions);
+        let checked = self.topics.check(registry, &self.shared.data_config.get().topics, config.partitions);
         checked.map_err(|error| error.to_string())
     }
 
     fn follow(&self, registry: &Registry) {
         let config = &self.shared.config;
-        if let Err(error) = self.topics.declare(registry, &config.kafka.topics, config.partitions) {
+        if let Err(error) =
+            self.topics.declare(registry, &self.shared.data_config.get().topics, config.partitions)
+        {
             tracing::error!("the topics are as they were before the schema was changed: {error}");
         }
     }
