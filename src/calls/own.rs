@@ -155,6 +155,19 @@ pub(crate) async fn call<C: OwnCall>(
     Calls::new(router).run_with(partition, call).await
 }
 
+/// Makes one call in each partition, and gives the answers in their order. They travel together, so those
+/// that change nothing share their proofs of leadership.
+pub(crate) async fn call_each<C: OwnCall>(
+    router: &CallRouter,
+    call: impl Fn(PartitionId) -> C,
+) -> Result<Vec<Result<C::Answer, CallError>>, CallError> {
+    let mut calls = Calls::new(router);
+    let places: Result<Vec<_>, _> =
+        (0..router.ring().partitions()).map(|id| calls.add(Some(id), &call(id))).collect();
+    let (places, mut answers) = (places?, calls.run().await?);
+    Ok(places.into_iter().map(|place| answers.take(place)).collect())
+}
+
 /// Calls on their way.
 pub(crate) struct Pending {
     answers: oneshot::Receiver<Answers>,

@@ -82,6 +82,7 @@ pub struct Mailbox<W: Worker> {
     closed: AtomicBool,
     /// The worker has nothing that needs each tick.
     is_idle: AtomicBool,
+    idle_change: Notify,
 }
 
 /// A helper does not stay longer with one executor: it has others, and sockets.
@@ -102,6 +103,7 @@ impl<W: Worker> Mailbox<W> {
             helper,
             closed: AtomicBool::new(false),
             is_idle: AtomicBool::new(false),
+            idle_change: Notify::new(),
         }
     }
 
@@ -157,7 +159,15 @@ impl<W: Worker> Mailbox<W> {
     pub(super) fn set_idle(&self, is_idle: bool) {
         if self.is_idle.load(Ordering::Relaxed) != is_idle {
             self.is_idle.store(is_idle, Ordering::Relaxed);
+            self.idle_change.notify_one();
             self.wake_owner();
+        }
+    }
+
+    /// Waits for as long as the worker has been idle ever since the last such wait. For one waiter only.
+    pub(crate) async fn wait_for_activity(&self) {
+        if self.is_idle.load(Ordering::Relaxed) {
+            self.idle_change.notified().await;
         }
     }
 

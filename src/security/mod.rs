@@ -345,6 +345,7 @@ impl Security {
         }
         let follow = async {
             loop {
+                self.executors.mailboxes()[self.executors.owner_of(0)].wait_for_activity().await;
                 tokio::time::sleep(REFRESH_EVERY).await;
                 self.refresh().await;
             }

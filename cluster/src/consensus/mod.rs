@@ -167,6 +167,8 @@ pub struct Consensus {
     recovered_index: u64,
     proofs: u64,
     is_applying: bool,
+    /// A beat has left in answer to the leader's, in place of the next one that is due.
+    has_answered_beat: bool,
     pause: Pause,
     scrub: Scrub,
     /// By what they are about.
@@ -208,6 +210,7 @@ impl Consensus {
             recovered_index,
             proofs: 0,
             is_applying: false,
+            has_answered_beat: false,
             pause: Pause::default(),
             scrub: Scrub::default(),
             warnings: BTreeMap::new(),
@@ -238,7 +241,13 @@ impl Consensus {
             Frame::Beat(beat) => {
                 self.pause = self.pause.max(beat.pause);
                 self.scrub.wanted_index = self.scrub.wanted_index.max(beat.scrub.wanted_index);
+                let is_leader_s = !beat.members.is_empty() && self.replica.leader() == Some(from);
                 peer.hear(beat, self.ticks, self.now.wall_us);
+                // It travels with the answer to raft's heartbeat, and the leader wakes once for both.
+                if is_leader_s {
+                    self.has_answered_beat = true;
+                    self.send_beat();
+                }
             }
             Frame::Digest(digest) => self.compare(from, digest)?,
             Frame::Raft(message) if message.from() != from => {}
@@ -277,12 +286,14 @@ impl Consensus {
         if self.ticks.is_multiple_of(BEAT_TICKS) {
             self.change_members();
             self.commits.note(self.replica.committed_index());
-            self.send_beat();
+            if !std::mem::take(&mut self.has_answered_beat) {
+                self.send_beat();
+            }
         }
     }
 
     /// Ticks, and answers how often: the next call is due after so many times [`TICK_MS`], or when the leader
-    /// changes. While the log rests and all is well, nothing happens between beats, so their ticks come at once.
+    /// changes. While the log rests and all is well, the ticks from beat to beat come at once.
     pub fn tick_ahead(&mut self) -> u64 {
         let is_heard = |peer: &Peer| peer.heard_at.is_some_and(|at| self.ticks - at <= BEAT_TICKS);
         let is_idle = self.leader().is_some()

@@ -22,30 +22,27 @@ const JOINING: Duration = Duration::from_millis(limits::GROUP_JOIN_MAX_MS);
 
 impl GroupRetention {
     /// Forgets what is too old, of some groups.
-    pub(super) async fn look(&mut self, front: &Arc<KafkaFront>) {
+    pub(super) async fn look(&mut self, front: &Arc<KafkaFront>) -> Result<(), CallError> {
         self.after.resize(usize::from(front.shared.config.partitions), String::new());
-        for (partition, after) in (0..).zip(&mut self.after) {
-            if let Err(error) = expire(front, partition, after).await {
-                tracing::debug!(partition, %error, "old offsets were not deleted this time");
-            }
+        let minutes = front.shared.config.kafka.offsets_retention_minutes;
+        let kept = Duration::from_secs(60 * u64::from(minutes)) + JOINING;
+        let last_commit = front.groups.last_commit();
+        let call = |partition| GroupsExpire {
+            after: self.after[usize::from(partition)].clone(),
+            kept_us: kept.as_micros() as i64,
+            unread_kept_us: JOINING.as_micros() as i64,
+        };
+        let (answers, mut outcome) = (own::call_each(&front.shared.router, call).await?, Ok(()));
+        for (answer, after) in answers.into_iter().zip(&mut self.after) {
+            // What is gone in the other partitions is forgotten all the same.
+            outcome = outcome.and(answer.map(|expired| {
+                for group in &expired.gone {
+                    tracing::info!(group, "a consumer group is forgotten: nobody was in it for long");
+                    front.groups.forgotten(group, last_commit);
+                }
+                *after = expired.last.unwrap_or_default();
+            }));
         }
+        outcome
     }
-}
-
-async fn expire(front: &KafkaFront, partition: u16, after: &mut String) -> Result<(), CallError> {
-    let minutes = front.shared.config.kafka.offsets_retention_minutes;
-    let kept = Duration::from_secs(60 * u64::from(minutes)) + JOINING;
-    let last_commit = front.groups.last_commit();
-    let call = GroupsExpire {
-        after: after.clone(),
-        kept_us: kept.as_micros() as i64,
-        unread_kept_us: JOINING.as_micros() as i64,
-    };
-    let expired = own::call(&front.shared.router, Some(partition), call).await?;
-    for group in &expired.gone {
-        tracing::info!(group, "a consumer group is forgotten: nobody was in it for long");
-        front.groups.forgotten(group, last_commit);
-    }
-    *after = expired.last.unwrap_or_default();
-    Ok(())
 }

@@ -29,7 +29,9 @@ pub(super) async fn run(front: &Arc<KafkaFront>) {
     for look in 0_u64.. {
         every.tick().await;
         removal::go_on(front).await;
-        groups.look(front).await;
+        if let Err(error) = groups.look(front).await {
+            tracing::debug!(%error, "old offsets were not deleted this time");
+        }
         if look.is_multiple_of(COMPACT_EVERY)
             && let Err(error) = delete_dropped(front).await
         {
@@ -49,14 +51,13 @@ pub(super) async fn run(front: &Arc<KafkaFront>) {
 
 /// Deletes the batches that `DROP TOPIC` has put out of reach.
 async fn delete_dropped(front: &KafkaFront) -> Result<(), CallError> {
-    for partition in (0..front.shared.config.partitions).map(Some) {
-        let router = &front.shared.router;
-        while let Some(LogSize { topic, part, .. }) =
-            own::call(router, partition, LogSizes {}).await?.into_iter().find(|log| log.is_untrimmed)
-        {
+    let router = &front.shared.router;
+    for (partition, mut sizes) in (0..).map(Some).zip(own::call_each(router, |_| LogSizes {}).await?) {
+        while let Some(LogSize { topic, part, .. }) = sizes?.into_iter().find(|log| log.is_untrimmed) {
             let call =
                 LogTrim { topic, part, before_offset: 0, before_us: i64::MIN + 1, bytes_kept: i64::MAX };
             own::call(router, partition, call).await?;
+            sizes = own::call(router, partition, LogSizes {}).await;
         }
     }
     Ok(())
