@@ -38,6 +38,7 @@ const ROUND_US_MAX: u64 = 1_200;
 /// What the net thread, the log thread and the executors tell each other about it.
 #[derive(Debug, Default)]
 pub struct Pacing {
+    is_allowed: bool,
     is_in_cluster: bool,
     may_place_threads: bool,
     stalls_until_us: AtomicU64,
@@ -47,11 +48,12 @@ pub struct Pacing {
 
 impl Pacing {
     pub(crate) fn of_single_node(may_place_threads: bool) -> Pacing {
-        Pacing { may_place_threads, ..Pacing::default() }
+        Pacing { is_allowed: true, may_place_threads, ..Pacing::default() }
     }
 
-    pub(crate) fn of_cluster() -> Pacing {
-        Pacing { is_in_cluster: true, ..Pacing::default() }
+    /// A larger machine has room for the wake-ups, and callers who wait for their replies would only lose.
+    pub(crate) fn of_cluster(processors: u32) -> Pacing {
+        Pacing { is_allowed: processors <= 2, is_in_cluster: true, ..Pacing::default() }
     }
 
     #[cfg(test)]
@@ -61,7 +63,9 @@ impl Pacing {
 
     /// Syncs have stalled again and again.
     pub(super) fn note_stalls(&self, now_us: u64) {
-        self.stalls_until_us.store(now_us + STALL_MEMORY_US, Relaxed);
+        if self.is_allowed {
+            self.stalls_until_us.store(now_us + STALL_MEMORY_US, Relaxed);
+        }
     }
 
     pub(super) fn is_on(&self, now_us: u64) -> bool {
@@ -168,7 +172,8 @@ mod tests {
     #[test]
     fn a_leader_pauses_for_what_its_work_leaves_of_a_round() {
         let last_pause = |calls, work_us| {
-            let (pacing, mut intake, mut now_us) = (after_stalls(Pacing::of_cluster()), Intake::default(), 0);
+            let (pacing, mut intake, mut now_us) =
+                (after_stalls(Pacing::of_cluster(2)), Intake::default(), 0);
             let mut pause_us = 0;
             while now_us < 1_000_000 {
                 now_us += pause_us + work_us;
@@ -181,6 +186,9 @@ mod tests {
         };
         assert_eq!([300, 1_000, 1_400].map(|work_us| last_pause(13, work_us)), [1_000, 300, 0]);
         assert_eq!(last_pause(1, 300), 0, "a caller who waits for each reply");
+        let large = after_stalls(Pacing::of_cluster(4));
+        pauses(&large, 0, 400, 500);
+        assert!(!large.is_on(400_000));
     }
 
     #[test]

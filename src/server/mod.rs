@@ -418,7 +418,7 @@ fn start_log(
 /// With more than two processors, woken threads find one of their own.
 fn pacing(config: &Config) -> Pacing {
     match config.cluster.is_on() {
-        true => Pacing::of_cluster(),
+        true => Pacing::of_cluster(threads::processors()),
         false => Pacing::of_single_node(!config.net_core && threads::processors() == 2),
     }
 }
