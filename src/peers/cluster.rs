@@ -420,8 +420,8 @@ impl Cluster {
     }
 
     pub(super) fn warn_of_older_file(&self) {
-        let text = "this node goes by the cluster's configuration, which is newer than its file's: restart it \
-                    with the file that was changed last";
+        let text = "this node goes by the cluster's configuration, which is newer than its file's: restart \
+                    it with the file that was changed last";
         self.warn("file", self.data_config.overrides_file().then_some(text));
     }
 

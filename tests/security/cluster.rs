@@ -72,7 +72,8 @@ fn clients_with_certificates_are_passed_on_over_the_nodes_own_tls() {
 #[test]
 fn a_leader_with_an_older_file_goes_by_the_users_and_topics_of_the_cluster() {
     let made = format!(
-        "[[users]]\nname = 'former'\npassword = '{PASSWORD}'\nroles = ['admin']\n[[kafka.topics]]\nname = 'former'\n"
+        "[[users]]\nname = 'former'\npassword = '{PASSWORD}'\nroles = ['admin']\n\
+         [[kafka.topics]]\nname = 'former'\n"
     );
     let mut cluster = Cluster::start(&Settings { made, ..secured() });
     let restart_with = |node: &mut Server, from, to| {
