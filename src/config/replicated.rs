@@ -1,5 +1,5 @@
 //! The part of the configuration that decides about data and who may see it. A cluster has one such value,
-//! in its log, so that a failover brings back nothing from a file that an operator has not changed yet
+//! in its log, so that no single node's file changes it and no failover brings an old one back
 //! (docs/CLUSTER.md, "One configuration"). Secrets and addresses are not in it: the log goes into backups.
 //!
 //! It never knows: where the value is kept, nor who leads.
@@ -82,66 +82,48 @@ impl DataConfig {
     }
 }
 
-/// The [`DataConfig`] that a node goes by: the newer of its file's and the cluster's.
+/// The [`DataConfig`] that a node goes by: the cluster's, or its file's while there is none.
 pub(crate) struct ReplicatedConfig {
     file: Arc<DataConfig>,
     file_exports: Vec<ExportConfig>,
-    editions: RwLock<Editions>,
-}
-
-#[derive(Default)]
-struct Editions {
-    /// `None` for a single node, whose file always counts.
-    of_file: Option<u64>,
-    in_log: Option<(u64, Arc<DataConfig>)>,
-}
-
-impl Editions {
-    /// The cluster's, unless the file is newer.
-    fn overriding(&self) -> Option<&(u64, Arc<DataConfig>)> {
-        self.in_log.as_ref().filter(|(edition, _)| self.of_file.is_some_and(|own| own <= *edition))
-    }
+    /// A single node may have been restored from a cluster's backup.
+    is_in_cluster: bool,
+    in_log: RwLock<Option<Arc<DataConfig>>>,
 }
 
 impl ReplicatedConfig {
     pub(crate) fn new(file: &Config) -> ReplicatedConfig {
-        let (file, file_exports) = (Arc::new(DataConfig::of(file)), file.export.clone());
-        ReplicatedConfig { file, file_exports, editions: RwLock::default() }
-    }
-
-    /// The node is one of a cluster, and its file is of that edition.
-    pub(crate) fn set_file_edition(&self, edition: u64) {
-        self.editions.write().of_file = Some(edition);
+        ReplicatedConfig {
+            file: Arc::new(DataConfig::of(file)),
+            file_exports: file.export.clone(),
+            is_in_cluster: file.cluster.is_on(),
+            in_log: RwLock::default(),
+        }
     }
 
     /// Takes what a [proposal](Self::proposal) has put into the log.
     pub(crate) fn follow(&self, json: Option<&str>) {
-        let in_log = json.and_then(|json| serde_json::from_str(json).ok());
-        self.editions.write().in_log = in_log.map(|(edition, config)| (edition, Arc::new(config)));
-    }
-
-    pub(crate) fn get(&self) -> Arc<DataConfig> {
-        self.editions.read().overriding().map_or(&self.file, |(_, config)| config).clone()
-    }
-
-    /// Whether the node goes by something else than its file says.
-    pub(crate) fn overrides_file(&self) -> bool {
-        self.get() != self.file
-    }
-
-    /// Makes the file the newer one, whatever its edition was.
-    pub(crate) fn prefer_file(&self) {
-        let mut editions = self.editions.write();
-        if let Some(&(edition, _)) = editions.overriding() {
-            editions.of_file = Some(edition.saturating_add(1));
+        let in_log = json.filter(|_| self.is_in_cluster).map(serde_json::from_str).transpose();
+        match in_log {
+            Ok(in_log) => *self.in_log.write() = in_log.map(Arc::new),
+            Err(error) => tracing::error!("the cluster's configuration needs a newer program: {error}"),
         }
     }
 
-    /// What this node is to put into the log when it leads, as JSON: the edition and the value.
+    pub(crate) fn get(&self) -> Arc<DataConfig> {
+        self.in_log.read().as_ref().unwrap_or(&self.file).clone()
+    }
+
+    /// The file's value as JSON, unless the log has it.
     pub(crate) fn proposal(&self) -> Option<String> {
-        let editions = self.editions.read();
-        let edition = editions.of_file.filter(|_| editions.overriding().is_none())?;
-        Some(serde_json::json!([edition, *self.file]).to_string())
+        (self.in_log.read().as_ref() != Some(&self.file)).then(|| serde_json::json!(*self.file).to_string())
+    }
+
+    /// The names of the streams and tables that are exported, or will be when this node's file counts.
+    pub(crate) fn exported_tables(&self) -> Vec<String> {
+        let config = self.get();
+        let exports = config.exports.values().chain(self.file.exports.values());
+        exports.flat_map(|export| export.streams.iter().chain(&export.tables)).cloned().collect()
     }
 
     /// The exports in force whose targets this node knows.
@@ -162,26 +144,19 @@ impl ReplicatedConfig {
 mod tests {
     use super::*;
 
-    fn node(edition: Option<u64>, text: &str) -> ReplicatedConfig {
-        let node = ReplicatedConfig::new(&Config::parse(text).unwrap());
-        edition.into_iter().for_each(|edition| node.set_file_edition(edition));
-        node
+    fn member(text: &str) -> ReplicatedConfig {
+        let mut file = Config::parse(text).unwrap();
+        file.cluster.name = "a".to_string();
+        ReplicatedConfig::new(&file)
     }
 
     #[test]
-    fn a_member_goes_by_the_newer_edition_and_a_single_node_by_its_file() {
-        let in_log = node(Some(5), "four_eyes = true").proposal();
-        let outcome = |node: &ReplicatedConfig| {
-            node.follow(in_log.as_deref());
-            (node.get().four_eyes, node.proposal().is_some())
-        };
-        let nodes = [Some(4), Some(5), Some(6), None].map(|edition| node(edition, ""));
-        assert_eq!(
-            nodes.each_ref().map(outcome),
-            [(true, false), (true, false), (false, true), (false, false)]
-        );
-        nodes[0].prefer_file();
-        assert_eq!(outcome(&nodes[0]), (false, true));
+    fn a_member_goes_by_the_log_and_a_single_node_by_its_file() {
+        let nodes = [member("four_eyes = true"), member(""), ReplicatedConfig::new(&Config::default())];
+        let in_log = nodes[0].proposal();
+        nodes.iter().for_each(|node| node.follow(in_log.as_deref()));
+        assert_eq!(nodes.each_ref().map(|node| node.get().four_eyes), [true, true, false]);
+        assert!(nodes[0].proposal().is_none() && nodes[1].proposal().is_some());
     }
 
     #[test]
@@ -194,12 +169,13 @@ mod tests {
         };
         let user = "[[users]]\nname = 'ann'\npassword = 'hush hush hush'\nroles = ['admin']";
         let newer = export("kept", "B", "hush") + &export("added", "C", "hush") + user;
-        let in_log = node(Some(1), &newer).proposal().unwrap();
+        let in_log = member(&newer).proposal().unwrap();
         assert!(!in_log.contains("hush"), "{in_log}");
-        let older = node(Some(0), &(export("kept", "A", "near") + &export("removed", "D", "near")));
+        let older = member(&(export("kept", "A", "near") + &export("removed", "D", "near")));
         older.follow(Some(&in_log));
         let [kept] = &older.exports()[..] else { panic!("only one has a target") };
         assert_eq!((&*kept.streams[0], &*kept.brokers), ("B", "near:1"));
         assert_eq!(older.exports_without_target(), ["added"]);
+        assert_eq!(older.exported_tables(), ["C", "B", "A", "D"]);
     }
 }

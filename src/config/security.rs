@@ -233,8 +233,12 @@ impl Config {
 
     /// Whether somebody can log in whom no row names.
     pub(crate) fn names_users(&self) -> bool {
+        !self.users.is_empty() || self.has_sign_on()
+    }
+
+    pub(crate) fn has_sign_on(&self) -> bool {
         let SecurityConfig { proxy, oidc, .. } = &self.security;
-        !self.users.is_empty() || !proxy.user_header.is_empty() || oidc.is_on()
+        !proxy.user_header.is_empty() || oidc.is_on()
     }
 
     /// What serde cannot check. What is wrong with a name or a password is found when the node starts.

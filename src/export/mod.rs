@@ -99,7 +99,14 @@ pub(crate) struct ExportedStreams(pub(crate) Arc<ReplicatedConfig>);
 impl SchemaUser for ExportedStreams {
     fn check(&self, registry: &Registry) -> Result<(), String> {
         let checked = check(&self.0.exports(), registry.catalog());
-        checked.map_err(|error| format!("the configuration exports it, and after this change {error:#}"))
+        checked.map_err(|error| format!("the configuration exports it, and after this change {error:#}"))?;
+        // This node's file may lack the target of an export whose rows wait for another leader.
+        match self.0.exported_tables().iter().find(|name| registry.catalog().find(name).is_none()) {
+            Some(name) => {
+                Err(format!("the configuration exports {name}: take it out of all nodes' files first"))
+            }
+            None => Ok(()),
+        }
     }
 
     fn follow(&self, _registry: &Registry) {}

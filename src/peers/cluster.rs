@@ -35,7 +35,7 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout, timeout_at},
 };
-use tollgate_cluster::consensus::{ChangeRefusal, Consensus, CopyAge, MemberView, Role, TICK_MS};
+use tollgate_cluster::consensus::{ChangeRefusal, Consensus, CopyAge, MemberView, Role, TICK_MS, Tenure};
 use tollgate_engine::{engine::Engine, expiry::Retention};
 
 const LEADER_WAIT_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
@@ -99,7 +99,6 @@ impl Cluster {
         let mut roster = Roster::read(&config.data_dir)?;
         let connector = Connector::new(&config.cluster.tls)?;
         roster.enter(&mut own);
-        data_config.set_file_edition(own.config_edition);
         let (id, roster) = (id.map(OnceLock::from).unwrap_or_default(), Mutex::new(roster));
         let (admission, is_drained, is_stopping) = Default::default();
         Ok(Cluster {
@@ -273,6 +272,25 @@ impl Cluster {
     pub(crate) async fn hand_over(&self, wanted: Option<u64>) -> Result<(), ChangeRefusal> {
         let tenure = self.replication.leadership().tenure.ok_or(ChangeRefusal::NotLeader)?;
         let successor = self.replication.read(|consensus| consensus.successor(wanted))?;
+        self.settle(tenure).await;
+        self.replication.change(|consensus| consensus.hand_over(successor));
+        match self.route().await {
+            Ok(Route::Leader(_)) => Ok(()),
+            Ok(Route::Here(_)) | Err(_) => Err(ChangeRefusal::NoSuccessor),
+        }
+    }
+
+    /// The same with this node as the successor, which so takes up a leader's duties anew.
+    pub(crate) async fn renew(&self, tenure: Tenure) {
+        self.settle(tenure).await;
+        self.replication.change(|consensus| {
+            if consensus.tenure() == Some(tenure) {
+                consensus.hand_over(self.own.member);
+            }
+        });
+    }
+
+    async fn settle(&self, tenure: Tenure) {
         self.replication.set_serving(tenure, false);
         let settle = async {
             drop(self.admission.write().await);
@@ -280,11 +298,6 @@ impl Cluster {
         };
         // What is still under way then is told whether it was applied.
         let _ = timeout(SETTLE_MAX, settle).await;
-        self.replication.change(|consensus| consensus.hand_over(successor));
-        match self.route().await {
-            Ok(Route::Leader(_)) => Ok(()),
-            Ok(Route::Here(_)) | Err(_) => Err(ChangeRefusal::NoSuccessor),
-        }
     }
 
     /// Gives up leading, and asks clients to go elsewhere until the process ends. A leader without a
@@ -383,12 +396,16 @@ impl Cluster {
         newest.is_none_or(|newest| newest.settings.has_schemas_of(&self.own.settings))
     }
 
-    /// Whether every member runs, and has in its file what this node has of the replicated configuration.
-    pub(crate) fn do_files_agree(&self) -> bool {
+    /// What this node's file says about data, if the log has something else, and all voters that run have
+    /// such a file and are a majority.
+    pub(crate) fn agreed_config(&self) -> Option<String> {
+        let proposal = self.data_config.proposal()?;
         let (views, roster) = (self.replication.read(Consensus::view).members, self.roster.lock());
+        let voters = || views.iter().filter(|view| view.role.is_voter());
+        let alive = || voters().filter(|view| view.is_alive);
         let agrees = |profile: &Profile| profile.config_checksum == self.own.config_checksum;
-        let mut members = views.iter().filter(|view| view.role.is_member());
-        members.all(|view| view.is_alive && roster.get(view.member).is_some_and(agrees))
+        let all_agree = alive().all(|view| roster.get(view.member).is_some_and(agrees));
+        (all_agree && alive().count() > voters().count() / 2).then_some(proposal)
     }
 
     /// Whether a member's file says otherwise about four eyes than this node's.
@@ -417,12 +434,6 @@ impl Cluster {
         if self.replication.change(|consensus| consensus.set_warning(subject, text)) {
             text.into_iter().for_each(|text| tracing::error!("{text}"));
         }
-    }
-
-    pub(super) fn warn_of_older_file(&self) {
-        let text = "this node goes by the cluster's configuration, which is newer than its file's: restart \
-                    it with the file that was changed last";
-        self.warn("file", self.data_config.overrides_file().then_some(text));
     }
 
     pub(crate) fn report(&self) -> ClusterReport {

@@ -41,9 +41,6 @@ pub(crate) struct Profile {
     /// Of its file's [`DataConfig`]; `None` of programs that replicate none.
     #[serde(default)]
     pub(crate) config_checksum: Option<u32>,
-    /// When it first started with that in place of another, in milliseconds since 1970; 0 if it never did.
-    #[serde(default)]
-    pub(crate) config_edition: u64,
 }
 
 /// A port of a host whose name is looked up at each use.
@@ -90,7 +87,6 @@ impl Profile {
             settings: DataSettings::new(config, registry),
             schemas_edition: 0,
             config_checksum: Some(DataConfig::of(config).checksum()),
-            config_edition: 0,
         }
     }
 }

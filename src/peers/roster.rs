@@ -28,20 +28,11 @@ impl Roster {
         directory::write(data_dir, &data_dir.join(FILE), &serde_json::to_string_pretty(&self.0)?)
     }
 
-    /// Takes the profile that this node starts with, and gives it the editions of its files.
+    /// Takes the profile that this node starts with, and gives it the edition of its schemas.
     pub(super) fn enter(&mut self, own: &mut Profile) {
         own.schemas_edition = match self.get(own.member) {
             Some(before) if before.settings.has_schemas_of(&own.settings) => before.schemas_edition,
             Some(_) => self.all().map(|profile| profile.schemas_edition).max().unwrap_or(0).saturating_add(1),
-            None => 0,
-        };
-        own.config_edition = match self.get(own.member) {
-            Some(before) if before.config_checksum == own.config_checksum => before.config_edition,
-            // The time orders it behind changes that this node has missed while it was down.
-            Some(_) => {
-                let beyond_known = self.all().map(|profile| profile.config_edition.saturating_add(1));
-                beyond_known.fold(u64::try_from(own.started_ms).unwrap_or(0), u64::max)
-            }
             None => 0,
         };
         self.0.insert(own.member, own.clone());

@@ -335,7 +335,6 @@ impl Transport {
         loop {
             self.forget_strangers(&mut unheard);
             *self.retention.write() = self.cluster.retention();
-            self.cluster.warn_of_older_file();
             let roster = self.cluster.roster.lock().clone();
             if roster != written || self.cluster.id.get().is_none() {
                 let (transport, news) = (self.clone(), (roster != written).then(|| roster.clone()));

@@ -39,7 +39,7 @@ use crate::{
     ports::reach,
 };
 use accounts::{Accounts, AccountsRefusal, Change, Identity, User};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use attempts::Attempts;
 use audit::{Audit, Kind};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -72,7 +72,7 @@ const CHANGE_TRIES: usize = 5;
 /// The name of the entry with a cluster's configuration.
 const CONFIG_ENTRY: &str = "cluster/configuration";
 
-/// For a user whose password is not in this node's file yet. Without any, single sign-on would lead to him.
+/// For a user whose password is not in this node's file. Without any, single sign-on would lead to him.
 static UNKNOWN_PASSWORD: LazyLock<Verifier> =
     LazyLock::new(|| Verifier::new(&random_text(), &clock::secret()));
 
@@ -205,7 +205,9 @@ impl Security {
         let call = AccountsChange { version: self.accounts().version, put, remove: Vec::new(), event: None };
         let is_stored = Calls::in_need(&self.router).run_with(Some(0), call).await?;
         self.read_changes().await;
-        is_stored.then_some(()).context("the accounts have changed meanwhile")
+        ensure!(is_stored, "the accounts have changed meanwhile");
+        tracing::info!("what the nodes' files agree on is the cluster's configuration now");
+        Ok(())
     }
 
     /// What the salts of a name are made of that has no row. Who could compute that could tell them from
@@ -239,7 +241,7 @@ impl Security {
             );
         }
         let accounts = Accounts { declared_roles, edition: current.edition + 1, ..accounts };
-        let has_users = !accounts.users.is_empty() || self.config.names_users();
+        let has_users = !accounts.users.is_empty() || self.config.has_sign_on();
         self.is_open.store(!has_users && reach::may_be_open(&self.config), Ordering::Release);
         self.edition.store(accounts.edition, Ordering::Release);
         *current = Arc::new(accounts);

@@ -4,15 +4,18 @@
 
 use crate::{
     export::{self, Exports},
-    node::{executor::Input, thread::guarded},
+    node::{executor::Input, replication::Leadership, thread::guarded},
     os::clock,
     status::node::Shared,
     wire::kafka::server::KafkaPort,
 };
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 use tollgate_cluster::consensus::{Consensus, Tenure};
@@ -26,6 +29,8 @@ pub(super) struct LeaderDuties {
     shared: Arc<Shared>,
     pub(super) kafka: Arc<KafkaPort>,
     exports: Mutex<Option<Exports>>,
+    /// The files' configuration could not be stored in this tenure, and another would do no better.
+    is_config_refused: AtomicBool,
 }
 
 /// Finds out at a follower's start what would else show only when it has to take over.
@@ -57,6 +62,7 @@ impl LeaderDuties {
             kafka: Arc::new(KafkaPort::new(shared.clone())),
             shared,
             exports: Mutex::default(),
+            is_config_refused: AtomicBool::new(false),
         })
     }
 
@@ -87,26 +93,26 @@ impl LeaderDuties {
         }
         shared.router.registry().path_warnings().for_each(|warning| tracing::warn!("{warning}"));
         shared.schemas.forget();
-        self.read_config().await?;
-        let is_open =
-            self.tolerate(tenure, "the Kafka port is closed while it leads", self.kafka.open().await)?;
-        let exports = self.tolerate(tenure, "nothing is exported while it leads", self.start_exports())?;
-        self.tolerate(tenure, "rows wait for an export while it leads", self.check_targets())?;
-        // A file that does not work here must not come to count for the other nodes.
-        if let Some(json) = shared.data_config.proposal().filter(|_| is_open && exports) {
-            let stored = shared.security.store_config(json).await;
-            self.tolerate(tenure, "the other nodes do not get its configuration", stored)?;
-        }
-        Ok(())
+        self.take_config(tenure).await?;
+        self.tolerate(tenure, "the Kafka port is closed while it leads", self.kafka.open().await)?;
+        self.tolerate(tenure, "nothing is exported while it leads", self.start_exports()).map(drop)
     }
 
-    /// Finds out which configuration this tenure goes by.
-    async fn read_config(&self) -> Result<()> {
+    /// Settles which configuration this tenure goes by.
+    async fn take_config(&self, tenure: Tenure) -> Result<()> {
         let Shared { security, data_config, cluster, executors, .. } = &*self.shared;
         security.refresh().await;
-        // The log's is of a node that has left, or of the cluster that a backup came from.
-        if data_config.overrides_file() && cluster.as_ref().is_some_and(|cluster| cluster.do_files_agree()) {
-            data_config.prefer_file();
+        let stored = match cluster.as_ref().and_then(|cluster| cluster.agreed_config()) {
+            Some(json) => security.store_config(json).await,
+            None => Ok(()),
+        };
+        let is_stored = self.tolerate(tenure, "the configuration stays as it was", stored)?;
+        self.is_config_refused.store(!is_stored, Relaxed);
+        for export in data_config.exports_without_target() {
+            tracing::warn!(
+                export,
+                "rows wait: this node's file lacks the [[export]] that says where they go"
+            );
         }
         let rows = data_config.get().session_rows;
         for partition in 0..executors.partitions() {
@@ -115,10 +121,16 @@ impl LeaderDuties {
         Ok(())
     }
 
-    fn check_targets(&self) -> Result<()> {
-        let names = self.shared.data_config.exports_without_target();
-        ensure!(names.is_empty(), "its file lacks [[export]] {}, which says where they go", names.join(", "));
-        Ok(())
+    /// Has another tenure begin if the nodes' files have come to agree on a new configuration.
+    pub(super) async fn follow_files(&self) {
+        if let Leadership { tenure: Some(tenure), is_serving: true, .. } =
+            self.shared.replication.leadership()
+            && let Some(cluster) = &self.shared.cluster
+            && !self.is_config_refused.load(Relaxed)
+            && cluster.agreed_config().is_some()
+        {
+            cluster.renew(tenure).await;
+        }
     }
 
     /// What keeps a node alone from starting must not end a leader: its successors have the same files, and

@@ -551,11 +551,11 @@ fn start_net(
             let kafka = tokio::spawn(duties.kafka.clone().serve(kafka));
             let postgres = tokio::spawn(wire::postgres::serve(postgres, shared.clone()));
             if shared.cluster.is_some() {
-                tokio::spawn(duties.follow_leadership());
+                tokio::spawn(duties.clone().follow_leadership());
             }
             let rules = tokio::spawn(crate::rules::duties::run(shared.clone()));
             let tasks = tokio::spawn(tasks::run(shared.clone()));
-            let watch = tokio::spawn(watch_usage(shared.clone()));
+            let watch = tokio::spawn(keep_up(shared.clone(), duties));
             let relays = tokio::spawn(security::take_relays(front, relays));
             tokio::spawn(security::renew_certificates(shared.clone()));
             tokio::spawn(shared.security.clone().run(shared.cluster.clone()));
@@ -583,12 +583,13 @@ fn start_net(
     Ok(NetThread { runtime: handle, stop, thread })
 }
 
-async fn watch_usage(shared: Arc<Shared>) {
+async fn keep_up(shared: Arc<Shared>, duties: Arc<LeaderDuties>) {
     let mut every = tokio::time::interval(Duration::from_millis(500));
     loop {
         every.tick().await;
         check_usage(&shared);
         leader::follow_pause(&shared);
+        duties.follow_files().await;
     }
 }
 

@@ -1,11 +1,7 @@
 //! Users, sessions and the audit trail are the cluster's, at whichever node somebody comes in.
 
 use super::*;
-use crate::support::{
-    certificates::Authority,
-    cluster::{Cluster, report},
-    line,
-};
+use crate::support::{certificates::Authority, cluster::Cluster, line};
 
 #[test]
 fn any_node_lets_in_the_same_users_before_and_after_a_failover() {
@@ -70,7 +66,7 @@ fn clients_with_certificates_are_passed_on_over_the_nodes_own_tls() {
 }
 
 #[test]
-fn a_leader_with_an_older_file_goes_by_the_users_and_topics_of_the_cluster() {
+fn users_and_topics_change_when_the_files_of_all_running_nodes_agree() {
     let made = format!(
         "[[users]]\nname = 'former'\npassword = '{PASSWORD}'\nroles = ['admin']\n\
          [[kafka.topics]]\nname = 'former'\n"
@@ -90,17 +86,24 @@ fn a_leader_with_an_older_file_goes_by_the_users_and_topics_of_the_cluster() {
         (["former", "latter"].map(has_topic), ["former", "latter"].map(status))
     };
     restart_with(&mut cluster.nodes[1], "'former'", "'latter'");
+    // One file changes nothing, but it lacks the password of the former user.
+    assert_eq!(lead(&mut cluster, 1), ([true, false], [401, 401]));
+    assert_eq!(lead(&mut cluster, 2), ([true, false], [200, 401]));
+
+    let told = |node: &Server| node.log().matches("the cluster's configuration now").count();
+    let changes = |cluster: &Cluster| cluster.nodes.iter().map(told).sum::<usize>();
+    let before = changes(&cluster);
+    lead(&mut cluster, 1);
+    restart_with(&mut cluster.nodes[0], "'former'", "'latter'");
+    cluster.leader();
+    cluster.nodes[2].kill();
+    let ask = || cluster.nodes[0].request(&user("latter"), "GET", "/api/v1/users", "").unwrap();
+    let is_stored = || changes(&cluster) > before;
+    wait::until(|| (is_stored() && ask().status == 200).then_some(())).expect("all that run agree");
+    cluster.nodes[2].restart();
     assert_eq!(lead(&mut cluster, 1), ([false, true], [401, 200]));
-    // The new password is in no file here.
-    assert_eq!(lead(&mut cluster, 2), ([false, true], [401, 401]));
-    let warns = || report(&cluster.nodes[0]).nodes[0].view.warnings.concat().contains("newer than its file");
-    wait::until(|| warns().then_some(())).expect("a follower says that its file is old");
 
     cluster.nodes.iter_mut().for_each(Server::kill);
     cluster.nodes.iter_mut().for_each(Server::start_unwatched);
-    assert_eq!(lead(&mut cluster, 0), ([false, true], [401, 401]));
-
-    // When all files agree they count, whoever leads.
-    restart_with(&mut cluster.nodes[1], "'latter'", "'former'");
-    assert_eq!(lead(&mut cluster, 2), ([true, false], [200, 401]));
+    assert_eq!(lead(&mut cluster, 2), ([false, true], [401, 401]), "the old file brings nothing back");
 }
