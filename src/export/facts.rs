@@ -8,7 +8,7 @@ use crate::{
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::sync::{
-    Arc, OnceLock,
+    Arc,
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 use tollgate_engine::{call::PartitionId, high_watermarks::HighWatermarks};
@@ -16,7 +16,7 @@ use tollgate_schema::catalog::{Catalog, TableId};
 
 /// All exports of this node, once they begin.
 #[derive(Debug, Default)]
-pub struct ExportFacts(OnceLock<Vec<Arc<PartitionExportFacts>>>);
+pub struct ExportFacts(Mutex<Vec<Arc<PartitionExportFacts>>>);
 
 /// One partition of a stream on its way, or a table whose pictures are taken, as its partition 0.
 #[derive(Debug)]
@@ -127,26 +127,30 @@ impl ExportFacts {
                 }
             }
         }
-        // A node that leads once more counts on.
-        self.0.get_or_init(|| partition_exports);
-    }
-
-    fn all(&self) -> &[Arc<PartitionExportFacts>] {
-        self.0.get().map_or(&[], |all| all)
+        // A node that leads once more counts on for those that the cluster's configuration still has.
+        let mut all = self.0.lock();
+        let known =
+            |new: Arc<PartitionExportFacts>| all.iter().find(|it| it.is_same(&new)).cloned().unwrap_or(new);
+        *all = partition_exports.into_iter().map(known).collect();
     }
 
     /// Those of one export.
-    pub(super) fn of<'a>(&'a self, export: &'a str) -> impl Iterator<Item = &'a Arc<PartitionExportFacts>> {
-        self.all().iter().filter(move |partition_export| partition_export.export == export)
+    pub(super) fn of(&self, export: &str) -> Vec<Arc<PartitionExportFacts>> {
+        self.0.lock().iter().filter(|partition_export| partition_export.export == export).cloned().collect()
     }
 
     /// As they are now.
     pub fn status(&self, ends: &HighWatermarks) -> Vec<PartitionExportStatus> {
-        self.all().iter().map(|partition_export| partition_export.status(ends)).collect()
+        self.0.lock().iter().map(|partition_export| partition_export.status(ends)).collect()
     }
 }
 
 impl PartitionExportFacts {
+    fn is_same(&self, other: &PartitionExportFacts) -> bool {
+        (self.partition, self.stream, self.mode) == (other.partition, other.stream, other.mode)
+            && (&self.export, &self.topic) == (&other.export, &other.topic)
+    }
+
     fn status(&self, ends: &HighWatermarks) -> PartitionExportStatus {
         let acknowledged = self.acknowledged.load(Relaxed);
         let first_offset = self.first.load(Relaxed);

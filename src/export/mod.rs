@@ -129,7 +129,7 @@ impl Exports {
                 continue;
             }
             let mut partition_exports = Vec::new();
-            for facts in node.facts.of(&export.name) {
+            for facts in &node.facts.of(&export.name) {
                 partition_exports.push(partition_export(node, export, facts)?);
             }
             match export.mode() {
@@ -157,7 +157,7 @@ impl Exports {
     /// Streams and tables have a thread each, so that no row waits for a large picture.
     fn start_lake(&mut self, export: &ExportConfig, node: &SourceNode) -> Result<()> {
         let (tables, streams): (Vec<_>, Vec<_>) =
-            node.facts.of(&export.name).cloned().partition(|facts| facts.mode.is_none());
+            node.facts.of(&export.name).into_iter().partition(|facts| facts.mode.is_none());
         if !streams.is_empty() {
             let run = StreamExport::new(export.clone(), Caller::new(node.clone())?, &streams);
             self.spawn(streams, move |stop| run.run(stop))?;

@@ -86,6 +86,30 @@ fn a_leader_with_older_files_takes_back_nothing_and_one_with_unfit_files_goes_on
 }
 
 #[test]
+fn an_export_begins_at_a_leader_in_office_when_the_last_file_has_it() {
+    let (mut cluster, lake) = (Cluster::start(&Settings::default()), tempfile::tempdir().unwrap());
+    load(&cluster.nodes[0]);
+    let recharge = json!({ "parameters": { "card_id": 1, "amount": 100, "station_id": 4 } });
+    post(&cluster.nodes[0], "/api/v1/procedures/RechargeCard", &recharge);
+    let export = format!(
+        "[[export]]\nname = 'lake'\nto = {:?}\nstreams = ['CARD_ALERT_EXPORT']\nevery_ms = '1s'\n[cluster]",
+        lake.path()
+    );
+    for node in 0..3 {
+        assert!(cluster.nodes[node].stop().success());
+        cluster.nodes[node].change_config("[cluster]", &export);
+        cluster.nodes[node].restart();
+        cluster.leader();
+        ask(&cluster.nodes[0], &["cluster", "transfer", "0"]);
+    }
+    let sent = || {
+        let status = http::get(cluster.nodes[0].http, "/api/v1/exports").unwrap().json();
+        status["exports"].as_array()?.iter().any(|export| export["acknowledged"] == 1).then_some(())
+    };
+    wait::until(sent).expect("the alert is in the lake");
+}
+
+#[test]
 fn a_producer_and_a_consumer_group_go_on_across_failovers() {
     const RECORDS: usize = 100;
     let mut cluster = Cluster::start(&Settings::default());
