@@ -85,7 +85,10 @@ impl StorageStatus {
 impl PartitionStorage {
     fn of(catalog: &Catalog, facts: &PartitionFacts) -> PartitionStorage {
         let name = |table: TableId| &catalog.table(table).name;
-        let table = |taken: &TableMemory| {
+        let table = |(table, _)| {
+            // A table that is newer than the last measurement is shown as it began.
+            let new = TableMemory { table, ..TableMemory::default() };
+            let taken = facts.memory.get(usize::from(table)).unwrap_or(&new);
             let expired = facts.expired.iter().find(|expired| expired.table == taken.table);
             TableStatus {
                 rows: taken.rows,
@@ -103,7 +106,7 @@ impl PartitionStorage {
         };
         PartitionStorage {
             partition: facts.partition,
-            tables: facts.memory.iter().map(table).collect(),
+            tables: (0..).zip(&catalog.tables).map(table).collect(),
             streams: facts.streams.iter().map(stream).collect(),
         }
     }
@@ -162,6 +165,11 @@ mod tests {
         };
         let tables: Vec<_> = status.tables.iter().map(shown).collect();
         assert_eq!(tables, [("STATIONS".to_string(), 17, 200, 3), ("CARDS".to_string(), 2_000, 200, 10)]);
+        let unmeasured = StorageStatus::of(&catalog, &[PartitionFacts::default()]);
+        assert_eq!(
+            unmeasured.partitions[0].tables,
+            [TableStatus::new(0, "STATIONS"), TableStatus::new(1, "CARDS")]
+        );
         let empty = StorageStatus::of(&catalog, &[]);
         assert_eq!((empty.tables.len(), empty.tables[0].rows, empty.tables[0].expiry), (2, 0, None));
     }
