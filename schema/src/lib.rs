@@ -13,6 +13,7 @@
 //! - [`mask`]: what stands for a personal value.
 //! - [`ring`]: which partition a key belongs to.
 //! - [`nearest`]: which name was meant by one that is not known.
+//! - [`short_copy`]: copies of a few bytes.
 
 pub mod catalog;
 pub mod codec;
@@ -25,6 +26,7 @@ pub mod nearest;
 pub mod record;
 pub mod ring;
 pub mod row;
+pub mod short_copy;
 pub mod store;
 pub mod task;
 pub mod typed;

@@ -8,6 +8,7 @@ use thiserror::Error;
 use crate::{
     catalog::{ColumnDef, TableDef},
     row::{RowRef, Slot, TAIL_NULL},
+    short_copy,
     types::Type,
     value::{
         ConvertError, Decimal, NULL_BIGINT, NULL_DECIMAL, NULL_FLOAT, NULL_INTEGER, NULL_SMALLINT,
@@ -88,7 +89,16 @@ pub struct ColumnWriter<'a> {
 impl ColumnWriter<'_> {
     #[inline(always)]
     pub fn put_value(self, value: &Value) -> Result<(), RowError> {
-        encode(self.table, self.column, value, self.fixed, self.tail)
+        // Most values come as their columns are declared.
+        match (value, &self.column.column_type) {
+            (Value::BigInt(number), Type::BigInt) | (Value::Timestamp(number), Type::Timestamp)
+                if *number != NULL_BIGINT =>
+            {
+                self.fixed.extend_from_slice(&number.to_le_bytes());
+                Ok(())
+            }
+            _ => encode(self.table, self.column, value, self.fixed, self.tail),
+        }
     }
 
     /// A VARCHAR takes it without a copy in between.
@@ -127,7 +137,6 @@ impl ColumnWriter<'_> {
 }
 
 /// Checks a value and appends it to the part of the row it belongs to.
-#[inline(always)]
 pub(crate) fn encode(
     table: &TableDef,
     column: &ColumnDef,
@@ -199,8 +208,7 @@ pub(crate) fn write(value: &Value, column_type: Type, fixed: &mut Vec<u8>, tail:
 
 #[inline]
 fn write_tail(bytes: &[u8], tail: &mut Vec<u8>) {
-    tail.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-    tail.extend_from_slice(bytes);
+    short_copy::append_between(tail, (bytes.len() as u32).to_le_bytes(), bytes, []);
 }
 
 fn write_null(column_type: Type, fixed: &mut Vec<u8>, tail: &mut Vec<u8>) {

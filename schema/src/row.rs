@@ -130,6 +130,7 @@ impl Layout {
     }
 
     /// Bytes of the tail at the front of `bytes`.
+    #[inline]
     pub fn tail_length(&self, bytes: &[u8]) -> Result<usize, ImageError> {
         let mut at = 0;
         for ordinal in 0..self.tail_columns {

@@ -7,7 +7,10 @@ use super::{
     cursor::{CodecError, Cursor},
     value::{self, RawParam},
 };
-use crate::value::{Decimal, NULL_BIGINT, NULL_INTEGER, NULL_SMALLINT, NULL_TINYINT, Value};
+use crate::{
+    short_copy,
+    value::{Decimal, NULL_BIGINT, NULL_INTEGER, NULL_SMALLINT, NULL_TINYINT, Value},
+};
 
 /// Why a parameter could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -263,19 +266,17 @@ pub struct ParamWriter<'a> {
 }
 
 impl<'a> ParamWriter<'a> {
+    #[inline]
     pub fn new(out: &'a mut Vec<u8>) -> ParamWriter<'a> {
         let start = out.len();
         out.extend_from_slice(&[0; 2]);
         ParamWriter { out, start, count: 0 }
     }
 
-    #[inline]
+    #[inline(always)]
     fn put<const N: usize>(&mut self, code: i8, bytes: [u8; N]) -> &mut Self {
-        // One append asks for room once.
-        let mut both = [code as u8; 17];
-        both[1..=N].copy_from_slice(&bytes);
+        short_copy::append_between(self.out, [code as u8], &[], bytes);
         self.count += 1;
-        self.out.extend_from_slice(&both[..=N]);
         self
     }
 
@@ -335,9 +336,11 @@ impl<'a> ParamWriter<'a> {
         self.put_string(code::VARBINARY, v)
     }
 
-    #[inline]
+    #[inline(always)]
     fn put_string(&mut self, code: i8, bytes: &[u8]) -> &mut Self {
-        super::value::put_bytes(self.put(code, []).out, bytes);
+        let [a, b, c, d] = i32::try_from(bytes.len()).expect("a value fits a message").to_be_bytes();
+        short_copy::append_between(self.out, [code as u8, a, b, c, d], bytes, []);
+        self.count += 1;
         self
     }
 
@@ -366,7 +369,7 @@ impl<'a> ParamWriter<'a> {
         self
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn put_value(&mut self, value: &Value) -> &mut Self {
         match value {
             Value::Null => self.put_null(),
@@ -386,11 +389,13 @@ impl<'a> ParamWriter<'a> {
     ///
     /// # Panics
     /// If there are more than 32,767 parameters.
+    #[inline]
     pub fn finish(self) {
         self.out[self.start..self.start + 2].copy_from_slice(&count16(self.count));
     }
 }
 
+#[inline]
 fn count16(count: usize) -> [u8; 2] {
     i16::try_from(count).expect("at most 32,767 of anything in a parameter set").to_be_bytes()
 }

@@ -58,6 +58,13 @@ impl Store {
 
     /// Empties the group: effects, each with where it stands in its block.
     fn apply_group(&mut self, group: &mut Vec<(usize, Effect<'_>)>) -> Result<(), EffectError> {
+        // The way to a view's row has three steps, and the others' rows are asked for between them.
+        let mut view_groups = Vec::new();
+        for (_, effect) in group.iter() {
+            if let Effect::Append { table, row, .. } = *effect {
+                self.prefetch_groups_of(table, row, &mut view_groups);
+            }
+        }
         let mut prefetch = RowPrefetch::default();
         for (_, effect) in group.iter() {
             if let Effect::Put { table, row: RowRef { fixed, .. } } | Effect::PutFixed { table, fixed } =
@@ -66,7 +73,9 @@ impl Store {
                 prefetch.add_row(self, *table, fixed);
             }
         }
+        view_groups.iter().for_each(|ahead| self.prefetch_group_row(*ahead));
         prefetch.run();
+        view_groups.iter().for_each(|ahead| self.prefetch_group_strings(*ahead));
         group.drain(..).try_for_each(|(at, effect)| self.apply_one(at, effect))
     }
 

@@ -11,10 +11,12 @@ use super::{
     cow::{CowPages, DIRECTORY_PAGES, page_bytes},
     pages::PageVisitor,
     prefetch::{LINE, pages_ahead, prefetch_line},
-    short_copy,
     tails::Tails,
 };
-use crate::row::{HISTORY_ROW_BYTES_MAX, RowRef, TAIL_PLACE_BYTES};
+use crate::{
+    row::{HISTORY_ROW_BYTES_MAX, RowRef, TAIL_PLACE_BYTES},
+    short_copy,
+};
 
 /// Small, because whoever writes to a page that a frozen view still has copies all of it (docs/DESIGN.md).
 pub(crate) const PAGE_BYTES: usize = page_bytes(8 << 10);

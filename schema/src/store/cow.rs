@@ -61,6 +61,7 @@ struct Shared<T>(UnsafeCell<T>);
 unsafe impl<T: Send + Sync> Sync for Shared<T> {}
 
 impl<T> Pointer<T> {
+    #[inline(always)]
     fn new(value: T, epoch: u64) -> Pointer<T> {
         Pointer { target: Arc::new(Shared(UnsafeCell::new(value))), owned_in: epoch }
     }
@@ -278,7 +279,14 @@ impl<P: Clone> CowPages<P> {
     }
 
     /// Puts a page there, in place of any other.
+    #[inline(always)]
     pub(crate) fn set(&mut self, number: u32, page: P) {
+        // Inlined, an empty page is zeroed where it will lie instead of being copied there.
+        let page = Pointer::new(page, *self.epoch.get_mut());
+        self.set_pointer(number, page);
+    }
+
+    fn set_pointer(&mut self, number: u32, page: Pointer<P>) {
         let epoch = *self.epoch.get_mut();
         let at = self.directory(number);
         assert!(at < 1 << 32, "page {number} was dropped");
@@ -287,7 +295,7 @@ impl<P: Clone> CowPages<P> {
                 .push(Pointer::new(Directory { pages: [const { None }; DIRECTORY_PAGES] }, epoch));
         }
         let directory = self.directories[at].write(epoch);
-        let old = directory.pages[number as usize % DIRECTORY_PAGES].replace(Pointer::new(page, epoch));
+        let old = directory.pages[number as usize % DIRECTORY_PAGES].replace(page);
         self.count += usize::from(old.is_none());
     }
 

@@ -146,7 +146,7 @@ impl Effect<'_> {
         push_head(self, out);
         match *self {
             Effect::Put { row, .. } | Effect::DeleteEqual { row, .. } => push_row(row, out),
-            Effect::PutFixed { fixed, .. } => super::short_copy::append(out, fixed),
+            Effect::PutFixed { fixed, .. } => crate::short_copy::append(out, fixed),
             Effect::Delete { key, .. } => out.extend_from_slice(key),
             Effect::Append { timestamp_us, row, .. } => {
                 out.extend_from_slice(&timestamp_us.to_le_bytes());
@@ -159,9 +159,9 @@ impl Effect<'_> {
 
 #[inline(always)]
 fn push_row(row: RowRef<'_>, out: &mut Vec<u8>) {
-    super::short_copy::append(out, row.fixed);
+    crate::short_copy::append(out, row.fixed);
     if !row.tail.is_empty() {
-        out.extend_from_slice(row.tail);
+        crate::short_copy::append(out, row.tail);
     }
 }
 
@@ -215,7 +215,8 @@ fn split_table(bytes: &[u8]) -> Result<(TableId, &[u8]), Malformed> {
 pub(crate) fn split_row<'a>(shape: &Shape, bytes: &'a [u8]) -> Result<(RowRef<'a>, &'a [u8]), Malformed> {
     let (row, rest) = shape.layout.split(bytes)?;
     for (ordinal, _) in shape.tail_is_text.iter().enumerate().filter(|(_, is_text)| **is_text) {
-        if row.tail_value(ordinal).is_some_and(|text| std::str::from_utf8(text).is_err()) {
+        if row.tail_value(ordinal).is_some_and(|text| !text.is_ascii() && std::str::from_utf8(text).is_err())
+        {
             return Err(Malformed::Text { ordinal });
         }
     }

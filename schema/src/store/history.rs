@@ -194,7 +194,7 @@ impl HistoryRows {
         self.chunks.pages.count
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of(&self, probe: Probe<'_>) -> History<'_> {
         History::new(&self.chunks.pages, self.head(probe), self.time)
     }

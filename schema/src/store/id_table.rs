@@ -44,11 +44,13 @@ pub(crate) fn integer_tag(key: i64) -> u32 {
 }
 
 /// The tag of any bytes.
+#[inline]
 pub(crate) fn bytes_tag(key: &[u8]) -> u32 {
     (bytes_hash(key) >> 32) as u32
 }
 
 /// A hash of any bytes, the same on every machine.
+#[inline]
 pub(crate) fn bytes_hash(bytes: &[u8]) -> u64 {
     let mut hash = 0xCBF2_9CE4_8422_2325u64 ^ bytes.len() as u64;
     let mut chunks = bytes.chunks_exact(8);
@@ -151,7 +153,7 @@ impl Segment {
     #[inline]
     fn home(&self, tag: u32) -> usize {
         // The bits after the segment's, as many as there are entries.
-        ((u64::from(tag << SEGMENT_BITS) * self.entries.len() as u64) >> 32) as usize
+        (u64::from(tag << SEGMENT_BITS).wrapping_mul(self.entries.len() as u64) >> 32) as usize
     }
 
     #[inline(always)]

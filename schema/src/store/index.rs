@@ -7,14 +7,12 @@
 //! time is the clustering itself, and has no entries. A unique index on expressions only keeps rows apart:
 //! nobody finds rows by it.
 
-use std::{
-    collections::{BTreeSet, btree_set},
-    ops::Bound,
-};
+use std::{collections::btree_set, ops::Bound};
 
 use super::{
     UniqueKey,
     entry_number::NumberLayout,
+    entry_set::EntrySet,
     expression_key::ExpressionKey,
     history::{History, HistoryRows},
     key::{self, KeyColumn},
@@ -63,7 +61,7 @@ enum Finds {
 enum Entries {
     Clustering,
     Fixed(Leaves),
-    Variable(BTreeSet<Box<[u8]>>),
+    Variable(EntrySet),
     Batch(Box<Batch>),
 }
 
@@ -78,9 +76,6 @@ struct Batch {
     inserted: Vec<Box<[u8]>>,
 }
 
-/// So many entries of varying length are measured at each end of an index.
-const SAMPLE: usize = 128;
-
 /// Bytes of a row's number in an entry.
 const ROW_ID: usize = 4;
 
@@ -94,7 +89,7 @@ impl Index {
                     entry_columns: Vec::new(),
                     finds: Finds::ByRowId,
                     unique,
-                    entries: Entries::Variable(BTreeSet::new()),
+                    entries: Entries::Variable(EntrySet::default()),
                     numbers: None,
                     expressions: Some(Box::new(ExpressionKey::new(table, expressions))),
                 };
@@ -118,12 +113,20 @@ impl Index {
             && columns.len() >= 2;
         let row_id = if matches!(finds, Finds::ByRowId) { ROW_ID } else { 0 };
         let width = entry_columns.iter().map(KeyColumn::width).sum::<Option<usize>>().map(|w| w + row_id);
+        let is_time = |column: Option<&KeyColumn>| column.is_some_and(|it| it.column_type == Type::Timestamp);
         let entries = match width {
             _ if is_clustering => Entries::Clustering,
+            // Times come in order but hardly repeat, so one finger serves them all.
+            Some(width) if width <= ENTRY_MAX && is_time(entry_columns.first()) => {
+                Entries::Fixed(Leaves::new(width, 0))
+            }
             Some(width) if width <= ENTRY_MAX => {
                 Entries::Fixed(Leaves::new(width, entry_columns[0].width().expect("a fixed column")))
             }
-            _ => Entries::Variable(BTreeSet::new()),
+            _ if table.is_internal() && row_id > 0 && is_time(entry_columns.last()) => {
+                Entries::Variable(EntrySet::with_prefixes(size_of::<i64>() + ROW_ID))
+            }
+            _ => Entries::Variable(EntrySet::default()),
         };
         let numbers = NumberLayout::new(&entry_columns, row_id > 0).map(Box::new);
         Index { columns: columns_of, entry_columns, finds, unique, entries, numbers, expressions: None }
@@ -170,7 +173,8 @@ impl Index {
                 }
             },
             Entries::Variable(set) => {
-                set.extend(any_entry(self.expressions.as_deref(), &self.entry_columns, self.finds, row, id));
+                let entry = any_entry(self.expressions.as_deref(), &self.entry_columns, self.finds, row, id);
+                entry.into_iter().for_each(|entry| set.insert(entry));
             }
             Entries::Batch(batch) => {
                 batch.inserted.push(entry(&self.entry_columns, self.finds, row, id).into())
@@ -188,7 +192,7 @@ impl Index {
             }
             Entries::Variable(set) => {
                 let entry = any_entry(self.expressions.as_deref(), &self.entry_columns, self.finds, row, id);
-                assert!(entry.is_none_or(|entry| set.remove(&entry)), "the entry is there");
+                entry.into_iter().for_each(|entry| set.remove(&entry));
             }
             Entries::Batch(batch) => {
                 batch.removed.push(entry(&self.entry_columns, self.finds, row, id).into())
@@ -222,8 +226,8 @@ impl Index {
                 }
             }
             Entries::Variable(set) => {
-                batch.removed.iter().for_each(|entry| assert!(set.remove(entry), "the entry is there"));
-                set.extend(batch.inserted.drain(..));
+                batch.removed.iter().for_each(|entry| set.remove(entry));
+                batch.inserted.drain(..).for_each(|entry| set.insert(entry));
             }
             Entries::Clustering | Entries::Batch(_) => unreachable!("a batch has entries of its own"),
         }
@@ -315,14 +319,14 @@ impl Index {
         match &self.entries {
             Entries::Clustering | Entries::Batch(_) => 0,
             Entries::Fixed(leaves) => leaves.allocated_bytes(),
-            // A pointer and a length in nodes about two thirds full, and the bytes themselves, rounded up.
-            Entries::Variable(set) => {
-                // Calls wait while memory is measured, so the entries at both ends stand for all.
-                let sample = set.iter().take(SAMPLE).chain(set.iter().rev().take(SAMPLE));
-                let bytes: usize = sample.map(|entry| 24 + entry.len().next_multiple_of(16)).sum();
-                (bytes * set.len() / (2 * set.len().clamp(1, SAMPLE))) as u64
-            }
+            Entries::Variable(set) => set.allocated_bytes(),
         }
+    }
+
+    /// As [`Store::index_may_have`](super::Store::index_may_have).
+    #[inline]
+    pub(crate) fn may_have(&self, prefix: &[u8]) -> bool {
+        !matches!(&self.entries, Entries::Variable(set) if !set.may_have(prefix))
     }
 
     /// Whether the index is the clustering of its history.

@@ -10,6 +10,7 @@
 
 use crate::{
     row::{RowBuf, RowRef, Slot},
+    short_copy,
     types::Type,
     value::NULL_FLOAT,
 };
@@ -45,19 +46,35 @@ pub fn push_integer(value: i64, column_type: Type, key: &mut Vec<u8>) {
 }
 
 /// Appends the encoding of a VARCHAR or VARBINARY.
+#[inline]
 pub fn push_text(value: Option<&[u8]>, key: &mut Vec<u8>) {
-    let Some(value) = value else {
-        key.push(0);
-        return;
-    };
-    key.reserve(value.len() + 3);
-    key.push(1);
-    // Texts hardly ever have a zero, and a search that does not end early looks at many bytes at once.
-    if value.iter().fold(false, |has_zero, byte| has_zero | (*byte == 0)) {
-        key.extend(value.iter().flat_map(|byte| [*byte, 0xFF].into_iter().take(1 + usize::from(*byte == 0))));
-    } else {
-        key.extend_from_slice(value);
+    match value {
+        None => key.push(0),
+        Some(value) if has_zero(value) => push_escaped(value, key),
+        Some(value) => short_copy::append_between(key, [1], value, [0, 0]),
     }
+}
+
+/// Texts hardly ever have a zero, so the search takes a word at a time.
+#[inline]
+fn has_zero(bytes: &[u8]) -> bool {
+    const ONES: u64 = u64::MAX / 0xFF;
+    let zeros = |word: u64| word.wrapping_sub(ONES) & !word & ONES << 7;
+    let half = |half: &[u8; 4]| u64::from(u32::from_le_bytes(*half));
+    match (bytes.last_chunk::<8>(), bytes.first_chunk().zip(bytes.last_chunk())) {
+        (Some(last), _) => {
+            let has_one = |word: &[u8; 8]| zeros(u64::from_le_bytes(*word)) != 0;
+            has_one(last) || bytes.as_chunks().0.iter().any(has_one)
+        }
+        (None, Some((first, last))) => zeros(half(first) << 32 | half(last)) != 0,
+        (None, None) => bytes.iter().fold(false, |found, byte| found | (*byte == 0)),
+    }
+}
+
+#[cold]
+fn push_escaped(value: &[u8], key: &mut Vec<u8>) {
+    key.push(1);
+    key.extend(value.iter().flat_map(|byte| [*byte, 0xFF].into_iter().take(1 + usize::from(*byte == 0))));
     key.extend_from_slice(&[0, 0]);
 }
 
@@ -288,6 +305,18 @@ mod tests {
             key
         });
         assert_rising(&keys);
+    }
+
+    #[test]
+    fn a_zero_is_found_at_every_place_of_every_length() {
+        for (length, filling) in (0..40).flat_map(|length| [1, 0x80, 0xFF].map(|byte| (length, byte))) {
+            assert!(!has_zero(&vec![filling; length]));
+            for place in 0..length {
+                let mut bytes = vec![filling; length];
+                bytes[place] = 0;
+                assert!(has_zero(&bytes), "{bytes:?}");
+            }
+        }
     }
 
     #[test]

@@ -71,6 +71,7 @@ impl Keying {
     }
 
     /// The key with this encoding, which is well formed.
+    #[inline]
     pub(crate) fn probe_encoded<'a>(&'a self, encoded: &'a [u8]) -> Probe<'a> {
         match self.integer {
             Some((offset, width)) => {

@@ -90,6 +90,7 @@ impl Store {
         }
     }
 
+    #[inline]
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
@@ -120,6 +121,7 @@ impl Store {
     }
 
     /// The row with that primary key, in the encoding of [`super::key`].
+    #[inline]
     pub fn find(&self, table: TableId, key: &[u8]) -> Option<RowId> {
         let rows = self.table(table).rows();
         rows.find(rows.keying().probe_encoded(key)).map(RowId)
@@ -196,7 +198,15 @@ impl Store {
         IndexRange { table, entries: Some((index, index.range(from, to))), rows: Vec::new().into_iter() }
     }
 
+    /// False if no row has this encoding of an index's columns, all but its last. That is quick to tell of
+    /// the server's own indexes of texts and a time; of others it is not told.
+    #[inline]
+    pub fn index_may_have(&self, table: TableId, index: usize, prefix: &[u8]) -> bool {
+        self.table(table).indexes[index].may_have(prefix)
+    }
+
     /// Rows of a table, stream or view.
+    #[inline]
     pub fn count(&self, table: TableId) -> u64 {
         match &self.table(table).body {
             body @ (Body::Rows(_) | Body::History(_)) => body.stored_rows() as u64,

@@ -50,6 +50,7 @@ impl KeyTag {
     }
 
     /// Of any other key, in the encoding of [`super::key`].
+    #[inline]
     pub fn of_encoded(key: &[u8]) -> KeyTag {
         KeyTag(bytes_tag(key))
     }
@@ -147,6 +148,19 @@ impl Store {
     pub fn prefetch_group(&self, view: TableId, group: &[u8]) -> Option<GroupAhead> {
         let tag = self.stored_view(view)?.prefetch(group);
         Some(GroupAhead { view, tag })
+    }
+
+    /// The same for the groups that a row of a stream will be counted in, which are added to `groups`.
+    pub(super) fn prefetch_groups_of(
+        &mut self,
+        stream: TableId,
+        row: RowRef<'_>,
+        groups: &mut Vec<GroupAhead>,
+    ) {
+        for &view in &self.tables[usize::from(stream)].views {
+            let tag = self.views[usize::from(view)].as_mut().and_then(|stored| stored.prefetch_for(row));
+            groups.extend(tag.map(|tag| GroupAhead { view, tag }));
+        }
     }
 
     /// Asks for the group's row: some time after [`Store::prefetch_group`].

@@ -8,7 +8,10 @@ use super::{
     tails::Tails,
     written::{WrittenRow, WrittenRows},
 };
-use crate::row::{RowRef, TAIL_PLACE_BYTES};
+use crate::{
+    row::{RowRef, TAIL_PLACE_BYTES},
+    short_copy,
+};
 
 /// Of a page of rows.
 const PAGE_BYTES: usize = page_bytes(4096);
@@ -405,10 +408,10 @@ impl Rows {
                 0 => tails.insert(row.tail),
                 _ => tails.insert(&[row.fixed, row.tail].concat()),
             };
-            page[at + pages.width..at + pages.stored_width].copy_from_slice(&tail);
+            page[at + pages.width..][..TAIL_PLACE_BYTES].copy_from_slice(&tail);
         }
         if pages.width_away == 0 {
-            page[at..at + pages.width].copy_from_slice(row.fixed);
+            short_copy::overwrite(&mut page[at..at + pages.width], row.fixed);
         }
         pages.count += 1;
         Some(id)

@@ -11,7 +11,6 @@ use super::{
     key::KeyColumn,
     keying::Keying,
     shape::{Shape, key_column},
-    short_copy,
     stream::StreamRows,
     totals::TableTotals,
     view_plan::ViewPlan,
@@ -19,6 +18,7 @@ use super::{
 use crate::{
     catalog::{Catalog, Organisation, TableDef, TableId, TableKind},
     row::{RowRef, Slot},
+    short_copy,
 };
 
 #[derive(Debug)]

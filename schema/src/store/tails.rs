@@ -12,7 +12,7 @@ use std::sync::{
 };
 
 use super::cow::{CowPages, page_bytes};
-use crate::row::TAIL_PLACE_BYTES;
+use crate::{row::TAIL_PLACE_BYTES, short_copy};
 
 /// Of a page of slots: wider than a page of rows, as a slot may be.
 const PAGE_BYTES: usize = page_bytes(16 << 10);
@@ -22,6 +22,20 @@ const SIZES: [usize; 26] = [
     16, 32, 48, 64, 80, 96, 112, 128, 160, 192, 224, 256, 320, 384, 448, 512, 640, 768, 896, 1024, 1280,
     1536, 1792, 2048, 3264, 5440,
 ];
+
+/// Every size is a multiple of this.
+const SIZE_STEP: usize = 16;
+
+/// The smallest class with room for so many steps.
+const CLASS_OF_STEPS: [u8; SIZES[SIZES.len() - 1] / SIZE_STEP + 1] = {
+    let (mut classes, mut steps, mut class) = ([0; _], 0, 0);
+    while steps < classes.len() {
+        class += (SIZES[class] < steps * SIZE_STEP) as usize;
+        classes[steps] = class as u8;
+        steps += 1;
+    }
+    classes
+};
 
 /// The class of tails that are longer than any slot.
 const LARGE: usize = 31;
@@ -98,21 +112,27 @@ impl Place {
 
 impl Class {
     /// A slot that is not in use; `None` when there is none left.
+    #[inline]
     fn allocate(&mut self, size: usize) -> Option<(u32, usize)> {
         if let Some(number) = self.free.pop() {
             return Some((number >> SLOT_BITS, (number & ((1 << SLOT_BITS) - 1)) as usize));
         }
-        if self.next_slot == PAGE_BYTES / size {
+        if (self.next_slot + 1) * size > PAGE_BYTES {
             (self.next_page, self.next_slot) = (self.next_page + 1, 0);
         }
         if self.next_page == PAGES_MAX {
             return None;
         }
         if self.next_slot == 0 {
-            self.pages.set(self.next_page, [0; PAGE_BYTES]);
+            self.add_page();
         }
         self.next_slot += 1;
         Some((self.next_page, self.next_slot - 1))
+    }
+
+    #[cold]
+    fn add_page(&mut self) {
+        self.pages.set(self.next_page, [0; PAGE_BYTES]);
     }
 }
 
@@ -169,17 +189,20 @@ impl Tails {
     /// Adds a tail and says its place.
     pub(crate) fn insert(&mut self, tail: &[u8]) -> [u8; TAIL_PLACE_BYTES] {
         let (len, version) = (tail.len(), *self.version.get_mut() as u16);
-        let fitting = SIZES.partition_point(|size| *size < len);
-        for (class, (of, size)) in self.classes.iter_mut().zip(SIZES).enumerate().skip(fitting) {
+        let fitting =
+            CLASS_OF_STEPS.get(len.div_ceil(SIZE_STEP)).map_or(SIZES.len(), |class| usize::from(*class));
+        for (class, &size) in (fitting..).zip(&SIZES[fitting..]) {
+            let of = &mut self.classes[class];
             if let Some((page, slot)) = of.allocate(size) {
                 let at = slot * size;
-                of.pages.page_mut(page)[at..at + len].copy_from_slice(tail);
+                short_copy::overwrite(&mut of.pages.page_mut(page)[at..at + len], tail);
                 return Place { class, page, slot, len, version }.bytes();
             }
         }
         self.insert_large(tail)
     }
 
+    #[cold]
     fn insert_large(&mut self, tail: &[u8]) -> [u8; TAIL_PLACE_BYTES] {
         let number = self.large_free.pop().unwrap_or_else(|| {
             self.large_used += 1;
@@ -232,6 +255,16 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::SmallRng};
 
     use super::*;
+
+    #[test]
+    fn a_tail_takes_the_smallest_slot_that_it_fits() {
+        let mut tails = Tails::default();
+        for len in 0..SIZES[SIZES.len() - 1] + 2 {
+            let place = tails.insert(&vec![7; len]);
+            assert_eq!(Place::read(place).class, SIZES.iter().position(|size| len <= *size).unwrap_or(LARGE));
+            tails.remove(place);
+        }
+    }
 
     #[test]
     fn tails_are_where_they_were_put() {

@@ -1,8 +1,8 @@
 //! The log of inverse changes, in one arena: added at the end, taken from the end by a rollback, forgotten
 //! from the front when a block is committed. Knows nothing of how a change is undone.
 
-use super::{prefetch::prefetch_behind, short_copy};
-use crate::catalog::TableId;
+use super::prefetch::prefetch_behind;
+use crate::{catalog::TableId, short_copy};
 
 /// What undoes a change; the payload of each in brackets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

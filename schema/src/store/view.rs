@@ -128,6 +128,15 @@ impl View {
         tag
     }
 
+    /// The same for the group of a source row, if the view counts that row.
+    pub(crate) fn prefetch_for(&mut self, row: RowRef<'_>) -> Option<u32> {
+        let row = self.plan.admit(row, &mut self.computed).ok().flatten()?;
+        self.plan.begin(row, &mut self.image);
+        let tag = self.keying.probe_row(self.image.as_ref(), &mut self.scratch).tag;
+        prefetch_entry(&self.ids, tag);
+        Some(tag)
+    }
+
     /// Asks for the first row with that tag, most likely the group's.
     #[inline]
     pub(crate) fn prefetch_row(&self, tag: u32) {
