@@ -5,6 +5,7 @@ use super::{decide::Decided, policy::Told, stored::DecisionId, texts::Texts};
 use std::{borrow::Cow, fmt::Write as _};
 use tollgate_schema::{
     record::{ColumnWriter, RowError},
+    short_copy::append_text,
     types::Type,
     value::Value,
 };
@@ -23,11 +24,8 @@ pub(super) enum ListForm {
     Text,
 }
 
-/// Most texts that are put together fit into so many bytes.
-const SCRATCH_BYTES: usize = 1024;
-
 impl Decided<'_> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn tell<'a>(&'a self, told: Told, form: ListForm, scratch: &'a mut String) -> Cell<'a> {
         let judgement = &self.decision.judgement;
         let value = |value| Cell::Value(Cow::Owned(value));
@@ -55,7 +53,6 @@ impl Decided<'_> {
 
 fn composed(scratch: &mut String, compose: impl FnOnce(&mut String)) -> Cell<'_> {
     scratch.clear();
-    scratch.reserve(SCRATCH_BYTES);
     compose(scratch);
     Cell::Text(scratch)
 }
@@ -106,10 +103,21 @@ impl ListForm {
     }
 }
 
-/// Whether JSON needs no escape for a text. A search that does not end early looks at many bytes at once.
+/// Whether JSON needs no escape for a text. Sixteen bytes are looked at at once.
 #[inline]
 fn is_plain(text: &str) -> bool {
-    !text.bytes().fold(false, |has_one, byte| has_one | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
+    let needs_escape = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .fold(false, |has_one, byte| has_one | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\'))
+    };
+    let bytes = text.as_bytes();
+    match bytes.last_chunk::<16>() {
+        Some(last) => {
+            !needs_escape(last) && !bytes.as_chunks::<16>().0.iter().any(|chunk| needs_escape(chunk))
+        }
+        None => !needs_escape(bytes),
+    }
 }
 
 /// Appends an array.
@@ -119,21 +127,27 @@ fn push_json<'a>(mut texts: impl Iterator<Item = &'a str>, are_plain: bool, out:
     }
     let Some(first) = texts.next() else { return out.push_str("[]") };
     out.push_str("[\"");
-    out.push_str(first);
+    append_text(out, first);
     for text in texts {
         out.push_str("\",\"");
-        out.push_str(text);
+        append_text(out, text);
     }
     out.push_str("\"]");
 }
 
 /// Appends the 32 digits by which a decision is shown.
 pub(super) fn push_hex(id: &DecisionId, out: &mut String) {
+    const ONES: u64 = u64::MAX / 0xFF;
     let mut digits = [0; 32];
-    for (pair, byte) in digits.chunks_exact_mut(2).zip(id) {
-        pair.copy_from_slice(&[byte >> 4, byte & 15]);
+    for (eight, four) in digits.as_chunks_mut::<8>().0.iter_mut().zip(id.as_chunks().0) {
+        // Each four bits get a byte of their own, and those above nine go on to the letters.
+        let bits = u64::from(u32::from_be_bytes(*four));
+        let bits = (bits << 16 | bits) & 0x0000_FFFF_0000_FFFF;
+        let bits = (bits << 8 | bits) & 0x00FF_00FF_00FF_00FF;
+        let bits = (bits << 4 | bits) & (ONES * 0x0F);
+        let letters = (bits + ONES * 6) >> 4 & ONES;
+        *eight = (bits + ONES * u64::from(b'0') + letters * u64::from(b'a' - b'9' - 1)).to_be_bytes();
     }
-    digits.iter_mut().for_each(|digit| *digit += if *digit < 10 { b'0' } else { b'a' - 10 });
     out.push_str(str::from_utf8(&digits).expect("digits are ASCII"));
 }
 

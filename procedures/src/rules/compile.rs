@@ -229,6 +229,7 @@ impl PolicyCompiler<'_> {
             is_asked: self.definition.asked_by.is_some(),
             is_local,
             full_name: self.full_name(),
+            suppressions: self.full_name() + " suppressions",
             own_tables: self.surroundings.own_tables.clone(),
             lets: self.definitions(),
             shadow: None,

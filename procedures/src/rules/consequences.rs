@@ -36,7 +36,22 @@ impl Consequence {
 
 impl Policy {
     /// Does what the rules at these positions say. Whether that has changed anything.
+    #[inline]
     pub(super) fn draw_consequences(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        decided: &Decided<'_>,
+        hits: &[u16],
+    ) -> Result<bool, Abort> {
+        // Most rules write nothing.
+        let has_some = match hits {
+            [] => !self.otherwise_consequences.is_empty(),
+            hits => hits.iter().any(|hit| !self.rules[usize::from(*hit)].consequences.is_empty()),
+        };
+        if has_some { self.draw_all(partitions, decided, hits) } else { Ok(false) }
+    }
+
+    fn draw_all(
         &self,
         partitions: &mut Partitions<'_, '_>,
         decided: &Decided<'_>,

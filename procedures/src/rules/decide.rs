@@ -3,11 +3,12 @@
 //! answer that it got.
 
 use super::{
+    buffers::Buffers,
     cells::{Cell, ListForm, push_hex},
     facts::StoredFacts,
-    language::{Facts, Observations},
+    language::Facts,
     own_tables::Partitions,
-    policy::{Case, Fill, Hits, Judgement, Policy, Positions, Rule, Told},
+    policy::{Fill, Judgement, Policy, Positions, Told},
     stored::{Circumstances, DecisionId, StoredDecision},
 };
 use crate::{
@@ -20,11 +21,12 @@ use crate::{
 };
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, mem::take, sync::Arc};
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
     dynamic,
     record::column_value,
+    short_copy::append_text,
     store::Store,
     typed::Access,
     types::{Type, VARCHAR_DEFAULT},
@@ -49,13 +51,19 @@ impl Policy {
         let policy = self.clone();
         let (kind, code) = if self.is_local {
             let decide = move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
-                policy.decide_here(tx, parameters, |decided| policy.write_answer(&header, decided, results))
+                Buffers::with(|buffers| {
+                    policy.decide_here(tx, parameters, buffers, |decided, scratch| {
+                        policy.write_answer(&header, decided, scratch, results)
+                    })
+                })
             };
             (Kind::Single { parameter: self.home() }, Code::Single(Box::new(decide)))
         } else {
             let decide = move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
-                policy.decide_everywhere(tx, parameters, |decided| {
-                    policy.write_answer(&header, decided, results)
+                Buffers::with(|buffers| {
+                    policy.decide_everywhere(tx, parameters, buffers, |decided, scratch| {
+                        policy.write_answer(&header, decided, scratch, results)
+                    })
                 })
             };
             (Kind::Multi, Code::Multi(Box::new(decide)))
@@ -82,7 +90,7 @@ impl Policy {
     /// Most events do not come so far.
     #[inline(never)]
     fn judge_first_hit(&self, event: &[Value], at_us: i64, facts: &StoredFacts<'_>) -> Option<usize> {
-        let seen = self.observe(event, at_us, facts);
+        let seen = self.program.observe(event, at_us, facts);
         let first = self.program.judge(event, at_us, &seen).hits().next()?;
         Some(self.rule_position(first))
     }
@@ -96,7 +104,7 @@ impl Policy {
         now_us: i64,
         reason: &str,
     ) -> Result<Vec<Value>, ParameterError> {
-        let event = self.read_event(parameters, now_us)?;
+        let event = self.read_event(parameters, now_us, Vec::new())?;
         let id = event.id;
         let decision =
             self.decision(event, self.fallback(reason), Vec::new(), Circumstances::default(), now_us);
@@ -113,16 +121,23 @@ impl Policy {
         &self,
         tx: &mut Tx<'_>,
         parameters: &[u8],
-        answer: impl FnOnce(&Decided<'_>),
+        buffers: &mut Buffers,
+        answer: impl FnOnce(&Decided<'_>, &mut String),
     ) -> Result<(), Abort> {
-        let event = self.read_event(parameters, tx.now_us())?;
+        let event = self.read_event(parameters, tx.now_us(), take(&mut buffers.event))?;
         if let Some(known) = self.repeated(tx, &event)? {
-            answer(&known);
+            answer(&known, &mut buffers.text);
             return Ok(());
         }
         let (id, now_us, mut hits) = (self.id_for(tx, &event), tx.now_us(), Positions::new());
-        let decided = Decided { id, decision: self.assess(tx.store(), &[], event, now_us, &mut hits) };
-        self.keep(&mut Partitions::one(&mut [tx.store_mut()], self, now_us), &decided, &hits)?;
+        let mut decided =
+            Decided { id, decision: self.assess(tx.store(), &[], event, now_us, &mut hits, buffers) };
+        self.keep(
+            &mut Partitions::one(&mut [tx.store_mut()], self, now_us),
+            &decided,
+            &hits,
+            &mut buffers.text,
+        )?;
         let judgement = &decided.decision.judgement;
         tx.decided(Decision {
             outcome: judgement.outcome,
@@ -130,7 +145,8 @@ impl Policy {
             score: judgement.score.map_or(0, |score| score.max(0) as u16 * 10),
             hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
         });
-        answer(&decided);
+        answer(&decided, &mut buffers.text);
+        buffers.reclaim(&mut decided);
         Ok(())
     }
 
@@ -138,25 +154,29 @@ impl Policy {
         &self,
         tx: &mut MultiTx<'_>,
         parameters: &[u8],
-        answer: impl FnOnce(&Decided<'_>),
+        buffers: &mut Buffers,
+        answer: impl FnOnce(&Decided<'_>, &mut String),
     ) -> Result<(), Abort> {
-        let (event, home) = (self.read_event(parameters, tx.now_us())?, self.home());
+        let (event, home) =
+            (self.read_event(parameters, tx.now_us(), take(&mut buffers.event))?, self.home());
         let Some(home) = tx.ring().partition_of_value(&event.values[home]) else {
             let name = &self.event.names[home];
             return Err(ParameterError::value(name, home, "must not be NULL".to_string()).into());
         };
         let home = usize::from(home);
         if let Some(known) = self.repeated(&mut tx.partition(home), &event)? {
-            answer(&known);
+            answer(&known, &mut buffers.text);
             return Ok(());
         }
         let (id, now_us, mut hits) =
             (self.id_for(&mut tx.partition(home), &event), tx.now_us(), Positions::new());
         let stores: SmallVec<[&Store; 16]> = tx.stores().iter().map(|store| &**store).collect();
-        let decided = Decided { id, decision: self.assess(stores[home], &stores, event, now_us, &mut hits) };
+        let mut decided =
+            Decided { id, decision: self.assess(stores[home], &stores, event, now_us, &mut hits, buffers) };
         drop(stores);
-        self.keep(&mut Partitions::all(tx, self), &decided, &hits)?;
-        answer(&decided);
+        self.keep(&mut Partitions::all(tx, self), &decided, &hits, &mut buffers.text)?;
+        answer(&decided, &mut buffers.text);
+        buffers.reclaim(&mut decided);
         Ok(())
     }
 
@@ -169,41 +189,39 @@ impl Policy {
         })
     }
 
-    fn read_event(&self, parameters: &[u8], now_us: i64) -> Result<Event, ParameterError> {
+    /// `values`: those of an earlier event, whose memory is used again.
+    #[inline(always)]
+    fn read_event(
+        &self,
+        parameters: &[u8],
+        now_us: i64,
+        mut values: Vec<Value>,
+    ) -> Result<Event, ParameterError> {
         let table = &self.event;
         let mut reader = ParamReader::new(parameters)?;
         // Those at the end may be left out.
-        let least = table.parameters.iter().rposition(|parameter| !parameter.omittable);
-        if !(least.map_or(0, |last| last + 1)..=table.parameters.len()).contains(&reader.total()) {
+        if !table.parameters.get(reader.total()..).is_some_and(|rest| rest.iter().all(|it| it.omittable)) {
             let expected = table.parameters.len();
             return Err(ParameterError::count(&self.procedure, expected, reader.total()));
         }
-        let mut values: Vec<Value> = table.names.iter().map(|_| Value::Null).collect();
-        for (position, (parameter, value)) in table.parameters.iter().zip(&mut values).enumerate() {
-            let refused = |reason| ParameterError::value(&parameter.name, position, reason);
-            // Most are integers, which need no detour.
-            if matches!(parameter.column_type, Type::BigInt)
-                && let Some(number) = reader.take_integer()
-            {
-                *value = Value::BigInt(number);
-            } else {
-                let raw = reader.next_param()?.unwrap_or(RawParam::Omitted);
-                *value = value_of(&raw, parameter.column_type).map_err(refused)?;
+        values.resize_with(table.names.len(), || Value::Null);
+        let parameters = table.parameters.iter().zip(&table.above);
+        for (position, ((parameter, above), value)) in parameters.zip(&mut values).enumerate() {
+            if !take_as_declared(&mut reader, parameter.column_type, value) {
+                // Only a copy is lent out, so that the reader itself can stay in registers.
+                let mut copy = reader;
+                *value = self.read_value(&mut copy, position, now_us)?;
+                reader = copy;
             }
-            if value.is_null() {
-                if position == table.time {
-                    *value = Value::Timestamp(now_us);
-                } else if parameter.nullable {
-                    value.clone_from(&table.defaults[position]);
-                } else {
-                    return Err(refused("must not be NULL".to_string()));
-                }
-            }
-            if let Some(above) = table.above[position]
+            if let Some(above) = above
                 && !value.is_null()
-                && compare(value, &Value::BigInt(above)).is_le()
+                && compare(value, &Value::BigInt(*above)).is_le()
             {
-                return Err(refused(format!("must be greater than {above}")));
+                return Err(ParameterError::value(
+                    &parameter.name,
+                    position,
+                    format!("must be greater than {above}"),
+                ));
             }
         }
         reader.finish()?;
@@ -220,14 +238,41 @@ impl Policy {
         Ok(Event { values, at_us, id })
     }
 
+    /// The next parameter in any form: it may have to be converted, or get its default.
+    fn read_value(
+        &self,
+        reader: &mut ParamReader<'_>,
+        position: usize,
+        now_us: i64,
+    ) -> Result<Value, ParameterError> {
+        let (table, parameter) = (&self.event, &self.event.parameters[position]);
+        let refused = |reason| ParameterError::value(&parameter.name, position, reason);
+        let raw = reader.next_param()?.unwrap_or(RawParam::Omitted);
+        match value_of(&raw, parameter.column_type).map_err(refused)? {
+            Value::Null if position == table.time => Ok(Value::Timestamp(now_us)),
+            Value::Null if parameter.nullable => Ok(table.defaults[position].clone()),
+            Value::Null => Err(refused("must not be NULL".to_string())),
+            value => Ok(value),
+        }
+    }
+
     /// The id of the decision about the event with that id.
     pub fn decision_id(&self, event: &str) -> DecisionId {
         decision_id(&self.event.table_name, event)
     }
 
     /// The decision about the same event, if it came before.
+    #[inline]
     fn repeated(&self, tx: &mut Tx<'_>, event: &Event) -> Result<Option<Box<Decided<'static>>>, Abort> {
-        let Some(id) = event.id else { return Ok(None) };
+        event.id.map_or(Ok(None), |id| self.decided_before(tx, event, id))
+    }
+
+    fn decided_before(
+        &self,
+        tx: &mut Tx<'_>,
+        event: &Event,
+        id: DecisionId,
+    ) -> Result<Option<Box<Decided<'static>>>, Abort> {
         let read = tx.read();
         let Some(known) = read.tollgate_decisions().get(&id) else { return Ok(None) };
         let mut known = StoredDecision::read(known.decision())?.into_owned();
@@ -281,10 +326,11 @@ impl Policy {
         event: Event,
         now_us: i64,
         counted: &mut Positions,
+        buffers: &mut Buffers,
     ) -> StoredDecision<'_> {
         let facts = StoredFacts::new(self, home, all, &event.values, now_us);
         let is_muted = self.muting(home, &event.values, now_us);
-        let (judgement, hits, seen) = self.evaluate(&event.values, event.at_us, &facts, is_muted);
+        let (judgement, hits) = self.evaluate(&event.values, event.at_us, &facts, is_muted, buffers);
         let circumstances = Circumstances {
             muted: hits.muted.iter().map(|hit| Cow::from(&self.rules[usize::from(*hit)].name)).collect(),
             row_values: self.row_values(home, &facts),
@@ -293,24 +339,10 @@ impl Policy {
                 .as_ref()
                 .map(|shadow| shadow.judge(home, all, &event.values, event.at_us, now_us)),
         };
-        let mut observations = Vec::with_capacity(256);
-        seen.encode(&mut observations);
+        buffers.seen_bytes.clear();
+        buffers.seen.encode(&mut buffers.seen_bytes);
         *counted = hits.counted;
-        self.decision(event, judgement, observations, circumstances, now_us)
-    }
-
-    /// Observes and judges: what decisions, shadows, back-tests and timers have in common.
-    #[inline(always)]
-    pub(super) fn evaluate(
-        &self,
-        event: &[Value],
-        at_us: i64,
-        facts: &impl Facts,
-        is_muted: impl FnMut(&Rule) -> bool,
-    ) -> (Judgement<'_>, Hits, Observations) {
-        let seen = self.observe(event, at_us, facts);
-        let (judgement, hits) = self.judge(&Case { event, at_us, seen: &seen }, is_muted);
-        (judgement, hits, seen)
+        self.decision(event, judgement, take(&mut buffers.seen_bytes), circumstances, now_us)
     }
 
     /// Judges values that no caller waits for, and does what follows from that. An alert tells of the rules
@@ -326,7 +358,8 @@ impl Policy {
         let (home, now_us) = (partitions.place_of(&values[self.home()]), partitions.now_us);
         let stores = partitions.stores();
         let (event, mut hits) = (Event { values, at_us, id: None }, Positions::new());
-        let mut decision = self.assess(stores[home], &stores, event, now_us, &mut hits);
+        let mut decision =
+            self.assess(stores[home], &stores, event, now_us, &mut hits, &mut Buffers::default());
         decision.judgement.outcome = outcome;
         let decided = Decided { id, decision };
         let has_changed = self.draw_consequences(partitions, &decided, &hits)?;
@@ -337,7 +370,9 @@ impl Policy {
     }
 
     pub(super) fn alert(&self, tx: &mut Tx<'_>, decided: &Decided<'_>) -> Result<(), Abort> {
-        self.alerts.iter().try_for_each(|(stream, fills)| self.insert(tx, *stream, fills, decided))
+        self.alerts
+            .iter()
+            .try_for_each(|(stream, fills)| self.insert(tx, *stream, fills, decided, &mut String::new()))
     }
 
     fn row_values(&self, store: &Store, facts: &impl Facts) -> Vec<(i64, Option<Value>)> {
@@ -357,14 +392,15 @@ impl Policy {
         partitions: &mut Partitions<'_, '_>,
         decided: &Decided<'_>,
         hits: &[u16],
+        scratch: &mut String,
     ) -> Result<(), Abort> {
         let Decided { id, decision } = decided;
         let home = partitions.place_of(&decision.event[self.home()]);
         let overtaking = self.overtaking_decisions(partitions, home, decision)?;
         let tx = &mut partitions.at(home);
-        self.insert(tx, self.event.table, &self.event.fills, decided)?;
+        self.insert(tx, self.event.table, &self.event.fills, decided, scratch)?;
         if let Some((stream, fills)) = &self.publish {
-            self.insert(tx, *stream, fills, decided)?;
+            self.insert(tx, *stream, fills, decided, scratch)?;
         }
         self.own_tables.keep_decision(tx.store_mut(), id, decision, self.expiry_us(decision))?;
         self.set_timers(tx, id)?;
@@ -400,13 +436,14 @@ impl Policy {
         table: u16,
         fills: &[Fill],
         decided: &Decided<'_>,
+        scratch: &mut String,
     ) -> Result<(), Abort> {
-        let (now_us, mut scratch) = (tx.now_us(), String::new());
+        let now_us = tx.now_us();
         Ok(dynamic::insert_columns(tx.store_mut(), table, now_us, |position, column| {
             match fills.get(position) {
                 Some(Fill::Value(value)) => column.put_value(&decided.decision.event[*value]),
                 Some(Fill::Told(told)) => {
-                    decided.tell(*told, ListForm::Text, &mut scratch).put_into(*told, column)
+                    decided.tell(*told, ListForm::Text, scratch).put_into(*told, column)
                 }
                 Some(Fill::Default) | None => column.put_default(now_us),
             }
@@ -435,16 +472,45 @@ impl Policy {
         }
     }
 
-    fn write_answer(&self, header: &TableHeader, decided: &Decided<'_>, results: &mut Results<'_>) {
-        let mut scratch = String::new();
+    fn write_answer(
+        &self,
+        header: &TableHeader,
+        decided: &Decided<'_>,
+        scratch: &mut String,
+        results: &mut Results<'_>,
+    ) {
         results.one_row(header, |row| {
             for (_, told) in self.answer_columns() {
-                match decided.tell(told, ListForm::Json, &mut scratch) {
+                match decided.tell(told, ListForm::Json, scratch) {
                     Cell::Text(text) => row.put_str(text),
                     Cell::Value(value) => row.put_value(&value),
                 };
             }
         });
+    }
+}
+
+/// Takes the next parameter if it is of a common type, comes as its column is declared and is not NULL. A
+/// text gets the memory of the one before it.
+#[inline(always)]
+fn take_as_declared(reader: &mut ParamReader<'_>, column_type: Type, value: &mut Value) -> bool {
+    match (column_type, value) {
+        (Type::BigInt, value) => reader.take_integer().map(|number| *value = Value::BigInt(number)).is_some(),
+        (Type::Timestamp, value) => {
+            reader.take_timestamp().map(|micros| *value = Value::Timestamp(micros)).is_some()
+        }
+        (Type::Varchar { max, .. }, Value::Varchar(known)) => {
+            let mut rest = *reader;
+            // A loader's NULL begins with a backslash.
+            let text = rest.take_str().filter(|text| text.len() <= max as usize && !text.starts_with('\\'));
+            text.inspect(|text| {
+                known.clear();
+                append_text(known, text);
+                *reader = rest;
+            })
+            .is_some()
+        }
+        _ => false,
     }
 }
 

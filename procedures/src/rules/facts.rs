@@ -1,10 +1,11 @@
 //! What rules look at, in the store: the rows of the entities that an event is about, ledgers, and lists.
 
 use super::{
+    buffers::with_key,
     language::Facts,
     lists::MADE,
-    own_tables::text_of,
-    policy::{EntityPath, HistoryPath, Policy},
+    own_tables::with_text_of,
+    policy::{EntityPath, HistoryPath, ListUse, Policy},
 };
 use tollgate_schema::{
     row::RowRef,
@@ -49,11 +50,33 @@ impl<'a> StoredFacts<'a> {
         if !self.stores(path).is_empty() || index.is_some() {
             return None;
         }
-        let rows = match Key::new(&self.event[path.value], path.key_type)? {
-            Key::Integer(key) => self.home.history(table, key),
-            Key::Text(key) => self.home.history_bytes(table, &key),
+        let rows = match &self.event[path.value] {
+            Value::Varchar(text) => with_key(|key| {
+                key::push_text(Some(text.as_bytes()), key);
+                self.home.history_bytes(table, key)
+            }),
+            value => self.home.history(table, value.as_integer()?),
         };
         Some(rows.up_to(until_us))
+    }
+
+    /// Whether a list has an entry that matches the text. `key`: an empty buffer.
+    fn has_entry(&self, list: &ListUse, text: &str, key: &mut Vec<u8>) -> bool {
+        let Some(lists) = self.policy.lists_table else { return false };
+        key::push_text(Some(list.name.as_bytes()), key);
+        let name_bytes = key.len();
+        let mut is_there = |entry: &str| {
+            key.truncate(name_bytes);
+            key::push_text(Some(entry.as_bytes()), key);
+            self.home.find(lists.table, key).is_some_and(|found| {
+                let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);
+                until_us == NULL_BIGINT || until_us > self.now_us
+            })
+        };
+        if list.is_provisional && !is_there(MADE) {
+            return list.matching.any_entry(text, |entry| list.first.iter().any(|first| first == entry));
+        }
+        list.matching.any_entry(text, is_there)
     }
 }
 
@@ -123,7 +146,7 @@ impl Facts for StoredFacts<'_> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn visit_history_without_strings<'a>(
         &'a self,
         entity: usize,
@@ -148,23 +171,8 @@ impl Facts for StoredFacts<'_> {
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {
-        let (Some(lists), Some(text)) = (self.policy.lists_table, text_of(value)) else { return false };
-        let list = &self.policy.lists[list];
-        let mut key = Vec::with_capacity(64);
-        key::push_text(Some(list.name.as_bytes()), &mut key);
-        let name_bytes = key.len();
-        let mut is_there = |entry: &str| {
-            key.truncate(name_bytes);
-            key::push_text(Some(entry.as_bytes()), &mut key);
-            self.home.find(lists.table, &key).is_some_and(|found| {
-                let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);
-                until_us == NULL_BIGINT || until_us > self.now_us
-            })
-        };
-        if list.is_provisional && !is_there(MADE) {
-            return list.matching.any_entry(&text, |entry| list.first.iter().any(|first| first == entry));
-        }
-        list.matching.any_entry(&text, is_there)
+        let is_listed = |text: &str| with_key(|key| self.has_entry(&self.policy.lists[list], text, key));
+        with_text_of(value, is_listed).unwrap_or(false)
     }
 
     fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
@@ -173,11 +181,12 @@ impl Facts for StoredFacts<'_> {
         if self.stores(path).is_empty() && self.home.count(path.ledgers[ledger].table) == 0 {
             return self.is_known(entity).then_some(0);
         }
-        let holder = text_of(&self.event[path.value])?;
-        let balance = |store: &&Store| path.ledgers[ledger].balance(store, &holder, self.now_us);
-        Some(match self.stores(path) {
-            [] => balance(&self.home),
-            stores => stores.iter().map(balance).sum(),
+        with_text_of(&self.event[path.value], |holder| {
+            let balance = |store: &&Store| path.ledgers[ledger].balance(store, holder, self.now_us);
+            match self.stores(path) {
+                [] => balance(&self.home),
+                stores => stores.iter().map(balance).sum(),
+            }
         })
     }
 }

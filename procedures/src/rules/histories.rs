@@ -7,6 +7,7 @@
 
 use super::{
     Policies, Policy, PolicyName,
+    buffers::Buffers,
     decisions::{DECISIONS_MAX, KeptRow},
     facts::StoredFacts,
     language::Facts,
@@ -414,8 +415,9 @@ impl Events<'_> {
         if record.refusal.is_none() && (explains || is_worth_it) {
             let present = StoredFacts::new(policy, self.store, &[], &event, self.now_us);
             let facts = FactsBefore { present, events: self, row, at_us };
-            let (again, _, observations) = policy.evaluate(&event, at_us, &facts, |_| false);
-            observations.encode(&mut seen);
+            let mut buffers = Buffers::default();
+            let (again, _) = policy.evaluate(&event, at_us, &facts, |_| false, &mut buffers);
+            buffers.seen.encode(&mut seen);
             let refuses = |outcome| matches!(outcome, Outcome::Reject | Outcome::Block);
             is_judged_otherwise = refuses(again.outcome) != refuses(outcome);
             if !is_judged_otherwise {

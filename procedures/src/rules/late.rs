@@ -2,6 +2,7 @@
 //! alert tells of each that would have been another.
 
 use super::{
+    buffers::Buffers,
     decide::Decided,
     facts::{StoredFacts, encoded},
     language::Facts,
@@ -100,7 +101,14 @@ impl Policy {
         let (stores, decision) = (partitions.stores(), &overtaker.decided.decision);
         let facts = StoredFacts::new(self, stores[home], &stores, &decision.event, partitions.now_us);
         let facts = WithoutRow { facts, row: overtaker.row.as_ref() };
-        self.evaluate(&decision.event, decision.at_us, &facts, |rule| decision.has_muted(&rule.name)).0
+        self.evaluate(
+            &decision.event,
+            decision.at_us,
+            &facts,
+            |rule| decision.has_muted(&rule.name),
+            &mut Buffers::default(),
+        )
+        .0
     }
 }
 

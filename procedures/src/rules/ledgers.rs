@@ -5,6 +5,7 @@
 use super::{
     Policies, Policy,
     answer::iso,
+    buffers::with_key,
     decide::{Decided, decision_id, random_id},
     hex,
     own_tables::{IndexKey, Partitions, clip, id_of, text_of},
@@ -22,7 +23,7 @@ use serde_json::{Value as Json, json};
 use tollgate_schema::{
     catalog::TableId,
     nearest::did_you_mean,
-    store::Store,
+    store::{Store, key},
     timestamp::MICROS_PER_DAY,
     typed::Access,
     value::{Value, convert},
@@ -126,6 +127,16 @@ pub(super) fn entries<'s>(
         .map(TollgateLedgersRef::from)
 }
 
+/// False if a holder has no entry, as most have not. That is far quicker to tell than what [`entries`] does.
+#[inline]
+pub(super) fn may_have_entries(store: &Store, table: TableId, ledger: &str, holder: &str) -> bool {
+    with_key(|key| {
+        key::push_text(Some(ledger.as_bytes()), key);
+        key::push_text(Some(clip(holder).as_bytes()), key);
+        store.index_may_have(table, OF_HOLDER, key)
+    })
+}
+
 /// The entries of all holders that are in a state, the oldest first.
 pub(super) fn entries_in_state<'s>(
     store: &'s Store,
@@ -196,6 +207,9 @@ impl Ledger {
     }
 
     pub(super) fn balance(&self, store: &Store, holder: &str, now_us: i64) -> i64 {
+        if !may_have_entries(store, self.table, &self.full_name, holder) {
+            return 0;
+        }
         let mut entries = entries(store, self.table, &self.full_name, holder, now_us);
         match self.kind {
             LedgerKind::Tag => entries.any(|entry| counts(&entry, now_us)).into(),

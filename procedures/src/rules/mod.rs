@@ -26,6 +26,7 @@
 
 pub mod analysis;
 pub mod answer;
+mod buffers;
 pub mod cases;
 mod cells;
 mod compile;

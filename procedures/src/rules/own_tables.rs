@@ -2,6 +2,7 @@
 //! single store of a back-test. Never knows: what the rows mean.
 
 use super::{
+    buffers::with_key,
     policy::Policy,
     stored::{DecisionId, StoredDecision},
 };
@@ -34,6 +35,7 @@ impl OwnTables {
     }
 
     /// `table`: the `ID` of its generated type.
+    #[inline]
     pub(super) fn number(&self, table: TableId) -> TableId {
         self.0[usize::from(table)]
     }
@@ -44,7 +46,11 @@ impl OwnTables {
 
     /// Asks for the place of a decision that will be kept: ids are spread over all of memory.
     pub(super) fn prefetch_decision(&self, store: &Store, id: &DecisionId) {
-        store.prefetch_key(self.number(TollgateDecisions::ID), KeyTag::of_encoded(&IndexKey::of(id).0));
+        let tag = with_key(|key| {
+            key::push_text(Some(id), key);
+            KeyTag::of_encoded(key)
+        });
+        store.prefetch_key(self.number(TollgateDecisions::ID), tag);
     }
 
     /// The decision is written straight into its row: the generated type would copy it twice on the way.
@@ -56,12 +62,15 @@ impl OwnTables {
         expires_us: i64,
     ) -> Result<(), Abort> {
         let (table, now_us) = (self.number(TollgateDecisions::ID), decision.decided_us);
-        Ok(dynamic::insert_columns(store, table, now_us, |_, writer| match writer.column.name.as_str() {
-            "ID" => writer.put_binary(|out| out.extend_from_slice(id)),
-            "AT" => writer.put_value(&Value::Timestamp(now_us)),
-            "EXPIRES" => writer.put_value(&Value::Timestamp(expires_us)),
-            "DECISION" => writer.put_binary(|out| decision.write(out)),
-            _ => writer.put_default(now_us),
+        Ok(dynamic::insert_columns(store, table, now_us, |position, writer| {
+            debug_assert_eq!(writer.column.name, ["ID", "AT", "EXPIRES", "DECISION"][position.min(3)]);
+            match position {
+                0 => writer.put_binary(|out| out.extend_from_slice(id)),
+                1 => writer.put_value(&Value::Timestamp(now_us)),
+                2 => writer.put_value(&Value::Timestamp(expires_us)),
+                3 => writer.put_binary(|out| decision.write(out)),
+                _ => writer.put_default(now_us),
+            }
         })?)
     }
 
@@ -179,16 +188,32 @@ impl IndexKey {
 /// A key as the server's own tables have it; `None` for NULL.
 pub(super) fn text_of(value: &Value) -> Option<Cow<'_, str>> {
     match value {
-        Value::Null => None,
         Value::Varchar(text) => Some(text.into()),
-        other => Some(match other.as_integer() {
-            Some(number) => itoa::Buffer::new().format(number).to_owned().into(),
-            None => other.to_string().into(),
-        }),
+        other => with_text_of(other, |text| text.to_owned().into()),
     }
 }
 
+/// Lends the same, without an allocation for a number.
+#[inline]
+pub(super) fn with_text_of<T>(value: &Value, work: impl FnOnce(&str) -> T) -> Option<T> {
+    let (mut digits, written);
+    let text = match (value, value.as_integer()) {
+        (Value::Null, _) => return None,
+        (Value::Varchar(text), _) => text,
+        (_, Some(number)) => {
+            digits = itoa::Buffer::new();
+            digits.format(number)
+        }
+        (other, None) => {
+            written = other.to_string();
+            &written
+        }
+    };
+    Some(work(text))
+}
+
 /// As much of a text as their columns take: a decision must not fail because a reason is long.
+#[inline]
 pub(super) fn clip(text: &str) -> &str {
     &text[..text.floor_char_boundary(1024)]
 }

@@ -3,6 +3,7 @@
 //! judgement.
 
 use super::{
+    buffers::Buffers,
     consequences::Consequence,
     formats::Format,
     guards::{Declines, Guard},
@@ -20,8 +21,8 @@ use crate::{parameter::Parameter, transaction::Outcome};
 use smallvec::SmallVec;
 use std::{
     borrow::Cow,
-    cmp::Reverse,
     fmt,
+    mem::take,
     sync::atomic::{AtomicU64, Ordering},
 };
 use tollgate_schema::{catalog::TableId, types::Type, value::Value};
@@ -74,6 +75,8 @@ pub struct Policy {
     pub counters: Counters,
     /// `pack.name`, as rows have it.
     pub full_name: String,
+    /// The name of its ledger of suppressions.
+    pub(super) suppressions: String,
     /// The names and texts of its `[let]` and its models.
     pub(super) lets: Vec<(String, String)>,
     pub(super) own_tables: OwnTables,
@@ -428,19 +431,19 @@ pub(super) struct Case<'a> {
 }
 
 impl Policy {
-    /// Looks at all that the rules ask of the store.
-    pub(super) fn observe(&self, event: &[Value], at_us: i64, facts: &impl Facts) -> Observations {
-        self.program.observe(event, at_us, facts)
-    }
-
-    /// Judges an event of which everything is known: what comes of it, and the rules that hit.
+    /// Observes and judges: what decisions, shadows, back-tests and timers have in common. Answers what comes
+    /// of the event and the rules that hit; what they saw is left in the buffers.
     #[inline(always)]
-    pub(super) fn judge(
+    pub(super) fn evaluate(
         &self,
-        case: &Case<'_>,
+        event: &[Value],
+        at_us: i64,
+        facts: &impl Facts,
         mut is_muted: impl FnMut(&Rule) -> bool,
+        buffers: &mut Buffers,
     ) -> (Judgement<'_>, Hits) {
-        let judged = self.program.judge(case.event, case.at_us, case.seen);
+        self.program.observe_into(&mut buffers.seen, event, at_us, facts);
+        let judged = self.program.judge(event, at_us, &buffers.seen);
         let (mut hits, mut decided_table) = (Hits::default(), None);
         for condition in judged.hits() {
             let position = self.rule_position(condition);
@@ -454,7 +457,7 @@ impl Policy {
                 decided_table = first_of.or(decided_table);
             }
         }
-        (self.conclude(case, &hits.counted, judged.unknown()), hits)
+        (self.conclude(event, at_us, &hits.counted, judged.unknown(), buffers), hits)
     }
 
     /// To mute a rule must not make a decision stricter, nor let through what is final.
@@ -505,8 +508,8 @@ impl Policy {
         let Case { event, at_us, seen } = *case;
         let conditions = self.rules.iter().map(|rule| rule.condition);
         let unknown = conditions.filter(|id| self.program.holds(*id, event, at_us, seen) == Truth::Unknown);
-        let missing =
-            Texts::fitting(unknown, |id, out| *out += &self.program.lacks(id, event, at_us, seen).what);
+        let mut missing = Texts::default();
+        missing.fill(unknown, |id, out| *out += &self.program.lacks(id, event, at_us, seen).what);
         let mut missing: Vec<&str> = missing.iter().collect();
         if missing.len() > NAMED_MAX {
             missing.splice(NAMED_MAX.., ["and more"]);
@@ -514,14 +517,38 @@ impl Policy {
         format!("Missing: {}", missing.join(", "))
     }
 
-    fn conclude(&self, case: &Case<'_>, hits: &[u16], unknown: usize) -> Judgement<'_> {
-        let judged = self.rules.len() - unknown;
-        let coverage = (judged * 100 / self.rules.len().max(1)) as i8;
+    #[inline(always)]
+    fn conclude(
+        &self,
+        event: &[Value],
+        at_us: i64,
+        hits: &[u16],
+        unknown: usize,
+        buffers: &mut Buffers,
+    ) -> Judgement<'_> {
+        let Buffers { seen, reasons, advice, .. } = buffers;
+        let case = &Case { event, at_us, seen };
+        let coverage = if unknown == 0 && !self.rules.is_empty() {
+            100
+        } else {
+            ((self.rules.len() - unknown) * 100 / self.rules.len().max(1)) as i8
+        };
         let hit = || hits.iter().map(|&position| &self.rules[usize::from(position)]);
-        let text = |id| self.program.text(id, case.event, case.at_us, case.seen);
-        let deciding = hit().filter(|rule| rule.action.is_some()).min_by_key(|rule| Reverse(rule.precedence));
-        let write = self.program.text_writer(case.event, case.at_us, case.seen);
-        let mut reasons = Texts::fitting(hit().filter_map(|rule| rule.reason), write);
+        let text = |id| self.program.text(id, event, at_us, seen);
+        let (mut rules, mut deciding): (Vec<Cow<'_, str>>, Option<&Rule>) = (take(&mut buffers.rules), None);
+        let (mut first_customer, mut has_advice) = (None, false);
+        rules.extend(hit().map(|rule| {
+            if rule.action.is_some() && deciding.is_none_or(|other| other.precedence < rule.precedence) {
+                deciding = Some(rule);
+            }
+            (first_customer, has_advice) =
+                (first_customer.or(rule.customer), has_advice | rule.advise.is_some());
+            Cow::from(&rule.name)
+        }));
+        reasons.fill(hit().filter_map(|rule| rule.reason), self.program.text_writer(event, at_us, seen));
+        advice.fill(hit().take_while(|_| has_advice).filter_map(|rule| rule.advise.as_ref()), |text, out| {
+            *out += text
+        });
         let (mut score, mut level) = (None, None);
         let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&self.otherwise);
         if let Some(scoring) = &self.scoring {
@@ -540,13 +567,10 @@ impl Policy {
         }
         let overriding = deciding.filter(|rule| rule.precedence != Precedence::Plain);
         let action = overriding.and_then(|rule| rule.action.as_ref()).unwrap_or(action);
-        let customer = match overriding {
-            Some(rule) => rule.customer,
-            None => hit().find_map(|rule| rule.customer),
-        };
+        let customer = overriding.map_or(first_customer, |rule| rule.customer);
         let severity = deciding.and_then(|rule| rule.severity);
         let severity = severity.and_then(|id| {
-            let value = self.program.value(id, case.event, case.at_us, case.seen).ok()?;
+            let value = self.program.value(id, event, at_us, seen).ok()?;
             Some(value).filter(|value| *value != Value::Null).map(|value| value.to_string().into())
         });
         Judgement {
@@ -556,10 +580,10 @@ impl Policy {
             level,
             severity,
             coverage,
-            reasons,
-            advice: Texts::fitting(hit().filter_map(|rule| rule.advise.as_ref()), |text, out| *out += text),
+            reasons: take(reasons),
+            advice: take(advice),
             customer: customer.map(|id| cut(text(id), TEXTS_BYTES_MAX)),
-            rules: hit().map(|rule| Cow::from(&rule.name)).collect(),
+            rules,
         }
     }
 

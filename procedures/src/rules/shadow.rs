@@ -1,7 +1,9 @@
 //! Rules in the *shadow*: another version of a pack, which judges every event beside the one in force. What
 //! it would have done is kept with the decision. It is given no way to write.
 
-use super::{Finding, Policy, compile, facts::StoredFacts, is_attachment, stored::ShadowJudgement};
+use super::{
+    Finding, Policy, buffers::Buffers, compile, facts::StoredFacts, is_attachment, stored::ShadowJudgement,
+};
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
     store::Store,
@@ -28,7 +30,13 @@ impl Shadow {
     ) -> ShadowJudgement<'_> {
         let policy = &self.0;
         let facts = StoredFacts::new(policy, home, all, event, now_us);
-        let (judgement, ..) = policy.evaluate(event, at_us, &facts, policy.muting(home, event, now_us));
+        let (judgement, ..) = policy.evaluate(
+            event,
+            at_us,
+            &facts,
+            policy.muting(home, event, now_us),
+            &mut Buffers::default(),
+        );
         ShadowJudgement {
             ruleset: policy.ruleset,
             outcome: judgement.outcome,

@@ -6,7 +6,7 @@ use super::{
     answer::iso,
     decide::random_id,
     ledgers::{self, EntryState, NewEntry},
-    own_tables::text_of,
+    own_tables::with_text_of,
     policy::Rule,
 };
 use crate::{abort::Abort, builtin::tables::TollgateLedgers, own_call::own_call, transaction::MultiTx};
@@ -37,14 +37,14 @@ own_call! {
 
 pub(super) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: SuppressionsList) -> Result<Json, Abort> {
     let (policy, now_us) = (policies.find(&call.policy)?, tx.now_us());
-    let (table, ledger) = (policy.own_tables.number(TollgateLedgers::ID), policy.suppressions());
+    let (table, ledger) = (policy.own_tables.number(TollgateLedgers::ID), &policy.suppressions);
     let key = call.holder.as_ref().zip(policy.entities.first()).map(|(holder, entity)| entity.key(holder));
     let holder = key.transpose()?.map(|key| key.to_string());
     let mut in_force = Vec::new();
     for store in tx.stores() {
         match &holder {
-            Some(holder) => in_force.extend(ledgers::entries(store, table, &ledger, holder, now_us)),
-            None => in_force.extend(ledgers::entries_in_state(store, table, &ledger, EntryState::Given)),
+            Some(holder) => in_force.extend(ledgers::entries(store, table, ledger, holder, now_us)),
+            None => in_force.extend(ledgers::entries_in_state(store, table, ledger, EntryState::Given)),
         }
     }
     in_force.retain(|entry| ledgers::counts(entry, now_us));
@@ -83,32 +83,27 @@ pub(super) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress
         }
     }
     let key = entity.key(&call.holder)?;
-    let (holder, tx, ledger) = (&key.to_string(), &mut tx.partition_of(key), policy.suppressions());
+    let (holder, tx, ledger) = (&key.to_string(), &mut tx.partition_of(key), &policy.suppressions);
     let (lasts_us, reason, author) = (call.lasts_us, call.reason.as_deref(), call.author.as_deref());
     let goes_on = |rule: Option<&str>| {
         lasts_us > 0 && (call.rules.is_empty() || call.rules.iter().any(|name| Some(name.as_str()) == rule))
     };
     let (table, now_us) = (policy.own_tables.number(TollgateLedgers::ID), tx.now_us());
-    let ended: Json = ledgers::entries(tx.store(), table, &ledger, holder, now_us)
+    let ended: Json = ledgers::entries(tx.store(), table, ledger, holder, now_us)
         .filter(|entry| ledgers::counts(entry, now_us) && !goes_on(entry.rule_name()))
         .map(|entry| entry.rule_name())
         .collect();
-    ledgers::revoke_all(tx, &ledger, holder, reason, author)?;
+    ledgers::revoke_all(tx, ledger, holder, reason, author)?;
     let named = rules().filter(|rule| call.rules.contains(&rule.name)).map(|rule| Some(rule.name.as_str()));
     for rule in named.chain(call.rules.is_empty().then_some(None)) {
         NewEntry { id: random_id(tx), holder, lasts_us, rule, reason, author, ..NewEntry::default() }
-            .write(tx, &ledger)?;
+            .write(tx, ledger)?;
     }
     let (at, until) = (iso(now_us), iso(now_us + lasts_us));
     Ok(json!({ "holder": holder, "rules": call.rules, "at": at, "until": until, "ended": ended }))
 }
 
 impl Policy {
-    /// The name of its ledger of suppressions.
-    pub(super) fn suppressions(&self) -> String {
-        [&self.full_name, " suppressions"].concat()
-    }
-
     /// Says of a rule that hits whether it is demoted, or suppressed for whom the event is about. The ledger
     /// is read at the first hit: most events have none.
     pub(super) fn muting(&self, home: &Store, event: &[Value], now_us: i64) -> impl FnMut(&Rule) -> bool {
@@ -117,9 +112,14 @@ impl Policy {
             if home.count(table) == 0 {
                 return Vec::new();
             }
-            let holder = text_of(&event[self.home()]).unwrap_or_default();
-            let entries = ledgers::entries(home, table, &self.suppressions(), &holder, now_us);
-            entries.filter(|entry| ledgers::counts(entry, now_us)).collect()
+            let of_holder = |holder: &str| {
+                if !ledgers::may_have_entries(home, table, &self.suppressions, holder) {
+                    return Vec::new();
+                }
+                let entries = ledgers::entries(home, table, &self.suppressions, holder, now_us);
+                entries.filter(|entry| ledgers::counts(entry, now_us)).collect()
+            };
+            with_text_of(&event[self.home()], of_holder).unwrap_or_else(|| of_holder(""))
         };
         let mut entries = None;
         move |rule| {

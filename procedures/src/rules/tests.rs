@@ -83,6 +83,39 @@ fn a_repetition_gets_the_answer_of_the_first_time() {
     assert!(other.contains("another amount"), "{other}");
 }
 
+#[test]
+fn a_decision_has_nothing_of_the_one_before() {
+    let assessment = |user: &str, amount: i64, device: Option<&str>, is_rooted: i8| {
+        let texts = [user, "m1", "card"].map(Value::from);
+        let device = device.map_or(Value::Null, Value::from);
+        (
+            "AssessPayment",
+            [&texts[..], &[amount.into(), user.into(), device, 0_i8.into(), is_rooted.into(), 0_i8.into()]]
+                .concat(),
+        )
+    };
+    let calls = [
+        assessment("somebody with a long name", 90_000, Some("d1"), 1),
+        assessment("u2", 5, Some("\\N"), 0),
+        ("DecideTransaction", vec!["tx1".into(), "a".into(), 12_000_i64.into(), Value::Null]),
+        assessment("u3", 90_000, Some(&"d".repeat(5_000)), 1),
+        assessment("é", 7, None, 0),
+    ];
+    let decide = |has_new_buffers: bool| {
+        let mut database = database("payments");
+        let answers = calls.each_ref().map(|(procedure, values)| {
+            if has_new_buffers {
+                buffers::Buffers::with(std::mem::take);
+            }
+            database.call(procedure, values.clone()).map_err(|error| error.to_string())
+        });
+        (answers, database.table("TOLLGATE_DECISIONS").rows)
+    };
+    let (answers, kept) = decide(false);
+    assert_eq!(answers.each_ref().map(Result::is_ok), [true, true, true, false, true]);
+    assert_eq!((answers, kept), decide(true));
+}
+
 /// The payments pack with one text of a file in the place of another.
 fn changed(file: &str, from: &str, to: &str) -> PackDef {
     let mut pack = pack("payments");

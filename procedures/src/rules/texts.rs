@@ -3,8 +3,8 @@
 
 use rustc_hash::FxBuildHasher;
 use serde::{Serialize, Serializer};
-use smallvec::SmallVec;
 use std::hash::BuildHasher as _;
+use tollgate_schema::short_copy::append_text;
 
 /// Of all reasons of a decision together, and of its text for the customer. They may repeat what the caller
 /// has sent, and a decision has to fit the row that keeps it.
@@ -15,57 +15,88 @@ const SEPARATOR: &str = "; ";
 /// Memory is taken for texts of this length, until they turn out longer.
 const TEXT_BYTES_EXPECTED: usize = 48;
 
+/// Repetitions are looked for among so many new texts at once: to read one that has just been written would
+/// wait for its bytes.
+const UNCHECKED_MAX: usize = 16;
+
 /// Texts for people, in their order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Texts {
     /// A separator follows each of them.
     all: String,
-    ends: SmallVec<[u32; 4]>,
+    ends: Vec<u32>,
 }
 
 impl Texts {
-    /// What `write` appends for each source: each text once, as far as there is room. Empty ones say nothing.
+    /// They become what `write` appends for each source: each text once, as far as there is room. Empty ones
+    /// say nothing.
     #[inline]
-    pub(super) fn fitting<T>(sources: impl Iterator<Item = T>, write: impl Fn(T, &mut String)) -> Texts {
-        // A bit for each hash spares most comparisons.
-        let (mut texts, mut hashes, mut room) = (Texts::default(), [0_u64; 16], TEXTS_BYTES_MAX);
-        let most = sources.size_hint().1.unwrap_or(0);
+    pub(super) fn fill<T>(&mut self, sources: impl Iterator<Item = T>, write: impl Fn(T, &mut String)) {
+        self.all.clear();
+        self.ends.clear();
+        let (mut hashes, mut checked) = ([0; 16], 0);
         for source in sources {
-            if texts.all.capacity() == 0 {
-                texts = Texts::with_capacity(most);
+            let start = self.all.len();
+            write(source, &mut self.all);
+            if self.all.len() > start {
+                self.end_text();
             }
-            let start = texts.all.len();
-            write(source, &mut texts.all);
-            let text = &texts.all[start..];
+            if self.ends.len() - checked == UNCHECKED_MAX || self.all.len() > TEXTS_BYTES_MAX {
+                self.remove_repetitions(checked, &mut hashes);
+                checked = self.ends.len();
+                if self.cut_last() {
+                    return;
+                }
+            }
+        }
+        if self.ends.len() > 1 {
+            self.remove_repetitions(checked, &mut hashes);
+        }
+    }
+
+    /// Takes out the texts from `place` on that are there already. `hashes` has a bit for each text before
+    /// it, which spares most comparisons.
+    fn remove_repetitions(&mut self, mut place: usize, hashes: &mut [u64; 16]) {
+        let mut start = self.start_of(place);
+        while let Some(end) = self.ends.get(place).map(|end| *end as usize) {
+            let (text, next) = (&self.all.as_bytes()[start..end], end + SEPARATOR.len());
             let hash = FxBuildHasher.hash_one(text) as usize;
             let (word, bit) = (&mut hashes[hash / 64 % 16], 1 << (hash % 64));
-            if *word & bit != 0 && texts.iter().any(|known| known == text) {
-                texts.all.truncate(start);
-                continue;
+            if *word & bit != 0 && self.iter().take(place).any(|known| known.as_bytes() == text) {
+                self.all.drain(start..next);
+                self.ends.remove(place);
+                self.ends[place..].iter_mut().for_each(|end| *end -= (next - start) as u32);
+            } else {
+                *word |= bit;
+                (place, start) = (place + 1, next);
             }
-            *word |= bit;
-            let left = room.checked_sub(text.len());
-            if left.is_none() {
-                texts.all.truncate(start + text.floor_char_boundary(room));
-            }
-            if texts.all.len() > start {
-                texts.end_text();
-            }
-            let Some(left) = left else { break };
-            room = left;
         }
-        texts
+    }
+
+    /// Cuts the last text if all of them are too long. Whether it had to.
+    fn cut_last(&mut self) -> bool {
+        let excess = (self.all.len() - self.ends.len() * SEPARATOR.len()).saturating_sub(TEXTS_BYTES_MAX);
+        let Some(end) = self.ends.pop_if(|_| excess > 0) else { return false };
+        self.all.truncate(self.all.floor_char_boundary(end as usize - excess));
+        if self.all.len() > self.start_of(self.ends.len()) {
+            self.end_text();
+        }
+        true
+    }
+
+    fn start_of(&self, place: usize) -> usize {
+        self.ends[..place].last().map_or(0, |end| *end as usize + SEPARATOR.len())
     }
 
     #[inline]
     pub(super) fn with_capacity(texts: usize) -> Texts {
         let bytes = TEXTS_BYTES_MAX.min(texts * TEXT_BYTES_EXPECTED);
-        Texts { all: String::with_capacity(bytes), ends: SmallVec::with_capacity(texts) }
+        Texts { all: String::with_capacity(bytes), ends: Vec::with_capacity(texts) }
     }
 
     #[inline]
     pub(super) fn push(&mut self, text: &str) {
-        self.all.push_str(text);
+        append_text(&mut self.all, text);
         self.end_text();
     }
 
@@ -111,8 +142,9 @@ mod tests {
     use super::*;
 
     fn fitting(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
-        let texts = Texts::fitting(texts.into_iter(), |text, out| out.push_str(text.as_ref()));
-        texts.iter().map(str::to_owned).collect()
+        let mut filled = Texts::from_iter(["of the decision before"]);
+        filled.fill(texts.into_iter(), |text, out| out.push_str(text.as_ref()));
+        filled.iter().map(str::to_owned).collect()
     }
 
     #[test]
@@ -122,5 +154,7 @@ mod tests {
         assert_eq!(fitting(["a; b", "a", "b", "a"]), ["a; b", "a", "b"]);
         let long = "é".repeat(TEXTS_BYTES_MAX);
         assert_eq!(fitting(["a", &long, "b"]), ["a", &long[..TEXTS_BYTES_MAX - 2]]);
+        let most = &long[..TEXTS_BYTES_MAX - 2];
+        assert_eq!(fitting([most, most, "a", most, "b", "c"]), [most, "a", "b"]);
     }
 }

@@ -16,6 +16,7 @@ use crate::{
     builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef, TollgateLists},
     rules::{
         self, CompiledCatalog, Policies, Policy,
+        buffers::Buffers,
         consequences::set_columns,
         decide::Decided,
         facts::StoredFacts,
@@ -60,11 +61,18 @@ struct Trial<'a> {
     comparison: Comparison,
     /// Decisions in which anything differs: a score, a reason, a rule that hit.
     differing: u64,
+    buffers: Buffers,
 }
 
 impl Trial<'_> {
     fn new(policy: &Policy) -> Trial<'_> {
-        Trial { policy, labels: Labels::default(), comparison: Comparison::default(), differing: 0 }
+        Trial {
+            policy,
+            labels: Labels::default(),
+            comparison: Comparison::default(),
+            differing: 0,
+            buffers: Buffers::default(),
+        }
     }
 }
 
@@ -355,10 +363,12 @@ impl Sandbox {
             let mark = self.store.mark();
             self.restore_rows(policy, decision);
             let (store, event, at_us) = (&self.store, &decision.event, decision.at_us);
-            let facts = StoredFacts::new(policy, store, &[], event, now_us);
-            let (judgement, found, _) = match of_its_time {
-                Some(_) => policy.evaluate(event, at_us, &facts, |rule| decision.has_muted(&rule.name)),
-                None => policy.evaluate(event, at_us, &facts, policy.muting(store, event, now_us)),
+            let (facts, buffers) = (StoredFacts::new(policy, store, &[], event, now_us), &mut trial.buffers);
+            let (judgement, found) = match of_its_time {
+                Some(_) => {
+                    policy.evaluate(event, at_us, &facts, |rule| decision.has_muted(&rule.name), buffers)
+                }
+                None => policy.evaluate(event, at_us, &facts, policy.muting(store, event, now_us), buffers),
             };
             self.store.rollback_to(mark);
             let sample = Sample::new(policy, &decided.id, decision, &trial.labels);
@@ -368,9 +378,16 @@ impl Sandbox {
         }
         let store = &mut [&mut self.store];
         let partitions = &mut Partitions::one(store, policy, now_us);
-        policy.insert(&mut partitions.at(0), policy.event.table, &policy.event.fills, &decided)?;
+        policy.insert(
+            &mut partitions.at(0),
+            policy.event.table,
+            &policy.event.fills,
+            &decided,
+            &mut trial.buffers.text,
+        )?;
         if let Some(hits) = hits {
             policy.draw_consequences(partitions, &decided, &hits)?;
+            trial.buffers.reclaim(&mut decided);
         }
         self.commit();
         Ok(())

@@ -231,7 +231,7 @@ impl Search<'_, '_> {
         }
         let ids: FxHashSet<_> = decisions.iter().map(|(_, id)| *id).collect();
         let suppressions =
-            paths.iter().filter(|(_, path)| path.is_home).map(|(policy, _)| policy.suppressions());
+            paths.iter().filter(|(_, path)| path.is_home).map(|(policy, _)| policy.suppressions.clone());
         let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
         let ledgers: BTreeSet<String> = held.chain(suppressions).collect();
         // What others hold stays theirs, unless it tells of the entity.

@@ -152,11 +152,16 @@ impl<'a> Scope<'a> {
         match self.code.node(id) {
             Node::Integer(number) => Ok(*number),
             Node::Observed(question) => self.observed_integer(*question),
-            Node::Variable(position) => match self.variable(*position) {
-                Value::BigInt(number) | Value::Timestamp(number) => Ok(*number),
-                other => other.as_integer().ok_or(Absence::Event),
-            },
+            Node::Variable(position) => self.variable_integer(*position),
             _ => self.computed_integer(id),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn variable_integer(&self, position: u16) -> Outcome<i64> {
+        match self.variable(position) {
+            Value::BigInt(number) | Value::Timestamp(number) => Ok(*number),
+            other => other.as_integer().ok_or(Absence::Event),
         }
     }
 
@@ -319,6 +324,32 @@ impl<'a> Scope<'a> {
         })
     }
 
+    /// The answer to a question that is no walk.
+    #[inline]
+    pub(super) fn observation(&self, id: NodeId) -> Observed {
+        match self.code.node(id) {
+            Node::Listed { list, value } => {
+                self.is_listed(*list, *value).map_or(Observed::Missing, Observed::Truth)
+            }
+            Node::Balance { entity, ledger } if self.code.kind(id) == Kind::Integer => {
+                let points = self.source.balance(usize::from(*entity), usize::from(*ledger));
+                points.map_or(Observed::Missing, Observed::Integer)
+            }
+            _ => self.scalar(id).into(),
+        }
+    }
+
+    fn is_listed(&self, list: u16, value: NodeId) -> Outcome<bool> {
+        let is_listed = |value: &Value| match value {
+            Value::Null => Err(Absence::Event),
+            value => Ok(self.source.is_listed(usize::from(list), value)),
+        };
+        match self.code.node(value) {
+            Node::Variable(position) => is_listed(self.variable(*position)),
+            _ => is_listed(&self.scalar(value)?.into_value()),
+        }
+    }
+
     /// Nodes of which the same is done whatever their kind is.
     fn other(&self, id: NodeId) -> Outcome<Scalar<'a>> {
         match self.code.node(id) {
@@ -350,16 +381,7 @@ impl<'a> Scope<'a> {
                     Scalar::Integer(points)
                 })
             }
-            Node::Listed { list, value } => {
-                let value = match self.code.node(*value) {
-                    Node::Variable(position) => Cow::Borrowed(self.variable(*position)),
-                    _ => Cow::Owned(self.scalar(*value)?.into_value()),
-                };
-                if value.is_null() {
-                    return Err(Absence::Event);
-                }
-                Ok(Scalar::Truth(self.source.is_listed(usize::from(*list), &value)))
-            }
+            Node::Listed { list, value } => self.is_listed(*list, *value).map(Scalar::Truth),
             Node::Call(function, arguments) => {
                 let value = function.call(self, arguments)?;
                 value.ok_or_else(|| self.absence(id))

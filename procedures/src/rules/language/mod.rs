@@ -6,8 +6,8 @@
 //! - [`check`] finds out what its names mean ([`names`]) and gives it types: what it lets through has an end
 //!   and can't fail; the result is [`code`], in which equal parts are one;
 //! - [`program`] asks the store ([`facts`]) for each event what the expressions have to know: the
-//!   [`observations`]. Histories are walked once for all that is asked of them ([`tally`]), and long
-//!   ones have running [`totals`];
+//!   [`observations`]. Histories are walked once for all that is asked of them ([`walk`], [`tally`],
+//!   [`sliding_sums`]), and long ones have running [`totals`];
 //! - [`evaluate`] computes everything else of the event and the observations alone. [`index`] spares it most
 //!   conditions, which are written as [`cases`] for that. A [`precondition`] may spare it all of them.
 //!
@@ -36,6 +36,7 @@ mod reads;
 mod regions;
 mod scalar;
 mod scores;
+mod sliding_sums;
 mod spans;
 mod syntax;
 mod tally;

@@ -75,6 +75,15 @@ fn write_integer(number: i64, bytes: &mut Vec<u8>) {
     if rest < 0x80 {
         return bytes.extend_from_slice(&[PRESENT, rest as u8]);
     }
+    if rest < 1 << 28 {
+        // The processor can't guess how long a sum is, so its bytes are made without a branch.
+        let length = (rest.ilog2() / 7 + 1) as usize;
+        let digits = (0..4).fold(0, |digits, place| digits | (rest & 0x7F << (7 * place)) << place);
+        let end = bytes.len() + 1 + length;
+        let digits = digits | 0x80_80_80 >> (32 - 8 * length);
+        bytes.extend_from_slice(&(digits << 8 | u64::from(PRESENT)).to_le_bytes());
+        return bytes.truncate(end);
+    }
     bytes.push(PRESENT);
     while rest >= 0x80 {
         bytes.push(rest as u8 | 0x80);
@@ -138,4 +147,23 @@ fn read(kind: Kind, bytes: &mut &[u8]) -> Option<Observed> {
             }
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stored decisions have these bytes.
+    #[test]
+    fn an_integer_has_as_few_bytes_as_it_needs() {
+        let around = |power: i64| [power - 1, power, -power, -power - 1];
+        for number in (0..63).flat_map(|bits| around(1 << bits)).chain([i64::MIN, i64::MAX, 0x0123_4567]) {
+            let mut bytes = vec![9];
+            write_integer(number, &mut bytes);
+            let bits = 65 - (number ^ number >> 63).leading_zeros() as usize;
+            assert_eq!((&bytes[..2], bytes.len()), (&[9, PRESENT][..], 2 + bits.div_ceil(7)), "{number}");
+            let rest = &mut &bytes[2..];
+            assert_eq!((read_integer(rest), rest.len()), (Some(number), 0));
+        }
+    }
 }

@@ -58,7 +58,7 @@ impl Plan {
         (code, Plan { steps })
     }
 
-    /// `answers`: one for each question, all of them missing.
+    /// `answers`: one for each question; what they hold is replaced.
     pub(super) fn observe(
         &self,
         code: &Code,
@@ -74,7 +74,7 @@ impl Plan {
             match (&step.walk, &step.totals) {
                 (Some(walk), Some(totals)) => totals.observe(walk, &scope, facts, step.first, open),
                 (Some(walk), None) => _ = walk.observe(&scope, facts, step.first, open),
-                (None, _) => open[0] = scope.scalar(code.questions[step.first]).into(),
+                (None, _) => open[0] = scope.observation(code.questions[step.first]),
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use smallvec::SmallVec;
-use tollgate_schema::value::Value;
+use tollgate_schema::{short_copy::append_text, value::Value};
 
 use super::{
     check::Seen,
@@ -146,12 +146,12 @@ impl Program {
 
     /// The same into observations of an earlier event, whose memory is used again.
     pub fn observe_into(&self, seen: &mut Observations, event: &[Value], at_us: i64, facts: &impl Facts) {
-        seen.values.clear();
-        seen.values.extend(self.code.questions.iter().map(|_| Observed::Missing));
+        seen.values.resize_with(self.code.questions.len(), Observed::default);
         self.plan.observe(&self.code, event, at_us, facts, &mut seen.values);
     }
 
     /// Judges all conditions at once, which costs much less than to ask for each.
+    #[inline]
     pub fn judge(&self, event: &[Value], at_us: i64, seen: &Observations) -> Judgement {
         Judgement(self.index.judge(&self.judging(event, at_us, seen)))
     }
@@ -195,23 +195,23 @@ impl Program {
 
     /// The same for many templates: it appends the text of each that it is given.
     #[inline]
-    pub fn text_writer(
-        &self,
-        event: &[Value],
+    pub fn text_writer<'a>(
+        &'a self,
+        event: &'a [Value],
         at_us: i64,
-        seen: &Observations,
+        seen: &'a Observations,
     ) -> impl Fn(ExpressionId, &mut String) {
+        let scope = self.judging(event, at_us, seen);
         move |id, out| {
             let (Template { words, values }, mut written) = (self.template(id), 0);
             for &(place, node) in values {
                 if written < place as usize {
-                    out.push_str(&words[written..place as usize]);
+                    append_text(out, &words[written..place as usize]);
                     written = place as usize;
                 }
-                let scope = self.judging(event, at_us, seen);
                 let shown = match self.code.kind(node) {
                     Kind::Integer => {
-                        scope.integer(node).map(|it| out.push_str(itoa::Buffer::new().format(it)))
+                        scope.integer(node).map(|it| append_text(out, itoa::Buffer::new().format(it)))
                     }
                     _ => scope.scalar(node).map(|value| value.append_to(out)),
                 };
@@ -219,7 +219,7 @@ impl Program {
                     out.push_str(UNKNOWN);
                 }
             }
-            out.push_str(&words[written..]);
+            append_text(out, &words[written..]);
         }
     }
 

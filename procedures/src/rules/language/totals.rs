@@ -24,7 +24,7 @@ use super::{
 
 /// No table has enough rows for a sum of such numbers to overflow. With larger ones it depends on the order
 /// of the rows whether it does.
-const SUMMAND_MAX: u128 = 1 << 90;
+pub(super) const SUMMAND_MAX: u128 = 1 << 90;
 
 /// The questions about one history, as they are answered for a large entity.
 #[derive(Debug)]

@@ -13,6 +13,7 @@ use super::{
     filter::{Filter, ROWS_MAX},
     observed::Observed,
     scalar::Kind,
+    sliding_sums::{Past, SlidingSums},
     tally::{Range, Tally},
 };
 
@@ -36,6 +37,8 @@ pub(super) struct Walk {
     others: Vec<(usize, usize)>,
     /// Whether some answer may look at a string of a row.
     reads_strings: bool,
+    /// The quicker way, while it answers all questions.
+    sliding_sums: Option<SlidingSums>,
 }
 
 #[derive(Debug)]
@@ -69,6 +72,7 @@ impl Walk {
             answers: 0,
             others: Vec::new(),
             reads_strings: false,
+            sliding_sums: Some(SlidingSums::default()),
         }
     }
 
@@ -76,6 +80,7 @@ impl Walk {
     pub(super) fn add(&mut self, code: &Code, question: usize, place: usize) {
         let aggregate = &code.aggregates[place];
         aggregate.visit_row_parts(|part| self.reads_strings |= reads_strings(code, part));
+        let sliding_sums = self.sliding_sums.take();
         let Some((filters, computation)) = computation(code, aggregate) else {
             self.others.push((question, place));
             return;
@@ -88,6 +93,8 @@ impl Walk {
             self.all = self.all.zip(span).map(|(all, span)| all.widened(span));
             self.windows.len() - 1
         });
+        let sliding = sliding_sums.zip(self.spans[window]).filter(|_| filters.is_empty());
+        self.sliding_sums = sliding.and_then(|(sums, span)| sums.with(question, span, computation));
         let answer = Answer { question, aggregate: place, window, computation };
         self.answers += 1;
         match self.groups.iter_mut().find(|group| group.filters == filters) {
@@ -113,16 +120,39 @@ impl Walk {
         answers: &mut [Observed],
     ) -> usize {
         if !facts.is_known(self.entity) {
+            self.questions().for_each(|question| answers[question - first] = Observed::Missing);
             return 0;
         }
+        let Walk { entity, history, time_offset, .. } = *self;
+        let past = Past { facts, entity, history, time_offset, at_us: scope.at_us };
+        let rows = self.sliding_sums.as_ref().and_then(|sums| sums.observe(past, first, answers));
+        rows.unwrap_or_else(|| self.observe_in_batches(scope, facts, first, answers))
+    }
+
+    fn questions(&self) -> impl Iterator<Item = usize> {
+        let in_groups = self.groups.iter().flat_map(|group| &group.answers).map(|answer| answer.question);
+        in_groups.chain(self.others.iter().map(|(question, _)| *question))
+    }
+
+    #[inline(never)]
+    fn observe_in_batches<'a>(
+        &'a self,
+        scope: &Scope<'a>,
+        facts: &'a impl Facts,
+        first: usize,
+        answers: &mut [Observed],
+    ) -> usize {
         let mut ranges = Ranges::new(self, scope);
         let mut selected = Selected::new(self.windows.len());
         let mut others = Vec::new();
         for (question, aggregate) in &self.others {
-            // One that can't begin has no value.
-            if let Ok(tally) = Tally::new(&scope.code.aggregates[*aggregate], scope) {
-                ranges.all = ranges.all.widened(tally.range());
-                others.push((*question, tally, true));
+            match Tally::new(&scope.code.aggregates[*aggregate], scope) {
+                Ok(tally) => {
+                    ranges.all = ranges.all.widened(tally.range());
+                    others.push((*question, tally, true));
+                }
+                // One that can't begin has no value.
+                Err(_) => answers[question - first] = Observed::Missing,
             }
         }
 

@@ -18,8 +18,6 @@ use crate::rules::language::{
 pub(super) struct Feature {
     value: NodeId,
     kind: Kind,
-    /// If the value is an integer that was observed, as counts and sums are: its question.
-    question: Option<u16>,
     keys: Keys,
     /// Cases that compare it with anything.
     cases: Vec<u64>,
@@ -41,24 +39,33 @@ pub(super) enum Constants {
 
 /// The same, as values are looked up.
 #[derive(Debug)]
+#[repr(u8)]
 enum Keys {
+    /// Of an integer that was observed, as counts and sums are, with its question.
+    Observed(u16, Thresholds),
+    /// Of an integer that the event has, with its position.
+    Variable(u16, Thresholds),
     Small(Thresholds),
     Large(Vec<i128>),
     Texts(Vec<Arc<str>>),
 }
 
 impl Keys {
-    fn new(constants: Constants) -> Keys {
+    fn new(code: &Code, value: NodeId, constants: Constants) -> Keys {
         let keys = match constants {
             Constants::Numbers(keys) => keys,
             Constants::Texts(texts) => return Keys::Texts(texts),
         };
         // A value that is cut off at the ends must not meet a key there.
         let is_small = |key: &i128| i128::from(i64::MIN) < *key && *key < i128::from(i64::MAX);
-        if keys.iter().all(is_small) {
-            Keys::Small(Thresholds::new(keys.into_iter().map(|key| key as i64).collect()))
-        } else {
-            Keys::Large(keys)
+        if !keys.iter().all(is_small) {
+            return Keys::Large(keys);
+        }
+        let keys = Thresholds::new(keys.into_iter().map(|key| key as i64).collect());
+        match (code.node(value), code.kind(value)) {
+            (Node::Observed(question), Kind::Integer) => Keys::Observed(*question, keys),
+            (Node::Variable(position), Kind::Integer) => Keys::Variable(*position, keys),
+            _ => Keys::Small(keys),
         }
     }
 }
@@ -117,27 +124,24 @@ impl Feature {
                 segments.push(Segment { set, changes: (kept as u32, next as u32) });
             }
         }
-        let kind = code.kind(value);
-        let question = match code.node(value) {
-            Node::Observed(question) if kind == Kind::Integer => Some(*question),
-            _ => None,
-        };
-        Feature { value, kind, question, keys: Keys::new(constants), cases, sets, segments, changes }
+        let (kind, keys) = (code.kind(value), Keys::new(code, value, constants));
+        Feature { value, kind, keys, cases, sets, segments, changes }
     }
 
     /// The segment that today's value lies in.
     #[inline(always)]
     pub(super) fn segment(&self, scope: &Scope<'_>) -> Outcome<usize> {
-        match (&self.keys, self.question, self.kind) {
-            (Keys::Small(keys), Some(question), _) => Ok(keys.reached_by(scope.observed_integer(question)?)),
-            (Keys::Small(keys), None, Kind::Integer) => Ok(keys.reached_by(scope.integer(self.value)?)),
+        match &self.keys {
+            Keys::Observed(question, keys) => Ok(keys.reached_by(scope.observed_integer(*question)?)),
+            Keys::Variable(position, keys) => Ok(keys.reached_by(scope.variable_integer(*position)?)),
             _ => self.segment_of_any_kind(scope),
         }
     }
 
+    #[inline(never)]
     fn segment_of_any_kind(&self, scope: &Scope<'_>) -> Outcome<usize> {
         match &self.keys {
-            Keys::Small(keys) => {
+            Keys::Observed(_, keys) | Keys::Variable(_, keys) | Keys::Small(keys) => {
                 let key = match self.kind {
                     Kind::Truth => i64::from(scope.truth(self.value)?),
                     // Beyond the largest key all values are alike.
@@ -168,10 +172,11 @@ impl Feature {
         if !self.segments.is_empty() {
             return self.restrict_by_changes(segment, cases);
         }
-        let set = &self.sets[segment * cases.len()..][..cases.len()];
+        let set = self.sets.chunks_exact(cases.len()).nth(segment).expect("each segment has a set");
         cases.iter_mut().zip(set).for_each(|(cases, allowed)| *cases &= allowed);
     }
 
+    #[inline(never)]
     fn restrict_by_changes(&self, segment: usize, cases: &mut [u64]) {
         let Segment { set, changes: (from, to) } = self.segments[segment];
         let set = &self.sets[set as usize * cases.len()..];

@@ -80,7 +80,7 @@ impl Verdicts {
 }
 
 impl Index {
-    #[inline]
+    #[inline(always)]
     pub(super) fn judge(&self, scope: &Scope<'_>) -> Verdicts {
         let mut verdicts = Verdicts::default();
         for (condition, node) in &self.few {
@@ -88,12 +88,17 @@ impl Index {
         }
         match self.all_cases.len() {
             0 => {}
-            2 => self.judge_cases(scope, &mut [0; 2], &mut verdicts),
-            6 => self.judge_cases(scope, &mut [0; 6], &mut verdicts),
-            16 => self.judge_cases(scope, &mut [0; 16], &mut verdicts),
+            2 => self.judge_few_cases::<2>(scope, &mut verdicts),
+            6 => self.judge_few_cases::<6>(scope, &mut verdicts),
+            16 => self.judge_few_cases::<16>(scope, &mut verdicts),
             words => self.judge_cases(scope, &mut vec![0; words], &mut verdicts),
         }
         verdicts
+    }
+
+    #[inline(never)]
+    fn judge_few_cases<const WORDS: usize>(&self, scope: &Scope<'_>, verdicts: &mut Verdicts) {
+        self.judge_cases(scope, &mut [0; WORDS], verdicts);
     }
 
     /// `possible`: memory for the set of cases that no value of the event speaks against.

@@ -4,17 +4,25 @@
 //! The numbers from the lowest threshold to the highest are cut into buckets of equal width. There are more
 //! buckets than thresholds, so most of them have one or none. Only the others are searched.
 
-/// There are at most so many buckets for each threshold, and two more: below all and above all.
+/// There are at most so many buckets for each threshold.
 const BUCKETS_PER_THRESHOLD: u64 = 4;
 
 #[derive(Debug)]
 pub(super) struct Thresholds {
     sorted: Vec<i64>,
     lowest: i64,
-    /// A bucket is `1 << shift` wide.
+    /// A bucket is `1 << shift` wide. The first also takes all values below, and the last all above.
     shift: u32,
-    /// How many thresholds the first value of each bucket reaches, and the value behind the last bucket.
-    buckets: Vec<u32>,
+    buckets: Vec<Bucket>,
+}
+
+#[derive(Debug)]
+struct Bucket {
+    /// How many thresholds are below it, and how many in it.
+    below: u32,
+    within: u32,
+    /// The first that is not below it.
+    next: i64,
 }
 
 impl Thresholds {
@@ -23,24 +31,26 @@ impl Thresholds {
         let lowest = sorted[0];
         let span = sorted[sorted.len() - 1].abs_diff(lowest);
         let shift = u64::BITS - (span / (BUCKETS_PER_THRESHOLD * sorted.len() as u64)).leading_zeros();
-        let reached = |value: i128| sorted.partition_point(|other| i128::from(*other) <= value) as u32;
-        let first_of = |bucket: i128| i128::from(lowest) + (bucket << shift);
-        let buckets = (-1..=i128::from(span >> shift) + 2).map(|bucket| reached(first_of(bucket))).collect();
+        let mut end = 0;
+        let bucket = |number: u64| {
+            let below = end;
+            end += sorted[below..].iter().take_while(|it| it.abs_diff(lowest) >> shift == number).count();
+            Bucket { below: below as u32, within: (end - below) as u32, next: sorted[below] }
+        };
+        let buckets = (0..=span >> shift).map(bucket).collect();
         Thresholds { sorted, lowest, shift, buckets }
     }
 
     /// How many thresholds are not above the value.
     #[inline(always)]
     pub(super) fn reached_by(&self, value: i64) -> usize {
-        let above = (value.wrapping_sub(self.lowest) as u64 >> self.shift) as usize;
-        let above = above.min(self.buckets.len().wrapping_sub(3)).wrapping_add(1);
-        let bucket = std::hint::select_unpredictable(value < self.lowest, 0, above);
-        let (least, most) = (self.buckets[bucket] as usize, self.buckets[bucket + 1] as usize);
-        if most <= least + 1 {
-            // No bucket ends before the lowest threshold, so there is one to ask, and nothing to guess.
-            return most - usize::from(value < self.sorted[most - 1]);
+        let number = (value.max(self.lowest).wrapping_sub(self.lowest) as u64).wrapping_shr(self.shift);
+        let bucket = &self.buckets[(number as usize).min(self.buckets.len().wrapping_sub(1))];
+        let below = bucket.below as usize;
+        if bucket.within <= 1 {
+            return below + usize::from(bucket.next <= value);
         }
-        least + self.sorted[least..most].partition_point(|other| *other <= value)
+        below + self.sorted[below..][..bucket.within as usize].partition_point(|other| *other <= value)
     }
 }
 
