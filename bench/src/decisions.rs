@@ -9,7 +9,13 @@ use tollgate_engine::call::{Arrival, Batch, Call, Form, ReplySink, Target};
 use tollgate_engine::engine::Engine;
 use tollgate_engine::failure::FailedCall;
 use tollgate_procedures::{Registry, packs, registry::ProcedureId};
-use tollgate_schema::{catalog::PackDef, codec::ParamWriter, value::Decimal};
+use tollgate_schema::{
+    catalog::PackDef,
+    codec::ParamWriter,
+    dynamic,
+    store::Store,
+    value::{Decimal, Value},
+};
 
 use crate::engine::{self, ManualLog};
 use crate::transit::random::Random;
@@ -37,8 +43,8 @@ pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
     let files = packs::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     let payments = PackDef { name: "payments".to_string(), files: files.collect() };
     let mut trials = [
-        Trial::new("100 rules, 8 windows, a list", &many_rules::pack(100), "Pay", payment)?,
-        Trial::new("1,000 rules, 8 windows, a list", &many_rules::pack(1_000), "Pay", payment)?,
+        Trial::new("100 rules, 8 windows, a list, penalties", &many_rules::pack(100), "Pay", payment)?,
+        Trial::new("1,000 rules, 8 windows, a list, penalties", &many_rules::pack(1_000), "Pay", payment)?,
         Trial::new("AssessPayment", &payments, "AssessPayment", assessment)?,
     ];
     trials.iter_mut().for_each(|trial| _ = trial.decide(0..calls));
@@ -67,6 +73,18 @@ fn assessment(number: u32, out: &mut ParamWriter<'_>) {
     out.put_str(&format!("device{user}")).put_i8(0).put_i8(0).put_i8(1).put_str("DE");
 }
 
+/// One in a hundred of the users of [`payment`] is blocked.
+fn store_with_a_list(registry: &Registry) -> anyhow::Result<Store> {
+    let mut store = Store::new(registry.catalog().clone());
+    let lists = registry.catalog().find("TOLLGATE_LISTS").context("there is no table of lists")?;
+    for user in (0..10_000).step_by(100) {
+        let (entry, at) = (Value::Varchar(user.to_string()), Value::Timestamp(START_US));
+        let row = ["blocked".into(), entry, Value::Null, Value::Null, Value::Null, at];
+        dynamic::insert(&mut store, lists, &row, START_US)?;
+    }
+    Ok(store)
+}
+
 /// One policy in an engine of its own.
 struct Trial {
     title: &'static str,
@@ -82,7 +100,7 @@ impl Trial {
     fn new(title: &'static str, pack: &PackDef, name: &str, events: Events) -> anyhow::Result<Trial> {
         let registry = Arc::new(Registry::new().pack(pack)?);
         let procedure = registry.find(name).context("the pack has no such procedure")?;
-        let engine = engine::leading(&registry, 1);
+        let engine = engine::leading_over(&registry, vec![store_with_a_list(&registry)?]);
         Ok(Trial { title, registry, procedure, events, engine, log: ManualLog::default(), timed_ns: 0 })
     }
 

@@ -15,8 +15,14 @@ use tollgate_schema::{ring::Ring, store::Store};
 
 /// Empty partitions that lead in term 1.
 pub(crate) fn leading(registry: &Arc<Registry>, partitions: u16) -> Engine {
-    let empty = || PartitionState::empty(Store::new(registry.catalog().clone()));
-    let places = (0..partitions).map(|id| Some(Partition::new(id, empty(), Arc::default()))).collect();
+    leading_over(registry, (0..partitions).map(|_| Store::new(registry.catalog().clone())).collect())
+}
+
+/// The same with rows from the start, a store for each partition.
+pub(crate) fn leading_over(registry: &Arc<Registry>, stores: Vec<Store>) -> Engine {
+    let partitions = u16::try_from(stores.len()).expect("partitions are few");
+    let place = |(store, id)| Some(Partition::new(id, PartitionState::empty(store), Arc::default()));
+    let places = stores.into_iter().zip(0..).map(place).collect();
     let mut engine = Engine::new(Arc::new(registry.clone().into()), Arc::new(Ring::new(partitions)), places);
     engine.hear(&LogEvent::TenureStart(Tenure(1))).expect("a tenure brings no entry");
     engine

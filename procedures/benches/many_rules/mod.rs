@@ -23,19 +23,30 @@ event = { table = "payments", time = "at" }
 entities = { user = "user_id" }
 otherwise = { action = "PASS" }
 lists = { blocked = "user_id" }
+penalties = { heat = { of = "user", lasts = "7d", decays = true } }
 
 [[rule]]
 name = "blocked"
 when = "user_id in lists.blocked"
 action = "BLOCK"
+
+[[rule]]
+name = "enormous"
+when = "amount >= 9990"
+give = { heat = 40 }
+
+[[rule]]
+name = "hot"
+when = "user.heat >= 50"
+action = "BLOCK"
 "#;
 
-/// Each rule but the first asks for a column, a window's count and a window's sum, as those of `bench risk`
-/// do.
+/// Beside the three rules of [`POLICY`], each asks for a column, a window's count and a window's sum, as
+/// those of `bench risk` do.
 pub(crate) fn pack(rules: usize) -> PackDef {
     const WINDOWS: [&str; 8] = ["1m", "10m", "1h", "6h", "12h", "1d", "3d", "7d"];
     let mut policy = POLICY.to_string();
-    for rule in 1..rules {
+    for rule in 3..rules {
         let column = ["amount", "merchant_risk", "country_risk"][rule % 3];
         let (count, sum) = (WINDOWS[rule * 5 % 8], WINDOWS[rule * 7_919 / 8 % 8]);
         let limit = rule * 3_701 % 9_000 + 1;
