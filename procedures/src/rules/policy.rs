@@ -528,11 +528,8 @@ impl Policy {
     ) -> Judgement<'_> {
         let Buffers { seen, reasons, advice, .. } = buffers;
         let case = &Case { event, at_us, seen };
-        let coverage = if unknown == 0 && !self.rules.is_empty() {
-            100
-        } else {
-            ((self.rules.len() - unknown) * 100 / self.rules.len().max(1)) as i8
-        };
+        let judged = self.rules.len() - unknown;
+        let coverage = (judged * 100 / self.rules.len().max(1)) as i8;
         let hit = || hits.iter().map(|&position| &self.rules[usize::from(position)]);
         let text = |id| self.program.text(id, event, at_us, seen);
         let (mut rules, mut deciding): (Vec<Cow<'_, str>>, Option<&Rule>) = (take(&mut buffers.rules), None);

@@ -58,7 +58,7 @@ impl Plan {
         (code, Plan { steps })
     }
 
-    /// `answers`: one for each question; what they hold is replaced.
+    /// `answers`: one for each question, all of them missing.
     pub(super) fn observe(
         &self,
         code: &Code,

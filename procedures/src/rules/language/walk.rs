@@ -120,18 +120,12 @@ impl Walk {
         answers: &mut [Observed],
     ) -> usize {
         if !facts.is_known(self.entity) {
-            self.questions().for_each(|question| answers[question - first] = Observed::Missing);
             return 0;
         }
         let Walk { entity, history, time_offset, .. } = *self;
         let past = Past { facts, entity, history, time_offset, at_us: scope.at_us };
         let rows = self.sliding_sums.as_ref().and_then(|sums| sums.observe(past, first, answers));
         rows.unwrap_or_else(|| self.observe_in_batches(scope, facts, first, answers))
-    }
-
-    fn questions(&self) -> impl Iterator<Item = usize> {
-        let in_groups = self.groups.iter().flat_map(|group| &group.answers).map(|answer| answer.question);
-        in_groups.chain(self.others.iter().map(|(question, _)| *question))
     }
 
     #[inline(never)]
@@ -146,13 +140,10 @@ impl Walk {
         let mut selected = Selected::new(self.windows.len());
         let mut others = Vec::new();
         for (question, aggregate) in &self.others {
-            match Tally::new(&scope.code.aggregates[*aggregate], scope) {
-                Ok(tally) => {
-                    ranges.all = ranges.all.widened(tally.range());
-                    others.push((*question, tally, true));
-                }
-                // One that can't begin has no value.
-                Err(_) => answers[question - first] = Observed::Missing,
+            // One that can't begin has no value.
+            if let Ok(tally) = Tally::new(&scope.code.aggregates[*aggregate], scope) {
+                ranges.all = ranges.all.widened(tally.range());
+                others.push((*question, tally, true));
             }
         }
 
