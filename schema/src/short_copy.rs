@@ -1,5 +1,5 @@
 //! Copies of a few bytes: the fixed parts of rows, keys, names and short texts. A decision makes dozens, and
-//! two moves that may overlap take half the time of a call of `memcpy`. Never knows: what the bytes are.
+//! two moves that may overlap spare each of them a call of `memcpy`. Never knows: what the bytes are.
 
 #![allow(unsafe_code, reason = "no safe copy is made of moves that overlap")]
 

@@ -1,4 +1,4 @@
-//! An ordered set of index entries of varying length. A search in it waits for memory some twenty times, so
+//! An ordered set of index entries of varying length. A search in it follows a pointer to each key, so
 //! it can also count its entries by their *prefix*, all but their last bytes: to find that a prefix has none
 //! then takes one look. Knows nothing of what an entry means.
 
@@ -22,8 +22,11 @@ struct PrefixCounts {
 }
 
 impl PrefixCounts {
-    fn add(&mut self, entry: &[u8], change: i32) {
-        let tag = bytes_tag(&entry[..entry.len() - self.suffix_bytes]);
+    fn tag_of(&self, entry: &[u8]) -> u32 {
+        bytes_tag(&entry[..entry.len() - self.suffix_bytes])
+    }
+
+    fn add(&mut self, tag: u32, change: i32) {
         let old = self.counts.find(tag, |_| true).unwrap_or(0);
         match (old, old.checked_add_signed(change).expect("only entries that are there are taken out")) {
             (0, new) => self.counts.insert(tag, new),
@@ -42,17 +45,19 @@ impl EntrySet {
 
     /// Adds an entry, if it is not there yet.
     pub(super) fn insert(&mut self, entry: Box<[u8]>) {
-        if let Some(prefixes) = self.prefixes.as_mut().filter(|_| !self.entries.contains(&entry)) {
-            prefixes.add(&entry, 1);
+        let counted = self.prefixes.as_mut().map(|prefixes| (prefixes.tag_of(&entry), prefixes));
+        if self.entries.insert(entry)
+            && let Some((tag, prefixes)) = counted
+        {
+            prefixes.add(tag, 1);
         }
-        self.entries.insert(entry);
     }
 
     /// Takes out an entry that is there.
     pub(super) fn remove(&mut self, entry: &[u8]) {
         assert!(self.entries.remove(entry), "the entry is there");
         if let Some(prefixes) = &mut self.prefixes {
-            prefixes.add(entry, -1);
+            prefixes.add(prefixes.tag_of(entry), -1);
         }
     }
 

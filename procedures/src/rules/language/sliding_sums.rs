@@ -39,7 +39,7 @@ struct Answer {
 type Notes = [(i64, i128); WINDOWS_MAX];
 
 /// The rows of a history that are not later than an event.
-pub(super) struct Past<'a, F> {
+pub(super) struct PastRows<'a, F> {
     pub(super) facts: &'a F,
     pub(super) entity: usize,
     pub(super) history: usize,
@@ -74,7 +74,7 @@ impl SlidingSums {
     #[inline]
     pub(super) fn observe(
         &self,
-        past: Past<'_, impl Facts>,
+        past: PastRows<'_, impl Facts>,
         first: usize,
         answers: &mut [Observed],
     ) -> Option<usize> {
@@ -121,7 +121,7 @@ impl SlidingSums {
     #[inline(always)]
     fn note<'a>(
         &self,
-        Past { facts, entity, history, time_offset, at_us }: Past<'a, impl Facts>,
+        PastRows { facts, entity, history, time_offset, at_us }: PastRows<'a, impl Facts>,
         mut summand: impl FnMut(RowRef<'a>) -> i128,
         notes: &mut Notes,
     ) -> i64 {
@@ -199,7 +199,7 @@ mod tests {
         let row = |(time, number): &(i64, i128)| [&time.to_le_bytes()[..], &number.to_le_bytes()].concat();
         let facts = &Rows(rows.iter().map(row).collect());
         let mut answers = vec![Observed::Text("of the event before".into()); sums.answers.len()];
-        sums.observe(Past { facts, entity: 0, history: 0, time_offset: 0, at_us }, 0, &mut answers)?;
+        sums.observe(PastRows { facts, entity: 0, history: 0, time_offset: 0, at_us }, 0, &mut answers)?;
         Some(answers)
     }
 

@@ -13,7 +13,7 @@ use super::{
     filter::{Filter, ROWS_MAX},
     observed::Observed,
     scalar::Kind,
-    sliding_sums::{Past, SlidingSums},
+    sliding_sums::{PastRows, SlidingSums},
     tally::{Range, Tally},
 };
 
@@ -123,7 +123,7 @@ impl Walk {
             return 0;
         }
         let Walk { entity, history, time_offset, .. } = *self;
-        let past = Past { facts, entity, history, time_offset, at_us: scope.at_us };
+        let past = PastRows { facts, entity, history, time_offset, at_us: scope.at_us };
         let rows = self.sliding_sums.as_ref().and_then(|sums| sums.observe(past, first, answers));
         rows.unwrap_or_else(|| self.observe_in_batches(scope, facts, first, answers))
     }
