@@ -31,7 +31,11 @@ impl Texts {
     /// They become what `write` appends for each source: each text once, as far as there is room. Empty ones
     /// say nothing.
     #[inline]
-    pub(super) fn fill<T>(&mut self, sources: impl Iterator<Item = T>, write: impl Fn(T, &mut String)) {
+    pub(super) fn fill<T>(
+        &mut self,
+        sources: impl Iterator<Item = T>,
+        mut write: impl FnMut(T, &mut String),
+    ) {
         self.all.clear();
         self.ends.clear();
         let (mut hashes, mut checked) = ([0; 16], 0);

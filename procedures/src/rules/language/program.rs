@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, sync::Arc};
 
+use arrayvec::ArrayString;
 use smallvec::SmallVec;
 use tollgate_schema::{short_copy::append_text, value::Value};
 
@@ -201,8 +202,10 @@ impl Program {
         event: &'a [Value],
         at_us: i64,
         seen: &'a Observations,
-    ) -> impl Fn(ExpressionId, &mut String) {
+    ) -> impl FnMut(ExpressionId, &mut String) {
         let scope = self.judging(event, at_us, seen);
+        // Many rules show the same number, such as the amount, so the digits of the last one are kept.
+        let (mut shown_node, mut shown) = (None, ArrayString::<20>::new());
         move |id, out| {
             let (Template { words, values }, mut written) = (self.template(id), 0);
             for &(place, node) in values {
@@ -210,13 +213,20 @@ impl Program {
                     append_text(out, &words[written..place as usize]);
                     written = place as usize;
                 }
-                let shown = match self.code.kind(node) {
-                    Kind::Integer => {
-                        scope.integer(node).map(|it| append_text(out, itoa::Buffer::new().format(it)))
-                    }
+                if shown_node == Some(node) {
+                    append_text(out, &shown);
+                    continue;
+                }
+                let outcome = match self.code.kind(node) {
+                    Kind::Integer => scope.integer(node).map(|number| {
+                        shown.clear();
+                        shown.push_str(itoa::Buffer::new().format(number));
+                        shown_node = Some(node);
+                        append_text(out, &shown);
+                    }),
                     _ => scope.scalar(node).map(|value| value.append_to(out)),
                 };
-                if shown.is_err() {
+                if outcome.is_err() {
                     out.push_str(UNKNOWN);
                 }
             }

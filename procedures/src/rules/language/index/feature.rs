@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use tollgate_schema::store::prefetch_line;
+
 use super::thresholds::Thresholds;
 use crate::rules::language::{
     cases::float_key,
@@ -85,6 +87,8 @@ pub(super) struct Change {
     pub(super) is_allowed: bool,
 }
 
+/// Words of a cache line.
+const LINE_WORDS: usize = 8;
 /// More changes than this are not followed: there is a set of its own instead.
 const CHANGES_MAX: usize = 32;
 /// Each segment has a set of its own if all of them together take no more words than this: 128 KiB.
@@ -166,18 +170,27 @@ impl Feature {
         }
     }
 
-    /// Takes out the cases that a segment does not allow.
+    /// The cases that a segment allows, in so many lanes, if each segment has a set of its own. It is on its
+    /// way to the processor's cache.
     #[inline(always)]
-    pub(super) fn restrict(&self, segment: usize, cases: &mut [u64]) {
+    pub(super) fn own_set<const WORDS: usize>(
+        &self,
+        segment: usize,
+        lanes: usize,
+    ) -> Option<&[[u64; WORDS]]> {
         if !self.segments.is_empty() {
-            return self.restrict_by_changes(segment, cases);
+            return None;
         }
-        let set = self.sets.chunks_exact(cases.len()).nth(segment).expect("each segment has a set");
-        cases.iter_mut().zip(set).for_each(|(cases, allowed)| *cases &= allowed);
+        let set = &self.sets.as_chunks().0[segment * lanes..][..lanes];
+        if WORDS > LINE_WORDS {
+            [0, LINE_WORDS, WORDS - 1].iter().for_each(|word| prefetch_line(&raw const set[0][*word]));
+        }
+        Some(set)
     }
 
+    /// Takes out the cases that a segment does not allow, where segments have no sets of their own.
     #[inline(never)]
-    fn restrict_by_changes(&self, segment: usize, cases: &mut [u64]) {
+    pub(super) fn restrict_by_changes(&self, segment: usize, cases: &mut [u64]) {
         let Segment { set, changes: (from, to) } = self.segments[segment];
         let set = &self.sets[set as usize * cases.len()..];
         let changes = &self.changes[from as usize..to as usize];

@@ -8,6 +8,7 @@ mod build;
 mod feature;
 mod thresholds;
 
+use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
 use super::{code::NodeId, evaluate::Scope, walk::set_bits};
@@ -16,14 +17,18 @@ use feature::Feature;
 /// Conditions by their places among the program's expressions, in ascending order. Few of many hold.
 type Conditions = SmallVec<[u32; 24]>;
 
-/// The words of a set of so many cases. Up to a thousand there are few sizes, and code is compiled for each.
+/// The words of a set of so many cases. A set is made of *lanes*, which fit the processor's registers;
+/// code is compiled for each width of them.
 fn words_for(cases: usize) -> usize {
     match cases.div_ceil(64) {
         ..=2 => 2,
         3..=6 => 6,
-        words => words.max(16),
+        words => words.next_multiple_of(16),
     }
 }
+
+/// The sets of so many features are found before the first of them is read.
+const FEATURES_AT_ONCE: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Index {
@@ -88,30 +93,54 @@ impl Index {
         }
         match self.all_cases.len() {
             0 => {}
-            2 => self.judge_few_cases::<2>(scope, &mut verdicts),
-            6 => self.judge_few_cases::<6>(scope, &mut verdicts),
-            16 => self.judge_few_cases::<16>(scope, &mut verdicts),
-            words => self.judge_cases(scope, &mut vec![0; words], &mut verdicts),
+            2 => self.judge_one_lane::<2>(scope, &mut verdicts),
+            6 => self.judge_one_lane::<6>(scope, &mut verdicts),
+            16 => self.judge_one_lane::<16>(scope, &mut verdicts),
+            _ => self.judge_many_lanes(scope, &mut verdicts),
         }
         verdicts
     }
 
     #[inline(never)]
-    fn judge_few_cases<const WORDS: usize>(&self, scope: &Scope<'_>, verdicts: &mut Verdicts) {
-        self.judge_cases(scope, &mut [0; WORDS], verdicts);
+    fn judge_one_lane<const WORDS: usize>(&self, scope: &Scope<'_>, verdicts: &mut Verdicts) {
+        self.judge_cases(scope, &mut [[0; WORDS]], verdicts);
+    }
+
+    #[inline(never)]
+    fn judge_many_lanes(&self, scope: &Scope<'_>, verdicts: &mut Verdicts) {
+        self.judge_cases(scope, &mut vec![[0; 16]; self.all_cases.len() / 16], verdicts);
     }
 
     /// `possible`: memory for the set of cases that no value of the event speaks against.
     #[inline(always)]
-    fn judge_cases(&self, scope: &Scope<'_>, possible: &mut [u64], verdicts: &mut Verdicts) {
-        possible.copy_from_slice(&self.all_cases);
+    fn judge_cases<const WORDS: usize>(
+        &self,
+        scope: &Scope<'_>,
+        possible: &mut [[u64; WORDS]],
+        verdicts: &mut Verdicts,
+    ) {
+        possible.as_flattened_mut().copy_from_slice(&self.all_cases);
         let mut missing = Vec::new();
-        for feature in &self.features {
-            match feature.segment(scope) {
-                Ok(segment) => feature.restrict(segment, possible),
-                Err(_) => missing.push(feature),
+        for features in self.features.chunks(FEATURES_AT_ONCE) {
+            // The sets of many rules outgrow the nearest caches, so all are asked for before any is read.
+            let mut sets = ArrayVec::<&[[u64; WORDS]], FEATURES_AT_ONCE>::new();
+            for feature in features {
+                match feature.segment(scope) {
+                    Ok(segment) => match feature.own_set(segment, possible.len()) {
+                        Some(set) => sets.push(set),
+                        None => feature.restrict_by_changes(segment, possible.as_flattened_mut()),
+                    },
+                    Err(_) => missing.push(feature),
+                }
+            }
+            for (lane, cases) in possible.iter_mut().enumerate() {
+                let both = |cases: [u64; WORDS], set: &&[[u64; WORDS]]| {
+                    std::array::from_fn(|word| cases[word] & set[lane][word])
+                };
+                *cases = sets.iter().fold(*cases, both);
             }
         }
+        let possible = possible.as_flattened_mut();
         if missing.is_empty() {
             self.decide(scope, possible, true, verdicts);
         } else {
