@@ -22,9 +22,10 @@ use super::{
     view_plan::ViewPlan,
 };
 use crate::{
-    catalog::{Catalog, TableDef, TableId, TableKind, ViewDef},
+    catalog::{Catalog, ColumnDef, TableDef, TableId, TableKind, ViewDef},
     ddl,
     fingerprint::fingerprint,
+    record::default_value,
     row::{RowBuf, RowRef},
     types::Type,
 };
@@ -34,6 +35,8 @@ use crate::{
 pub enum CatalogChangeError {
     #[error("a row of table {table} has a value in column {column} that the column no longer takes")]
     Value { table: TableId, column: u16 },
+    #[error("the rows of table {table} would have no value for the new column {column}")]
+    NoDefault { table: TableId, column: u16 },
     #[error("the columns of stream {table} can't be changed")]
     Stream { table: TableId },
     #[error("table {table} has rows, which would belong to other partitions")]
@@ -53,6 +56,14 @@ impl CatalogChangeError {
                 format!(
                     "{} has a row whose {} is no {}{null}: change such rows first",
                     table.name, column.name, column.column_type
+                )
+            }
+            CatalogChangeError::NoDefault { table, column } => {
+                let table = catalog.table(table);
+                format!(
+                    "the rows of {} would have no value for the new column {}: give it a DEFAULT, or let it be NULL",
+                    table.name,
+                    table.columns[usize::from(column)].name
                 )
             }
             CatalogChangeError::Stream { table } => format!(
@@ -162,6 +173,10 @@ impl Store {
         now_us: i64,
         known: BTreeMap<TableId, StoredTable>,
     ) -> Result<(), CatalogChangeError> {
+        // A log may have such a change from before it was refused, and what is committed has to be applied.
+        if self.is_recording {
+            self.check_new_columns(&next.catalog)?;
+        }
         // Those that nobody took before.
         self.replaced.clear();
         let (undo_at, before) = (self.undo.end(), self.catalog.clone());
@@ -173,6 +188,23 @@ impl Store {
             effect::push_catalog(now_us, &next.ddl, &mut self.effects);
         } else {
             self.replaced.extend(replaced.into_values());
+        }
+        Ok(())
+    }
+
+    /// Whoever reads a column that is NOT NULL does not look for NULL there, and would take it for a number.
+    fn check_new_columns(&self, next: &Catalog) -> Result<(), CatalogChangeError> {
+        for (table, (old, new)) in (0..).zip(self.catalog.tables.iter().zip(&next.tables)) {
+            let is_table = matches!((&old.kind, &new.kind), (TableKind::Table(_), TableKind::Table(_)));
+            if !is_table || old.name != new.name || self.count(table) == 0 {
+                continue;
+            }
+            let lacks_value = |column: &ColumnDef| {
+                !column.nullable && default_value(column, 0).is_null() && old.column(&column.name).is_none()
+            };
+            if let Some(column) = new.columns.iter().position(lacks_value) {
+                return Err(CatalogChangeError::NoDefault { table, column: column as u16 });
+            }
         }
         Ok(())
     }

@@ -284,6 +284,33 @@ fn rows_follow_their_schema() {
     }
 }
 
+/// `ALTER TABLE` can't say it, but a schema's file can.
+#[test]
+fn rows_get_no_column_that_would_have_no_value() {
+    let with = |column: &str| {
+        let text = format!("CREATE TABLE t (k INTEGER NOT NULL, {column} PRIMARY KEY (k))");
+        Arc::new(ddl::parse(&text).expect("a schema"))
+    };
+    let with_a_row = || {
+        let mut store = Store::new(with(""));
+        dynamic::insert(&mut store, 0, &[Value::Integer(1)], 0).expect("a new row");
+        store
+    };
+    let (mut store, strict) = (with_a_row(), with("fee INTEGER NOT NULL,"));
+    let error = store.change_catalog(&strict, 0).expect_err("the row has no fee");
+    assert!(error.message(&strict).starts_with("the rows of T would have no value for the new column FEE"));
+    assert_eq!(store.catalog().table(0).columns.len(), 1);
+    for column in ["fee INTEGER,", "fee INTEGER DEFAULT 0 NOT NULL,", "at TIMESTAMP DEFAULT NOW NOT NULL,"] {
+        assert_eq!(with_a_row().change_catalog(&with(column), 0), Ok(()), "{column}");
+    }
+    // A table without rows may have it, and so may a replica whose leader has allowed it.
+    let (mut empty, mut effects) = (Store::new(with("")), Vec::new());
+    empty.change_catalog(&strict, 0).expect("there is no row");
+    empty.drain_effects_into(&mut effects);
+    store.release_to(store.mark());
+    assert_eq!(store.apply(&effects), Ok(()));
+}
+
 /// Code that was compiled before a column was added goes on, and neither loses nor changes what it does not
 /// know.
 #[test]
