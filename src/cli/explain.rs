@@ -15,6 +15,9 @@ use std::process::ExitCode;
 pub(super) struct Explain {
     /// The decision's id, or the event's own: a payment's transaction_id
     id: String,
+    /// Which decision, if several have that id: 1 is the oldest [default: the strictest]
+    #[arg(long)]
+    number: Option<usize>,
     #[command(flatten)]
     api: Api,
 }
@@ -26,27 +29,36 @@ Examples:
 
 impl Explain {
     pub(super) fn run(self) -> Result<ExitCode> {
-        self.api.print(&self.api.get(&path(&["decisions", &self.id]))?, text)
+        let query = self.number.map_or_else(String::new, |number| format!("?number={number}"));
+        self.api.print(&self.api.get(&(path(&["decisions", &self.id]) + &query))?, text)
     }
+}
+
+/// A member as text.
+fn of(json: &Json, member: &str) -> String {
+    match &json[member] {
+        Json::String(text) => shown(text).into_owned(),
+        Json::Null => String::new(),
+        other => other.to_string(),
+    }
+}
+
+/// Whom a decision is about, when it was made, and by which policy.
+fn circumstances(decision: &Json) -> String {
+    let about = decision["about"].as_object().into_iter().flatten().filter(|(_, key)| !key.is_null());
+    let mut parts: Vec<String> =
+        about.map(|(name, _)| format!("{name} {}", of(&decision["about"], name))).collect();
+    // Windows go by the event's own time.
+    if decision["event_at"] != decision["at"] {
+        parts.push(format!("happened {}", of(decision, "event_at")));
+    }
+    parts.push(format!("decided {}, policy {}", of(decision, "at"), of(decision, "policy")));
+    parts.join(", ")
 }
 
 /// The answer first, then what led to it, then what did not.
 fn text(explained: &Json) -> String {
-    let of = |json: &Json, member: &str| match &json[member] {
-        Json::String(text) => shown(text).into_owned(),
-        Json::Null => String::new(),
-        other => other.to_string(),
-    };
-    let about = explained["about"].as_object().into_iter().flatten().filter(|(_, key)| !key.is_null());
-    let about: Vec<String> =
-        about.map(|(name, _)| format!("{name} {}", of(&explained["about"], name))).collect();
-    let mut text = format!("{}\n", of(explained, "sentence"));
-    text.push_str(&format!(
-        "{}, {}, policy {}\n",
-        about.join(", "),
-        of(explained, "at"),
-        of(explained, "policy")
-    ));
+    let mut text = format!("{}\n{}\n", of(explained, "sentence"), circumstances(explained));
     let rules = explained["rules"].as_array().map_or(&[][..], Vec::as_slice);
     let with = |hit: Json| rules.iter().filter(move |rule| rule["hit"] == hit);
     for rule in with(Json::Bool(true)) {
@@ -55,15 +67,14 @@ fn text(explained: &Json) -> String {
             Some(points) => format!("{points:+} points"),
         };
         text.push_str(&format!("\n  {}  {effect}  {}\n", of(rule, "name"), of(rule, "reason")));
-        for part in
-            rule["parts"].as_array().into_iter().flatten().filter(|part| part["holds"] == Json::Bool(true))
-        {
-            text.push_str(&format!("    {}{}\n", of(part, "text"), seen(part)));
-        }
+        text.extend(parts(rule, &Json::Bool(true)));
     }
-    let unknown: Vec<String> = with(Json::Null).map(|rule| of(rule, "name")).collect();
-    if !unknown.is_empty() {
-        text.push_str(&format!("\ncould not be judged, for something is missing: {}\n", unknown.join(", ")));
+    if with(Json::Null).next().is_some() {
+        text.push_str("\ncould not be judged, for a value is missing (?), or a computation overflows or divides by zero:\n");
+    }
+    for rule in with(Json::Null) {
+        text.push_str(&format!("  {}\n", of(rule, "name")));
+        text.extend(parts(rule, &Json::Null));
     }
     let missed: Vec<String> = with(Json::Bool(false)).map(|rule| of(rule, "name")).collect();
     if !missed.is_empty() {
@@ -77,7 +88,18 @@ fn text(explained: &Json) -> String {
         ));
     }
     text.push_str(&format!("ruleset {}, decision {}\n", of(explained, "ruleset"), of(explained, "id")));
+    if let Some(all) = explained["same_id"].as_array() {
+        text.push_str(&format!("\n{} decisions have this id, and --number explains each:\n", all.len()));
+        let line = |(one, number)| format!("  {number}  {}  {}\n", of(one, "action"), circumstances(one));
+        text.extend(all.iter().zip(1..).map(line));
+    }
     text
+}
+
+/// A line for each part of a rule's condition that has come out so.
+fn parts<'a>(rule: &'a Json, holds: &'a Json) -> impl Iterator<Item = String> {
+    let parts = rule["parts"].as_array().into_iter().flatten().filter(move |part| part["holds"] == *holds);
+    parts.map(|part| format!("    {}{}\n", of(part, "text"), seen(part)))
 }
 
 /// ` (amount is 60000)`

@@ -2,7 +2,7 @@
 //! and the tags that it saw.
 
 use super::{deploy, folder, payments, text};
-use crate::support::{Server, Settings, http, line};
+use crate::support::{Server, Settings, cluster::ask, http, line};
 use serde_json::{Value as Json, json};
 use tollgate_schema::value::Value;
 
@@ -30,6 +30,11 @@ fn assess(server: &Server, id: &str, user: &str) -> Json {
     post(server, "/api/v1/risk/assess", &payment)
 }
 
+fn now_s(server: &Server) -> i64 {
+    let health = http::get(server.http, "/api/v1/health").expect("an answer").json();
+    health["timestamp_us"].as_i64().expect("a time") / 1_000_000
+}
+
 fn sql(server: &Server, text: &str) {
     line::succeed(&mut server.connect(), "@AdHoc", &[Value::from(text)]);
 }
@@ -48,8 +53,7 @@ fn change_rules(server: &Server, file: &str, from: &str, to: &str) {
 #[test]
 fn a_decision_is_explained_by_the_rules_and_facts_of_its_time() {
     let mut server = Server::with(&Settings { packs: vec![folder("payments")], ..Settings::default() });
-    let health = http::get(server.http, "/api/v1/health").expect("an answer").json();
-    let now_s = health["timestamp_us"].as_i64().expect("a time") / 1_000_000;
+    let now_s = now_s(&server);
     sql(&server, "INSERT INTO risk_tags VALUES ('account123', 2)");
     post(&server, "/api/v1/lists/blocked_users", &json!({ "put": [{ "entry": "u1" }] }));
     assess(&server, "earlier", "u1");
@@ -92,6 +96,34 @@ fn a_decision_is_explained_by_the_rules_and_facts_of_its_time() {
     for place in [1, 3] {
         assert_eq!(explain(&server, &ids[place]), before[place], "after the pack was taken out");
     }
+}
+
+#[test]
+fn of_several_decisions_by_one_id_the_strictest_is_explained_and_all_are_named() {
+    let server = Server::with(&Settings { packs: vec![folder("payments")], ..Settings::default() });
+    let payment =
+        json!({ "transaction_id": "x", "account_id": "a", "amount": 5, "timestamp": now_s(&server) });
+    post(&server, "/api/v1/transactions", &payment);
+    assert!(!explain(&server, "x").contains("same_id"));
+    let refusal = text(&assess(&server, "x", "u1"), "decision");
+    let [strictest, first, second] = [&[][..], &["--number", "1"], &["--number", "2"]]
+        .map(|number| ask(&server, &[&["explain", "x"], number].concat()));
+    assert!(strictest.starts_with(&refusal) && strictest == second, "{strictest}");
+    assert!(first.starts_with("PASS"), "{first}");
+    let list = format!("  2  {refusal}  user u1, ");
+    for line in ["2 decisions have this id", "  1  PASS  account a, happened ", &list] {
+        assert!(first.contains(line), "{line} is not in {first}");
+    }
+    let reply = http::get(server.http, "/api/v1/decisions/x?number=3").expect("an answer");
+    assert!(reply.status == 404 && reply.body.contains("from 1 to 2"), "{}", reply.body);
+
+    let nowhere = json!({
+        "transaction_id": "y", "user_id": "u2", "merchant_id": "m1", "payment_method": "card",
+        "transaction_amount": 5, "location_info": { "city": "Wien" },
+    });
+    post(&server, "/api/v1/risk/assess", &nowhere);
+    let unjudged = ask(&server, &["explain", "y"]);
+    assert!(unjudged.contains("  risky_country\n") && unjudged.contains("country is ?"), "{unjudged}");
 }
 
 /// The newest decisions that a query asks for: their events, the newest first.

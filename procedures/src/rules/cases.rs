@@ -21,6 +21,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::{
     catalog::PackDef,
     codec::ParamReader,
+    nearest::{did_you_mean, nearest},
     record::default_value,
     value::{Value, timestamp},
 };
@@ -145,9 +146,11 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
             let answer =
                 answer(&mut database, policy, &event.body).map_err(|error| format!("{place}: {error}"))?;
             for (member, expected) in &event.expect {
-                let got = answer.get(member);
-                if got.is_none_or(|got| !is_same(got, expected)) {
-                    let got = got.map_or_else(|| "nothing".to_string(), Json::to_string);
+                let Some(got) = answer.get(member) else {
+                    let hint = did_you_mean(member, answer.keys().map(String::as_str));
+                    return Err(format!("{place}: the answer has no member {member}{hint}"));
+                };
+                if !is_same(got, expected) {
                     return Err(format!("{place}: {member} is {got}, not {expected}"));
                 }
             }
@@ -225,6 +228,22 @@ fn is_same(got: &Json, expected: &Json) -> bool {
     got == expected || got.as_f64().zip(expected.as_f64()).is_some_and(|(got, expected)| got == expected)
 }
 
+/// A message may have members that nobody reads. One that is nearly called like a member which is read, and
+/// is not there, is rather a typing error: the case would pass without trying the rules on it.
+fn check_spelling(object: &Json, paths: &[&[String]]) -> Result<(), String> {
+    let Some(members) = object.as_object() else { return Ok(()) };
+    let paths = || paths.iter().filter_map(|path| path.split_first());
+    for (name, member) in members {
+        let inner = Vec::from_iter(paths().filter(|(first, _)| *first == name).map(|(_, rest)| rest));
+        let absent = paths().map(|(first, _)| first.as_str()).filter(|first| !members.contains_key(*first));
+        if let Some(meant) = nearest(name, absent).filter(|_| inner.is_empty()) {
+            return Err(format!("the policy reads no member {name} of a body; did you mean {meant}?"));
+        }
+        check_spelling(member, &inner)?;
+    }
+    Ok(())
+}
+
 fn answer(
     database: &mut Database,
     policy: &Policy,
@@ -233,6 +252,7 @@ fn answer(
     let inputs = policy.http.as_ref().map(|http| &http.inputs);
     let inputs = inputs.or(policy.kafka.as_ref().map(|kafka| &kafka.inputs));
     let inputs = inputs.ok_or("the policy has neither [http] nor [kafka], so nobody knows its messages")?;
+    check_spelling(body, &Vec::from_iter(inputs.iter().map(|input| &input.path[..])))?;
     let mut parameters = Vec::new();
     message::read(body.to_string().as_bytes(), inputs, &policy.event.parameters, &mut parameters)
         .map_err(|error: MessageError| error.to_string())?;

@@ -30,6 +30,7 @@ pub use timing::length_us;
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
     nearest::did_you_mean,
+    nearest::nearest,
 };
 use toml::Spanned;
 
@@ -406,19 +407,26 @@ impl PolicyCompiler<'_> {
     }
 }
 
-/// What the usual words for actions mean.
-fn suggested_outcome(action: &str, is_otherwise: bool) -> Outcome {
+/// What the usual words for actions mean. Of those in an action's name, the first here counts.
+const USUAL_WORDS: [(Outcome, &[&str]); 4] = [
+    (Outcome::Review, &["REVIEW", "HOLD", "CHALLENGE", "STEP_UP"]),
+    (Outcome::Block, &["BLOCK", "FRAUD"]),
+    (Outcome::Reject, &["REJECT", "REFUSE", "DECLINE", "DENY"]),
+    (Outcome::Accept, &["APPROVE", "ACCEPT", "PASS", "GRANT", "PAY", "ALLOW", "OK"]),
+];
+
+fn usual_outcome(action: &str) -> Option<Outcome> {
     let action = action.to_ascii_uppercase();
-    let has = |words: &[&str]| words.iter().any(|word| action.contains(word));
-    if has(&["REVIEW", "HOLD", "CHALLENGE", "STEP_UP"]) {
-        Outcome::Review
-    } else if has(&["BLOCK", "FRAUD"]) {
-        Outcome::Block
-    } else if has(&["REJECT", "REFUSE", "DECLINE", "DENY"]) {
-        Outcome::Reject
-    } else if is_otherwise || has(&["APPROVE", "ACCEPT", "PASS", "GRANT", "PAY", "ALLOW", "OK"]) {
-        Outcome::Accept
-    } else {
-        Outcome::Reject
-    }
+    let is_in_it = |(_, words): &&(Outcome, &[&str])| words.iter().any(|word| action.contains(word));
+    USUAL_WORDS.iter().find(is_in_it).map(|(outcome, _)| *outcome)
+}
+
+/// The usual word that an action is a typing error away from, if it has none in it.
+pub(super) fn misspelt_word(action: &str) -> Option<&'static str> {
+    let words = USUAL_WORDS.iter().flat_map(|(_, words)| words.iter().copied());
+    nearest(action, words).filter(|_| usual_outcome(action).is_none())
+}
+
+fn suggested_outcome(action: &str, is_otherwise: bool) -> Outcome {
+    usual_outcome(action).unwrap_or(if is_otherwise { Outcome::Accept } else { Outcome::Reject })
 }

@@ -30,7 +30,7 @@ use tollgate_schema::{
     store::Store,
     typed::Access,
     types::{Type, VARCHAR_DEFAULT},
-    value::{Value, compare},
+    value::Value,
 };
 
 /// Decisions about rows that stay for good do, too: 9999-01-01.
@@ -205,24 +205,15 @@ impl Policy {
             return Err(ParameterError::count(&self.procedure, expected, reader.total()));
         }
         values.resize_with(table.names.len(), || Value::Null);
-        let parameters = table.parameters.iter().zip(&table.above);
-        for (position, ((parameter, above), value)) in parameters.zip(&mut values).enumerate() {
+        let parameters = table.parameters.iter().zip(&table.bounds);
+        for (position, ((parameter, bounds), value)) in parameters.zip(&mut values).enumerate() {
             if !take_as_declared(&mut reader, parameter.column_type, value) {
                 // Only a copy is lent out, so that the reader itself can stay in registers.
                 let mut copy = reader;
                 *value = self.read_value(&mut copy, position, now_us)?;
                 reader = copy;
             }
-            if let Some(above) = above
-                && !value.is_null()
-                && compare(value, &Value::BigInt(*above)).is_le()
-            {
-                return Err(ParameterError::value(
-                    &parameter.name,
-                    position,
-                    format!("must be greater than {above}"),
-                ));
-            }
+            bounds.check(value).map_err(|reason| ParameterError::value(&parameter.name, position, reason))?;
         }
         reader.finish()?;
         table.check_tokens(&values)?;

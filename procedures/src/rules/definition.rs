@@ -108,6 +108,8 @@ pub(super) struct InputDefinition {
     pub(super) from: String,
     /// The number must be greater.
     pub(super) above: Option<i64>,
+    /// The number must be less.
+    pub(super) below: Option<i64>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -322,7 +324,7 @@ impl From<String> for EntityDefinition {
 
 impl From<String> for InputDefinition {
     fn from(from: String) -> InputDefinition {
-        InputDefinition { from, above: None }
+        InputDefinition { from, ..InputDefinition::default() }
     }
 }
 

@@ -1,14 +1,36 @@
 //! Where the columns of an event are in a message: `device_info.device_id`, `seconds(timestamp)`,
 //! `given(location_info)`. The message itself is read by the server's front ends.
 
+use tollgate_schema::value::{Value, compare};
+
+/// Between which numbers a column's value has to lie, whichever way it comes. Neither of them is allowed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Bounds {
+    pub above: Option<i64>,
+    pub below: Option<i64>,
+}
+
+impl Bounds {
+    /// An error says what the value must be. NULL is no number, and passes.
+    #[inline]
+    pub(super) fn check(self, value: &Value) -> Result<(), String> {
+        let beside = |bound: &i64| (!value.is_null()).then(|| compare(value, &Value::BigInt(*bound)));
+        if let Some(above) = self.above.filter(|above| beside(above).is_some_and(|it| it.is_le())) {
+            return Err(format!("must be greater than {above}"));
+        }
+        match self.below.filter(|below| beside(below).is_some_and(|it| it.is_ge())) {
+            Some(below) => Err(format!("must be less than {below}")),
+            None => Ok(()),
+        }
+    }
+}
+
 /// A column's place in a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Input {
     /// Members, the outermost first.
     pub path: Vec<String>,
     pub reading: Reading,
-    /// The number must be greater.
-    pub above: Option<i64>,
 }
 
 /// What a member says of the column.
@@ -36,11 +58,11 @@ const READINGS: [(&str, Reading); 4] = [
 impl Input {
     /// The column is the member of its own name.
     pub(super) fn named(column: &str) -> Input {
-        Input { path: vec![column.to_ascii_lowercase()], reading: Reading::Value, above: None }
+        Input { path: vec![column.to_ascii_lowercase()], reading: Reading::Value }
     }
 
     /// Reads `member.member`, or a function of that.
-    pub(super) fn parse(text: &str, above: Option<i64>) -> Result<Input, String> {
+    pub(super) fn parse(text: &str) -> Result<Input, String> {
         let (reading, path) = match text.strip_suffix(')').and_then(|text| text.split_once('(')) {
             None => (Reading::Value, text),
             Some((name, path)) => match READINGS.into_iter().find(|(known, _)| *known == name.trim()) {
@@ -59,7 +81,7 @@ impl Input {
         if !path.iter().all(is_name) {
             return Err(format!("'{text}' is no member of a message, such as device_info.device_id"));
         }
-        Ok(Input { path, reading, above })
+        Ok(Input { path, reading })
     }
 
     /// As whoever wrote the message knows it: `device_info.device_id`.

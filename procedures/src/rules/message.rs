@@ -175,7 +175,7 @@ mod tests {
 
     fn read_columns(message: &str, columns: &[(&str, Type, bool)]) -> Result<Vec<Value>, String> {
         let inputs: Vec<Input> =
-            columns.iter().map(|(from, ..)| Input::parse(from, None).expect("an input")).collect();
+            columns.iter().map(|(from, ..)| Input::parse(from).expect("an input")).collect();
         let parameters: Vec<Parameter> = columns
             .iter()
             .map(|(name, column_type, nullable)| Parameter {

@@ -7,7 +7,7 @@ use super::{
     consequences::Consequence,
     formats::Format,
     guards::{Declines, Guard},
-    input::Input,
+    input::{Bounds, Input},
     language::{ExpressionId, Facts, Observations, Program, Truth},
     ledgers::Ledger,
     lists::Matching,
@@ -104,8 +104,8 @@ pub struct EventTable {
     pub table_name: String,
     /// What a caller gives, in this order; they are the first of the event's values.
     pub parameters: Vec<Parameter>,
-    /// For each parameter: what its number must exceed.
-    pub above: Vec<Option<i64>>,
+    /// For each parameter.
+    pub bounds: Vec<Bounds>,
     /// The parameters that are kept as tokens.
     pub tokens: Vec<usize>,
     /// Defaults of parameters that are left out.

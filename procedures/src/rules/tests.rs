@@ -233,6 +233,57 @@ fn rules_that_are_probably_not_meant_are_told() {
 }
 
 #[test]
+fn an_action_that_is_nearly_a_usual_word_is_told() {
+    let warnings = |action: &str, more: &str| {
+        let mut pack = pack_of(&["size > 5"]);
+        pack.files[1].1 = pack.files[1].1.replace("STOP", action) + more;
+        let (_, found) = check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
+        Vec::from_iter(found.into_iter().map(|finding| finding.message))
+    };
+    let told = "callers will be told REFUES; did you mean REFUSE? If not, say in [actions] what it means";
+    assert_eq!(warnings("REFUES", ""), [told]);
+    for (action, more) in [("REFUSED", ""), ("PARK", ""), ("LOCK", "[actions]\nLOCK = 'block'")] {
+        assert_eq!(warnings(action, more), Vec::<String>::new(), "{action}");
+    }
+}
+
+#[test]
+fn a_number_beyond_its_bounds_is_refused_and_not_kept() {
+    let pack = changed("assess.toml", "above = 0", "above = 0, below = 1000");
+    let mut database = Database::new(Registry::new().pack(&pack).expect("a sound pack"));
+    for (amount, told) in
+        [(0, Some("greater than 0")), (1, None), (999, None), (1000, Some("less than 1000"))]
+    {
+        let error = database.call("AssessPayment", ("u1", "m1", "card", amount)).err();
+        let error = error.map(|error| error.to_string());
+        assert_eq!(error.as_ref().and_then(|error| Some(error.split_once("must be ")?.1)), told, "{error:?}");
+    }
+    assert_eq!(database.table("risk_assessments").rows.len(), 2);
+    let found = check(&Registry::new(), &changed("assess.toml", "above = 0", "above = 5, below = 5"));
+    assert!(found.map(drop).expect_err("nothing passes")[0].message.starts_with("no amount can pass"));
+}
+
+#[test]
+fn a_typing_error_in_a_test_case_fails_it() {
+    let failure = |members: &str, expected: &str| {
+        let mut pack = pack("payments");
+        pack.files.retain(|(name, _)| !name.ends_with(".test.toml"));
+        let case = format!(
+            "[[case]]\nname = 'it'\n[[case.event]]\nat = '2026-03-02 10:00:00'\nexpect = {{ {expected} }}
+            body = {{ user_id = 'u', merchant_id = 'm', payment_method = 'c', transaction_amount = 1, {members} }}"
+        );
+        pack.files.push(("assess.test.toml".to_string(), case));
+        let registry = Registry::new().pack(&pack).expect("a sound pack");
+        cases::run(&registry, &pack).expect("a sound file").remove(0).failure.unwrap_or_default()
+    };
+    assert_eq!(failure("currency = 'EUR', user_ip = 1", "decision = 'APPROVE'"), "");
+    let told = "event 1: the policy reads no member is_rootet of a body; did you mean is_rooted?";
+    assert_eq!(failure("device_info = { is_rootet = true }", ""), told);
+    let told = "event 1: the answer has no member decison; did you mean decision?";
+    assert_eq!(failure("currency = 'EUR'", "decison = 'APPROVE'"), told);
+}
+
+#[test]
 fn windows_that_are_longer_than_events_are_kept_are_told() {
     let window = |window: &str| warnings_of(&[&format!("owner.things.{window}.size() > 5")]);
     let told = "looks further back than rows of THINGS are kept, which is 30d (USING TTL)";

@@ -33,6 +33,15 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
                 Findings::new(file, text, &mut found).warning(at, message);
             };
             about_rules(policy, |rule, message| warn(places[rule], message));
+            for (action, _) in &policy.actions {
+                let is_explained = definition.actions.0.iter().any(|(known, _)| known == action);
+                if let Some(word) = compile::misspelt_word(action).filter(|_| !is_explained) {
+                    let message = format!(
+                        "callers will be told {action}; did you mean {word}? If not, say in [actions] what it means"
+                    );
+                    warn((file, text, text.find(action).unwrap_or(name.span().start)), message);
+                }
+            }
             for column in masking::unmasked_copies(policy, catalog) {
                 let message = format!(
                     "a reason shows a personal column, and {column} keeps it unmasked: declare that PERSONAL, too"

@@ -184,22 +184,35 @@ fn policy_of(registry: &Registry, decision: &StoredDecision<'_>) -> Option<Arc<P
         .cloned()
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Choice {
+    /// Which of the decisions that have the id, from 1 and the oldest first.
+    number: Option<usize>,
+}
+
 /// Why a decision was made. `id`: the decision's, or the event's own.
 pub(super) async fn explain(
     State(shared): State<Arc<Shared>>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
+    Options(Choice { number }): Options<Choice>,
 ) -> Result<Response, ApiError> {
     if let Some(explained) = histories::explain(&shared, &id).await? {
         return ok(&caller.view_of(&shared.router.registry(), explained.into(), "decision"));
     }
     let registry = shared.router.registry();
-    let (id, decision) = find(&shared, &registry, &id).await?;
+    let mut found = find(&shared, &registry, &id).await?;
+    let summary =
+        |(id, decision): &_| explanation::summary(id, decision, policy_of(&registry, decision).as_ref());
+    let namesakes: Option<Json> = (found.len() > 1).then(|| found.iter().map(summary).collect());
+    let (id, decision) = found.swap_remove(choose(&found, &id, number)?);
     let policy = match policy_of(&registry, &decision).filter(|policy| policy.ruleset == decision.ruleset) {
         Some(policy) => policy,
         None => former_policy(&shared, &decision).await?,
     };
     let mut explained = explanation::explain(&id, &decision, &policy);
+    explained.extend(namesakes.map(|all| ("same_id".to_string(), all)));
     if let Some((whom, events)) = policy.latest_events(&decision, EVENTS_MAX) {
         let partition = shared.router.ring().partition_of_value(&whom);
         let rows = own::call(&shared.router, partition, events).await?;
@@ -209,12 +222,29 @@ pub(super) async fn explain(
     ok(&caller.view_of(&registry, explained.into(), "decision"))
 }
 
-/// Looks in all partitions: an id does not say where its event belongs.
-async fn find(
-    shared: &Shared,
-    registry: &Registry,
-    text: &str,
-) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {
+type Found = (DecisionId, StoredDecision<'static>);
+
+/// The place of the decision that is explained. Most people ask why something was refused, so without a
+/// number it is the strictest.
+fn choose(found: &[Found], id: &str, number: Option<usize>) -> Result<usize, ApiError> {
+    let strictest = (0..found.len()).max_by_key(|place| found[*place].1.judgement.outcome as u8);
+    match (strictest, number) {
+        (None, _) => Err(ApiError::not_found(format!(
+            "there is no decision {id}: ids are those of decisions and of the events they were made for, and a \
+             decision is kept only as long as its event's row"
+        ))),
+        (Some(place), None) => Ok(place),
+        (_, Some(number)) if (1..=found.len()).contains(&number) => Ok(number - 1),
+        (_, Some(number)) => Err(ApiError::not_found(format!(
+            "there is no decision number {number} by the id {id}: they go from 1 to {}",
+            found.len()
+        ))),
+    }
+}
+
+/// All decisions by that id, the oldest first: two tables, or two partitions of one, may each have an event
+/// of it.
+async fn find(shared: &Shared, registry: &Registry, text: &str) -> Result<Vec<Found>, ApiError> {
     // A table outlives the policy that judged its events.
     let tables = registry
         .catalog()
@@ -233,14 +263,12 @@ async fn find(
         }
     }
     let mut answers = calls.run().await?;
+    let mut found = Vec::new();
     for place in places {
-        if let Some(kept) = answers.take(place)? {
-            return read(kept);
-        }
+        found.extend(answers.take(place)?.map(read).transpose()?);
     }
-    Err(ApiError::not_found(format!(
-        "there is no decision {text}: ids are those of decisions and of the events they were made for"
-    )))
+    found.sort_by_key(|(_, decision)| decision.decided_us);
+    Ok(found)
 }
 
 /// The policy as it was when it decided.

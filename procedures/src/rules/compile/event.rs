@@ -4,7 +4,7 @@
 use super::{
     super::{
         definition::{EventDefinition, InputDefinition, Members, PublishDefinition, Short},
-        input::Input,
+        input::{Bounds, Input},
         policy::{EventTable, Fill, Told},
         stored,
     },
@@ -257,8 +257,7 @@ impl PolicyCompiler<'_> {
                 inputs.push(Input::named(&parameter.name));
                 continue;
             };
-            let InputDefinition { from, above } = &definition.get_ref().0;
-            match Input::parse(from, *above) {
+            match Input::parse(&definition.get_ref().0.from) {
                 Ok(input) => inputs.push(input),
                 Err(message) => self.findings.error(definition.span().start, message),
             }
@@ -266,19 +265,25 @@ impl PolicyCompiler<'_> {
         inputs
     }
 
-    /// What the number of each parameter must exceed, whichever way it comes.
+    /// Between which numbers each parameter has to lie, whichever way it comes.
     pub(super) fn limits(&mut self, event: &mut EventColumns) {
         let body = self.definition.http.as_ref().and_then(|http| http.body.as_ref());
         let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
-        for (parameter, above) in event.table.parameters.iter().zip(&mut event.table.above) {
+        for (parameter, bounds) in event.table.parameters.iter().zip(&mut event.table.bounds) {
             let inputs = body.iter().chain(&record).flat_map(|inputs| &inputs.0);
-            let of_name = inputs.filter(|(name, _)| name.eq_ignore_ascii_case(&parameter.name));
-            let limit =
-                of_name.filter_map(|(_, input)| Some((input.span().start, input.get_ref().0.above?))).next();
-            let Some((at, limit)) = limit else { continue };
-            *above = Some(limit);
-            if matches!(parameter.column_type, Type::Varchar { .. } | Type::Varbinary { .. }) {
-                self.findings.error(at, format!("{} is no number", parameter.name));
+            for (_, input) in inputs.filter(|(name, _)| name.eq_ignore_ascii_case(&parameter.name)) {
+                let (at, InputDefinition { above, below, .. }) = (input.span().start, &input.get_ref().0);
+                if above.or(*below).is_none() {
+                    continue;
+                }
+                *bounds = Bounds { above: bounds.above.or(*above), below: bounds.below.or(*below) };
+                if matches!(parameter.column_type, Type::Varchar { .. } | Type::Varbinary { .. }) {
+                    self.findings.error(at, format!("{} is no number", parameter.name));
+                } else if bounds.above.zip(bounds.below).is_some_and(|(above, below)| above >= below) {
+                    let message =
+                        format!("no {} can pass: `above` must be less than `below`", parameter.name);
+                    self.findings.error(at, message);
+                }
             }
         }
     }
@@ -313,7 +318,7 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
             table: id,
             table_name: table.name.clone(),
             parameters: parameters.collect(),
-            above: vec![None; given.len()],
+            bounds: vec![Bounds::default(); given.len()],
             tokens: Vec::new(),
             defaults: columns().map(default).collect(),
             time: given_time.unwrap_or(given.len()),

@@ -105,6 +105,8 @@ impl Checker<'_> {
             let known = SIGNATURES.iter().map(|signature| signature.name).chain(["given"]);
             let hint = match MATHEMATICS.iter().find(|(name, _)| *name == function.text) {
                 Some((name, _)) => format!("; did you mean math.{name}?"),
+                // CEL's own word for it.
+                None if function.text == "has" => "; did you mean given?".to_string(),
                 None => did_you_mean(function.text, known),
             };
             return Err(self.error(function.span, format!("there is no function `{}`{hint}", function.text)));

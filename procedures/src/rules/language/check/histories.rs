@@ -60,7 +60,10 @@ impl Checker<'_> {
         span: Span,
     ) -> Checked<Meaning> {
         if !METHODS.contains(&function.text) {
-            let hint = did_you_mean(function.text, METHODS);
+            let hint = match function.text {
+                "count" | "length" | "len" => "; did you mean size?".to_string(),
+                other => did_you_mean(other, METHODS),
+            };
             return Err(self.error(function.span, format!("a history has no `{}`{hint}", function.text)));
         }
         if rows.is_distinct && matches!(function.text, "recent" | "session" | "map") {
