@@ -169,6 +169,7 @@ fn a_node_that_lost_its_disk_has_no_vote_until_it_has_everything() {
     nodes.add("b");
     nodes.run(5 * SECOND);
     assert_eq!(nodes.leader(), None);
+    assert_eq!(nodes.roles(3), [Role::Applicant, Role::Follower], "the last copy is no outsider");
     nodes.0[0].is_cut_off = false;
     nodes.run(5 * SECOND);
     assert_eq!(nodes.0[0].consensus.members_at(u64::MAX).voters, [1, 3, 4]);

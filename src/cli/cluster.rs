@@ -19,6 +19,7 @@ use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 use serde_json::json;
 use std::{process::ExitCode, time::Duration};
+use tollgate_cluster::consensus::ChangeRefusal;
 
 /// Found a cluster, see how it is, change its leader and its members
 #[derive(Args)]
@@ -31,7 +32,7 @@ pub(super) struct Cluster {
 enum Action {
     /// Make this machine's node the first of a cluster, whether it runs or not; takes the options of `serve`
     Init(Serve),
-    /// Show the nodes; exit code 1 unless there is a leader and every member keeps up without a warning
+    /// Show the nodes; exit code 1 unless a member is asked, one leads, and all keep up without a warning
     Status {
         #[command(flatten)]
         http: Http,
@@ -155,7 +156,8 @@ fn status(node: &ServerAddress, as_json: bool) -> Result<ExitCode> {
         .nodes
         .iter()
         .all(|node| node.view.is_caught_up && node.view.warnings.is_empty() || !node.view.role.is_member());
-    Ok(if is_whole && report.leader().is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let is_member = report.nodes[0].view.role.is_member();
+    Ok(if is_whole && is_member && report.leader().is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 pub(super) fn status_text(report: &ClusterReport) -> String {
@@ -177,6 +179,9 @@ pub(super) fn status_text(report: &ClusterReport) -> String {
     let verdict = match (&report.id, report.leader(), report.caught_up().saturating_sub(voters / 2 + 1)) {
         (None, ..) => "not founded yet: `tollgate cluster init` lets others join".to_string(),
         _ if report.nodes[0].view.role == Role::Outsider => "it is no member; ask another node".to_string(),
+        (_, None, _) if report.nodes[0].view.role == Role::Applicant => {
+            "it has no data yet, and there is no leader to let it join; ask a node that has data".to_string()
+        }
         (_, None, _) => format!("no leader: {} of {voters} voters have to hear each other", voters / 2 + 1),
         (.., 0) => "no further voter may fail".to_string(),
         (.., spare) => format!("any {spare} of {voters} voters may fail"),
@@ -280,8 +285,14 @@ fn drain(node: &ServerAddress, name: Option<&str>) -> Result<String> {
 }
 
 fn remove(node: &ServerAddress, name: &str) -> Result<String> {
-    let leaving = member(&report(node)?, name)?.view.clone();
+    let report = report(node)?;
+    let leaving = member(&report, name)?.view.clone();
     if leaving.role == Role::Leader {
+        // The successor would refuse it, but only after the leader has changed for nothing.
+        let rest = || report.nodes.iter().filter(|other| other.view.role == Role::Follower);
+        ensure!(rest().next().is_some(), "{name} is the last voter, and a cluster needs one");
+        let alive = rest().filter(|other| other.view.is_alive).count();
+        ensure!(alive > rest().count() / 2, ChangeRefusal::NoMajority);
         eprintln!("{name} hands over first: {}", transfer(node, None)?);
     }
     ask(node, "/api/v1/cluster/remove", Some(name))?;

@@ -33,11 +33,22 @@ pub(crate) fn found(config: &Config) -> Result<()> {
         "{} belongs to a cluster already",
         directory.display()
     );
-    if let Ok(seed) = ask_seeds(config)? {
-        bail!(
+    match (ask_seeds(config)?, directory::has_served(directory)) {
+        (Ok(seed), false) => bail!(
             "the seed {} belongs to a cluster already: a node that starts with an empty directory joins it",
             seed.profile.name
-        );
+        ),
+        (Ok(seed), true) => bail!(
+            "the seed {} belongs to a cluster already, and this node has data of its own. If that cluster is lost and \
+             this data is to take its place, stop its nodes and empty their directories first, also of those that \
+             only ask to join",
+            seed.profile.name
+        ),
+        (Err(Answers { alone: Some(seed), .. }), false) => bail!(
+            "the seed {seed} serves alone and has data, and this node has none: found the cluster there, or it would \
+             begin empty"
+        ),
+        (Err(_), _) => {}
     }
     // TOML's numbers have a sign.
     let (cluster, name) = (clock::entropy() >> 1 | 1, config.cluster.name.clone());
@@ -63,8 +74,8 @@ pub(crate) fn wait_for_cluster(config: &Config, registry: &Registry, stop: &Stop
                 );
             }
             Ok(seed) => return join(config, registry, &seed).map(|()| true),
-            Err(answers) if told.as_ref() == Some(&answers) => {}
-            Err(answers) => {
+            Err(answers) if told.as_ref() == Some(&answers.text) => {}
+            Err(Answers { text: answers, .. }) => {
                 tracing::info!(
                     "waiting for a cluster to join; `tollgate cluster init` on one node founds it{answers}"
                 );
@@ -93,16 +104,28 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
     MemberIdentity { cluster: seed.cluster, member, name, cluster_start_ms }.write(&config.data_dir)
 }
 
+/// What seeds have answered, none of which belongs to a cluster.
+#[derive(Default)]
+struct Answers {
+    /// For people; each begins with a semicolon.
+    text: String,
+    /// One that serves by itself. A node that waits for a cluster answers nobody.
+    alone: Option<String>,
+}
+
 /// The first seed that belongs to a cluster, or what each of them answered.
-fn ask_seeds(config: &Config) -> Result<Result<Introduction, String>> {
+fn ask_seeds(config: &Config) -> Result<Result<Introduction, Answers>> {
     let connector = Connector::new(&config.cluster.tls)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut answers = String::new();
+    let mut answers = Answers::default();
     for seed in &config.cluster.seeds {
         match runtime.block_on(connector.connect(seed, &Greeting::new(Purpose::Nothing, None))) {
             Ok((_, Greeting { sender: Some(introduction), .. })) => return Ok(Ok(introduction)),
-            Ok(_) => answers += &format!("; {seed} belongs to none"),
-            Err(error) => answers += &format!("; {seed}: {error}"),
+            Ok(_) => {
+                answers.text += &format!("; {seed} belongs to none");
+                answers.alone = Some(seed.clone());
+            }
+            Err(error) => answers.text += &format!("; {seed}: {error}"),
         }
     }
     Ok(Err(answers))

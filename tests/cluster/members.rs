@@ -33,6 +33,7 @@ fn one_node_grows_to_three_loses_a_disk_and_has_one_replaced_under_load() {
     wait_for_decisions(&audit);
     cluster.nodes[1..].iter_mut().for_each(Server::start_unwatched);
     wait_for_words(&cluster.nodes[1], "belongs to none");
+    assert!(refusal(&cluster.nodes[1], &["cluster", "init"]).contains("found the cluster there"));
     programs::run(&mut cluster.nodes[0].command(&["cluster", "init"]));
     assert_eq!(ask(&cluster.nodes[0], &["cluster", "add", "2"]), "2 has caught up and votes\n");
     cluster.leader();
@@ -89,6 +90,39 @@ fn new_ddl_and_new_rules_wait_until_the_last_member_is_upgraded() {
     cluster.leader();
     sql(&cluster.nodes[0], DDL);
     assert!(ask(&cluster.nodes[0], &["cluster", "status"]).contains("and cluster version 1:"));
+}
+
+#[test]
+fn whoever_has_lost_a_majority_is_not_told_to_give_up_the_last_copy() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let survivor = cluster.leader();
+    let [wiped, dead] = [1, 2].map(|offset| (survivor + offset) % 3);
+    let [survivor_http, wiped_http] = [survivor, wiped].map(|node| cluster.nodes[node].http.to_string());
+    cluster.nodes[dead].kill();
+    let is_missed = || report(&cluster.nodes[survivor]).nodes.iter().any(|node| !node.view.is_alive);
+    wait::until(|| is_missed().then_some(())).expect("its silence is noticed");
+    let leader = report(&cluster.nodes[survivor]).leader().expect("two are a majority").view.name.clone();
+    let refused =
+        refusal(&cluster.nodes[survivor], &["cluster", "remove", &leader, "--http", &survivor_http]);
+    assert!(refused.contains("no majority") && !refused.contains("hands over"), "{refused}");
+
+    cluster.nodes[wiped].kill();
+    fs::remove_dir_all(cluster.nodes[wiped].data_directory()).unwrap();
+    cluster.nodes[wiped].start_unwatched();
+    let status = wait::until(|| {
+        let status = cluster.nodes[wiped].command(&["cluster", "status", "--http", &wiped_http]).output();
+        let status = String::from_utf8(status.unwrap().stdout).unwrap();
+        (status.contains(&survivor_http) && status.contains("ask a node that has data")).then_some(status)
+    });
+    let status = status.expect("the empty node hears the one with the data");
+    assert!(status.contains("waits for a leader") && !status.contains("removed"), "{status}");
+
+    assert!(cluster.nodes[survivor].stop().success());
+    // So is a directory that was restored from a backup.
+    fs::remove_file(cluster.nodes[survivor].data_directory().join("cluster.toml")).unwrap();
+    assert!(
+        refusal(&cluster.nodes[survivor], &["cluster", "init"]).contains("empty their directories first")
+    );
 }
 
 #[test]

@@ -140,6 +140,11 @@ impl Consensus {
             true if members.has_voter(member) => Role::Follower,
             true => Role::Learner,
             false if committed_index == 0 => Role::Applicant,
+            // It knows more than this node, whose log may lack its admission. It may have the last copy, so
+            // nobody must be told that it was removed.
+            false if self.leader().is_none() && committed_index > self.replica.committed_index() => {
+                Role::Follower
+            }
             false => Role::Outsider,
         }
     }
