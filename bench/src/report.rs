@@ -1,6 +1,5 @@
 //! Figures as text: Markdown tables for people, and the sections of `bench/RESULTS.md`.
 
-use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::Context;
@@ -514,18 +513,17 @@ pub(crate) fn write_section(path: &Path, section: &str, body: &str) -> anyhow::R
         .with_context(|| format!("writing {}", path.display()))
 }
 
+/// Whatever stands outside of that section stays, also what somebody has written between two sections.
 fn replaced(old: &str, section: &str, new_body: &str) -> String {
-    let mut text = "# Results\n\nWritten by `bench`; each section names the machine and the command it was measured with.\n".to_owned();
-    for (name, title) in SECTIONS {
-        let (begin, end) = (format!("<!-- {name} -->\n"), format!("<!-- /{name} -->\n"));
-        let kept = old.split_once(&begin).and_then(|(_, rest)| rest.split_once(&end)).map(|(body, _)| body);
-        let body = if name == section { Some(new_body) } else { kept };
-        if let Some(body) = body {
-            let heading = if name == section { format!("\n## {title}\n\n{body}") } else { body.to_owned() };
-            write!(text, "{begin}{heading}{end}").expect("writing to a String cannot fail");
-        }
-    }
-    text
+    const HEAD: &str = "# Results\n\nWritten by `bench`; each section names the machine and the command it was measured with.\n";
+    let old = if old.is_empty() { HEAD } else { old };
+    let (begin, end) = (|name: &str| format!("<!-- {name} -->\n"), format!("<!-- /{section} -->\n"));
+    let mut from_here = SECTIONS.iter().skip_while(|(name, _)| *name != section).peekable();
+    let (_, title) = from_here.peek().expect("every measurement has a section");
+    let start = from_here.find_map(|(name, _)| old.find(&begin(name))).unwrap_or(old.len());
+    let (before, rest) = old.split_at(start);
+    let after = rest.split_once(&end).map_or(rest, |(_, after)| after);
+    format!("{before}{}\n## {title}\n\n{new_body}{end}{after}", begin(section))
 }
 
 /// 1234567 as "1,234,567".
@@ -556,6 +554,9 @@ mod tests {
         );
         assert!(third.find("speed 1") < third.find("disk 2"), "{third}");
         assert_eq!(replaced(&third, "limits", "disk 2\n"), third);
+        let annotated = third.replace("<!-- limits -->", "By hand.\n<!-- limits -->") + "The end.\n";
+        assert_eq!(replaced(&annotated, "taps", "speed 1\n"), annotated);
+        assert_eq!(replaced(&annotated, "limits", "disk 2\n"), annotated);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! What three nodes cost beside one, and what clients see when one of them dies, falls silent or falls slow.
 //! All nodes and the generator share this machine and its disk.
 
+mod restarts;
 mod trio;
 pub(crate) mod upgrade;
 
@@ -13,6 +14,7 @@ use crate::contenders::{Contender, Options};
 use crate::load::closed_loop::Closed;
 use crate::load::connection::Connection;
 use crate::load::open_loop::{self, Open, OpenResult};
+use crate::median::middle;
 use crate::node::history::{self, History};
 use crate::transit::stream::TapStream;
 use crate::{clock, machine};
@@ -46,20 +48,21 @@ struct Run<'a> {
 pub(crate) fn run(plan: &Plan, options: &Options) -> anyhow::Result<Vec<Figure>> {
     let History { seed, population, .. } = plan.history;
     let mut run = Run { plan, stream: TapStream::new(seed, population), figures: Vec::new() };
-    // It stays until the end: memory that is given back slows a virtual machine's disk for a while.
-    let mut single = [Tollgate::start(options, "sync", Purpose::Speed)?];
-    let single_rate = run.fill("one node", &mut single, 0)?;
-    run.latency("one node", &single[0])?;
-    run.stream = TapStream::new(seed, population);
-    let mut trio = Trio::start(options)?;
-    let leader = trio.leader()?;
-    let rate = run.fill("three nodes", &mut trio.nodes, leader)?;
-    run.note("three nodes beside one", format!("{:.2} x", rate / single_rate));
+    let mut ratios = Vec::new();
+    drop(run.pair(options, &mut ratios)?);
+    // The single node stays with its trio: memory that is given back slows a virtual machine's disk.
+    let (single, mut trio) = run.pair(options, &mut ratios)?;
+    let stream = run.stream.clone();
+    run.latency("one node", &single)?;
+    run.stream = stream;
     run.latencies(&trio)?;
     run.over_all_partitions(&trio)?;
     run.silences(&mut trio)?;
-    run.restarts(&mut trio, rate / 2.0)?;
-    drop(trio);
+    drop((single, trio));
+    let (single, mut trio) = run.pair(options, &mut ratios)?;
+    run.note("three nodes beside one, the median", format!("{:.2} x", middle(ratios, f64::total_cmp)));
+    run.restarts(&mut trio)?;
+    drop((single, trio));
     run.cut_cables(options)?;
     run.idle(&Trio::start(&Options { partitions: Some(16), ..options.clone() })?)?;
     Ok(run.figures)
@@ -72,9 +75,10 @@ fn table(figures: &[Figure]) -> String {
 
 pub(crate) fn text(figures: &[Figure]) -> String {
     format!(
-        "{}\nAll nodes and the generator share the machine and its disk. Latencies are p50 / p99 / \
-         p99.9, open loop. A silence is the longest time without a decision, for a client that taps {PROBE_RATE} times a \
-         second through a node that survives.\n",
+        "{}\nAll nodes and the generator share the machine and its disk. Microseconds are processor time for a decision, the \
+         leader's first. Latencies are p50 / p99 / p99.9, open loop. A silence is the longest time without a decision, for a \
+         client that taps {PROBE_RATE} times a second through a node that survives. Half load is half of what the three nodes \
+         decide once they have their history. \"disk\" is the slowest sync meanwhile of a file that is nobody's.\n",
         table(figures)
     )
 }
@@ -96,25 +100,40 @@ impl Run<'_> {
         self.figures.push(Figure { measure: measure.to_owned(), value });
     }
 
-    /// Loads the cards and sends the history at full speed; decisions a second.
+    /// Fills a single node, then three, and adds their ratio. A shared host changes its speed within a
+    /// minute, so one pair says little.
+    fn pair(&mut self, options: &Options, ratios: &mut Vec<f64>) -> anyhow::Result<(Tollgate, Trio)> {
+        let name = |nodes| format!("{nodes}, run {}", ratios.len() + 1);
+        let mut single = [Tollgate::start(options, "sync", Purpose::Speed)?];
+        let single_rate = self.fill(&name("one node"), &mut single, 0)?;
+        let mut trio = Trio::start(options)?;
+        let leader = trio.leader()?;
+        let rate = self.fill(&name("three nodes"), &mut trio.nodes, leader)?;
+        ratios.push(rate / single_rate);
+        let [single] = single;
+        Ok((single, trio))
+    }
+
+    /// Loads the cards and sends the history from its beginning, at full speed; decisions a second.
     fn fill(&mut self, name: &str, nodes: &mut [Tollgate], leader: usize) -> anyhow::Result<f64> {
-        let History { population, taps, .. } = self.plan.history;
+        let History { seed, population, taps } = self.plan.history;
+        self.stream = TapStream::new(seed, population);
         nodes[leader].load(population)?;
         machine::settle()?;
-        let closed = Closed { window: nodes[leader].shape().window, seconds: 3_600.0, max_calls: taps };
         let before = processor_seconds(nodes);
-        let rate = history::saturate(&closed, &mut self.stream, &mut history::connections(&nodes[leader])?)?
-            .per_second();
-        self.note(&format!("{name}: decisions a second, over {taps} taps"), format!("{rate:.0}"));
+        let rate = self.saturate(&nodes[leader], taps)?;
         let used = processor_seconds(nodes).into_iter().zip(before);
         let mut used: Vec<_> =
             used.map(|(after, before)| format!("{:.2}", (after - before) * 1e6 / taps as f64)).collect();
         used.swap(0, leader);
-        self.note(
-            &format!("{name}: processor time for a decision, the leader first"),
-            used.join(", ") + " µs",
-        );
+        self.note(&format!("{name}: {taps} taps"), format!("{rate:.0} a second; {} µs", used.join(", ")));
         Ok(rate)
+    }
+
+    /// Sends so many taps at full speed; decisions a second.
+    fn saturate(&mut self, node: &Tollgate, taps: u64) -> anyhow::Result<f64> {
+        let closed = Closed { window: node.shape().window, seconds: 3_600.0, max_calls: taps };
+        Ok(history::saturate(&closed, &mut self.stream, &mut history::connections(node)?)?.per_second())
     }
 
     /// Taps at a rate until a moment after `work` is done.
@@ -139,6 +158,25 @@ impl Run<'_> {
             );
             worker.join().expect("the work does not panic").and(result)
         })
+    }
+
+    /// The same, and notes the latencies beside the longest time that the disk stood still. `work` answers
+    /// what is said before them.
+    fn note_during(
+        &mut self,
+        measure: &str,
+        through: Vec<Connection>,
+        calls_per_s: f64,
+        work: impl FnOnce() -> anyhow::Result<String> + Send,
+    ) -> anyhow::Result<OpenResult> {
+        let (mut words, mut disk_ms) = (String::new(), 0.0);
+        let result = self.during(through, calls_per_s, || {
+            let (outcome, slowest_ms) = machine::watch_disk(work)?;
+            (words, disk_ms) = (outcome?, slowest_ms);
+            Ok(())
+        })?;
+        self.note(measure, format!("{words}{}; disk {disk_ms:.0} ms", quantiles(&result)));
+        Ok(result)
     }
 
     fn latency(&mut self, name: &str, through: &Tollgate) -> anyhow::Result<()> {
@@ -195,7 +233,7 @@ impl Run<'_> {
             },
         )?;
         // Or each restart would read the whole log.
-        trio.nodes.iter().try_for_each(|node| node.post("/api/v1/admin/snapshot", "{}"))?;
+        trio.take_snapshots()?;
         self.silence("SIGKILL of the leader", kills, trio, |trio, leader| {
             trio.nodes[leader].kill()?;
             clock::pause(Duration::from_millis(500));
@@ -239,43 +277,6 @@ impl Run<'_> {
             self.note(
                 &format!("silence: {name}"),
                 format!("median {} ms, worst {worst} ms of {times}", silences_ms[times / 2]),
-            );
-        }
-        Ok(())
-    }
-
-    fn restarts(&mut self, trio: &mut Trio, rate: f64) -> anyhow::Result<()> {
-        type Ending = fn(&mut Tollgate) -> anyhow::Result<()>;
-        let mut through = history::connections(&trio.nodes[trio.leader()?])?;
-        let open = Open { calls_per_s: rate, seconds: self.plan.seconds };
-        let calm = open_loop::run(&open, &mut || self.stream.next_tap(), &mut through)?;
-        // A node that stops waits for its clients to leave.
-        drop(through);
-        self.note(&format!("half load, {rate:.0} a second"), quantiles(&calm));
-        let stop: Ending = |node| {
-            node.stop();
-            Ok(())
-        };
-        let wipe: Ending = |node| node.kill().and_then(|()| Ok(std::fs::remove_dir_all(node.data_dir())?));
-        // Counted from the leader: the node that ends, and the one that is called.
-        let cases = [
-            ("SIGTERM of the leader", 0, 1, stop),
-            ("SIGKILL of a follower", 1, 0, Tollgate::kill),
-            ("a follower loses its disk", 1, 0, wipe),
-        ];
-        for (name, victim, called, end) in cases {
-            let (leader, mut back_s) = (trio.leader()?, 0.0);
-            let through = history::connections(&trio.nodes[(leader + called) % 3])?;
-            let result = self.during(through, rate, || {
-                let node = &mut trio.nodes[(leader + victim) % 3];
-                end(node)?;
-                let ended_ns = clock::now_ns();
-                node.restart()?;
-                trio.leader().map(|_| back_s = (clock::now_ns() - ended_ns) as f64 / 1e9)
-            })?;
-            self.note(
-                &format!("half load, {name}"),
-                format!("caught up after {back_s:.1} s; meanwhile {}", quantiles(&result)),
             );
         }
         Ok(())

@@ -80,6 +80,10 @@ impl Trio {
         leader.context("there is no leader")
     }
 
+    pub(super) fn take_snapshots(&self) -> anyhow::Result<()> {
+        self.nodes.iter().try_for_each(|node| node.post("/api/v1/admin/snapshot", "{}"))
+    }
+
     pub(super) fn delay_syncs(&self, node: usize, ms: u32) -> anyhow::Result<()> {
         Ok(self.sync_delays[node].write_all_at(&ms.to_ne_bytes(), 0)?)
     }

@@ -4,11 +4,11 @@
 use std::{path::Path, time::Duration};
 
 use super::trio::Trio;
-use super::{Figure, Plan, Run, quantiles, table};
+use super::{Figure, Plan, Run, table};
+use crate::clock;
 use crate::contenders::Options;
 use crate::node::history::{self, History};
 use crate::transit::stream::TapStream;
-use crate::{clock, machine};
 
 /// The chart's `drainSeconds` and `minReadySeconds`.
 const DRAIN: &str = "5s";
@@ -37,13 +37,11 @@ fn upgrade(place: &str, history: History, rate: f64, options: &Options) -> anyho
     let leader = trio.leader()?;
     run.fill(place, &mut trio.nodes, leader)?;
     // docs/UPGRADE.md advises it.
-    trio.nodes.iter().try_for_each(|node| node.post("/api/v1/admin/snapshot", "{}"))?;
+    trio.take_snapshots()?;
     let (mut slowest_ms, mut failed, mut decisions) = (0.0_f64, 0, plan.history.taps);
     let mut step = |name: String, through, work: &mut (dyn FnMut() -> anyhow::Result<()> + Send)| {
-        let (mut disk_ms, watched) = (0.0, || machine::watch_disk(work));
-        let result =
-            run.during(through, rate, || watched().map(|(done, ms)| done.map(|()| disk_ms = ms))?)?;
-        run.note(&format!("{place}: {name}"), format!("{}; disk {disk_ms:.0} ms", quantiles(&result)));
+        let work = || work().map(|()| String::new());
+        let result = run.note_during(&format!("{place}: {name}"), through, rate, work)?;
         slowest_ms = slowest_ms.max(result.tally.max_latency_ms());
         failed += result.tally.counts.failed;
         decisions += result.tally.counts.total() - result.tally.counts.failed;
@@ -78,7 +76,8 @@ fn upgrade(place: &str, history: History, rate: f64, options: &Options) -> anyho
 
 pub(crate) fn text(figures: &[Figure]) -> String {
     format!(
-        "{}\nAll nodes and the generator share the machine. Latencies are p50 / p99 / p99.9, open loop. \"disk\" is the \
+        "{}\nAll nodes and the generator share the machine. Microseconds are processor time for a decision, the leader's first. \
+         Latencies are p50 / p99 / p99.9, open loop. \"disk\" is the \
          slowest sync of a file that is nobody's, on the machine's disk, also while the data is in memory. Every tap \
          that was answered was there at the end.\n",
         table(figures)

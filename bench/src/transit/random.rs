@@ -1,6 +1,7 @@
 //! A tiny seeded random generator (SplitMix64): two nanoseconds a number, and the same numbers on every
 //! machine and in every version, which a shared crate does not promise.
 
+#[derive(Clone)]
 pub(crate) struct Random {
     state: u64,
 }

@@ -24,6 +24,7 @@ pub(crate) struct Tap {
 }
 
 /// Stations in proportion to their weight through a table of equal slots: one load a tap.
+#[derive(Clone)]
 struct StationTable {
     slots: Vec<u8>,
 }
@@ -53,6 +54,7 @@ impl StationTable {
 /// Uniform cards, weighted stations, event time that advances so that each card taps `TAPS_PER_CARD_HOUR`
 /// times an hour. One tap in 256 comes up to ten minutes late, one in 256 repeats the card before it within
 /// 1.5 s.
+#[derive(Clone)]
 pub(crate) struct TapStream {
     random: Random,
     stations: StationTable,
