@@ -25,13 +25,14 @@ impl Run<'_> {
         let rate = self.saturate(&trio.nodes[trio.leader()?], taps)? / 2.0;
         trio.take_snapshots()?;
         self.wait_after(&format!("half load, {rate:.0} a second"), trio, rate, ())?;
+        let leader = trio.leader()?;
+        self.restart("SIGKILL of a follower", trio, [(leader + 1) % 3, leader], rate, Tollgate::kill)?;
+        let bytes = machine::resident_bytes(trio.nodes[leader].process_id());
+        let name = format!("half load, no node ends, and a stranger frees {} MiB as one would", bytes >> 20);
+        self.wait_after(&name, trio, rate, used_memory(bytes)?)?;
         let wipe: Ending = |node| node.kill().and_then(|()| Ok(std::fs::remove_dir_all(node.data_dir())?));
-        for (name, end) in
-            [("SIGKILL of a follower", Tollgate::kill as Ending), ("a follower loses its disk", wipe)]
-        {
-            let leader = trio.leader()?;
-            self.restart(name, trio, [(leader + 1) % 3, leader], rate, end)?;
-        }
+        let leader = trio.leader()?;
+        self.restart("a follower loses its disk", trio, [(leader + 1) % 3, leader], rate, wipe)?;
         let stop: Ending = |node| {
             node.stop();
             Ok(())
@@ -41,9 +42,7 @@ impl Run<'_> {
             let node = (leader + offset) % 3;
             self.restart(&format!("rolling restart: {name}"), trio, [node, (node + 1) % 3], rate, stop)?;
         }
-        let bytes = machine::resident_bytes(trio.nodes[0].process_id());
-        let name = format!("half load, no node ends, and a stranger frees {} MiB as one would", bytes >> 20);
-        self.wait_after(&name, trio, rate, used_memory(bytes)?)
+        Ok(())
     }
 
     /// Drops `freed` while taps go to the leader, and only waits then.
