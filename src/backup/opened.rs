@@ -33,7 +33,7 @@ pub fn look(data_dir: &Path, partitions: u16) -> Result<Contents> {
     let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
     let (_, log) = upgrade::open_log(&data_dir.join("log"), &config, &recovery)?;
     let mut rows: BTreeMap<TableId, u64> = BTreeMap::new();
-    for partition in recovery.run(&log, log.last_index(), None)?.partitions {
+    for partition in recovery.run(&log, log.last_index())?.partitions {
         for memory in partition.store().memory() {
             let def = partition.store().catalog().table(memory.table);
             let is_counted = def.partition_column.is_some() || def.is_stream() || partition.id == 0;

@@ -1,5 +1,5 @@
 //! From what is on disk to partitions that are up to date: the newest snapshot of each that is whole, then
-//! the log behind it. The partitions are independent, so several are recovered at the same time.
+//! the log behind it. The partitions are independent, so each is recovered on a thread of its own.
 
 use super::{
     recovery_progress::RecoveryProgress,
@@ -7,7 +7,6 @@ use super::{
 };
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use tollgate_cluster::{
     log::{RecoveredGroup, SnapshotMeta},
@@ -52,31 +51,31 @@ pub struct ReplayReport {
 pub(crate) type Blocks = Vec<(u64, Bytes)>;
 
 impl Recovery<'_> {
-    /// Recovers every partition up to an entry that is committed. `threads`: how many it may use; `None`:
-    /// one for each partition.
-    pub fn run(&self, log: &RecoveredGroup, through_index: u64, threads: Option<usize>) -> Result<NodeState> {
-        let blocks = blocks_by_partition(log, self.partitions)?;
-        let threads = threads.unwrap_or(blocks.len());
-        // All blocks are counted before any is applied, or the progress would go back with each partition.
-        let begun = for_each_partition(Vec::from_iter(&blocks), threads, |id, blocks| {
+    /// Recovers every partition up to an entry that is committed.
+    pub fn run(&self, log: &RecoveredGroup, through_index: u64) -> Result<NodeState> {
+        let recover = |id, blocks: Blocks| -> Result<_> {
             let mut report = ReplayReport::default();
-            let (partition, head) = self.begin(id, &mut report)?;
-            check(log, blocks, head.as_ref())?;
-            let missing = self.missing_blocks(&partition, blocks, &mut report)?;
-            Ok(((partition, missing), (head.map(|head| head.meta), report)))
-        })?;
-        let (work, (bases, reports)): (Vec<_>, (Vec<Option<SnapshotMeta>>, Vec<ReplayReport>)) =
-            begun.into_iter().unzip();
-        let partitions = for_each_partition(work, threads, |_, (mut partition, missing)| {
-            self.replay(&mut partition, log, missing, through_index)?;
-            Ok(partition)
-        })?;
-        let sum = |part: fn(&ReplayReport) -> u64| reports.iter().map(part).sum();
-        let report = ReplayReport {
-            blocks: sum(|report| report.blocks),
-            log_bytes: sum(|report| report.log_bytes),
-            snapshots_refused: sum(|report| report.snapshots_refused),
+            let (mut partition, head) = self.begin(id, &mut report)?;
+            check(log, &blocks, head.as_ref())?;
+            self.replay(&mut partition, log, &blocks, through_index, &mut report)?;
+            Ok((partition, head.map(|head| head.meta), report))
         };
+        let work = (0..).zip(blocks_by_partition(log, self.partitions)?);
+        let results: Vec<_> = std::thread::scope(|scope| {
+            let threads: Vec<_> = work.map(|(id, blocks)| scope.spawn(move || recover(id, blocks))).collect();
+            threads.into_iter().map(|t| t.join().expect("a panic here was a bug and was reported")).collect()
+        });
+        let (mut partitions, mut report) = (Vec::new(), ReplayReport::default());
+        let mut bases: Vec<Option<SnapshotMeta>> = Vec::new();
+        for (id, result) in results.into_iter().enumerate() {
+            let (partition, base, own) =
+                result.with_context(|| format!("partition {id} could not be recovered"))?;
+            partitions.push(partition);
+            bases.push(base);
+            report.blocks += own.blocks;
+            report.log_bytes += own.log_bytes;
+            report.snapshots_refused += own.snapshots_refused;
+        }
         Ok(NodeState { partitions, snapshots: SnapshotFiles::new(self.snapshots.clone(), bases), report })
     }
 
@@ -91,13 +90,15 @@ impl Recovery<'_> {
         Ok((Partition::new(id, state, self.snapshots.legacy.clone()), head))
     }
 
-    /// Those of its blocks that a partition lacks. They count towards the report and the progress.
-    pub(super) fn missing_blocks<'b>(
+    /// Applies those of its blocks that a partition lacks, up to an entry.
+    pub(super) fn replay(
         &self,
-        partition: &Partition,
-        blocks: &'b Blocks,
+        partition: &mut Partition,
+        log: &RecoveredGroup,
+        blocks: &Blocks,
+        through_index: u64,
         report: &mut ReplayReport,
-    ) -> Result<&'b [(u64, Bytes)], Fatal> {
+    ) -> Result<(), Fatal> {
         let blocks = &blocks[blocks.partition_point(|&(index, _)| index <= partition.applied_index())..];
         // All are looked at before any is applied: a block of a newer program is told at once.
         for &(index, ref data) in blocks {
@@ -106,17 +107,6 @@ impl Recovery<'_> {
             report.log_bytes += data.len() as u64;
         }
         self.progress.found(report.log_bytes);
-        Ok(blocks)
-    }
-
-    /// Applies the [missing blocks](Recovery::missing_blocks) of a partition, up to an entry.
-    pub(super) fn replay(
-        &self,
-        partition: &mut Partition,
-        log: &RecoveredGroup,
-        blocks: &[(u64, Bytes)],
-        through_index: u64,
-    ) -> Result<(), Fatal> {
         let position = |index| Position { index, term: log.term_of(index).expect("the log has the entry") };
         for (index, data) in blocks.iter().take_while(|&&(index, _)| index <= through_index) {
             partition.apply(position(*index), Some(data))?;
@@ -127,30 +117,6 @@ impl Recovery<'_> {
         }
         Ok(())
     }
-}
-
-/// Does a step for each partition's item on so many threads, and answers in the partitions' order. The error
-/// is that of the first partition which has one.
-fn for_each_partition<T: Send, U: Send>(
-    items: Vec<T>,
-    threads: usize,
-    step: impl Fn(PartitionId, T) -> Result<U> + Sync,
-) -> Result<Vec<U>> {
-    let threads = threads.min(items.len());
-    let waiting = Mutex::new((0..).zip(items));
-    let work = || {
-        let next = || waiting.lock().next();
-        Vec::from_iter(std::iter::from_fn(next).map(|(id, item)| (id, step(id, item))))
-    };
-    let mut outcomes: Vec<_> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-        threads.into_iter().flat_map(|t| t.join().expect("a panic here was a bug and was reported")).collect()
-    });
-    outcomes.sort_by_key(|(id, _)| *id);
-    let told = |(id, outcome): (_, Result<U>)| {
-        outcome.with_context(|| format!("partition {id} could not be recovered"))
-    };
-    outcomes.into_iter().map(told).collect()
 }
 
 /// Takes the rounds of a log apart.

@@ -80,8 +80,7 @@ fn write_snapshot(
     let blocks = blocks_of(group);
     recover::check(group, &blocks, head.as_ref())?;
     // The group had one voter, so all that it wrote is committed.
-    let missing = recovery.missing_blocks(&partition, &blocks, &mut report)?;
-    recovery.replay(&mut partition, group, missing, group.last_index())?;
+    recovery.replay(&mut partition, group, &blocks, group.last_index(), &mut report)?;
     let view = FrozenAt { position, ..partition.view() };
     recovery.snapshots.write(view, start.members.clone(), clock::wall_us(), &mut |_| Ok(())).map(drop)
 }

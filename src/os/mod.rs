@@ -1,6 +1,6 @@
 //! What the operating system gives: [`clock`], [`threads`] and a [`throttle`] for those that nobody waits
 //! for, the [`placement`] of long work, [`memory`] and its [`allocator`], [`open_files`], how much of each is
-//! in use ([`usage`], [`process`], [`neighbours`]), and how threads are asked to end ([`stop`]).
+//! in use ([`usage`], [`process`]), and how threads are asked to end ([`stop`]).
 //!
 //! It never knows: a database.
 
@@ -8,7 +8,6 @@ pub(crate) mod allocator;
 pub(crate) mod child;
 pub mod clock;
 pub(crate) mod memory;
-pub(crate) mod neighbours;
 pub(crate) mod open_files;
 pub(crate) mod own_socket;
 pub(crate) mod placement;

@@ -6,11 +6,8 @@ use parking_lot::Mutex;
 use std::{
     fs,
     sync::atomic::{AtomicU64, Ordering},
-    time::{Duration, Instant},
+    time::Instant,
 };
-
-/// Linux counts processor time for user programs in hundredths of a second, on every machine.
-const MS_PER_TICK: u64 = 10;
 
 pub(crate) fn hostname() -> String {
     fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_string()
@@ -18,26 +15,14 @@ pub(crate) fn hostname() -> String {
 
 /// Processor time used so far by all threads.
 pub(crate) fn cpu_ms() -> Option<u64> {
+    /// Linux counts processor time for user programs in hundredths of a second, on every machine.
+    const MS_PER_TICK: u64 = 10;
     let text = fs::read_to_string("/proc/self/stat").ok()?;
     // The program's name, in parentheses, may have spaces of its own.
     let (_, fields) = text.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);
     let mut ticks = || fields.next()?.parse::<u64>().ok();
     Some((ticks()? + ticks()?) * MS_PER_TICK)
-}
-
-/// How long these processors have been idle together since the machine began, or have waited for a disk.
-pub(super) fn idle_time(processors: &[usize]) -> Option<Duration> {
-    idle_time_in(&fs::read_to_string("/proc/stat").ok()?, processors)
-}
-
-fn idle_time_in(statistics: &str, processors: &[usize]) -> Option<Duration> {
-    let ticks = |number: &usize| -> Option<u64> {
-        let name = format!("cpu{number} ");
-        let line = statistics.lines().find_map(|line| line.strip_prefix(&name))?;
-        line.split_ascii_whitespace().skip(3).take(2).map(|field| field.parse::<u64>().ok()).sum()
-    };
-    Some(Duration::from_millis(processors.iter().map(ticks).sum::<Option<u64>>()? * MS_PER_TICK))
 }
 
 /// The ids and the names of the process's threads.
@@ -123,14 +108,6 @@ pub(crate) fn open_files() -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn idle_time_is_that_of_the_processors_asked_for() {
-        let statistics = "cpu  9 9 9 999 99 9\ncpu1 1 2 3 40 5 6\ncpu10 1 2 3 700 0 6\nintr 5\n";
-        assert_eq!(idle_time_in(statistics, &[1]), Some(Duration::from_millis(450)));
-        assert_eq!(idle_time_in(statistics, &[1, 10]), Some(Duration::from_millis(7_450)));
-        assert_eq!(idle_time_in(statistics, &[1, 2]), None, "a container may number them otherwise");
-    }
 
     #[test]
     fn the_operating_system_answers() {

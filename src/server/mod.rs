@@ -30,7 +30,6 @@ use crate::{
     os::{
         clock,
         memory::MemoryThread,
-        neighbours::Neighbours,
         open_files,
         placement::{LOG_THREAD, NET_THREAD},
         threads::{self, Processors},
@@ -274,20 +273,10 @@ fn recover(
     };
     // The first transaction brings the schemas in.
     let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
-    // Other members may share the machine, and go on answering calls. A thread for each partition would take
-    // most of their processors, and a low priority would starve this node on a machine that is always busy.
-    let neighbours = directory.member.as_ref().filter(|_| !directory.is_new()).map(|_| Neighbours::watch());
     let (mut writer, log) = upgrade::open_log(&directory.log(), &log_config(config, directory), &recovery)?;
     // All that a node alone has written is committed as soon as it leads.
     let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
-    let threads = neighbours.and_then(Neighbours::processors_left);
-    if let Some(threads) = threads {
-        tracing::info!(
-            threads,
-            "other processes are busy, so recovery takes only the processors that they leave"
-        );
-    }
-    let state = recovery.run(&log, through_index, threads)?;
+    let state = recovery.run(&log, through_index)?;
     let member = directory.member.as_ref().map_or(FOUNDER, |identity| identity.member);
     let recent_bytes_max = if config.cluster.is_on() { RECENT_LOG_BYTES } else { 0 };
     let name = config.cluster.name.clone();

@@ -175,7 +175,7 @@ impl Member {
             progress: &RecoveryProgress::default(),
         };
         let log = opened.take_group(GROUP);
-        let state = recovery.run(&log, log.committed_index(), Some(1));
+        let state = recovery.run(&log, log.committed_index());
         let mut state = state.unwrap_or_else(|e| panic!("member {} cannot recover: {e:#}", self.id));
         // So little that followers are often sent what has to be read back.
         let config =

@@ -67,21 +67,3 @@ fn a_snapshot_of_another_node_is_refused() {
     let error = check(&group, blocks, Some(&head(7, 9_999))).expect_err("the log lacks a block").to_string();
     assert!(error.contains("tollgate backup"), "{error}");
 }
-
-#[test]
-fn partitions_keep_their_order_on_any_number_of_threads() {
-    for threads in [1, 2, 9] {
-        let used = Mutex::new(rustc_hash::FxHashSet::default());
-        let step = |id, item: u16| {
-            used.lock().insert(std::thread::current().id());
-            // Later ones are done first.
-            std::thread::park_timeout(std::time::Duration::from_millis(u64::from(5 - id)));
-            ensure!(item > 0, "it is empty");
-            Ok(id + item)
-        };
-        assert_eq!(for_each_partition(vec![10, 20, 30, 40], threads, step).unwrap(), [10, 21, 32, 43]);
-        assert!(used.lock().len() <= threads);
-        let error = for_each_partition(vec![1, 0, 0], threads, step).unwrap_err();
-        assert_eq!(format!("{error:#}"), "partition 1 could not be recovered: it is empty");
-    }
-}
