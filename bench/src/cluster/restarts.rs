@@ -1,6 +1,6 @@
-//! What callers see at half load while a node ends and comes back, beside what they see when a process ends
-//! that has nothing to do with the cluster. A virtual machine gives freed memory back to its host, and may
-//! stand still meanwhile: only the difference between the two is the nodes' own.
+//! What callers see at half load while a node ends and comes back, beside what they see when no node ends and
+//! `bench` itself frees as much memory. A virtual machine gives freed memory back to its host, and may stand
+//! still meanwhile, whoever has freed it.
 
 use std::time::Duration;
 

@@ -48,7 +48,7 @@ pub struct MemberView {
 pub enum Role {
     /// It runs all calls.
     Leader,
-    /// It has a copy and a vote.
+    /// It has a copy and a vote. Without a leader, a node that knows more of the log is taken for one.
     Follower,
     /// It is getting a copy.
     Learner,

@@ -1,9 +1,10 @@
 //! Where the columns of an event are in a message: `device_info.device_id`, `seconds(timestamp)`,
-//! `given(location_info)`. The message itself is read by the server's front ends.
+//! `given(location_info)`; and between which [`Bounds`] their numbers have to lie. The message itself is read
+//! by the server's front ends.
 
 use tollgate_schema::value::{Value, compare};
 
-/// Between which numbers a column's value has to lie, whichever way it comes. Neither of them is allowed.
+/// Between which numbers a column's value has to lie, whichever way it comes. It may equal neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
     pub above: Option<i64>,
