@@ -11,7 +11,7 @@ use crate::{
     builtin, defaults, loaders,
     procedure::Procedure,
     rights::Permission,
-    rules::{self, CompiledCatalog, Finding, Policies, Policy},
+    rules::{self, CompiledCatalog, Finding, Policies, Policy, conflicts::Conflict},
     sql,
     tasks::{self, Tasks},
     transaction::RULES_MAX,
@@ -541,7 +541,10 @@ impl Registry {
                 let known = self.find(name).map(|id| self.get(id).origin);
                 let is_taken = known.is_some_and(|origin| origin != Origin::Pack);
                 if is_taken || names.iter().any(|known| known.eq_ignore_ascii_case(name)) {
-                    return Err(RegistryError::DuplicateProcedure(name.to_string()));
+                    let error = RegistryError::DuplicateProcedure(name.to_string());
+                    let Some(policy) = &procedure.policy else { return Err(error) };
+                    let message = format!("{error}: give this policy another `procedure`");
+                    return Err(Conflict { about: name, message }.error(pack, policy));
                 }
                 names.push(name);
             }

@@ -1,6 +1,7 @@
 //! From the files of a pack to policies that run over the tables of a catalogue. Everything that can be wrong
 //! with a pack is found here, and told with its place: what passes can't fail later.
 
+mod amounts;
 mod consequences;
 mod event;
 mod messages;
@@ -29,8 +30,7 @@ use surroundings::Surroundings;
 pub use timing::length_us;
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
-    nearest::did_you_mean,
-    nearest::nearest,
+    nearest::{did_you_mean, nearest},
 };
 use toml::Spanned;
 
@@ -101,6 +101,7 @@ pub fn compile(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Fi
             .compile_with_follow_ups(ruleset);
         policies.extend(made);
     }
+    amounts::bound(catalog, &mut policies);
     guards::attach(pack, &mut policies);
     found.extend(shadow::attach(catalog, pack, &mut policies));
     if found.iter().any(|finding| finding.is_error) {

@@ -45,14 +45,8 @@ pub(crate) fn check_policies(after: &CompiledCatalog) -> Result<(), RegistryErro
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
             let conflict = rival(policy, &asked).or_else(|| lost_topic(policy, after));
-            if let Some(message) = conflict.or_else(|| narrow_column(policy, after)) {
-                let mut found = Vec::new();
-                for (file, text, definition) in definitions_of(pack) {
-                    if *definition.policy.get_ref() == policy.name {
-                        Findings::new(file, text, &mut found).error(definition.policy.span().start, &message);
-                    }
-                }
-                return Err(RegistryError::Pack { pack: pack.name.clone(), found });
+            if let Some(conflict) = conflict.or_else(|| narrow_column(policy, after)) {
+                return Err(conflict.error(pack, policy));
             }
             asked.extend(policy.is_asked.then_some(&**policy));
         }
@@ -60,23 +54,49 @@ pub(crate) fn check_policies(after: &CompiledCatalog) -> Result<(), RegistryErro
     Ok(())
 }
 
-fn rival(policy: &Policy, asked: &[&Policy]) -> Option<String> {
-    let Policy { procedure, pack, .. } = asked.iter().find(|other| other.procedure == policy.procedure)?;
-    Some(format!(
-        "{procedure} asks the rules of pack {pack} already: to change them, deploy a folder called {pack}"
-    ))
+/// Why a policy can't be as it is.
+pub(crate) struct Conflict<'a> {
+    /// The value in its file that this is about.
+    pub(crate) about: &'a str,
+    pub(crate) message: String,
 }
 
-fn lost_topic(policy: &Policy, catalog: &Catalog) -> Option<String> {
+impl Conflict<'_> {
+    /// It points at the value, or at the policy's name if another file has that.
+    pub(crate) fn error(&self, pack: &PackDef, policy: &Policy) -> RegistryError {
+        let mut found = Vec::new();
+        for (file, text, definition) in definitions_of(pack) {
+            if *definition.policy.get_ref() == policy.name {
+                let quoted = ['"', '\''].map(|quote| text.find(&format!("{quote}{}{quote}", self.about)));
+                let at = quoted.into_iter().flatten().min().unwrap_or(definition.policy.span().start);
+                Findings::new(file, text, &mut found).error(at, &self.message);
+            }
+        }
+        RegistryError::Pack { pack: pack.name.clone(), found }
+    }
+}
+
+fn rival<'a>(policy: &'a Policy, asked: &[&Policy]) -> Option<Conflict<'a>> {
+    let Policy { procedure, pack, .. } = asked.iter().find(|other| other.procedure == policy.procedure)?;
+    let message = format!(
+        "{procedure} asks the rules of pack {pack} already: to change them, deploy a folder called {pack}"
+    );
+    Some(Conflict { about: &policy.procedure, message })
+}
+
+fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
     let name = &policy.kafka.as_ref()?.topic;
     let is_there = catalog.topics.iter().any(|topic| topic.name.eq_ignore_ascii_case(name));
-    (!is_there).then(|| {
-        format!("the policy needs the topic {name}: to drop that, deploy the policy without [kafka]")
+    (!is_there).then(|| Conflict {
+        about: name,
+        message: format!(
+            "the policy needs the topic {name}: to drop that, deploy the policy without [kafka]"
+        ),
     })
 }
 
 /// An action or a level that does not fit its column would fail just the events that get it.
-fn narrow_column(policy: &Policy, catalog: &Catalog) -> Option<String> {
+fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
     let published = policy.publish.iter().map(|(stream, fills)| (*stream, fills));
     for (table, fills) in published.chain([(policy.event.table, &policy.event.fills)]) {
         let table = catalog.table(table);
@@ -93,9 +113,9 @@ fn narrow_column(policy: &Policy, catalog: &Catalog) -> Option<String> {
                 texts.iter().find(|text| convert(&Value::from(**text), column.column_type).is_err())
             {
                 let (table, name, column_type) = (&table.name, &column.name, column.column_type);
-                return Some(format!(
-                    "{text} does not fit {table}.{name} as {column_type}: it needs a wider VARCHAR"
-                ));
+                let message =
+                    format!("{text} does not fit {table}.{name} as {column_type}: it needs a wider VARCHAR");
+                return Some(Conflict { about: text, message });
             }
         }
     }

@@ -21,7 +21,7 @@ use crate::{
 };
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
-use std::{borrow::Cow, mem::take, sync::Arc};
+use std::{borrow::Cow, mem::take, ops::Range, sync::Arc};
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
     dynamic,
@@ -35,6 +35,9 @@ use tollgate_schema::{
 
 /// Decisions about rows that stay for good do, too: 9999-01-01.
 pub(super) const NEVER_US: i64 = 253_370_764_800_000_000;
+
+/// When events may happen: from 0001-01-01 on. Far beyond that, a time and a duration would overflow.
+const TIMES_US: Range<i64> = -62_135_596_800_000_000..NEVER_US;
 
 /// An event as it came.
 struct Event {
@@ -221,11 +224,23 @@ impl Policy {
             values[table.time] = Value::Timestamp(now_us);
         }
         let Value::Timestamp(at_us) = values[table.time] else { unreachable!("its column is a TIMESTAMP") };
-        let identity = table.id.map(|id| &values[id]).filter(|id| !id.is_null());
-        let id = identity.map(|identity| match identity {
-            Value::Varchar(text) => self.decision_id(text),
-            other => self.decision_id(&other.to_string()),
-        });
+        let refused = |position: usize, reason: &str| {
+            ParameterError::value(&table.names[position], position, reason.to_string())
+        };
+        if !TIMES_US.contains(&at_us) {
+            return Err(refused(
+                table.time,
+                "must lie in the years 1 to 9998; as a number, it is microseconds",
+            ));
+        }
+        let id = match table.id.map(|id| (id, &values[id])) {
+            None | Some((_, Value::Null)) => None,
+            Some((position, Value::Varchar(text))) if text.is_empty() => {
+                return Err(refused(position, "must not be empty: it tells this event from all others"));
+            }
+            Some((_, Value::Varchar(text))) => Some(self.decision_id(text)),
+            Some((_, other)) => Some(self.decision_id(&other.to_string())),
+        };
         Ok(Event { values, at_us, id })
     }
 

@@ -1,21 +1,32 @@
 //! Where the columns of an event are in a message: `device_info.device_id`, `seconds(timestamp)`,
-//! `given(location_info)`; and between which [`Bounds`] their numbers have to lie. The message itself is read
-//! by the server's front ends.
+//! `given(location_info)`; and between which [`InputBounds`] their numbers have to lie. The message itself is
+//! read by the server's front ends.
 
 use tollgate_schema::value::{Value, compare};
 
 /// Between which numbers a column's value has to lie, whichever way it comes. It may equal neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Bounds {
+pub struct InputBounds {
     pub above: Option<i64>,
     pub below: Option<i64>,
 }
 
-impl Bounds {
+impl InputBounds {
+    /// Gives a side without a bound that one, unless the other side says that numbers lie beyond it.
+    pub(super) fn complete(&mut self, magnitude: i64) {
+        let InputBounds { above, below } = *self;
+        self.above = above.or(Some(-magnitude).filter(|least| below.is_none_or(|below| *least < below)));
+        self.below = below.or(Some(magnitude).filter(|most| above.is_none_or(|above| above < *most)));
+    }
+
     /// An error says what the value must be. NULL is no number, and passes.
     #[inline]
     pub(super) fn check(self, value: &Value) -> Result<(), String> {
-        let beside = |bound: &i64| (!value.is_null()).then(|| compare(value, &Value::BigInt(*bound)));
+        let beside = |bound: &i64| match value {
+            Value::Null => None,
+            Value::BigInt(number) => Some(number.cmp(bound)),
+            other => Some(compare(other, &Value::BigInt(*bound))),
+        };
         if let Some(above) = self.above.filter(|above| beside(above).is_some_and(|it| it.is_le())) {
             return Err(format!("must be greater than {above}"));
         }

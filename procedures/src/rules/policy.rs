@@ -7,8 +7,8 @@ use super::{
     consequences::Consequence,
     formats::Format,
     guards::{Declines, Guard},
-    input::{Bounds, Input},
-    language::{ExpressionId, Facts, Observations, Program, Truth},
+    input::{Input, InputBounds},
+    language::{ExpressionId, Facts, HistoryColumn, Observations, Program, Truth},
     ledgers::Ledger,
     lists::Matching,
     own_tables::OwnTables,
@@ -25,7 +25,11 @@ use std::{
     mem::take,
     sync::atomic::{AtomicU64, Ordering},
 };
-use tollgate_schema::{catalog::TableId, types::Type, value::Value};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    types::Type,
+    value::Value,
+};
 
 /// Which rules: a hash of the texts of a pack, the same wherever they are deployed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -105,7 +109,7 @@ pub struct EventTable {
     /// What a caller gives, in this order; they are the first of the event's values.
     pub parameters: Vec<Parameter>,
     /// For each parameter.
-    pub bounds: Vec<Bounds>,
+    pub bounds: Vec<InputBounds>,
     /// The parameters that are kept as tokens.
     pub tokens: Vec<usize>,
     /// Defaults of parameters that are left out.
@@ -479,6 +483,12 @@ impl Policy {
     /// Which of the event's values says what partition it belongs to.
     pub(super) fn home(&self) -> usize {
         self.entities.first().map_or(0, |entity| entity.value)
+    }
+
+    /// The table of one of its histories, and the position of a column there.
+    pub(super) fn stored_column(&self, catalog: &Catalog, column: HistoryColumn) -> (TableId, usize) {
+        let table = self.entities[column.entity].histories[column.history].table;
+        (table, column.position(catalog.table(table)))
     }
 
     #[inline]

@@ -1,18 +1,19 @@
 //! What a pack may say and probably does not mean: rules that never hit, that are hidden by others or leave a
-//! gap between them, and windows that are longer than events are kept. Looked for when rules are checked; a
-//! server that starts, or that gets another table, has no use for it.
+//! gap between them, windows that are longer than events are kept, and operands that can't be meant. Looked
+//! for when rules are checked; a server that starts, or that gets another table, has no use for it.
 
 use super::{
     compile, decision_table,
     definition::PolicyDefinition,
     finding::{Finding, Findings},
-    language::{Gap, Regions, span_text},
+    language::{Gap, Regions, TextComparison, span_text},
     masking,
-    policy::Policy,
+    policy::{Fill, Policy, Told},
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
+    nearest::nearest,
     row::Slot,
 };
 
@@ -48,9 +49,11 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
                 );
                 warn((file, text, name.span().start), message);
             }
-            about_windows(catalog, policy, |expression, message| {
+            let mut warn_at = |expression: &str, message| {
                 warn((file, text, text.find(expression).unwrap_or(name.span().start)), message);
-            });
+            };
+            about_windows(catalog, policy, &mut warn_at);
+            about_operands(catalog, policy, policies, warn_at);
         }
     }
     found
@@ -114,6 +117,33 @@ fn about_windows(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, 
                 "`{text}` looks further back than rows of {name} are kept, which is {kept} (USING TTL)"
             );
             warn(text, message);
+        }
+    }
+}
+
+/// `all`: the policies of the pack, one of which may fill a table that this one reads.
+fn about_operands(
+    catalog: &Catalog,
+    policy: &Policy,
+    all: &[Arc<Policy>],
+    mut warn: impl FnMut(&str, String),
+) {
+    for division in policy.program.divisions_by_zero() {
+        warn(&division, format!("`{division}` divides by zero, so it never has a value"));
+    }
+    let mut told = BTreeSet::new();
+    for TextComparison { column, text, written } in policy.program.text_comparisons() {
+        let (table, column) = policy.stored_column(catalog, column);
+        let fills_it = |writer: &&Arc<Policy>| {
+            writer.event.table == table && writer.event.fills.get(column) == Some(&Fill::Told(Told::Action))
+        };
+        let actions = all.iter().filter(fills_it).flat_map(|writer| &writer.actions);
+        let actions: Vec<&str> = actions.map(|(action, _)| action.as_str()).collect();
+        // Rows may have an action of earlier rules, so only what looks like a typing error is told.
+        if let Some(meant) = nearest(text, actions.iter().copied()).filter(|_| !actions.contains(&text))
+            && told.insert(written.clone())
+        {
+            warn(&written, format!("`{written}`: no decision has the action {text}; did you mean {meant}?"));
         }
     }
 }

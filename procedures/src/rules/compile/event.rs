@@ -4,7 +4,7 @@
 use super::{
     super::{
         definition::{EventDefinition, InputDefinition, Members, PublishDefinition, Short},
-        input::{Bounds, Input},
+        input::{Input, InputBounds},
         policy::{EventTable, Fill, Told},
         stored,
     },
@@ -276,9 +276,10 @@ impl PolicyCompiler<'_> {
                 if above.or(*below).is_none() {
                     continue;
                 }
-                *bounds = Bounds { above: bounds.above.or(*above), below: bounds.below.or(*below) };
+                *bounds = InputBounds { above: bounds.above.or(*above), below: bounds.below.or(*below) };
                 if matches!(parameter.column_type, Type::Varchar { .. } | Type::Varbinary { .. }) {
                     self.findings.error(at, format!("{} is no number", parameter.name));
+                    break;
                 } else if bounds.above.zip(bounds.below).is_some_and(|(above, below)| above >= below) {
                     let message =
                         format!("no {} can pass: `above` must be less than `below`", parameter.name);
@@ -318,7 +319,7 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
             table: id,
             table_name: table.name.clone(),
             parameters: parameters.collect(),
-            bounds: vec![Bounds::default(); given.len()],
+            bounds: vec![InputBounds::default(); given.len()],
             tokens: Vec::new(),
             defaults: columns().map(default).collect(),
             time: given_time.unwrap_or(given.len()),
