@@ -19,7 +19,7 @@ use crate::{
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TableDef, TableId},
-    ddl::{self, DdlError, DdlWarning, Declarations},
+    ddl::{self, DdlError, DdlWarning, Declarations, Position},
     dynamic,
     record::decode_row,
     store::{Frozen, NextCatalog, Preparation, ReplacedTables, RowCounts, Store},
@@ -131,10 +131,12 @@ impl SchemaChange {
         former: Option<&PackDef>,
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
-        let (declared, warnings) = rules::declare(pack)?;
+        let (declared, mut warnings) = rules::declare(pack)?;
         let before = registry.catalog().clone();
         let known = former.map(|known| rules::declarations_in_force(&before, known)).unwrap_or_default();
         let after = ddl::declare(&before, &declared, &known)?;
+        let at = Position { line: 1, column: 1 };
+        warnings.extend(ddl::moved_columns(&before, &after).map(|message| DdlWarning { at, message }));
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
         conflicts::check_tables(registry.catalog(), pack, &declared)?;
         conflicts::check_policies(&change.after)?;

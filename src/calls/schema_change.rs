@@ -37,6 +37,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{
     catalog::Catalog,
+    ddl,
     ring::Ring,
     store::{RowCounts, Store},
 };
@@ -312,6 +313,7 @@ impl SchemaChanges {
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_known(&table.name)) {
             tracing::info!("the schema has a new {}: {}", table.kind_word(), table.name);
         }
+        ddl::moved_columns(&before, &catalog).for_each(|warning| tracing::warn!("{warning}"));
         let is_declared = |name: &str| registry.declared().find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_declared(&table.name)) {
             let (kind, name) = (table.kind_word(), &table.name);

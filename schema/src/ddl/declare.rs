@@ -106,6 +106,20 @@ pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> R
     Ok(builder.finish())
 }
 
+/// A warning for each table in which a declaration has put another column at some column's position. Nothing
+/// else would tell of it, for a caller's values still fit if the types are alike.
+pub fn moved_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
+    after.tables.iter().filter(|table| !table.is_internal() && !table.is_view()).filter_map(|table| {
+        let earlier = before.table(before.find(&table.name)?);
+        let mut pairs = earlier.visible().iter().zip(table.visible()).zip(1..);
+        let ((old, new), number) = pairs.find(|((old, new), _)| old.name != new.name)?;
+        Some(format!(
+            "column {number} of {} is now {}, and was {}: whoever gives values without column names has to change",
+            table.name, new.name, old.name
+        ))
+    })
+}
+
 /// Columns and a TTL that are declared now as they were earlier stay as the data has them. Somebody may have
 /// altered them since, and to go back to a shorter TTL would delete rows.
 fn keep_alterations(present: &CreateTable, (earlier, now): (&TableDef, &TableDef), new: &mut CreateTable) {
@@ -213,6 +227,9 @@ mod tests {
             table.columns.iter().map(|column| (column.name.as_str(), column.added)).collect();
         assert_eq!(columns, [("A", 0), ("B", 0), ("D", 0), ("C", 1)]);
         assert_eq!(table.indexes.len(), 1);
+        let [moved] = &Vec::from_iter(moved_columns(&data, &after))[..] else { panic!("one table") };
+        assert!(moved.starts_with("column 3 of T is now D, and was C:"), "{moved}");
+        assert_eq!(moved_columns(&declared, &data).count(), 0, "a column at the end moves none");
         assert!(after.table(2).is_dropped() && after.find("V") == Some(4) && after.find("U") == Some(3));
     }
 
