@@ -19,7 +19,7 @@ use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 use serde_json::json;
 use std::{process::ExitCode, time::Duration};
-use tollgate_cluster::consensus::ChangeRefusal;
+use tollgate_cluster::consensus::check_removal;
 
 /// Found a cluster, see how it is, change its leader and its members
 #[derive(Args)]
@@ -240,7 +240,12 @@ fn follow(node: &ServerAddress, missing: impl Fn(&ClusterReport) -> Option<Strin
 }
 
 fn add(node: &ServerAddress, name: &str) -> Result<String> {
-    eprintln!("{name} gets a copy of all data, and a vote when it has caught up");
+    let known = report(node)?.nodes.into_iter().filter(|node| node.view.is_alive).map(|node| node.view.name);
+    let known: Vec<String> = known.collect();
+    match known.iter().any(|known| known == name) {
+        true => eprintln!("{name} gets a copy of all data, and a vote when it has caught up"),
+        false => eprintln!("waiting for a node called {name}; so far these are heard: {}", known.join(", ")),
+    }
     follow(node, |report| {
         let end = grouped(report.leader().map_or(0, |leader| leader.view.committed_index));
         match report.nodes.iter().filter(|node| node.view.name == name).max_by_key(|node| node.view.is_alive)
@@ -289,10 +294,7 @@ fn remove(node: &ServerAddress, name: &str) -> Result<String> {
     let leaving = member(&report, name)?.view.clone();
     if leaving.role == Role::Leader {
         // The successor would refuse it, but only after the leader has changed for nothing.
-        let rest = || report.nodes.iter().filter(|other| other.view.role == Role::Follower);
-        ensure!(rest().next().is_some(), "{name} is the last voter, and a cluster needs one");
-        let alive = rest().filter(|other| other.view.is_alive).count();
-        ensure!(alive > rest().count() / 2, ChangeRefusal::NoMajority);
+        check_removal(report.nodes.iter().map(|node| &node.view), leaving.member)?;
         eprintln!("{name} hands over first: {}", transfer(node, None)?);
     }
     ask(node, "/api/v1/cluster/remove", Some(name))?;

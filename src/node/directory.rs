@@ -5,10 +5,11 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File, TryLockError},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    io::{self, Read, Write},
+    os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::Arc,
+    time::UNIX_EPOCH,
 };
 use tollgate_cluster::DatabaseId;
 use tollgate_schema::{catalog::Catalog, ddl};
@@ -56,8 +57,43 @@ impl MemberIdentity {
         write(directory, &draft, &toml::to_string(self)?)?;
         let linked = fs::hard_link(&draft, &path);
         fs::remove_file(&draft)?;
-        linked.and_then(|()| File::open(directory)?.sync_all()).with_context(|| path.display().to_string())
+        linked
+            .and_then(|()| File::open(directory)?.sync_all())
+            .with_context(|| path.display().to_string())?;
+        refuse_copy(directory)
     }
+}
+
+/// A file that says when it was made. A copy of it is made at another time, and still says the old one.
+const BIRTH: &str = "birth";
+
+/// Refuses a copy of a member's directory. It has forgotten the votes and the entries that the original has
+/// promised since, and with one other node it is a majority that drops acknowledged decisions.
+fn refuse_copy(directory: &Path) -> Result<()> {
+    let path = directory.join(BIRTH);
+    ensure!(
+        has_its_birth(&path).with_context(|| path.display().to_string())?,
+        "{} is a copy of a member's directory, and lacks what that member has acknowledged since. Empty it: the node \
+         then joins anew and gets all data. Only if the directory was moved here whole after the node had stopped, \
+         and the original never runs again, remove {}",
+        directory.display(),
+        path.display()
+    );
+    Ok(())
+}
+
+/// Makes the file if there is none. True as well where the file system keeps no such time.
+fn has_its_birth(path: &Path) -> io::Result<bool> {
+    let mut file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+    let Ok(made) = file.metadata()?.created() else { return Ok(true) };
+    let birth = format!("{}\n", made.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos());
+    let mut said = Vec::new();
+    if file.read_to_end(&mut said)? > 0 {
+        return Ok(said == birth.as_bytes());
+    }
+    // `cluster init` and the server that waits for it may both be here, and write the same.
+    file.write_all_at(birth.as_bytes(), 0)?;
+    file.sync_all().map(|()| true)
 }
 
 /// In layout 1 each partition had a raft group of its own.
@@ -272,6 +308,11 @@ pub(crate) fn has_served(directory: &Path) -> bool {
 fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) -> Result<()> {
     let (path, name) = (config.data_dir.display(), &config.cluster.name);
     match member {
+        Some(member) if !config.cluster.is_on() => bail!(
+            "{path} is that of the node {:?} of a cluster, and the configuration has no [cluster]: put that back. A \
+             node alone is made from a backup (docs/CLUSTER.md)",
+            member.name
+        ),
         Some(member) if member.name != *name => bail!(
             "{path} is that of the node {:?} of a cluster, and cluster.name is {name:?}. A new node begins with an \
              empty directory; a node alone is made from a backup (docs/CLUSTER.md)",
@@ -280,7 +321,8 @@ fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) 
         None if is_new && config.cluster.is_on() => {
             bail!("{path} has neither founded a cluster (`tollgate cluster init`) nor joined one")
         }
-        _ => Ok(()),
+        Some(_) => refuse_copy(&config.data_dir),
+        None => Ok(()),
     }
 }
 

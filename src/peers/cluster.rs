@@ -54,12 +54,14 @@ pub struct Cluster {
     pub(crate) own: Profile,
     /// Known once the cluster is founded.
     pub(super) id: OnceLock<u64>,
-    start_ms: i64,
+    pub(super) start_ms: i64,
     pub(super) roster: Mutex<Roster>,
     /// Shared by the calls that are being taken here.
     admission: RwLock<()>,
     is_drained: watch::Sender<bool>,
     is_stopping: AtomicBool,
+    /// It is the only member, and a seed belongs to an older cluster: it should have joined that.
+    pub(super) is_second_founder: AtomicBool,
 }
 
 /// Where a call goes.
@@ -100,7 +102,7 @@ impl Cluster {
         let connector = Connector::new(&config.cluster.tls)?;
         roster.enter(&mut own);
         let (id, roster) = (id.map(OnceLock::from).unwrap_or_default(), Mutex::new(roster));
-        let (admission, is_drained, is_stopping) = Default::default();
+        let (admission, is_drained, is_stopping, is_second_founder) = Default::default();
         Ok(Cluster {
             replication,
             executors,
@@ -113,6 +115,7 @@ impl Cluster {
             admission,
             is_drained,
             is_stopping,
+            is_second_founder,
         })
     }
 
@@ -345,7 +348,7 @@ impl Cluster {
     pub(crate) fn is_ready(&self) -> bool {
         let Leadership { is_serving, other, .. } = self.replication.leadership();
         let is_level = || self.replication.read(Consensus::view).members[0].is_caught_up;
-        is_serving || other.is_some() && is_level()
+        (is_serving || other.is_some() && is_level()) && !self.is_second_founder.load(Ordering::Relaxed)
     }
 
     /// Waits until the log here has all that any node which is heard had committed when this was called.

@@ -44,7 +44,7 @@ pub(crate) fn found(config: &Config) -> Result<()> {
              only ask to join",
             seed.profile.name
         ),
-        (Err(Answers { alone: Some(seed), .. }), false) => bail!(
+        (Err(SeedAnswers { alone: Some(seed), .. }), false) => bail!(
             "the seed {seed} serves alone and has data, and this node has none: found the cluster there, or it would \
              begin empty"
         ),
@@ -75,7 +75,7 @@ pub(crate) fn wait_for_cluster(config: &Config, registry: &Registry, stop: &Stop
             }
             Ok(seed) => return join(config, registry, &seed).map(|()| true),
             Err(answers) if told.as_ref() == Some(&answers.text) => {}
-            Err(Answers { text: answers, .. }) => {
+            Err(SeedAnswers { text: answers, .. }) => {
                 tracing::info!(
                     "waiting for a cluster to join; `tollgate cluster init` on one node founds it{answers}"
                 );
@@ -106,7 +106,7 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
 
 /// What seeds have answered, none of which belongs to a cluster.
 #[derive(Default)]
-struct Answers {
+struct SeedAnswers {
     /// For people; each begins with a semicolon.
     text: String,
     /// One that serves by itself. A node that waits for a cluster answers nobody.
@@ -114,10 +114,10 @@ struct Answers {
 }
 
 /// The first seed that belongs to a cluster, or what each of them answered.
-fn ask_seeds(config: &Config) -> Result<Result<Introduction, Answers>> {
+fn ask_seeds(config: &Config) -> Result<Result<Introduction, SeedAnswers>> {
     let connector = Connector::new(&config.cluster.tls)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut answers = Answers::default();
+    let mut answers = SeedAnswers::default();
     for seed in &config.cluster.seeds {
         match runtime.block_on(connector.connect(seed, &Greeting::new(Purpose::Nothing, None))) {
             Ok((_, Greeting { sender: Some(introduction), .. })) => return Ok(Ok(introduction)),

@@ -29,7 +29,7 @@ use parking_lot::{Mutex, RwLock};
 use std::{
     collections::BTreeMap,
     io::{self, ErrorKind},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     thread::JoinHandle,
     time::{Duration, Instant},
 };
@@ -40,7 +40,7 @@ use tokio::{
     task::JoinSet,
     time::{sleep, sleep_until, timeout_at},
 };
-use tollgate_cluster::consensus::{Consensus, Frame, SnapshotOffer};
+use tollgate_cluster::consensus::{Consensus, Frame, MemberView, Role, SnapshotOffer};
 use tollgate_engine::expiry::Retention;
 
 /// A tick that is later than this puts off those after it.
@@ -316,24 +316,43 @@ impl Transport {
     }
 
     async fn greet_each_seed(self: &Arc<Self>) {
-        let mut warning = None;
+        let (mut warning, mut older) = (None, None);
+        let own = self.cluster.id.get().map(|&id| (self.cluster.start_ms, id));
         for seed in &self.config.cluster.seeds {
             let answer = self.cluster.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
             let Ok((_, greeting)) = answer else { continue };
-            if greeting.sender.as_ref().is_some_and(|seed| Some(&seed.cluster) != self.cluster.id.get()) {
+            if let Some(other) = &greeting.sender
+                && Some(&other.cluster) != self.cluster.id.get()
+            {
+                older = older.or((Some((other.cluster_start_ms, other.cluster)) < own).then_some(seed));
                 warning = Some(format!(
                     "the seed {seed} belongs to another cluster, with other data: only a node with an empty directory joins"
                 ));
             }
             self.recognise(greeting);
         }
-        self.cluster.warn("seeds", warning.as_deref());
+        let nodes = self.cluster.replication.read(Consensus::view).members;
+        let older = older.filter(|_| nodes.iter().filter(|node| node.role.is_member()).count() == 1);
+        self.cluster.is_second_founder.store(older.is_some(), Ordering::Relaxed);
+        let advice = older.map(|seed| {
+            format!(
+                "the seed {seed} belongs to another cluster, which is older: stop this node, and start it with an \
+                 empty directory to join that one. If this node has the data that counts, correct cluster.seeds"
+            )
+        });
+        self.cluster.warn("seeds", advice.or(warning).as_deref());
     }
 
     async fn keep_up(self: Arc<Self>) {
-        let (mut written, mut unheard) = (Roster::default(), BTreeMap::new());
+        let (mut written, mut unheard, mut upkeeps_outside) = (Roster::default(), BTreeMap::new(), 0_u64);
         loop {
-            self.forget_strangers(&mut unheard);
+            let nodes = self.cluster.replication.read(Consensus::view).members;
+            self.forget_strangers(&nodes, &mut unheard);
+            upkeeps_outside = if nodes[0].role == Role::Outsider { upkeeps_outside + 1 } else { 0 };
+            // One look may have fallen between two leaders.
+            if upkeeps_outside == 2 {
+                tracing::error!("this node was removed from the cluster: stop it, and empty its directory");
+            }
             *self.retention.write() = self.cluster.retention();
             let roster = self.cluster.roster.lock().clone();
             if roster != written || self.cluster.id.get().is_none() {
@@ -361,8 +380,7 @@ impl Transport {
     }
 
     /// `unheard`: for how many upkeeps each node has been neither a member nor alive.
-    fn forget_strangers(&self, unheard: &mut BTreeMap<u64, u32>) {
-        let nodes = self.cluster.replication.read(Consensus::view).members;
+    fn forget_strangers(&self, nodes: &[MemberView], unheard: &mut BTreeMap<u64, u32>) {
         let known: Vec<u64> = self.senders.lock().keys().copied().collect();
         // A node that is behind does not know who is a member by now.
         let strangers = known

@@ -8,7 +8,7 @@ use crate::support::{
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::Value as Json;
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 fn wait_for_words(node: &Server, words: &str) {
     wait::until(|| node.log().contains(words).then_some(())).unwrap_or_else(|| panic!("no {words:?}"));
@@ -50,6 +50,8 @@ fn one_node_grows_to_three_loses_a_disk_and_has_one_replaced_under_load() {
     let leader = cluster.leader();
     fourth.start_unwatched();
     ask(&cluster.nodes[(leader + 1) % 3], &["cluster", "replace", &leader.to_string(), "3"]);
+    wait_for_words(&cluster.nodes[leader], "this node was removed");
+    refusal(&fourth, &["cluster", "status", "--http", &cluster.nodes[leader].http.to_string()]);
     cluster.nodes[leader] = fourth;
     cluster.leader();
     assert_eq!(ask(&cluster.nodes[0], &["cluster", "transfer", "3"]), "3 leads\n");
@@ -126,13 +128,38 @@ fn whoever_has_lost_a_majority_is_not_told_to_give_up_the_last_copy() {
 }
 
 #[test]
-fn two_founders_are_told_of_each_other() {
+fn a_member_does_not_start_on_a_copy_of_its_directory() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let (node, aside) = (&mut cluster.nodes[2], tempfile::tempdir().unwrap());
+    if fs::metadata(aside.path()).unwrap().created().is_err() {
+        return eprintln!("skipped: this file system keeps no time of birth");
+    }
+    let (directory, original) = (node.data_directory(), aside.path().join("original"));
+    let member = report(node).nodes[0].view.member;
+    node.kill();
+    fs::rename(&directory, &original).unwrap();
+    programs::run(Command::new("cp").arg("-pR").args([&original, &directory]));
+    assert!(refusal(node, &["serve"]).contains("is a copy of a member's directory"));
+    // It was made after the node's end, so it lacks nothing.
+    fs::remove_file(directory.join("birth")).unwrap();
+    node.restart();
+    assert_eq!(report(node).nodes[0].view.member, member);
+}
+
+#[test]
+fn two_founders_are_told_of_each_other_and_only_the_older_is_well() {
     let mut cluster = Cluster::prepare(2, &Settings::default());
     cluster.nodes.iter().for_each(|node| drop(programs::run(&mut node.command(&["cluster", "init"]))));
-    cluster.nodes.iter_mut().for_each(Server::restart);
-    for node in &cluster.nodes {
-        wait_for_words(node, "belongs to another cluster");
+    cluster.nodes[0].restart();
+    cluster.nodes[1].start_unwatched();
+    wait_for_words(&cluster.nodes[1], "belongs to another cluster, which is older");
+    wait_for_words(&cluster.nodes[0], "belongs to another cluster, with other data");
+    for (node, health) in cluster.nodes.iter().zip([200, 503]) {
+        wait::until(|| {
+            node.request(&node.credentials, "GET", "/api/v1/cluster", "").ok()?.json().get("term").map(drop)
+        });
         refusal(node, &["cluster", "status", "--http", &node.http.to_string()]);
+        assert_eq!(node.request(&node.credentials, "GET", "/api/v1/health", "").unwrap().status, health);
     }
 }
 

@@ -4,7 +4,7 @@
 
 use thiserror::Error;
 
-use super::Consensus;
+use super::{Consensus, MemberView};
 use crate::replica::MemberChange;
 
 /// Every member has a copy of everything, so more of them only cost.
@@ -27,9 +27,26 @@ pub enum ChangeRefusal {
     /// The cluster would stop.
     #[error("the nodes that are alive would be no majority without it: remove those that are lost first")]
     NoMajority,
+    /// Nobody would be left.
+    #[error("that node is the last voter, and a cluster needs one")]
+    LastVoter,
     /// One change at a time.
     #[error("another change of members is under way; please try again")]
     Busy,
+}
+
+/// Whether the cluster of these nodes would go on without that member.
+pub fn check_removal<'a>(
+    nodes: impl IntoIterator<Item = &'a MemberView>,
+    member: u64,
+) -> Result<(), ChangeRefusal> {
+    let rest = nodes.into_iter().filter(|node| node.role.is_voter() && node.member != member);
+    let (alive, silent): (Vec<_>, Vec<_>) = rest.partition(|node| node.is_alive);
+    match (alive.len(), silent.len()) {
+        (0, 0) => Err(ChangeRefusal::LastVoter),
+        (alive, silent) if alive <= silent => Err(ChangeRefusal::NoMajority),
+        _ => Ok(()),
+    }
 }
 
 impl Consensus {
@@ -39,10 +56,7 @@ impl Consensus {
         if member == self.replica.member() {
             return Err(ChangeRefusal::IsLeader);
         }
-        let rest = || self.replica.members().voters.iter().filter(|&&voter| voter != member);
-        if rest().filter(|&&voter| self.is_alive(voter)).count() <= rest().count() / 2 {
-            return Err(ChangeRefusal::NoMajority);
-        }
+        check_removal(&self.view().members, member)?;
         self.replica
             .propose_members(&[MemberChange::Remove(member)])
             .map(drop)

@@ -38,7 +38,7 @@ use peer::{Peer, RecentCommits};
 pub use copy::CopyAge;
 pub use frame::{Beat, Digest, Frame, FrameError, Impediment, Pause};
 pub use leadership::LeaderChange;
-pub use members::ChangeRefusal;
+pub use members::{ChangeRefusal, check_removal};
 pub use scrub::{Scrub, ScrubDebtor};
 pub use view::{ClusterView, MemberView, Role};
 
