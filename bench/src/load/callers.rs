@@ -53,7 +53,7 @@ pub(crate) fn run<Call>(
     // In turn: servers close connections that nobody uses.
     let mut idle: VecDeque<usize> = (0..connections.len()).collect();
     let (mut sent, mut answered, mut latest_wake_ns, mut last_heard_ns) = (0u64, 0u64, 0u64, start_ns);
-    let mut interests = Vec::new();
+    let (mut busy, mut interests) = (Vec::new(), Vec::new());
     loop {
         let mut now = now_ns();
         let intended_ns = |call| schedule.map_or(now, |schedule| schedule.intended_ns(call));
@@ -71,10 +71,14 @@ pub(crate) fn run<Call>(
         let is_due_later = schedule.is_some() && !idle.is_empty() && !is_over(sent);
         let wake_ns = if is_due_later { intended_ns(sent).max(now + TICK_NS) } else { now + 100_000_000 };
         interests.clear();
-        interests.extend(connections.iter().map(Connection::interest));
+        // To look at a socket takes time from the contender, and most of them are idle at a fixed rate.
+        busy.clear();
+        busy.extend((0..connections.len()).filter(|number| connections[*number].is_waiting()));
+        interests.extend(busy.iter().map(|number| connections[*number].interest()));
         now = wait_for(&mut interests, wake_ns)?;
         latest_wake_ns = latest_wake_ns.max(now.saturating_sub(wake_ns));
-        for (number, (connection, interest)) in connections.iter_mut().zip(&interests).enumerate() {
+        for (&number, interest) in busy.iter().zip(&interests) {
+            let connection = &mut connections[number];
             // What a full socket did not take of a request.
             connection.flush()?;
             if interest.readable() {

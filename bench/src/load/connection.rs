@@ -64,6 +64,11 @@ impl<Call> Connection<Call> {
         Ok(())
     }
 
+    /// Whether a call is not answered yet.
+    pub(crate) fn is_waiting(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
     pub(crate) fn interest(&self) -> Interest {
         Interest::new(self.socket.as_raw_fd(), self.written < self.out.len())
     }
