@@ -5,8 +5,8 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File, TryLockError},
-    io::{self, Read, Write},
-    os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::Arc,
     time::UNIX_EPOCH,
@@ -57,10 +57,7 @@ impl MemberIdentity {
         write(directory, &draft, &toml::to_string(self)?)?;
         let linked = fs::hard_link(&draft, &path);
         fs::remove_file(&draft)?;
-        linked
-            .and_then(|()| File::open(directory)?.sync_all())
-            .with_context(|| path.display().to_string())?;
-        refuse_copy(directory)
+        linked.and_then(|()| File::open(directory)?.sync_all()).with_context(|| path.display().to_string())
     }
 }
 
@@ -71,29 +68,37 @@ const BIRTH: &str = "birth";
 /// promised since, and with one other node it is a majority that drops acknowledged decisions.
 fn refuse_copy(directory: &Path) -> Result<()> {
     let path = directory.join(BIRTH);
+    let is_original =
+        || io::Result::Ok(!path.try_exists()? || fs::read(&path)? == birth_of(&File::open(&path)?)?);
     ensure!(
-        has_its_birth(&path).with_context(|| path.display().to_string())?,
-        "{} is a copy of a member's directory, and lacks what that member has acknowledged since. Empty it: the node \
-         then joins anew and gets all data. Only if the directory was moved here whole after the node had stopped, \
-         and the original never runs again, remove {}",
+        is_original().with_context(|| path.display().to_string())?,
+        "{} is a copy of a member's directory, and lacks what that member has acknowledged since. If it was moved \
+         here whole after the node had stopped, and the original never runs again, remove {}. Else, if a majority \
+         runs without this node, empty the directory: the node joins anew and gets all data",
         directory.display(),
         path.display()
     );
-    Ok(())
+    renew_birth(directory)
 }
 
-/// Makes the file if there is none. True as well where the file system keeps no such time.
-fn has_its_birth(path: &Path) -> io::Result<bool> {
-    let mut file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-    let Ok(made) = file.metadata()?.created() else { return Ok(true) };
-    let birth = format!("{}\n", made.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos());
-    let mut said = Vec::new();
-    if file.read_to_end(&mut said)? > 0 {
-        return Ok(said == birth.as_bytes());
-    }
-    // `cluster init` and the server that waits for it may both be here, and write the same.
-    file.write_all_at(birth.as_bytes(), 0)?;
-    file.sync_all().map(|()| true)
+/// Makes that file anew. Whoever brings back an older copy then has to bring back that file, too, though he
+/// may leave alone what has not changed.
+pub(crate) fn renew_birth(directory: &Path) -> Result<()> {
+    let (draft, path) = (directory.join(BIRTH).with_extension("tmp"), directory.join(BIRTH));
+    let renew = || {
+        let mut file = File::create(&draft)?;
+        file.write_all(&birth_of(&file)?)?;
+        file.sync_all()?;
+        // If a crash loses the new name, the file before is as true as it was.
+        fs::rename(&draft, &path)
+    };
+    renew().with_context(|| path.display().to_string())
+}
+
+/// Empty where the file system keeps no such time.
+fn birth_of(file: &File) -> io::Result<Vec<u8>> {
+    let since_1970 = file.metadata()?.created().ok().and_then(|made| made.duration_since(UNIX_EPOCH).ok());
+    Ok(since_1970.map_or_else(Vec::new, |time| format!("{}\n", time.as_nanos()).into_bytes()))
 }
 
 /// In layout 1 each partition had a raft group of its own.

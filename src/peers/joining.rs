@@ -44,6 +44,9 @@ pub(crate) fn found(config: &Config) -> Result<()> {
              only ask to join",
             seed.profile.name
         ),
+        (Err(SeedAnswers { has_several_clusters: true, text, .. }), _) => {
+            bail!("the seeds belong to several clusters already{text}")
+        }
         (Err(SeedAnswers { alone: Some(seed), .. }), false) => bail!(
             "the seed {seed} serves alone and has data, and this node has none: found the cluster there, or it would \
              begin empty"
@@ -75,10 +78,12 @@ pub(crate) fn wait_for_cluster(config: &Config, registry: &Registry, stop: &Stop
             }
             Ok(seed) => return join(config, registry, &seed).map(|()| true),
             Err(answers) if told.as_ref() == Some(&answers.text) => {}
-            Err(SeedAnswers { text: answers, .. }) => {
-                tracing::info!(
-                    "waiting for a cluster to join; `tollgate cluster init` on one node founds it{answers}"
-                );
+            Err(SeedAnswers { text: answers, has_several_clusters, .. }) => {
+                let advice = match has_several_clusters {
+                    true => "the seeds belong to several: stop the nodes of all but one",
+                    false => "`tollgate cluster init` on one node founds it",
+                };
+                tracing::info!("waiting for a cluster to join; {advice}{answers}");
                 told = Some(answers);
             }
         }
@@ -104,23 +109,29 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
     MemberIdentity { cluster: seed.cluster, member, name, cluster_start_ms }.write(&config.data_dir)
 }
 
-/// What seeds have answered, none of which belongs to a cluster.
+/// What seeds have answered, which belong to no cluster or to several.
 #[derive(Default)]
 struct SeedAnswers {
     /// For people; each begins with a semicolon.
     text: String,
     /// One that serves by itself. A node that waits for a cluster answers nobody.
     alone: Option<String>,
+    /// Nobody but an operator knows which of them counts.
+    has_several_clusters: bool,
 }
 
-/// The first seed that belongs to a cluster, or what each of them answered.
+/// The first seed that belongs to the cluster if there is just one, or what each of them answered.
 fn ask_seeds(config: &Config) -> Result<Result<Introduction, SeedAnswers>> {
     let connector = Connector::new(&config.cluster.tls)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut answers = SeedAnswers::default();
+    let (mut answers, mut first) = (SeedAnswers::default(), None::<Introduction>);
     for seed in &config.cluster.seeds {
         match runtime.block_on(connector.connect(seed, &Greeting::new(Purpose::Nothing, None))) {
-            Ok((_, Greeting { sender: Some(introduction), .. })) => return Ok(Ok(introduction)),
+            Ok((_, Greeting { sender: Some(introduction), .. })) => {
+                let cluster = introduction.cluster;
+                answers.text += &format!("; {seed} belongs to the cluster {cluster:016x}");
+                answers.has_several_clusters |= first.get_or_insert(introduction).cluster != cluster;
+            }
             Ok(_) => {
                 answers.text += &format!("; {seed} belongs to none");
                 answers.alone = Some(seed.clone());
@@ -128,5 +139,5 @@ fn ask_seeds(config: &Config) -> Result<Result<Introduction, SeedAnswers>> {
             Err(error) => answers.text += &format!("; {seed}: {error}"),
         }
     }
-    Ok(Err(answers))
+    Ok(first.filter(|_| !answers.has_several_clusters).ok_or(answers))
 }

@@ -15,7 +15,7 @@ use crate::{
     config::Config,
     limits,
     node::{
-        directory::MemberIdentity,
+        directory::{self, MemberIdentity},
         snapshot_files::SnapshotDirectory,
         snapshot_thread,
         thread::{guarded, join, spawn},
@@ -47,6 +47,8 @@ use tollgate_engine::expiry::Retention;
 const TICK_LATE_MAX: Duration = Duration::from_millis(5);
 const REDIAL_AFTER: Duration = Duration::from_millis(100);
 const UPKEEP_EVERY: Duration = Duration::from_millis(500);
+/// A copy of a running node's directory is known as one if it is at least so old when it is brought back.
+const BIRTH_EVERY: Duration = Duration::from_secs(60);
 /// A node that is no member is forgotten when it was not heard at so many upkeeps.
 const STRANGER_UPKEEPS_MAX: u32 = 10;
 
@@ -118,6 +120,7 @@ impl PeersThread {
                 transport.follow_roster();
                 tokio::spawn(transport.clone().listen(listener));
                 tokio::spawn(transport.clone().keep_up());
+                tokio::spawn(transport.clone().renew_birth());
                 tokio::spawn(transport.clone().greet_seeds());
                 tokio::spawn(transport.clone().tick());
                 tokio::spawn(transport.take_offers(offers));
@@ -317,14 +320,16 @@ impl Transport {
 
     async fn greet_each_seed(self: &Arc<Self>) {
         let (mut warning, mut older) = (None, None);
-        let own = self.cluster.id.get().map(|&id| (self.cluster.start_ms, id));
         for seed in &self.config.cluster.seeds {
             let answer = self.cluster.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
             let Ok((_, greeting)) = answer else { continue };
             if let Some(other) = &greeting.sender
                 && Some(&other.cluster) != self.cluster.id.get()
             {
-                older = older.or((Some((other.cluster_start_ms, other.cluster)) < own).then_some(seed));
+                // What is restored from a backup is as old as the cluster that was lost.
+                let is_older =
+                    self.cluster.id.get().is_some() && other.cluster_start_ms < self.cluster.start_ms;
+                older = older.or(is_older.then_some(seed));
                 warning = Some(format!(
                     "the seed {seed} belongs to another cluster, with other data: only a node with an empty directory joins"
                 ));
@@ -368,6 +373,19 @@ impl Transport {
         }
     }
 
+    async fn renew_birth(self: Arc<Self>) {
+        loop {
+            sleep(BIRTH_EVERY).await;
+            let data_dir = self.config.data_dir.clone();
+            if self.cluster.id.get().is_some()
+                && let Ok(Err(error)) =
+                    tokio::task::spawn_blocking(move || directory::renew_birth(&data_dir)).await
+            {
+                tracing::warn!("an old copy of the data directory might be taken for this one: {error:#}");
+            }
+        }
+    }
+
     /// Keeps the roster, and looks whether an operator has founded the cluster.
     fn visit_directory(&self, roster: Option<Roster>) -> Result<()> {
         let data_dir = &self.config.data_dir;
@@ -375,6 +393,7 @@ impl Transport {
             && self.cluster.id.set(identity.cluster).is_ok()
         {
             tracing::info!("the cluster is founded: other nodes can join");
+            directory::renew_birth(data_dir)?;
         }
         roster.map_or(Ok(()), |roster| roster.write(data_dir))
     }

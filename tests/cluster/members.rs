@@ -128,39 +128,56 @@ fn whoever_has_lost_a_majority_is_not_told_to_give_up_the_last_copy() {
 }
 
 #[test]
-fn a_member_does_not_start_on_a_copy_of_its_directory() {
+fn an_old_copy_of_a_member_is_refused_and_whoever_knows_better_ends() {
     let mut cluster = Cluster::start(&Settings::default());
-    let (node, aside) = (&mut cluster.nodes[2], tempfile::tempdir().unwrap());
+    let aside = tempfile::tempdir().unwrap();
     if fs::metadata(aside.path()).unwrap().created().is_err() {
         return eprintln!("skipped: this file system keeps no time of birth");
     }
-    let (directory, original) = (node.data_directory(), aside.path().join("original"));
-    let member = report(node).nodes[0].view.member;
-    node.kill();
-    fs::rename(&directory, &original).unwrap();
-    programs::run(Command::new("cp").arg("-pR").args([&original, &directory]));
-    assert!(refusal(node, &["serve"]).contains("is a copy of a member's directory"));
-    // It was made after the node's end, so it lacks nothing.
+    sql(&cluster.nodes[0], "CREATE TABLE t (id INTEGER)");
+    let leader = cluster.leader();
+    let [absent, copied] = [1, 2].map(|offset| (leader + offset) % 3);
+    let (directory, old) = (cluster.nodes[copied].data_directory(), aside.path().join("old"));
+    let copy =
+        |from: &Path, to: &Path| programs::run(Command::new("cp").arg("-pR").arg(from.join(".")).arg(to));
+    cluster.nodes[copied].kill();
+    copy(&directory, &old);
+    cluster.nodes[copied].restart();
+    cluster.nodes[absent].kill();
+    (0..20).for_each(|id| drop(sql(&cluster.nodes[leader], &format!("INSERT INTO t VALUES ({id})"))));
+    [leader, copied].into_iter().for_each(|node| cluster.nodes[node].kill());
+
+    // The files that both have are overwritten where they are.
+    fs::remove_dir_all(directory.join("log")).unwrap();
+    copy(&old, &directory);
+    assert!(refusal(&cluster.nodes[copied], &["serve"]).contains("is a copy of a member's directory"));
+
+    // No node can tell a snapshot of the whole volume.
     fs::remove_file(directory.join("birth")).unwrap();
-    node.restart();
-    assert_eq!(report(node).nodes[0].view.member, member);
+    [absent, copied].into_iter().for_each(|node| cluster.nodes[node].start_unwatched());
+    [absent, copied].into_iter().for_each(|node| cluster.nodes[node].wait_until_well());
+    assert!(refusal(&cluster.nodes[leader], &["serve"]).contains("the leader has replaced entry"));
 }
 
 #[test]
-fn two_founders_are_told_of_each_other_and_only_the_older_is_well() {
-    let mut cluster = Cluster::prepare(2, &Settings::default());
-    cluster.nodes.iter().for_each(|node| drop(programs::run(&mut node.command(&["cluster", "init"]))));
-    cluster.nodes[0].restart();
-    cluster.nodes[1].start_unwatched();
-    wait_for_words(&cluster.nodes[1], "belongs to another cluster, which is older");
-    wait_for_words(&cluster.nodes[0], "belongs to another cluster, with other data");
-    for (node, health) in cluster.nodes.iter().zip([200, 503]) {
-        wait::until(|| {
-            node.request(&node.credentials, "GET", "/api/v1/cluster", "").ok()?.json().get("term").map(drop)
-        });
+fn of_two_founders_only_the_older_is_well_and_nobody_joins_either() {
+    let mut cluster = Cluster::prepare(3, &Settings::default());
+    let (founders, [third]) = cluster.nodes.split_at_mut(2) else { panic!("there are three") };
+    founders.iter().for_each(|node| drop(programs::run(&mut node.command(&["cluster", "init"]))));
+    founders[0].restart();
+    founders[1].start_unwatched();
+    wait_for_words(&founders[1], "belongs to another cluster, which is older");
+    wait_for_words(&founders[0], "belongs to another cluster, with other data");
+    for (node, health) in founders.iter().zip([200, 503]) {
+        let status = |path| node.request(&node.credentials, "GET", path, "").ok().map(|reply| reply.status);
+        wait::until(|| status("/api/v1/cluster").filter(|status| *status == 200)).expect("it has started");
         refusal(node, &["cluster", "status", "--http", &node.http.to_string()]);
-        assert_eq!(node.request(&node.credentials, "GET", "/api/v1/health", "").unwrap().status, health);
+        assert_eq!(status("/api/v1/health"), Some(health));
     }
+    third.start_unwatched();
+    wait_for_words(third, "the seeds belong to several");
+    founders[1].kill();
+    third.wait_until_well();
 }
 
 /// A certificate for the loopback address and its authority, in a directory; the configuration for them.

@@ -122,7 +122,7 @@ pub struct Now {
 /// Why this node's copy must not be used any more.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum BadCopy {
-    /// See [`MessageError::LostEntries`].
+    /// See [`MessageError::LostEntries`] and [`MessageError::ReplacedEntry`].
     #[error(transparent)]
     LostEntries(MessageError),
     /// A majority has other rows.
@@ -264,7 +264,9 @@ impl Consensus {
             self.note_handover(message.from());
         }
         match self.replica.step(message) {
-            Err(error @ MessageError::LostEntries { .. }) => return Err(BadCopy::LostEntries(error)),
+            Err(error @ (MessageError::LostEntries { .. } | MessageError::ReplacedEntry { .. })) => {
+                return Err(BadCopy::LostEntries(error));
+            }
             Err(error) => tracing::warn!("{error}"),
             Ok(()) => {}
         }

@@ -40,6 +40,17 @@ pub enum MessageError {
         /// The last index here.
         last_index: u64,
     },
+    /// The leader has another entry in the place of one that this member knows to be committed. Only a
+    /// member that forgot what it had acknowledged can have elected it.
+    #[error(
+        "the leader has replaced entry {index}, which was committed: some member was started on an old copy of its \
+         data, and the cluster has lost decisions that this node still has. Keep this data directory, and start \
+         the node with an empty one"
+    )]
+    ReplacedEntry {
+        /// The entry's index.
+        index: u64,
+    },
 }
 
 impl RaftMessage {
@@ -91,6 +102,15 @@ impl RaftMessage {
         (self.0.msg_type == MessageType::MsgSnapshot).then(|| {
             let snapshot = self.0.get_snapshot();
             (snapshot_meta(snapshot.get_metadata()), snapshot.data.clone())
+        })
+    }
+
+    /// The entries that the sender's log has, as far as the message tells: index and term of each.
+    pub(super) fn claimed_entries(&self) -> impl Iterator<Item = (u64, u64)> {
+        let message = self.is_append().then_some(&self.0).into_iter();
+        message.flat_map(|message| {
+            let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
+            std::iter::once((message.index, message.log_term)).chain(entries)
         })
     }
 

@@ -283,6 +283,15 @@ impl Replica {
     /// Takes a message from another member. A refused message changes nothing.
     pub fn step(&mut self, message: RaftMessage) -> Result<(), MessageError> {
         message.check(self.member, self.last_index())?;
+        // A deposed leader may well have other entries. Raft itself takes the committed ones for granted.
+        if message.0.term >= self.term() {
+            let mut committed =
+                message.claimed_entries().take_while(|&(index, _)| index <= self.committed_index());
+            let is_other = |&(index, term): &(u64, u64)| self.term_of(index).is_some_and(|own| own != term);
+            if let Some((index, _)) = committed.find(is_other) {
+                return Err(MessageError::ReplacedEntry { index });
+            }
+        }
         match self.node.step(message.0) {
             // A response of a member that is no longer, or not yet, in the group is normal noise.
             Ok(()) | Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped) => {}
