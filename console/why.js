@@ -104,7 +104,7 @@ export function findings(decision, showsAll) {
   const reasons = hitsOf(decision).map((rule) => reason(rule, decision));
   const others = rulesOf(decision).filter((rule) => rule.hit === false);
   const unknown = rulesOf(decision).filter((rule) => rule.hit === null);
-  const { passed = [], judged_again, judged_otherwise } = decision;
+  const { passed = [], remarks = [], judged_again, judged_otherwise } = decision;
   const check = (text) => h("li.holds-true", h("span.mark", { "aria-hidden": "true" }, "✓ "), text);
   const cleared = [
     passed.length > 0 && h("ul.passed", passed.map(check)),
@@ -115,6 +115,7 @@ export function findings(decision, showsAll) {
   return [
     decision.unexplained && h("p.notice", `Its rules can't be shown any more: ${decision.unexplained}.`),
     judged_otherwise && h("p.notice", "The rules in force now judge it otherwise. Below is what they see."),
+    remarks.map((remark) => h("p.notice", remark)),
     reasons.length > 0 &&
       section("reasons", "The rules that hit", h("ol", reasons), judged_again && h("p.hint", again)),
     unknown.length > 0 && section("unknown", "Not judged, for something was missing", list(unknown, true)),
@@ -215,9 +216,10 @@ function events(all) {
 function parts({ parts, when, hit }) {
   const all = parts?.length > 0 ? parts : [{ text: when, holds: hit, seen: [] }];
   const marks = { true: ["✓", "true"], false: ["✕", "false"], null: ["?", "not known"] };
-  const sight = ([name, seen], index) => {
+  const sight = (text, [name, seen], index) => {
     // What was computed stands in the text already.
-    const what = name.includes("(") ? "it was " : `${name} was `;
+    const computed = text.startsWith("!") ? "what follows the ! was " : "it was ";
+    const what = name.includes("(") ? computed : `${name} was `;
     return [index > 0 && ", ", what, h("b", value(seen === "?" ? null : seen))];
   };
   const part = ({ text, holds, seen }) => {
@@ -226,7 +228,7 @@ function parts({ parts, when, hit }) {
       `li.holds-${holds}`,
       h("span.mark", { role: "img", "aria-label": word }, mark),
       h("code", text),
-      seen.length > 0 && h("span.seen", seen.map(sight)),
+      seen.length > 0 && h("span.seen", seen.map(sight.bind(null, text))),
     );
   };
   return h("ul.parts", all.map(part));

@@ -1,7 +1,7 @@
 //! Packs of rules as folders: read for the configuration, and for `tollgate rules`; written down from those
 //! that the program brings along. Never knows: what is in the files.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use std::{fs, path::Path};
 use tollgate_procedures::{packs::PackFiles, rules};
 use tollgate_schema::{catalog::PackDef, ddl::DDL_BYTES_MAX};
@@ -39,8 +39,15 @@ pub(crate) fn read(folder: &Path) -> Result<PackDef> {
         let size = fs::metadata(&path)?.len();
         bytes += size;
         ensure!(bytes < DDL_BYTES_MAX as u64, "the pack {shown} is larger than {DDL_BYTES_MAX} bytes");
-        let text =
-            fs::read_to_string(&path).with_context(|| format!("{} could not be read", path.display()))?;
+        let content = fs::read(&path).with_context(|| format!("{} could not be read", path.display()))?;
+        let text = String::from_utf8(content).map_err(|error| {
+            let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+            let line = before.split(|byte| *byte == b'\n').count();
+            anyhow!(
+                "{}:{line}: this is no UTF-8; Excel writes that if it saves as \"CSV UTF-8\"",
+                path.display()
+            )
+        })?;
         files.push((file, text));
     }
     ensure!(!files.is_empty(), "the pack {shown} has no file: a .toml for each policy, and a schema.sql");

@@ -19,7 +19,7 @@ use crate::{
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TableDef, TableId},
-    ddl::{self, DdlError, DdlWarning, Declarations, Position},
+    ddl::{self, DdlError, DdlWarning, Declarations},
     dynamic,
     record::decode_row,
     store::{Frozen, NextCatalog, Preparation, ReplacedTables, RowCounts, Store},
@@ -95,7 +95,9 @@ impl SchemaChange {
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let in_force = registry.catalog().packs.iter().find(|known| known.name == pack.name);
-        SchemaChange::by_pack_over(registry, pack, in_force, now_us)
+        let (change, warnings) = SchemaChange::by_pack_over(registry, pack, in_force, now_us)?;
+        conflicts::check_mistakes(&change.after, |other| other.name == pack.name)?;
+        Ok((change, warnings))
     }
 
     /// The same, but the tables stay as they are: to go back to a shorter TTL would delete rows.
@@ -131,12 +133,10 @@ impl SchemaChange {
         former: Option<&PackDef>,
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
-        let (declared, mut warnings) = rules::declare(pack)?;
+        let (declared, warnings) = rules::declare(pack)?;
         let before = registry.catalog().clone();
         let known = former.map(|known| rules::declarations_in_force(&before, known)).unwrap_or_default();
         let after = ddl::declare(&before, &declared, &known)?;
-        let at = Position { line: 1, column: 1 };
-        warnings.extend(ddl::moved_columns(&before, &after).map(|message| DdlWarning { at, message }));
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
         conflicts::check_tables(registry.catalog(), pack, &declared)?;
         conflicts::check_policies(&change.after)?;
@@ -194,7 +194,12 @@ impl SchemaChange {
         let deployed = before.packs.iter().flat_map(|pack| rules::declarations_in_force(&before, pack));
         known.extend(deployed.filter(|(name, text)| declared.get(name) == Some(text)));
         let after = ddl::declare(&before, registry.declared(), &known)?;
-        SchemaChange::new(registry, before, after, Some(declared), now_us).map(Some)
+        let change = SchemaChange::new(registry, before, after, Some(declared), now_us)?;
+        let is_known = |pack: &PackDef| {
+            change.before.packs.iter().any(|known| rules::ruleset(known) == rules::ruleset(pack))
+        };
+        conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
+        Ok(Some(change))
     }
 
     /// Whether there is anything to prepare: rows to be written anew, indexes to be filled, views to be

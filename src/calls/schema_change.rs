@@ -313,6 +313,16 @@ impl SchemaChanges {
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_known(&table.name)) {
             tracing::info!("the schema has a new {}: {}", table.kind_word(), table.name);
         }
+        for pack in &catalog.packs {
+            let (ruleset, former) =
+                (rules::ruleset(pack), before.packs.iter().find(|known| known.name == pack.name));
+            if let Some(former) = former.map(rules::ruleset).filter(|former| *former != ruleset) {
+                tracing::warn!(
+                    "this node's files of pack {} replace ruleset {former} by {ruleset}",
+                    pack.name
+                );
+            }
+        }
         ddl::moved_columns(&before, &catalog).for_each(|warning| tracing::warn!("{warning}"));
         let is_declared = |name: &str| registry.declared().find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_declared(&table.name)) {

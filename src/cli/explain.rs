@@ -69,6 +69,8 @@ fn text(explained: &Json) -> String {
         text.push_str(&format!("\n  {}  {effect}  {}\n", of(rule, "name"), of(rule, "reason")));
         text.extend(parts(rule, &Json::Bool(true)));
     }
+    let remarks = explained["remarks"].as_array().into_iter().flatten().filter_map(Json::as_str);
+    text.extend(remarks.map(|remark| format!("\n{}\n", shown(remark))));
     if with(Json::Null).next().is_some() {
         text.push_str("\ncould not be judged, for a value is missing (?), or a computation overflows or divides by zero:\n");
     }

@@ -67,6 +67,12 @@ fn a_leader_with_older_files_takes_back_nothing_and_one_with_unfit_files_goes_on
     assert!(cluster.nodes[1].stop().success());
     declare(&cluster.nodes[1], "VARCHAR(20)");
     cluster.nodes[1].restart();
+    cluster.leader();
+    ask(&cluster.nodes[0], &["cluster", "transfer", "0"]);
+    let (node, pack) = (&cluster.nodes[0], concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus"));
+    let deployed =
+        node.command(&["rules", "deploy", pack, "--http", &node.http.to_string()]).output().unwrap();
+    assert!(String::from_utf8_lossy(&deployed.stderr).contains("started with newer schemas"), "{deployed:?}");
     for leader in ["1", "2"] {
         cluster.leader();
         ask(&cluster.nodes[0], &["cluster", "transfer", leader]);

@@ -17,7 +17,7 @@ use crate::{
 };
 use serde::Deserialize;
 use serde_json::Value as Json;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 use tollgate_schema::{
     catalog::PackDef,
     codec::ParamReader,
@@ -54,7 +54,7 @@ struct Event {
     at: String,
     /// So many like it, so far apart.
     #[serde(default = "once")]
-    times: u32,
+    times: NonZeroU32,
     every: Option<String>,
     /// Scheduled policies that run before it.
     #[serde(default)]
@@ -70,8 +70,8 @@ struct Event {
     expect: serde_json::Map<String, Json>,
 }
 
-fn once() -> u32 {
-    1
+fn once() -> NonZeroU32 {
+    NonZeroU32::MIN
 }
 
 /// What became of one test case.
@@ -123,9 +123,8 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
     let first_us = case.events.first().and_then(|first| timestamp::parse_moment(&first.at));
     database.now_us = first_us.map_or(database.now_us, |first_us| first_us - 1_000_000);
     for (list, entries) in &case.lists {
-        let matching = database.registry().policies().matching_of(list);
-        let entries: Vec<String> =
-            entries.iter().map(|entry| matching.entry(entry)).collect::<Result<_, _>>()?;
+        let form = database.registry().policies().entry_form(list);
+        let entries: Vec<String> = entries.iter().map(|entry| form(entry)).collect::<Result<_, _>>()?;
         database.put_on_list(list, &entries).map_err(|error| error.to_string())?;
     }
     for (table, rows) in &case.rows {
@@ -138,8 +137,8 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
             .ok_or_else(|| format!("event {}: '{}' is no time: 2026-03-02 10:00:00", number + 1, event.at))?;
         let every_us = event.every.as_deref().map_or(Ok(0), span_us);
         let every_us = every_us.map_err(|reason| format!("event {}: every: {reason}", number + 1))?;
-        for time in 0..event.times {
-            let place = if event.times > 1 { format!(", time {}", time + 1) } else { String::new() };
+        for time in 0..event.times.get() {
+            let place = if event.times.get() > 1 { format!(", time {}", time + 1) } else { String::new() };
             let place = format!("event {}{place}", number + 1);
             prepare(&mut database, policy, event, at_us + i64::from(time) * every_us)
                 .map_err(|error| format!("{place}: {error}"))?;

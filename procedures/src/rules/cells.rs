@@ -73,7 +73,7 @@ impl Cell<'_> {
             (Cell::Value(value), _) if value.is_null() && !writer.column.nullable => writer.put_text(""),
             (Cell::Value(value), _) => writer.put_value(&value),
             (Cell::Text(text), Type::Varchar { max, in_bytes })
-                if told.is_list() || told == Told::Customer =>
+                if told.is_list() || matches!(told, Told::Customer | Told::Severity) =>
             {
                 let end = match in_bytes || text.len() <= max as usize {
                     true => text.floor_char_boundary(max as usize),

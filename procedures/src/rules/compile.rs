@@ -5,6 +5,7 @@ mod amounts;
 mod consequences;
 mod event;
 mod messages;
+mod mistakes;
 mod models;
 mod rules;
 mod scoring;
@@ -219,6 +220,7 @@ impl PolicyCompiler<'_> {
         let publish = self.publish(&event, self.definition.publish.as_ref());
         let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
         self.messages(&mut event.table, http.as_mut(), kafka.as_mut(), &actions);
+        self.find_mistakes(&event, &program, publish.as_ref());
         let procedure = match (&self.definition.procedure, &self.definition.asked_by) {
             (Some(name), _) | (None, Some(name)) => name.get_ref().clone(),
             (None, None) => self.definition.policy.get_ref().clone(),

@@ -39,6 +39,22 @@ pub(crate) fn check_tables(
     Ok(())
 }
 
+/// Refuses those of a catalogue's packs that are new, and would not do what they say.
+pub(crate) fn check_mistakes(
+    after: &CompiledCatalog,
+    is_new: impl Fn(&PackDef) -> bool,
+) -> Result<(), RegistryError> {
+    for (pack, compiled) in after.packs() {
+        let mistakes =
+            compiled.iter().flat_map(|compiled| &compiled.warnings).filter(|found| found.is_mistake);
+        let found: Vec<_> = mistakes.map(|mistake| Finding { is_error: true, ..mistake.clone() }).collect();
+        if !found.is_empty() && is_new(pack) {
+            return Err(RegistryError::Pack { pack: pack.name.clone(), found });
+        }
+    }
+    Ok(())
+}
+
 /// Refuses a catalogue in which a policy could not do its work.
 pub(crate) fn check_policies(after: &CompiledCatalog) -> Result<(), RegistryError> {
     let mut asked: Vec<&Policy> = Vec::new();
@@ -95,6 +111,9 @@ fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>>
     })
 }
 
+/// As long as a decision's id, and twice as long as a ruleset.
+const SOME_ID: &str = "0123456789abcdef0123456789abcdef";
+
 /// An action or a level that does not fit its column would fail just the events that get it.
 fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
     let published = policy.publish.iter().map(|(stream, fills)| (*stream, fills));
@@ -107,6 +126,8 @@ fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'
                     let levels = scoring.levels.iter().map(|level| &*level.level);
                     levels.chain((scoring.coverage_min > 0).then_some(NO_LEVEL)).collect()
                 }
+                (Fill::Told(Told::Id), _) => vec![SOME_ID],
+                (Fill::Told(Told::Ruleset), _) => vec![&SOME_ID[..16]],
                 _ => continue,
             };
             if let Some(text) =

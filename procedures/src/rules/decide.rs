@@ -94,7 +94,7 @@ impl Policy {
     #[inline(never)]
     fn judge_first_hit(&self, event: &[Value], at_us: i64, facts: &StoredFacts<'_>) -> Option<usize> {
         let seen = self.program.observe(event, at_us, facts);
-        let first = self.program.judge(event, at_us, &seen).hits().next()?;
+        let first = self.judge(event, at_us, &seen).hits().next()?;
         Some(self.rule_position(first))
     }
 

@@ -8,6 +8,8 @@ use super::definition::TableDefinition;
 pub(super) struct TableRule {
     /// Where the row begins, in bytes of the file.
     pub(super) at: usize,
+    /// Among the rows, from 1.
+    pub(super) number: usize,
     /// `amount > 50000 && country == "DE"`
     pub(super) when: String,
     pub(super) points: i64,
@@ -17,20 +19,37 @@ pub(super) struct TableRule {
     pub(super) advise: Option<String>,
 }
 
-/// Reads a file. An error: where it is, and what is wrong.
-pub(super) fn rules(table: &TableDefinition, text: &str) -> Result<Vec<TableRule>, (usize, String)> {
-    let mut reader = csv::ReaderBuilder::new().trim(csv::Trim::All).from_reader(text.as_bytes());
-    let place = |error: csv::Error| {
-        let at = error.position().map_or(0, |position| position.byte() as usize);
-        (at, format!("it is no CSV file with a header: {error}"))
+/// Reads a file. `is_text`: whether what a column is called after is a text. An error: where it is, and what
+/// is wrong.
+pub(super) fn rules(
+    table: &TableDefinition,
+    text: &str,
+    is_text: impl Fn(&str) -> bool,
+) -> Result<Vec<TableRule>, (usize, String)> {
+    // Excel writes semicolons where numbers have commas.
+    let header = text.lines().next().unwrap_or_default();
+    let delimiter = if header.contains(';') && !header.contains(',') { b';' } else { b',' };
+    let mut reader =
+        csv::ReaderBuilder::new().delimiter(delimiter).trim(csv::Trim::All).from_reader(text.as_bytes());
+    // The reader's position is that behind the row before, which may be in the midst of line ends.
+    let start = |position: Option<&csv::Position>| {
+        let rest = position.and_then(|position| text.get(position.byte() as usize..)).unwrap_or(text);
+        text.len() - rest.trim_start_matches(['\r', '\n']).len()
     };
+    let place =
+        |error: csv::Error| (start(error.position()), format!("it is no CSV file with a header: {error}"));
     let headers = reader.headers().map_err(place)?.clone();
     let mut rules = Vec::new();
-    for record in reader.records() {
+    for (record, number) in reader.records().zip(1..) {
         let record = record.map_err(place)?;
-        let at = record.position().map_or(0, |position| position.byte() as usize);
+        // An empty row only keeps others apart. As a rule it would always hit, and hide them.
+        if record.iter().all(str::is_empty) {
+            continue;
+        }
+        let at = start(record.position());
         let mut rule = TableRule {
             at,
+            number,
             when: String::new(),
             points: 0,
             action: None,
@@ -55,7 +74,13 @@ pub(super) fn rules(table: &TableDefinition, text: &str) -> Result<Vec<TableRule
                     if !rule.when.is_empty() {
                         rule.when.push_str(" && ");
                     }
-                    rule.when.push_str(&condition(subject, cell));
+                    match condition(subject, cell, is_text(subject)) {
+                        // These bind less than the `&&` between cells.
+                        loose if loose.contains("||") || loose.contains('?') && loose.contains(':') => {
+                            rule.when.extend(["(", &loose, ")"]);
+                        }
+                        condition => rule.when.push_str(&condition),
+                    }
                 }
             }
         }
@@ -71,13 +96,13 @@ pub(super) fn rules(table: &TableDefinition, text: &str) -> Result<Vec<TableRule
 }
 
 /// What a cell says of its column. Without an operator it is the value itself.
-fn condition(subject: &str, cell: &str) -> String {
+fn condition(subject: &str, cell: &str, is_text: bool) -> String {
     const OPERATORS: [&str; 7] = ["==", "!=", "<=", ">=", "<", ">", "in "];
     if OPERATORS.iter().any(|operator| cell.starts_with(operator)) {
         return format!("{subject} {cell}");
     }
-    let is_literal = cell.starts_with(['"', '\'']) || cell.parse::<f64>().is_ok();
-    if is_literal || matches!(cell, "true" | "false") {
+    let is_literal = cell.parse::<f64>().is_ok() || matches!(cell, "true" | "false");
+    if cell.starts_with(['"', '\'']) || is_literal && !is_text {
         return format!("{subject} == {cell}");
     }
     format!("{subject} == \"{}\"", cell.replace('\\', "\\\\").replace('"', "\\\""))
@@ -89,7 +114,7 @@ mod tests {
 
     fn read(text: &str) -> Result<Vec<TableRule>, (usize, String)> {
         let table = toml::from_str("name = 'amount'\nfile = 'amount.csv'").expect("a table");
-        rules(&table, text)
+        rules(&table, text, |name| name == "zip")
     }
 
     #[test]
@@ -100,6 +125,15 @@ mod tests {
         assert_eq!(when, ["amount > 50000 && country == \"DE\"", "true", "amount == 7 && country != \"DE\""]);
         assert_eq!((rules[0].points, rules[0].reason.as_deref()), (30, Some("Large")));
         assert_eq!((rules[1].points, &rules[1].reason), (5, &None));
+    }
+
+    #[test]
+    fn a_file_of_excel_means_what_it_shows() {
+        let text = "km;zip;action\r\n> 100 || km < 5;01067;REFUSE\r\n;;\r\n7;;PASS\r\n";
+        let rules = read(text).expect("a table");
+        let rules =
+            Vec::from_iter(rules.iter().map(|rule| (rule.number, &text[rule.at..][..1], &*rule.when)));
+        assert_eq!(rules, [(1, ">", "(km > 100 || km < 5) && zip == \"01067\""), (3, "7", "km == 7")]);
     }
 
     #[test]

@@ -96,6 +96,10 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
             let rules: Vec<Json> =
                 policy.rules.iter().map(|rule| explain_rule(policy, rule, &case, decision)).collect();
             explained.insert("rules".to_string(), rules.into());
+            let remarks = remarks(policy, &case, decision);
+            if !remarks.is_empty() {
+                explained.insert("remarks".to_string(), remarks.into());
+            }
             let scores = policy.program.scores(&event, decision.at_us, &seen);
             if !scores.is_empty() {
                 explained.insert("models".to_string(), json!(scores));
@@ -106,6 +110,34 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
         }
     }
     explained
+}
+
+/// What the rules alone do not show of how the action came about, in sentences.
+fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> Vec<String> {
+    let (&Case { event, at_us, seen }, judgement) = (case, &decision.judgement);
+    let is_hit = |rule: &Rule| judgement.rules.iter().any(|hit| *hit == rule.name);
+    let hits: Vec<&Rule> = policy.rules.iter().filter(|rule| is_hit(rule)).collect();
+    // Of the strongest, the first.
+    let deciding = hits.iter().rev().filter(|rule| rule.action.is_some()).max_by_key(|rule| rule.precedence);
+    let deciding = deciding.filter(|rule| rule.action.as_deref() == Some(&judgement.action));
+    let remark = |rule: &Rule| {
+        let name = &rule.name;
+        if !is_hit(rule) {
+            let first =
+                hits.iter().find(|other| other.first_of.is_some() && other.first_of == rule.first_of)?;
+            let holds = policy.program.holds(rule.condition, event, at_us, seen) == Truth::Yes;
+            return holds
+                .then(|| format!("{name} holds, too, but only the first row counts: {}.", first.name));
+        }
+        if policy.program.overflows(rule.condition, event, at_us, seen) {
+            return Some(format!("{name} counts as hit, for a number in it is too large to be computed."));
+        }
+        let (action, deciding) =
+            rule.action.as_ref().filter(|action| **action != judgement.action).zip(deciding)?;
+        let why = if deciding.precedence == rule.precedence { "stands before it" } else { "has precedence" };
+        Some(format!("{name} says {action}, but {} {why}.", deciding.name))
+    };
+    policy.rules.iter().filter_map(remark).collect()
 }
 
 fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &StoredDecision<'_>) -> Json {
@@ -172,7 +204,9 @@ pub fn event(policy: &Policy, catalog: &Catalog, row: &KeptRow) -> Option<Json> 
     let table = catalog.table(catalog.find(&policy.event.table_name)?);
     let values = values_of(table, row)?;
     let of = |wanted: Fill| {
-        let column = policy.event.fills.iter().position(|fill| *fill == wanted)?;
+        // The policy may be one of a time when the table had its columns in other places.
+        let position = policy.event.fills.iter().position(|fill| *fill == wanted)?;
+        let column = table.column(&policy.event.column_names[position])?;
         Some(values[column].clone()).filter(|value| *value != Value::Null)
     };
     let told = |told| of(Fill::Told(told)).map_or(Json::Null, |value| json_of(&value));

@@ -12,19 +12,23 @@ pub struct Finding {
     pub column: usize,
     /// Otherwise it is a warning.
     pub is_error: bool,
+    /// A warning about what would not do what it says. It is an error in a pack that is new; one that is in
+    /// force goes on, and one that was still explains its decisions.
+    #[serde(skip)]
+    pub is_mistake: bool,
     pub message: String,
 }
 
 impl Finding {
     pub(super) fn of_file(file: &str, line: u32, column: u32, message: String) -> Finding {
         let (line, column) = (line as usize, column as usize);
-        Finding { file: file.to_string(), line, column, is_error: true, message }
+        Finding { file: file.to_string(), line, column, is_error: true, is_mistake: false, message }
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Finding { file, line, column, is_error, message } = self;
+        let Finding { file, line, column, is_error, message, .. } = self;
         let kind = if *is_error { "error" } else { "warning" };
         write!(f, "{file}:{line}:{column}: {kind}: {message}")
     }
@@ -56,6 +60,17 @@ impl<'a> Findings<'a> {
         self.add(at, false, message.into());
     }
 
+    /// See [`Finding::is_mistake`].
+    pub(super) fn mistake(&mut self, at: usize, message: impl Into<String>) {
+        self.warning(at, message);
+        self.found.last_mut().expect("it was just added").is_mistake = true;
+    }
+
+    /// The byte at which the file first has that.
+    pub(super) fn place_of(&self, piece: &str) -> Option<usize> {
+        self.text.find(piece)
+    }
+
     /// `within`: a byte of the text that the file has there in quotes.
     pub(super) fn error_in_text(&mut self, text: Range<usize>, within: usize, message: impl Into<String>) {
         let quoted = self.text.get(text.clone()).unwrap_or_default();
@@ -76,6 +91,7 @@ impl<'a> Findings<'a> {
             line: 1 + before.iter().filter(|byte| **byte == b'\n').count(),
             column: 1 + String::from_utf8_lossy(&before[line_start..]).chars().count(),
             is_error,
+            is_mistake: false,
             message,
         });
     }

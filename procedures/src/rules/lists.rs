@@ -2,7 +2,13 @@
 //! partition, and change at any time without a deployment. A pack makes those that it names and that are not
 //! there.
 
-use super::{hex, own_tables::Partitions, parse_id, policy::ListUse, stored::DecisionId};
+use super::{
+    hex,
+    own_tables::{Partitions, with_text_of},
+    parse_id,
+    policy::ListUse,
+    stored::DecisionId,
+};
 use crate::{
     abort::Abort,
     builtin::tables::{Tables, TollgateFormerEntries, TollgateLists, TollgateListsRef},
@@ -17,7 +23,8 @@ use tollgate_schema::{
     nearest::did_you_mean,
     store::{Store, key},
     typed::Access,
-    value::Value,
+    types::Type,
+    value::{Value, convert},
 };
 
 /// The entry that says that a list was made.
@@ -46,7 +53,7 @@ pub enum Matching {
 
 impl Matching {
     /// The one form in which an entry is found. An error: nothing could match it.
-    pub fn entry(self, text: &str) -> Result<String, String> {
+    pub(super) fn entry(self, text: &str) -> Result<String, String> {
         match self {
             Matching::Prefix if text.chars().count() > PREFIX_CHARACTERS_MAX => {
                 Err(format!("a prefix has at most {PREFIX_CHARACTERS_MAX} characters"))
@@ -62,6 +69,18 @@ impl Matching {
                 network.ok_or_else(|| format!("'{text}' is no network, such as 10.0.0.0/8"))
             }
         }
+    }
+
+    /// The same for a list of values that may be numbers of that type: `0042` is 42.
+    pub(super) fn typed_entry(self, text: &str, number_type: Option<Type>) -> Result<String, String> {
+        let Some(number_type) = number_type.filter(|_| self == Matching::Exact) else {
+            return self.entry(text);
+        };
+        let number = convert(&Value::from(text.trim()), number_type).ok();
+        let entry = number.and_then(|number| with_text_of(&number, str::to_string));
+        entry.ok_or_else(|| {
+            format!("'{text}' would match nothing: the list has numbers of the type {number_type}")
+        })
     }
 
     /// Whether any of the entries is there that would stand for a value.

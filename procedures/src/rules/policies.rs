@@ -61,12 +61,32 @@ impl Policies {
         })
     }
 
-    /// How rules match the entries of a list.
-    pub fn matching_of(&self, list: &str) -> Matching {
-        let mut lists = self.iter().flat_map(|policy| &policy.lists);
-        lists
-            .find(|known| known.name == list && known.matching != Matching::Exact)
-            .map_or(Matching::Exact, |list| list.matching)
+    /// A warning for each policy whose earlier decisions those that come after it will not take for theirs.
+    pub fn losses(&self, after: &Policies) -> impl Iterator<Item = String> {
+        let id_of = |policy: &Policy| policy.event.id.map(|id| policy.event.names[id].clone());
+        self.iter().filter(|policy| policy.keeps_decisions()).filter_map(move |policy| {
+            let name = &policy.full_name;
+            match after.get(&policy.pack, &policy.name) {
+                None => Some(format!(
+                    "the policy {name} is gone: its timers find nothing, and reports and back-tests leave its \
+                     decisions out. One of another name does not take them over"
+                )),
+                Some(next) => (id_of(next) != id_of(policy)).then(|| {
+                    format!("{name} has another `id`: an earlier event that comes again is decided again")
+                }),
+            }
+        })
+    }
+
+    /// What puts an entry of a list into the one form in which rules find it. Its error: none would.
+    pub fn entry_form(&self, list: &str) -> impl Fn(&str) -> Result<String, String> + use<> {
+        let uses = self.iter().flat_map(|policy| policy.lists.iter().map(move |known| (policy, known)));
+        let uses: Vec<_> = uses.filter(|(_, known)| known.name == list).collect();
+        let mut matchings = uses.iter().map(|(_, known)| known.matching);
+        let matching = matchings.find(|matching| *matching != Matching::Exact).unwrap_or_default();
+        let mut types = uses.iter().map(|(policy, known)| policy.event.number_type(&known.of));
+        let number_type = types.next().flatten().filter(|first| types.all(|other| other == Some(*first)));
+        move |entry| matching.typed_entry(entry, number_type)
     }
 
     /// Whether a list is of a value that is kept as a token.

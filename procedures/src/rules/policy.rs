@@ -8,7 +8,7 @@ use super::{
     formats::Format,
     guards::{Declines, Guard},
     input::{Input, InputBounds},
-    language::{ExpressionId, Facts, HistoryColumn, Observations, Program, Truth},
+    language::{self, ExpressionId, Facts, Observations, Operand, Program, Truth},
     ledgers::Ledger,
     lists::Matching,
     own_tables::OwnTables,
@@ -131,10 +131,22 @@ pub struct EventTable {
     pub(super) fraud: Vec<String>,
     /// Which of the values reports add up.
     pub(super) money: Option<usize>,
-    /// What fills each column of the table.
+    /// What the columns of the table are called, and what fills each.
+    pub(super) column_names: Vec<String>,
     pub(super) fills: Vec<Fill>,
     /// How long a row stays, in microseconds.
     pub(super) period_us: Option<i64>,
+}
+
+impl EventTable {
+    /// The type of the parameter of that name if it is a number; BIGINT for all integers.
+    pub(super) fn number_type(&self, name: &str) -> Option<Type> {
+        let parameter = self.parameters.iter().find(|parameter| parameter.name.eq_ignore_ascii_case(name))?;
+        match parameter.column_type {
+            number @ (Type::Decimal | Type::Float) => Some(number),
+            other => other.is_integer().then_some(Type::BigInt),
+        }
+    }
 }
 
 /// How the rows of an entity are found.
@@ -447,7 +459,7 @@ impl Policy {
         buffers: &mut Buffers,
     ) -> (Judgement<'_>, Hits) {
         self.program.observe_into(&mut buffers.seen, event, at_us, facts);
-        let judged = self.program.judge(event, at_us, &buffers.seen);
+        let judged = self.judge(event, at_us, &buffers.seen);
         let (mut hits, mut decided_table) = (Hits::default(), None);
         for condition in judged.hits() {
             let position = self.rule_position(condition);
@@ -462,6 +474,14 @@ impl Policy {
             }
         }
         (self.conclude(event, at_us, &hits.counted, judged.unknown(), buffers), hits)
+    }
+
+    /// A rule against the event hits if its numbers are too large to be computed: else an enormous amount
+    /// would be the way past a limit.
+    #[inline(always)]
+    pub(super) fn judge(&self, event: &[Value], at_us: i64, seen: &Observations) -> language::Judgement {
+        let is_against = |condition| self.is_against(&self.rules[self.rule_position(condition)]);
+        self.program.judge_with_overflows(event, at_us, seen, is_against)
     }
 
     /// To mute a rule must not make a decision stricter, nor let through what is final.
@@ -485,10 +505,18 @@ impl Policy {
         self.entities.first().map_or(0, |entity| entity.value)
     }
 
-    /// The table of one of its histories, and the position of a column there.
-    pub(super) fn stored_column(&self, catalog: &Catalog, column: HistoryColumn) -> (TableId, usize) {
-        let table = self.entities[column.entity].histories[column.history].table;
-        (table, column.position(catalog.table(table)))
+    /// The table that has an operand of its rules, and the position of its column.
+    pub(super) fn column_of(&self, catalog: &Catalog, operand: Operand) -> Option<(TableId, usize)> {
+        match operand {
+            Operand::Variable(value) => {
+                let column = self.event.fills.iter().position(|fill| *fill == Fill::Value(value))?;
+                Some((self.event.table, column))
+            }
+            Operand::Column(column) => {
+                let table = self.entities[column.entity].histories[column.history].table;
+                Some((table, column.position(catalog.table(table))))
+            }
+        }
     }
 
     #[inline]

@@ -1,6 +1,7 @@
 //! The packs that come with the server, as their users have them.
 
 mod noon;
+mod surprises;
 mod windows;
 
 use super::{cases, *};
@@ -261,81 +262,6 @@ fn a_number_beyond_its_bounds_is_refused_and_not_kept() {
     assert_eq!(database.table("risk_assessments").rows.len(), 2);
     let found = check(&Registry::new(), &changed("assess.toml", "above = 0", "above = 5, below = 5"));
     assert!(found.map(drop).expect_err("nothing passes")[0].message.starts_with("no amount can pass"));
-}
-
-#[test]
-fn no_enormous_number_switches_off_a_limit() {
-    // A second policy sums what the first one stores.
-    let mut pack = pack_of(&["price * 100 > 5000", "owner_id % 10 * 2 == 7"]);
-    let limit = "owner.things.within('1d').map(t, t.size).sum() + 1 > 1000";
-    let reader = pack_of(&[limit]).files.remove(1).1.replace("policy = 'things'", "policy = 'reader'");
-    pack.files.push(("reader.toml".to_string(), reader));
-    let mut database = Database::new(Registry::new().pack(&pack).expect("a sound pack"));
-    let mut call = |policy: &str, size: i64, price: i64| {
-        let answer = database.call(policy, (i64::MAX, Value::Null, size, price));
-        answer.map(|answer| answer.get::<String>("action")).map_err(|error| error.to_string())
-    };
-    for (size, price, told) in [
-        (i64::MAX, 1, "less than 9000000000000"),
-        (-i64::MAX, 1, "greater than -9000000000000"),
-        (1, i64::MAX, "less than 9000000000000"),
-    ] {
-        assert!(call("things", size, price).is_err_and(|error| error.contains(told)), "{size} {price}");
-    }
-    assert_eq!(call("things", 8_999_999_999_999, 1).as_deref(), Ok("PASS"));
-    assert_eq!(call("reader", 1, 1).as_deref(), Ok("STOP"));
-}
-
-#[test]
-fn a_policy_says_itself_how_large_its_amounts_may_be() {
-    let pack = changed("assess.toml", "above = 0", "above = 0, below = 1_000_000_000_000_000");
-    for (pack, is_taken) in [(self::pack("payments"), false), (pack, true)] {
-        let mut database = Database::new(Registry::new().pack(&pack).expect("a sound pack"));
-        let answer = database.call("AssessPayment", ("u1", "m1", "card", 100_000_000_000_000_i64));
-        assert_eq!(answer.is_ok(), is_taken, "{answer:?}");
-    }
-}
-
-#[test]
-fn an_event_needs_a_time_of_the_calendar_and_an_id_that_is_not_empty() {
-    let mut database = database("payments");
-    let usual = Value::Timestamp(database.now_us);
-    for (id, at, told) in [
-        ("", usual, "must not be empty"),
-        ("tx", Value::Timestamp(i64::MAX), "must lie in the years"),
-        ("tx", Value::Timestamp(-i64::MAX), "must lie in the years"),
-    ] {
-        let error = database.call("DecideTransaction", (id, "a", 1, at)).expect_err(told).to_string();
-        assert!(error.contains(told), "{error}");
-    }
-}
-
-#[test]
-fn operands_that_cannot_be_meant_are_told() {
-    let declined = |action: &str| format!("owner.things.within('1d').exists(t, t.action == '{action}')");
-    let told = "`t.action == 'STPO'`: no decision has the action STPO; did you mean STOP?";
-    assert_eq!(warnings_of(&[&declined("STPO")]), [told]);
-    assert_eq!(warnings_of(&["size / 0 > 1"]), ["`size / 0` divides by zero, so it never has a value"]);
-    assert_eq!(warnings_of(&["price % 0 > 1"]).len(), 1);
-    for sound in
-        [&declined("STOP"), &declined("FORMER"), "size / 2 > 1", "owner.things.exists(t, t.kind == 'STPO')"]
-    {
-        assert_eq!(warnings_of(&[sound]), Vec::<String>::new(), "{sound}");
-    }
-}
-
-#[test]
-fn a_conflict_is_told_where_its_value_stands() {
-    let line_of = |from: &str, to: &str| {
-        let mut pack = pack_of(&["size > 5"]);
-        pack.files[1].1 = pack.files[1].1.replace(from, to);
-        let found = check(&crate::transit::registry(), &pack).map(drop).expect_err(to);
-        assert_eq!(found[0].file, "things.toml");
-        pack.files[1].1.lines().nth(found[0].line as usize - 1).map(str::to_string)
-    };
-    assert_eq!(line_of("STOP", "STOP_AT_ONCE").as_deref(), Some("action = 'STOP_AT_ONCE'"));
-    let procedure = "procedure = 'ValidateEntry'";
-    assert_eq!(line_of("event =", &format!("{procedure}\nevent =")).as_deref(), Some(procedure));
 }
 
 #[test]

@@ -15,10 +15,14 @@ use tollgate_schema::{
     catalog::{Catalog, PackDef},
     nearest::nearest,
     row::Slot,
+    value::{Value, convert},
 };
 
 /// So many rows of a decision table are compared with those before them.
 const ROWS_COMPARED_MAX: usize = 1_000;
+
+/// What people write into a cell for "any", and what Excel makes of `=DE`.
+const SPREADSHEET_TEXTS: [&str; 3] = ["*", "-", "#NAME?"];
 
 /// Where something stands: a file, its text, and a byte of it.
 type Place<'a> = (&'a str, &'a str, usize);
@@ -50,7 +54,10 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
                 warn((file, text, name.span().start), message);
             }
             let mut warn_at = |expression: &str, message| {
-                warn((file, text, text.find(expression).unwrap_or(name.span().start)), message);
+                let in_file = text.find(expression).map(|at| (file, text, at));
+                let in_rule =
+                    || Some(places[policy.rules.iter().position(|rule| rule.when.contains(expression))?]);
+                warn(in_file.or_else(in_rule).unwrap_or((file, text, name.span().start)), message);
             };
             about_windows(catalog, policy, &mut warn_at);
             about_operands(catalog, policy, policies, warn_at);
@@ -68,7 +75,7 @@ fn places<'a>(
     let rows = definition.tables.iter().flat_map(|table| {
         let file = pack.files.iter().find(|(name, _)| name == table.file.get_ref());
         let (file, text) = file.expect("the pack was compiled");
-        let rows = decision_table::rules(table, text).expect("the pack was compiled");
+        let rows = decision_table::rules(table, text, |_| false).expect("the pack was compiled");
         rows.into_iter().map(move |row| (file.as_str(), text.as_str(), row.at))
     });
     let rules = definition.rules.iter().filter(|rule| rule.after.is_none());
@@ -128,22 +135,33 @@ fn about_operands(
     all: &[Arc<Policy>],
     mut warn: impl FnMut(&str, String),
 ) {
-    for division in policy.program.divisions_by_zero() {
-        warn(&division, format!("`{division}` divides by zero, so it never has a value"));
+    for (written, why) in policy.program.futile_comparisons() {
+        warn(&written, format!("the sides of `{written}` are never equal: {why}"));
     }
     let mut told = BTreeSet::new();
-    for TextComparison { column, text, written } in policy.program.text_comparisons() {
-        let (table, column) = policy.stored_column(catalog, column);
+    for TextComparison { operand, text, written } in policy.program.text_comparisons() {
+        let Some((table, column)) = policy.column_of(catalog, operand) else { continue };
         let fills_it = |writer: &&Arc<Policy>| {
             writer.event.table == table && writer.event.fills.get(column) == Some(&Fill::Told(Told::Action))
         };
         let actions = all.iter().filter(fills_it).flat_map(|writer| &writer.actions);
         let actions: Vec<&str> = actions.map(|(action, _)| action.as_str()).collect();
+        let column_type = catalog.table(table).columns[column].column_type;
         // Rows may have an action of earlier rules, so only what looks like a typing error is told.
-        if let Some(meant) = nearest(text, actions.iter().copied()).filter(|_| !actions.contains(&text))
-            && told.insert(written.clone())
-        {
-            warn(&written, format!("`{written}`: no decision has the action {text}; did you mean {meant}?"));
+        let message = match nearest(text, actions.iter().copied()) {
+            Some(meant) if !actions.contains(&text) => {
+                format!("no decision has the action {text}; did you mean {meant}?")
+            }
+            _ if SPREADSHEET_TEXTS.contains(&text) => {
+                "it asks for that very text; in a table, an empty cell says nothing".to_string()
+            }
+            _ if convert(&Value::from(text), column_type).is_err() => {
+                format!("no {column_type} is as long as {text:?}")
+            }
+            _ => continue,
+        };
+        if told.insert((written.clone(), text)) {
+            warn(&written, format!("`{written}`: {message}"));
         }
     }
 }

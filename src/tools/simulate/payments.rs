@@ -201,10 +201,12 @@ fn account_id(account: u32) -> String {
     format!("account{account}")
 }
 
-/// The accounts that somebody has tagged, with their risk levels; all others count as 1.
+/// The accounts that somebody has tagged, with their risk levels; all others count as 1. The last one is
+/// that of the README's record.
 pub(crate) fn risk_tags() -> impl Iterator<Item = (String, i8)> {
     let tagged = (1..=ACCOUNTS).filter(|account| account % TAGGED_EVERY == 0);
-    tagged.map(|account| (account_id(account), if account % 50 == 0 { 3 } else { 2 }))
+    let tagged = tagged.map(|account| (account_id(account), if account % 50 == 0 { 3 } else { 2 }));
+    tagged.chain([("account123".to_string(), 2)])
 }
 
 #[cfg(test)]
@@ -259,7 +261,7 @@ mod tests {
     #[test]
     fn some_accounts_are_tagged() {
         let tags: Vec<(String, i8)> = risk_tags().collect();
-        assert_eq!((tags.len(), &tags[4]), (1_000, &("account50".to_string(), 3)));
+        assert_eq!((tags.len(), &tags[4]), (1_001, &("account50".to_string(), 3)));
         let mut payments = payments(3);
         let transaction = payments.transaction(1_500_000);
         let json = serde_json::to_value(&transaction).expect("JSON");

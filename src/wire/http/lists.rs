@@ -85,11 +85,11 @@ pub(super) async fn change(
         return Err(ApiError::malformed(format!("more than {ENTRIES_MAX} entries at once")));
     }
     let registry = shared.router.registry();
-    let (matching, has_tokens) =
-        (registry.policies().matching_of(&list), registry.policies().has_tokens_on(&list));
+    let (form, has_tokens) =
+        (registry.policies().entry_form(&list), registry.policies().has_tokens_on(&list));
     let stored = |entry: &str| match shared.router.token_key().filter(|_| has_tokens) {
         Some(key) => key.token(entry).ok_or_else(|| NO_NUMBER.to_string()),
-        None => matching.entry(entry),
+        None => form(entry),
     };
     // An entry may have been put there before the list was matched so.
     let remove = remove.into_iter().flat_map(|entry| stored(&entry).into_iter().chain([entry])).collect();

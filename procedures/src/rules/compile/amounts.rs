@@ -1,13 +1,10 @@
-//! Keeps numbers out that would make a rule overflow. Such a rule is unknown and does not hit, so one
-//! enormous payment would switch off a limit for as long as it is in its window.
+//! Keeps numbers out that would make a rule overflow. Such a rule hits, so one enormous payment would
+//! have all others of its merchant refused for as long as it is in the window.
 
-use super::super::{
-    language::Amount,
-    policy::{Fill, Policy},
-};
+use super::super::policy::{Fill, Policy};
 use rustc_hash::FxHashSet;
 use std::iter::once;
-use tollgate_schema::catalog::{Catalog, TableId};
+use tollgate_schema::catalog::Catalog;
 
 /// A million amounts of this size fit into a sum of BIGINTs.
 const AMOUNT_MAX: i64 = 9_000_000_000_000;
@@ -18,7 +15,7 @@ pub(super) fn bound(catalog: &Catalog, policies: &mut [Policy]) {
     for policy in &*policies {
         for policy in once(policy).chain(policy.follow_ups.iter().map(|later| &later.rules)) {
             let amounts = policy.program.amounts().into_iter();
-            columns.extend(amounts.filter_map(|amount| column_of(catalog, policy, amount)));
+            columns.extend(amounts.filter_map(|amount| policy.column_of(catalog, amount)));
         }
     }
     for event in policies.iter_mut().map(|policy| &mut policy.event) {
@@ -30,16 +27,5 @@ pub(super) fn bound(catalog: &Catalog, policies: &mut [Policy]) {
                 bounds.complete(AMOUNT_MAX);
             }
         }
-    }
-}
-
-/// Where an amount is stored.
-fn column_of(catalog: &Catalog, policy: &Policy, amount: Amount) -> Option<(TableId, usize)> {
-    match amount {
-        Amount::Variable(value) => {
-            let column = policy.event.fills.iter().position(|fill| *fill == Fill::Value(value))?;
-            Some((policy.event.table, column))
-        }
-        Amount::Column(column) => Some(policy.stored_column(catalog, column)),
     }
 }

@@ -318,6 +318,7 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
         table: EventTable {
             table: id,
             table_name: table.name.clone(),
+            column_names: table.visible().iter().map(name).collect(),
             parameters: parameters.collect(),
             bounds: vec![InputBounds::default(); given.len()],
             tokens: Vec::new(),

@@ -11,11 +11,14 @@ use super::{
     PolicyCompiler,
 };
 use std::collections::BTreeSet;
-use tollgate_schema::nearest::did_you_mean;
+use tollgate_schema::nearest::{did_you_mean, nearest};
 use toml::Spanned;
 
 /// Rules of one policy.
 const RULES_MAX: usize = 10_000;
+
+/// Only a cell without an operator is a text as it stands.
+const CELL_HINT: &str = " (behind an operator a text stands in quotes: != 'FR')";
 
 impl PolicyCompiler<'_> {
     /// The names of the groups whose points are limited, and their limits.
@@ -66,14 +69,8 @@ impl PolicyCompiler<'_> {
                 None
             }
         };
-        let group = definition.group.as_ref().and_then(|name| {
-            let group = groups.iter().position(|(known, _)| known == name);
-            if group.is_none() && self.definition.score.is_none() {
-                let message = format!("the group {name} limits nothing: the policy has no [score]");
-                self.findings.warning(definition.name.span().start, message);
-            }
-            group
-        });
+        let group =
+            definition.group.as_ref().and_then(|name| self.group(groups, name, definition.name.span().start));
         let reason = self.text(compiler, definition.reason.as_ref());
         let customer = self.text(compiler, definition.customer.as_ref());
         let severity = definition.severity.as_ref().and_then(|severity| {
@@ -99,6 +96,20 @@ impl PolicyCompiler<'_> {
             consequences: Vec::new(),
             guard: None,
         })
+    }
+
+    /// The position of a group among those that have a limit. Others are allowed, as names for people.
+    fn group(&mut self, groups: &[(String, i64)], name: &str, at: usize) -> Option<usize> {
+        let position = groups.iter().position(|(known, _)| known == name);
+        if self.definition.score.is_none() {
+            self.findings.warning(at, format!("the group {name} limits nothing: the policy has no [score]"));
+        } else if let (None, Some(meant)) =
+            (position, nearest(name, groups.iter().map(|(known, _)| &**known)))
+        {
+            self.findings
+                .warning(at, format!("the group {name} has no limit in [score]; did you mean {meant}?"));
+        }
+        position
     }
 
     /// Refuses a rule that could not do what it says, or says nothing.
@@ -152,14 +163,15 @@ impl PolicyCompiler<'_> {
             Some(("all", _)) => false,
             Some((_, at)) => return self.findings.error(at, "hits is \"first\" or \"all\""),
         };
-        let mut findings = Findings::new(file, text, self.findings.all());
-        let rows = match decision_table::rules(table, text) {
+        let rows = match decision_table::rules(table, text, |name| compiler.is_text(name)) {
             Ok(rows) => rows,
-            Err((at, message)) => return findings.error(at, message),
+            Err((at, message)) => return Findings::new(file, text, self.findings.all()).error(at, message),
         };
-        let group = table.group.as_ref().and_then(|name| groups.iter().position(|(known, _)| known == name));
-        for (number, row) in rows.into_iter().enumerate() {
-            let name = format!("{}_{}", table.name.get_ref(), number + 1);
+        self.find_mistakes_of_table(table, &rows);
+        let group = table.group.as_ref().and_then(|name| self.group(groups, name, table.name.span().start));
+        let mut findings = Findings::new(file, text, self.findings.all());
+        for row in rows {
+            let name = format!("{}_{}", table.name.get_ref(), row.number);
             let compiled = compiler.condition(&row.when).and_then(|condition| {
                 let reason = row.reason.as_deref().map(|text| compiler.template(text)).transpose()?;
                 let customer = row.customer.as_deref().map(|text| compiler.template(text)).transpose()?;
@@ -168,7 +180,8 @@ impl PolicyCompiler<'_> {
             let (condition, reason, customer) = match compiled {
                 Ok(compiled) => compiled,
                 Err(error) => {
-                    findings.error(row.at, format!("{}: {}", row.when, error.message));
+                    let hint = if error.message.contains("is not known") { CELL_HINT } else { "" };
+                    findings.error(row.at, format!("{}: {}{hint}", row.when, error.message));
                     continue;
                 }
             };

@@ -77,9 +77,9 @@ impl Computation {
 #[inline]
 pub(super) fn result(sum: i128, kind: Kind, is_average: bool, count: i64) -> Observed {
     if kind == Kind::Integer && !is_average {
-        return i64::try_from(sum).map_or(Observed::Missing, Observed::Integer);
+        return i64::try_from(sum).map_or(Observed::Overflow, Observed::Integer);
     }
-    Sum::exactly(sum).result(kind, is_average, count).map_or(Observed::Missing, Observed::from)
+    Sum::exactly(sum).result(kind, is_average, count).into()
 }
 
 /// The running total of a column over the rows that pass a filter. A window is a run of rows, so its sum is

@@ -9,6 +9,7 @@ use super::{
     names::Names,
     parser::{self, Piece},
     program::{ConditionPart, Expression, Program, Template},
+    scalar::Kind,
     scores::{ModelCall, ModelInput},
     syntax::{Form, Syntax},
 };
@@ -62,6 +63,11 @@ impl Compiler<'_> {
     ) -> Result<(), ExpressionError> {
         let inputs = inputs.iter().map(|input| input.0).collect();
         self.checker.define_model(ModelCall { name: name.to_owned(), model, inputs })
+    }
+
+    /// Whether the event has a text of that name.
+    pub fn is_text(&self, name: &str) -> bool {
+        self.checker.variable(name).is_some_and(|(_, kind)| kind == Kind::Text)
     }
 
     /// An expression that is true or false.

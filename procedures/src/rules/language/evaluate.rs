@@ -18,13 +18,15 @@ use super::{
     tally::Tally,
 };
 
-/// Why there is no value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why there is no value. Of two reasons the later one counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Absence {
     /// A row has none: the row does not meet a condition about it, and adds nothing to a sum.
     Row,
     /// The event has none, or what was computed of it: nothing that depends on it has one.
     Event,
+    /// A number is too large for its type. Nothing that depends on it has a value, whichever row it is of.
+    Overflow,
 }
 
 pub(super) type Outcome<T> = Result<T, Absence>;
@@ -73,6 +75,15 @@ impl<'a> Scope<'a> {
         if self.code.facet(id).levels > 0 { Absence::Row } else { Absence::Event }
     }
 
+    /// Why arithmetic on two values has none.
+    #[cold]
+    fn failure(&self, id: NodeId, operator: Operator, is_right_zero: bool) -> Absence {
+        match operator {
+            Operator::Divide | Operator::Remainder if is_right_zero => self.absence(id),
+            _ => Absence::Overflow,
+        }
+    }
+
     #[inline]
     fn variable(&self, position: u16) -> &'a Value {
         self.event.get(usize::from(position)).unwrap_or(&Value::Null)
@@ -92,7 +103,7 @@ impl<'a> Scope<'a> {
             Node::Truth(truth) => Ok(*truth),
             Node::Observed(question) => match self.observed(*question) {
                 Observed::Truth(truth) => Ok(*truth),
-                _ => Err(Absence::Event),
+                other => Err(other.absence()),
             },
             Node::And(left, right) => self.joined(*left, *right, false),
             Node::Or(left, right) => self.joined(*left, *right, true),
@@ -118,8 +129,7 @@ impl<'a> Scope<'a> {
         }
         match (left, self.truth(right)) {
             (_, Ok(right)) if right == decisive => Ok(decisive),
-            // The event's own gaps weigh more than a row's.
-            (Err(Absence::Event), _) | (_, Err(Absence::Event)) => Err(Absence::Event),
+            (Err(left), Err(right)) => Err(left.max(right)),
             (Err(absence), _) | (_, Err(absence)) => Err(absence),
             (Ok(_), Ok(_)) => Ok(!decisive),
         }
@@ -169,7 +179,7 @@ impl<'a> Scope<'a> {
     pub(super) fn observed_integer(&self, question: u16) -> Outcome<i64> {
         match self.observed(question) {
             Observed::Integer(number) => Ok(*number),
-            _ => Err(Absence::Event),
+            other => Err(other.absence()),
         }
     }
 
@@ -188,9 +198,9 @@ impl<'a> Scope<'a> {
                     Operator::Divide => left.checked_div(right),
                     _ => left.checked_rem(right),
                 };
-                result.ok_or_else(|| self.absence(id))
+                result.ok_or_else(|| self.failure(id, *operator, right == 0))
             }
-            Node::Negative(of) => self.integer(*of)?.checked_neg().ok_or_else(|| self.absence(id)),
+            Node::Negative(of) => self.integer(*of)?.checked_neg().ok_or(Absence::Overflow),
             Node::Choice(condition, this, that) => self.integer(self.chosen(*condition, *this, *that)?),
             _ => match self.other(id)? {
                 Scalar::Integer(number) | Scalar::Time(number) | Scalar::Duration(number) => Ok(number),
@@ -208,7 +218,7 @@ impl<'a> Scope<'a> {
             },
             Node::Observed(question) => match self.observed(*question) {
                 Observed::Decimal(high, low) => Ok(whole(*high, *low)),
-                _ => Err(Absence::Event),
+                other => Err(other.absence()),
             },
             Node::Converted(of) => self.integer(*of).map(Decimal::from_integer),
             Node::Arithmetic(operator, left, right) => {
@@ -220,7 +230,7 @@ impl<'a> Scope<'a> {
                     Operator::Divide => left.checked_div(right),
                     _ => left.0.checked_rem(right.0).map(Decimal),
                 };
-                result.ok_or_else(|| self.absence(id))
+                result.ok_or_else(|| self.failure(id, *operator, right.0 == 0))
             }
             Node::Negative(of) => self.decimal(*of).map(|number| -number),
             Node::Choice(condition, this, that) => self.decimal(self.chosen(*condition, *this, *that)?),
@@ -243,13 +253,17 @@ impl<'a> Scope<'a> {
             },
             Node::Arithmetic(operator, left, right) => {
                 let (left, right) = (self.float(*left)?, self.float(*right)?);
-                match operator {
+                let result = match operator {
                     Operator::Add => left + right,
                     Operator::Subtract => left - right,
                     Operator::Multiply => left * right,
                     Operator::Divide => left / right,
                     _ => left % right,
+                };
+                if !result.is_finite() {
+                    return Err(self.failure(id, *operator, right == 0.0));
                 }
+                result
             }
             Node::Negative(of) => -self.float(*of)?,
             Node::Choice(condition, this, that) => return self.float(self.chosen(*condition, *this, *that)?),
@@ -259,7 +273,6 @@ impl<'a> Scope<'a> {
                 _ => return Err(self.absence(id)),
             },
         };
-        // What is infinite or no number came of a division by zero or an overflow.
         if result.is_finite() { Ok(result) } else { Err(self.absence(id)) }
     }
 
@@ -329,7 +342,7 @@ impl<'a> Scope<'a> {
     pub(super) fn observation(&self, id: NodeId) -> Observed {
         match self.code.node(id) {
             Node::Listed { list, value } => {
-                self.is_listed(*list, *value).map_or(Observed::Missing, Observed::Truth)
+                self.is_listed(*list, *value).map_or_else(Observed::from, Observed::Truth)
             }
             Node::Balance { entity, ledger } if self.code.kind(id) == Kind::Integer => {
                 let points = self.source.balance(usize::from(*entity), usize::from(*ledger));
@@ -355,7 +368,8 @@ impl<'a> Scope<'a> {
         match self.code.node(id) {
             Node::Variable(position) => Scalar::of(self.variable(*position)).ok_or(Absence::Event),
             Node::Observed(question) => {
-                self.observed(*question).scalar(self.code.kind(id)).ok_or(Absence::Event)
+                let observed = self.observed(*question);
+                observed.scalar(self.code.kind(id)).ok_or(observed.absence())
             }
             Node::Column { level, place, .. } => {
                 column(self.row(*level), *place, self.code.kind(id)).ok_or(Absence::Row)

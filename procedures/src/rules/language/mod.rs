@@ -54,7 +54,7 @@ pub use error::ExpressionError;
 pub use facts::Facts;
 pub use names::{Entity, EventHistory, LedgerName, Names, Variable};
 pub use observations::{Observations, ObservationsError};
-pub use operands::{Amount, HistoryColumn, TextComparison};
+pub use operands::{Operand, TextComparison};
 pub use program::{Judgement, Missing, Part, Program, Truth};
 pub use reads::{HistoryWindow, Read};
 pub use regions::{Gap, Regions};

@@ -26,6 +26,8 @@ pub struct ObservationsError {
 
 const MISSING: u8 = 0;
 const PRESENT: u8 = 1;
+/// 2 is a truth that holds.
+const OVERFLOW: u8 = 3;
 
 impl Observations {
     /// Appends them to `bytes`. Equal observations have equal bytes.
@@ -33,6 +35,7 @@ impl Observations {
         for value in &self.values {
             match value {
                 Observed::Missing => bytes.push(MISSING),
+                Observed::Overflow => bytes.push(OVERFLOW),
                 // A truth is told by the first byte alone.
                 Observed::Truth(truth) => bytes.push(PRESENT + u8::from(*truth)),
                 Observed::Integer(number) => write_integer(*number, bytes),
@@ -121,8 +124,10 @@ fn read_integer(bytes: &mut &[u8]) -> Option<i64> {
 
 fn read(kind: Kind, bytes: &mut &[u8]) -> Option<Observed> {
     let first = take(bytes, 1)?[0];
-    if first == MISSING {
-        return Some(Observed::Missing);
+    match first {
+        MISSING => return Some(Observed::Missing),
+        OVERFLOW => return Some(Observed::Overflow),
+        _ => {}
     }
     if kind == Kind::Truth {
         return (first <= PRESENT + 1).then_some(Observed::Truth(first > PRESENT));

@@ -3,7 +3,7 @@
 use tollgate_schema::value::Decimal;
 
 use super::{
-    evaluate::Outcome,
+    evaluate::{Absence, Outcome},
     scalar::{Kind, Scalar},
 };
 
@@ -12,6 +12,8 @@ use super::{
 pub(super) enum Observed {
     #[default]
     Missing,
+    /// It is too large for its type, or something that it is computed of is.
+    Overflow,
     Truth(bool),
     /// Also the microseconds of times and durations.
     Integer(i64),
@@ -27,10 +29,16 @@ impl Observed {
         Observed::Decimal((number.0 >> 64) as i64, number.0 as u64)
     }
 
+    /// Why it is no value of the kind that was asked for.
+    #[inline]
+    pub(super) fn absence(&self) -> Absence {
+        if matches!(self, Observed::Overflow) { Absence::Overflow } else { Absence::Event }
+    }
+
     #[inline]
     pub(super) fn scalar(&self, kind: Kind) -> Option<Scalar<'_>> {
         Some(match (self, kind) {
-            (Observed::Missing, _) => return None,
+            (Observed::Missing | Observed::Overflow, _) => return None,
             (Observed::Truth(truth), _) => Scalar::Truth(*truth),
             (Observed::Integer(micros), Kind::Time) => Scalar::Time(*micros),
             (Observed::Integer(micros), Kind::Duration) => Scalar::Duration(*micros),
@@ -62,8 +70,17 @@ impl From<Scalar<'_>> for Observed {
     }
 }
 
+impl From<Absence> for Observed {
+    fn from(absence: Absence) -> Observed {
+        match absence {
+            Absence::Row | Absence::Event => Observed::Missing,
+            Absence::Overflow => Observed::Overflow,
+        }
+    }
+}
+
 impl From<Outcome<Scalar<'_>>> for Observed {
     fn from(value: Outcome<Scalar<'_>>) -> Observed {
-        value.map_or(Observed::Missing, Observed::from)
+        value.map_or_else(Observed::from, Observed::from)
     }
 }

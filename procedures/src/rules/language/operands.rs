@@ -6,8 +6,12 @@ use tollgate_schema::catalog::TableDef;
 
 use super::{
     code::{Aggregate, Code, End, Node, NodeId, Place},
+    evaluate::{Absence, Scope},
+    facts::NoFacts,
+    functions::{Function, SIGNATURES},
     program::Program,
     scalar::Scalar,
+    spans,
     syntax::Operator,
 };
 
@@ -35,18 +39,18 @@ impl HistoryColumn {
     }
 }
 
-/// A number that is added up or multiplied.
+/// What an expression takes as it was given or stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Amount {
+pub enum Operand {
     /// The event's value of that position.
     Variable(usize),
     Column(HistoryColumn),
 }
 
-/// A comparison of a column with a text that stands in the expression.
+/// A comparison of an operand with a text that stands in the expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TextComparison<'a> {
-    pub column: HistoryColumn,
+    pub operand: Operand,
     pub text: &'a str,
     /// The whole comparison, as it is written.
     pub written: String,
@@ -54,7 +58,7 @@ pub struct TextComparison<'a> {
 
 impl Program {
     /// The numbers that expressions add up over a history, and the event's values that they multiply.
-    pub fn amounts(&self) -> FxHashSet<Amount> {
+    pub fn amounts(&self) -> FxHashSet<Operand> {
         let code = self.code();
         let is_product = |id: &NodeId| matches!(code.node(*id), Node::Arithmetic(Operator::Multiply, ..));
         let sums = code.aggregates.iter().filter(|of| matches!(of.end, End::Sum | End::Average));
@@ -62,35 +66,39 @@ impl Program {
         let mut amounts = FxHashSet::default();
         for (aggregate, roots) in sums.chain([(None, code.ids().filter(is_product).collect())]) {
             for id in reached(roots, |id, open| push_magnitudes(code, id, open)) {
-                amounts.extend(match (code.node(id), aggregate) {
-                    (Node::Variable(position), _) => Some(Amount::Variable(usize::from(*position))),
-                    (Node::Column { level: 0, place, .. }, Some(aggregate)) => {
-                        Some(Amount::Column(HistoryColumn::new(aggregate, *place)))
-                    }
-                    _ => None,
-                });
+                amounts.extend(Operand::of(code.node(id), aggregate));
             }
         }
         amounts
     }
 
-    /// The divisions whose divisor is always zero, as they are written.
-    pub fn divisions_by_zero(&self) -> impl Iterator<Item = String> {
+    /// The parts of expressions that have a value for no event, each as it is written and with the reason.
+    pub fn valueless_parts(&self) -> impl Iterator<Item = (String, String)> {
         let code = self.code();
-        let is_zero =
-            |id| code.constant(id).is_some_and(|number| number.compare(&Scalar::Integer(0)).is_eq());
-        code.ids().filter_map(move |id| match code.node(id) {
-            Node::Arithmetic(Operator::Divide | Operator::Remainder, _, divisor) if is_zero(*divisor) => {
-                Some(self.written(code.facet(id).origin))
-            }
-            _ => None,
+        code.ids().filter_map(move |id| {
+            why_valueless(code, id).map(|why| (self.written(code.facet(id).origin), why))
         })
     }
 
-    /// Where expressions ask whether a column of a history is some text.
+    /// Comparisons of a function's result with what it never is, each as it is written and with the reason.
+    pub fn futile_comparisons(&self) -> impl Iterator<Item = (String, &'static str)> {
+        let code = self.code();
+        code.ids().filter_map(move |id| {
+            let (other, constant) = compared(code, id)?;
+            let call = match code.node(other) {
+                Node::Observed(question) => code.node(code.questions[usize::from(*question)]),
+                node => node,
+            };
+            let Node::Call(function, _) = call else { return None };
+            let why = why_never(*function, constant)?;
+            Some((self.written(code.facet(id).origin), why))
+        })
+    }
+
+    /// Where expressions ask whether a value of the event, or a column of a history, is some text.
     pub fn text_comparisons(&self) -> Vec<TextComparison<'_>> {
         let (code, mut found) = (self.code(), Vec::new());
-        for aggregate in &code.aggregates {
+        let of_rows = code.aggregates.iter().map(|aggregate| {
             let mut roots = Vec::new();
             aggregate.visit_row_parts(|part| roots.push(part));
             // The rows of a history inside of this one are another aggregate's.
@@ -99,19 +107,92 @@ impl Program {
                     code.visit_parts(id, |part| open.push(part));
                 }
             });
+            (Some(aggregate), parts)
+        });
+        for (aggregate, parts) in of_rows.chain([(None, code.ids().collect())]) {
             for id in parts {
-                if let Node::Compare(Operator::Equal | Operator::NotEqual, left, right) = code.node(id)
-                    && let (Node::Column { level: 0, place, .. }, Node::Text(text))
-                    | (Node::Text(text), Node::Column { level: 0, place, .. }) =
-                        (code.node(*left), code.node(*right))
+                if let Some((other, Node::Text(text))) = compared(code, id)
+                    && let Some(operand) = Operand::of(code.node(other), aggregate)
                 {
-                    let (column, origin) = (HistoryColumn::new(aggregate, *place), code.facet(id).origin);
-                    found.push(TextComparison { column, text, written: self.written(origin) });
+                    found.push(TextComparison {
+                        operand,
+                        text,
+                        written: self.written(code.facet(id).origin),
+                    });
                 }
             }
         }
         found
     }
+}
+
+impl Operand {
+    /// `aggregate`: the innermost one that the node stands in.
+    fn of(node: &Node, aggregate: Option<&Aggregate>) -> Option<Operand> {
+        match node {
+            Node::Variable(position) => Some(Operand::Variable(usize::from(*position))),
+            Node::Column { level: 0, place, .. } => {
+                Some(Operand::Column(HistoryColumn::new(aggregate?, *place)))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// What a node compares with a constant by `==` or `!=`, and that constant.
+fn compared(code: &Code, id: NodeId) -> Option<(NodeId, &Node)> {
+    let (Node::Compare(operator, left, right) | Node::CompareIntegers(operator, left, right)) = code.node(id)
+    else {
+        return None;
+    };
+    let is_equality = matches!(operator, Operator::Equal | Operator::NotEqual);
+    let mut sides = [(*left, *right), (*right, *left)].into_iter();
+    let (other, constant) = sides.find(|(_, constant)| is_equality && code.constant(*constant).is_some())?;
+    Some((other, code.node(constant)))
+}
+
+fn why_never(function: Function, result: &Node) -> Option<&'static str> {
+    use Function as F;
+    let (is_possible, why) = match (function, result) {
+        (F::Month | F::MonthIn, Node::Integer(month)) => {
+            ((0..12).contains(month), "January is 0 and December 11")
+        }
+        (F::DayOfWeek | F::DayOfWeekIn, Node::Integer(day)) => {
+            ((0..7).contains(day), "Sunday is 0 and Saturday 6")
+        }
+        (F::Hours | F::HoursIn, Node::Integer(hour)) => ((0..24).contains(hour), "hours go from 0 to 23"),
+        (F::LowerAscii, Node::Text(text)) => {
+            (**text == text.to_ascii_lowercase(), "the text has a capital letter")
+        }
+        (F::UpperAscii, Node::Text(text)) => {
+            (**text == text.to_ascii_uppercase(), "the text has a small letter")
+        }
+        _ => return None,
+    };
+    (!is_possible).then_some(why)
+}
+
+fn why_valueless(code: &Code, id: NodeId) -> Option<String> {
+    let is_zero = |id| code.constant(id).is_some_and(|number| number.compare(&Scalar::Integer(0)).is_eq());
+    let node = code.node(id);
+    if matches!(node, Node::Arithmetic(Operator::Divide | Operator::Remainder, _, divisor) if is_zero(*divisor))
+    {
+        return Some("it divides by zero".to_string());
+    }
+    let mut is_constant = matches!(node, Node::Arithmetic(..) | Node::Negative(_) | Node::Call(..));
+    code.visit_parts(id, |part| is_constant &= code.constant(part).is_some());
+    let absence = is_constant.then(|| Scope::new(code, &[], 0, &[], &NoFacts).scalar(id).err())??;
+    Some(match (node, absence) {
+        (_, Absence::Overflow) => "the number is too large".to_string(),
+        (Node::Call(Function::DurationOfText, text), _) => {
+            spans::parse(&code.constant(text[0])?.to_string()).err()?
+        }
+        (Node::Call(function, _), _) => {
+            let signature = SIGNATURES.iter().find(|signature| signature.function == *function)?;
+            format!("{} can't take that; an example is {}", signature.name, signature.example)
+        }
+        _ => "it is too long".to_string(),
+    })
 }
 
 /// These nodes and those that `follow` leads to from them, each once.

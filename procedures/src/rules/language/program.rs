@@ -10,7 +10,7 @@ use super::{
     check::Seen,
     code::{Code, Node, NodeId, Origin},
     compiler::ExpressionId,
-    evaluate::Scope,
+    evaluate::{Absence, Scope},
     facts::{Facts, NoFacts},
     index::{Index, Verdicts},
     observations::Observations,
@@ -156,6 +156,34 @@ impl Program {
     #[inline]
     pub fn judge(&self, event: &[Value], at_us: i64, seen: &Observations) -> Judgement {
         Judgement(self.index.judge(&self.judging(event, at_us, seen)))
+    }
+
+    /// The same, but conditions that [overflow](Program::overflows) hold if `must_hold` says so of them. They
+    /// still count as unknown.
+    #[inline]
+    pub fn judge_with_overflows(
+        &self,
+        event: &[Value],
+        at_us: i64,
+        seen: &Observations,
+        must_hold: impl Fn(ExpressionId) -> bool,
+    ) -> Judgement {
+        let mut judgement = self.judge(event, at_us, seen);
+        if judgement.0.has_overflow {
+            let Verdicts { holding, unknown, .. } = &mut judgement.0;
+            let holds = |id: &u32| {
+                must_hold(ExpressionId(*id)) && self.overflows(ExpressionId(*id), event, at_us, seen)
+            };
+            holding.extend(unknown.iter().copied().filter(holds));
+            holding.sort_unstable();
+        }
+        judgement
+    }
+
+    /// Whether a condition is [`Truth::Unknown`] because a number is too large for its type.
+    #[cold]
+    pub fn overflows(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> bool {
+        self.judging(event, at_us, seen).truth(self.condition(id)) == Err(Absence::Overflow)
     }
 
     /// Whether a condition holds.

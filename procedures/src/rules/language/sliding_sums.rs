@@ -236,7 +236,7 @@ mod tests {
                 match kind {
                     0 => Observed::Integer(inside().count() as i64),
                     1 => Observed::Truth(inside().next().is_some()),
-                    _ => sum.map_or(Observed::Missing, Observed::Integer),
+                    _ => sum.map_or(Observed::Overflow, Observed::Integer),
                 }
             });
             let kinds = [Computation::Size, Computation::Exists, sum_of(8, 8)];

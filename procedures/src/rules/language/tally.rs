@@ -87,8 +87,8 @@ pub(super) struct Tally<'a> {
     count: i64,
     sum: Sum,
     result: Option<Scalar<'a>>,
-    /// A condition or an element needs what the event does not have, or a sum is too large.
-    is_spoilt: bool,
+    /// A condition or an element needs what the event does not have, or a number is too large.
+    failure: Option<Absence>,
 }
 
 impl<'a> Tally<'a> {
@@ -104,13 +104,14 @@ impl<'a> Tally<'a> {
         Ok(Tally {
             aggregate,
             scope: scope.inner(),
-            range: Range::of(&aggregate.windows, scope)?,
+            // A walk knows no reason why a window has no beginning.
+            range: Range::of(&aggregate.windows, scope).map_err(|absence| absence.min(Absence::Event))?,
             steps: steps.collect(),
             seen: Vec::new(),
             count: 0,
             sum: Sum::default(),
             result: None,
-            is_spoilt: false,
+            failure: None,
         })
     }
 
@@ -141,14 +142,14 @@ impl<'a> Tally<'a> {
             Ok(Passage::Through) => {}
             Ok(Passage::Held) | Err(Absence::Row) => return true,
             Ok(Passage::Closed) => return false,
-            Err(Absence::Event) => return self.spoil(),
+            Err(absence) => return self.spoil(absence),
         }
         let more = self.count_in();
         more && !self.is_closed()
     }
 
-    fn spoil(&mut self) -> bool {
-        self.is_spoilt = true;
+    fn spoil(&mut self, absence: Absence) -> bool {
+        self.failure = self.failure.max(Some(absence));
         // A row that is found decides even then.
         self.aggregate.end == End::Exists
     }
@@ -192,7 +193,7 @@ impl<'a> Tally<'a> {
             Some(Ok(element)) => Some(element),
             Some(Err(Absence::Row)) if is_of_row => None,
             Some(Err(Absence::Row)) => return true,
-            Some(Err(Absence::Event)) => return self.spoil(),
+            Some(Err(absence)) => return self.spoil(absence),
         };
         if self.aggregate.is_distinct
             && let Some(element) = &element
@@ -214,7 +215,9 @@ impl<'a> Tally<'a> {
                 self.result = element;
                 true
             }
-            End::Sum | End::Average => element.is_none_or(|element| self.sum.add(&element) || self.spoil()),
+            End::Sum | End::Average => {
+                element.is_none_or(|element| self.sum.add(&element) || self.spoil(Absence::Overflow))
+            }
             End::Least => self.keep(element, Ordering::Less),
             End::Greatest => self.keep(element, Ordering::Greater),
         }
@@ -230,21 +233,15 @@ impl<'a> Tally<'a> {
 
     /// The value. Without a row there is none but of sums and counts.
     pub(super) fn finish(self) -> Outcome<Scalar<'a>> {
-        match self.aggregate.end {
-            End::Exists if self.count > 0 => return Ok(Scalar::Truth(true)),
-            _ if self.is_spoilt => return Err(Absence::Event),
-            End::Exists => return Ok(Scalar::Truth(false)),
-            End::Size => return Ok(Scalar::Integer(self.count)),
-            _ => {}
-        }
         let kind = self.aggregate.element.map_or(Kind::Integer, |element| self.scope.code.kind(element));
-        let result = match self.aggregate.end {
-            End::Average => self.sum.average(kind, self.count),
-            // A sum that is too large is as unknown as the event's own values.
-            End::Sum => return self.sum.total(kind).ok_or(Absence::Event),
-            _ => self.result,
-        };
-        result.ok_or(Absence::Row)
+        match (self.aggregate.end, self.failure) {
+            (End::Exists, _) if self.count > 0 => Ok(Scalar::Truth(true)),
+            (_, Some(absence)) => Err(absence),
+            (End::Exists, _) => Ok(Scalar::Truth(false)),
+            (End::Size, _) => Ok(Scalar::Integer(self.count)),
+            (end @ (End::Sum | End::Average), _) => self.sum.result(kind, end == End::Average, self.count),
+            _ => self.result.ok_or(Absence::Row),
+        }
     }
 }
 
@@ -270,8 +267,12 @@ impl Sum {
         Sum { exact, float: 0.0 }
     }
 
-    pub(super) fn result(self, kind: Kind, is_average: bool, count: i64) -> Option<Scalar<'static>> {
-        if is_average { self.average(kind, count) } else { self.total(kind) }
+    pub(super) fn result(self, kind: Kind, is_average: bool, count: i64) -> Outcome<Scalar<'static>> {
+        match (is_average, count) {
+            (true, 0) => Err(Absence::Row),
+            (true, _) => self.average(kind, count).ok_or(Absence::Overflow),
+            (false, _) => self.total(kind).ok_or(Absence::Overflow),
+        }
     }
 
     /// Whether there was room.
@@ -291,7 +292,7 @@ impl Sum {
     }
 
     /// `None` if it is too large for its kind.
-    pub(super) fn total(self, kind: Kind) -> Option<Scalar<'static>> {
+    fn total(self, kind: Kind) -> Option<Scalar<'static>> {
         match kind {
             Kind::Decimal => Decimal::from_unscaled(self.exact).map(Scalar::Decimal),
             Kind::Float => Scalar::float(self.float),
@@ -300,14 +301,13 @@ impl Sum {
         }
     }
 
-    /// Of integers and decimals as DECIMAL, so that nothing is lost but after the twelfth place. `None`:
-    /// there was nothing to sum up.
-    pub(super) fn average(self, kind: Kind, count: i64) -> Option<Scalar<'static>> {
+    /// Of integers and decimals as DECIMAL, so that nothing is lost but after the twelfth place.
+    fn average(self, kind: Kind, count: i64) -> Option<Scalar<'static>> {
         let total = match self.total(kind)? {
             Scalar::Integer(total) => Decimal::from_integer(total),
             Scalar::Decimal(total) => total,
             Scalar::Duration(total) => return total.checked_div(count).map(Scalar::Duration),
-            Scalar::Float(total) if count > 0 => return Some(Scalar::Float(total / count as f64)),
+            Scalar::Float(total) => return Some(Scalar::Float(total / count as f64)),
             _ => return None,
         };
         total.checked_div(Decimal::from_integer(count)).map(Scalar::Decimal)

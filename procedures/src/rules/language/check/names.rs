@@ -41,9 +41,8 @@ impl Checker<'_> {
             return Ok(meaning);
         }
         let is_it = |other: &str| other.eq_ignore_ascii_case(name);
-        if let Some(position) = self.names.variables.iter().position(|variable| is_it(&variable.name)) {
-            let kind = Kind::of(self.names.variables[position].column_type);
-            let node = self.node(Node::Variable(position as u16), kind, span)?;
+        if let Some((position, kind)) = self.variable(name) {
+            let node = self.node(Node::Variable(position), kind, span)?;
             self.see(span, node);
             return Ok(Meaning::Scalar(node));
         }
@@ -55,6 +54,14 @@ impl Checker<'_> {
             "lists" => Ok(Meaning::Lists),
             _ => Err(self.unknown(name, span)),
         }
+    }
+
+    /// The position and the kind of the event's value of that name.
+    pub(in crate::rules::language) fn variable(&self, name: &str) -> Option<(u16, Kind)> {
+        let mut variables = self.names.variables.iter().enumerate();
+        let (position, variable) =
+            variables.find(|(_, variable)| variable.name.eq_ignore_ascii_case(name))?;
+        Some((position as u16, Kind::of(variable.column_type)))
     }
 
     fn unknown(&self, name: &str, span: Span) -> super::ExpressionError {

@@ -3,11 +3,14 @@
 use tollgate_schema::value::{Decimal, decimal::DECIMAL_ONE};
 
 use super::{Arguments, Function};
-use crate::rules::language::{evaluate::Outcome, scalar::Scalar};
+use crate::rules::language::{
+    evaluate::{Absence, Outcome},
+    scalar::Scalar,
+};
 
 pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
     let first = arguments.scalar(0)?;
-    Ok(match function {
+    let result = match function {
         Function::Least | Function::Greatest => {
             let second = arguments.scalar(1)?;
             let takes_first = first.compare(&second).is_lt() == (function == Function::Least);
@@ -29,11 +32,12 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         Function::Floor | Function::Ceiling | Function::Round | Function::Truncate => whole(function, first),
         Function::FloatOfNumber => arguments.float(0).map(|number| Some(Scalar::Float(number)))?,
         _ => match first {
-            Scalar::Text(text) => of_text(function, text.trim()),
+            Scalar::Text(text) => return of_text(function, text.trim()),
             Scalar::Truth(truth) => Some(Scalar::Integer(i64::from(truth))),
             number => converted(function, number),
         },
-    })
+    };
+    result.ok_or(Absence::Overflow).map(Some)
 }
 
 /// The number without a fraction.
@@ -62,12 +66,14 @@ fn whole(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
     }
 }
 
-fn of_text(function: Function, text: &str) -> Option<Scalar<'static>> {
-    match function {
+fn of_text(function: Function, text: &str) -> Outcome<Option<Scalar<'static>>> {
+    let number = match function {
         Function::IntegerOfText => text.parse().ok().map(Scalar::Integer),
         Function::FloatOfText => text.parse().ok().and_then(Scalar::float),
         _ => text.parse().ok().map(Scalar::Decimal),
-    }
+    };
+    let is_enormous = || text.parse::<f64>().is_ok_and(|number| number.abs() >= i64::MAX as f64);
+    if number.is_none() && is_enormous() { Err(Absence::Overflow) } else { Ok(number) }
 }
 
 /// Towards zero, when there is a fraction and no place for it.

@@ -11,7 +11,11 @@ mod thresholds;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
-use super::{code::NodeId, evaluate::Scope, walk::set_bits};
+use super::{
+    code::NodeId,
+    evaluate::{Absence, Outcome, Scope},
+    walk::set_bits,
+};
 use feature::Feature;
 
 /// Conditions by their places among the program's expressions, in ascending order. Few of many hold.
@@ -56,11 +60,19 @@ struct Case {
 pub(super) struct Verdicts {
     pub(super) holding: Conditions,
     pub(super) unknown: Vec<u32>,
+    /// Some number was too large, which may be why one is unknown.
+    pub(super) has_overflow: bool,
 }
 
 impl Verdicts {
     pub(super) fn holds(&self, condition: u32) -> bool {
         self.holding.binary_search(&condition).is_ok()
+    }
+
+    /// The value, if there is one.
+    #[inline(always)]
+    fn known<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
+        outcome.inspect_err(|absence| self.has_overflow |= *absence == Absence::Overflow).ok()
     }
 
     /// `None`: it is unknown. Those that hold are entered in their order.
@@ -89,7 +101,8 @@ impl Index {
     pub(super) fn judge(&self, scope: &Scope<'_>) -> Verdicts {
         let mut verdicts = Verdicts::default();
         for (condition, node) in &self.few {
-            verdicts.enter(*condition, scope.truth(*node).ok());
+            let holds = verdicts.known(scope.truth(*node));
+            verdicts.enter(*condition, holds);
         }
         match self.all_cases.len() {
             0 => {}
@@ -125,12 +138,12 @@ impl Index {
             // The sets of many rules outgrow the nearest caches, so all are asked for before any is read.
             let mut sets = ArrayVec::<&[[u64; WORDS]], FEATURES_AT_ONCE>::new();
             for feature in features {
-                match feature.segment(scope) {
-                    Ok(segment) => match feature.own_set(segment, possible.len()) {
+                match verdicts.known(feature.segment(scope)) {
+                    Some(segment) => match feature.own_set(segment, possible.len()) {
                         Some(set) => sets.push(set),
                         None => feature.restrict_by_changes(segment, possible.as_flattened_mut()),
                     },
-                    Err(_) => missing.push(feature),
+                    None => missing.push(feature),
                 }
             }
             for (lane, cases) in possible.iter_mut().enumerate() {
@@ -165,7 +178,7 @@ impl Index {
                 if are_certain && case.others.0 == case.others.1 {
                     verdicts.enter(case.condition, Some(true));
                 } else if !verdicts.holds(case.condition) {
-                    let holds = self.others_hold(scope, case);
+                    let holds = self.others_hold(scope, case, verdicts);
                     verdicts.enter(case.condition, holds.filter(|holds| are_certain || !holds));
                 }
             }
@@ -173,13 +186,13 @@ impl Index {
     }
 
     /// `None`: it is unknown.
-    fn others_hold(&self, scope: &Scope<'_>, case: &Case) -> Option<bool> {
+    fn others_hold(&self, scope: &Scope<'_>, case: &Case, verdicts: &mut Verdicts) -> Option<bool> {
         let mut result = Some(true);
         for (condition, is_negated) in &self.others[case.others.0 as usize..case.others.1 as usize] {
-            match scope.truth(*condition) {
-                Ok(truth) if truth == *is_negated => return Some(false),
-                Ok(_) => {}
-                Err(_) => result = None,
+            match verdicts.known(scope.truth(*condition)) {
+                Some(truth) if truth == *is_negated => return Some(false),
+                Some(_) => {}
+                None => result = None,
             }
         }
         result

@@ -1,0 +1,149 @@
+//! What compiles, and would not do what it says: points that count for nothing, an action that nobody is
+//! told, a constant without a value, a stream that can't take every event. See
+//! [`Finding::is_mistake`](crate::rules::Finding::is_mistake) for why these are no errors here.
+
+use super::{
+    super::{
+        decision_table::TableRule,
+        definition::{RuleDefinition, TableDefinition},
+        language::Program,
+        policy::{Fill, Precedence},
+    },
+    PolicyCompiler,
+    event::EventColumns,
+};
+use tollgate_schema::{catalog::TableId, types::Type};
+
+impl PolicyCompiler<'_> {
+    /// `publish`: its stream of decisions, and what fills that.
+    pub(super) fn find_mistakes(
+        &mut self,
+        event: &EventColumns,
+        program: &Program,
+        publish: Option<&(TableId, Vec<Fill>)>,
+    ) {
+        let policy = self.definition;
+        for (part, why) in program.valueless_parts() {
+            let at = self.findings.place_of(&part).unwrap_or(policy.policy.span().start);
+            self.findings.mistake(at, format!("`{part}` never has a value: {why}"));
+        }
+        // The rest is shared with the rules that run later, and would be told again.
+        if !self.decides() {
+            return;
+        }
+        if let (None, Some(level)) = (&policy.score, policy.levels.first()) {
+            return self
+                .findings
+                .mistake(level.from.span().start, "levels count only with a [score]: add that line");
+        }
+        for rule in self.own_rules() {
+            let what = format!("the rule {}", rule.name.get_ref());
+            self.check_effect(&what, rule.name.span().start, rule.points != 0, has_plain_action(rule));
+        }
+        if let Some(path) =
+            policy.http.as_ref().map(|http| &http.path).filter(|path| !path.get_ref().is_ascii())
+        {
+            self.findings.mistake(path.span().start, "no request would find this path: write it in ASCII");
+        }
+        self.check_first_entries(event);
+        self.check_keys(event);
+        if let (Some(declared), Some((stream, fills))) = (&policy.publish, publish) {
+            self.check_stream(event, *stream, fills, declared.stream.span().start);
+        }
+    }
+
+    pub(super) fn find_mistakes_of_table(&mut self, table: &TableDefinition, rows: &[TableRule]) {
+        let (what, at) = (format!("the table {}", table.name.get_ref()), table.name.span().start);
+        let has_actions = rows.iter().any(|row| row.action.is_some());
+        self.check_effect(&what, at, rows.iter().any(|row| row.points != 0), has_actions);
+        let is_above = |rule: &&RuleDefinition| has_plain_action(rule) && rule.name.span().start < at;
+        if let Some(rule) = self.own_rules().find(is_above).filter(|_| has_actions) {
+            let message = format!(
+                "{what} would decide before {}, for tables come first: move it up, or give that rule a `precedence`",
+                rule.name.get_ref()
+            );
+            self.findings.mistake(at, message);
+        }
+    }
+
+    /// A policy goes either by points or by the first action.
+    fn check_effect(&mut self, what: &str, at: usize, has_points: bool, has_plain_action: bool) {
+        let policy = self.definition;
+        if policy.score.is_some() && has_plain_action {
+            let message = format!(
+                "with a [score] the level decides, and not the action of {what}: give points, or write a rule with \
+                 precedence = \"final\" or \"allow\""
+            );
+            self.findings.mistake(at, message);
+        } else if policy.score.is_none() && policy.levels.is_empty() && has_points {
+            self.findings.mistake(at, format!("the points of {what} count only with a [score] and levels"));
+        }
+    }
+
+    fn check_first_entries(&mut self, event: &EventColumns) {
+        for (_, list) in &self.definition.lists.0 {
+            let (at, list) = (list.span().start, &list.get_ref().0);
+            let Some(number_type) = event.table.number_type(&list.of) else { continue };
+            for entry in &list.first {
+                match list.matching.typed_entry(entry, Some(number_type)) {
+                    Ok(form) if list.matching.entry(entry).as_ref() == Ok(&form) => {}
+                    Ok(form) => {
+                        self.findings.mistake(at, format!("'{entry}' would match nothing: write '{form}'"))
+                    }
+                    Err(message) => self.findings.mistake(at, message),
+                }
+            }
+        }
+    }
+
+    /// A key that has nothing of the single event lets each entity have one. That may be meant.
+    fn check_keys(&mut self, event: &EventColumns) {
+        let (table, event) = (self.surroundings.catalog.table(event.table.table), &event.table);
+        let entities = &self.definition.entities.0;
+        let is_of_entity = |column: &usize| match event.fills.get(*column) {
+            Some(Fill::Value(value)) if Some(*value) != event.id => entities
+                .iter()
+                .any(|(_, entity)| entity.get_ref().0.column.eq_ignore_ascii_case(&event.names[*value])),
+            _ => false,
+        };
+        let mut keys = table.primary_key.iter().chain(&table.uniques);
+        if let Some(key) = keys.find(|key| key.columns.iter().all(is_of_entity)) {
+            let columns =
+                Vec::from_iter(key.columns.iter().map(|column| &*event.column_names[*column])).join(", ");
+            let message =
+                format!("a key of {} refuses every second event with the same {columns}", table.name);
+            self.findings.warning(self.definition.policy.span().start, message);
+        }
+    }
+
+    /// An event that its own table takes and the stream does not would fail.
+    fn check_stream(&mut self, event: &EventColumns, stream: TableId, fills: &[Fill], at: usize) {
+        let stream = self.surroundings.catalog.table(stream);
+        for (column, fill) in stream.columns.iter().zip(fills) {
+            let Fill::Value(value) = *fill else { continue };
+            let (own_type, is_nullable) = event.types[value];
+            let may_lack =
+                is_nullable && event.table.defaults.get(value).is_some_and(|default| default.is_null());
+            let name = format!("{}.{}", stream.name, column.name);
+            if may_lack && !column.nullable && value != event.table.time {
+                self.findings.mistake(at, format!("{name} is NOT NULL, so an event without it would fail"));
+            } else if is_narrower(column.column_type, own_type) {
+                self.findings
+                    .mistake(at, format!("{name} does not take every event: make it {own_type}, too"));
+            }
+        }
+    }
+}
+
+fn has_plain_action(rule: &RuleDefinition) -> bool {
+    rule.action.is_some() && rule.precedence == Precedence::Plain
+}
+
+/// Whether a type lacks room for some values of another one of its kind.
+fn is_narrower(this: Type, other: Type) -> bool {
+    match (this, other) {
+        (Type::Varchar { max, .. }, Type::Varchar { max: other, .. })
+        | (Type::Varbinary { max }, Type::Varbinary { max: other }) => max < other,
+        _ => this.is_integer() && other.is_integer() && this.fixed_width() < other.fixed_width(),
+    }
+}

@@ -1,0 +1,270 @@
+//! What `check` lets through does not surprise: packs and events that once got a wrong decision, or none.
+
+use super::*;
+use serde_json::{Value as Json, json};
+use tollgate_schema::{store::Store, typed::Access};
+
+/// [`pack_of`] one rule, with a piece of its policy replaced, and more behind it.
+fn edited(from: &str, to: &str, more: &str) -> PackDef {
+    let mut pack = pack_of(&["size > 5"]);
+    assert!(pack.files[1].1.contains(from), "{from}");
+    pack.files[1].1 = pack.files[1].1.replace(from, to) + more;
+    pack
+}
+
+fn with_file(mut pack: PackDef, name: &str, text: &str) -> PackDef {
+    pack.files.push((name.to_string(), text.to_string()));
+    pack
+}
+
+fn with_ddl(mut pack: PackDef, ddl: &str) -> PackDef {
+    pack.files[0].1 += ddl;
+    pack
+}
+
+fn running(pack: &PackDef) -> Database {
+    let registry = Registry::new().pack(pack).unwrap_or_else(|error| panic!("{error}"));
+    Database::new(registry.over(registry.catalog().clone()))
+}
+
+/// The action for a thing of that size, and what its explanation remarks.
+fn decide(database: &mut Database, size: i64) -> (String, Json) {
+    let answer = database.call("things", (1, Value::Null, size, size, "kind")).expect("a decision");
+    let id = parse_id(&answer.get::<String>("id")).expect("an id");
+    let policy = database.registry().policies().get("things", "things").expect("it runs").clone();
+    let kept = policy.decision_in(database.partition_of(1).store(), &id).expect("whole").expect("it is kept");
+    let explained = explanation::explain(&id, &kept.decision, &policy);
+    (answer.get("action"), explained.get("remarks").cloned().unwrap_or_default())
+}
+
+#[test]
+fn a_limit_hits_when_its_numbers_are_too_large_to_be_computed() {
+    const LARGE: i64 = 4_000_000_000;
+    let past = "owner.things.within('1d')";
+    let too_large = json!(["r0 counts as hit, for a number in it is too large to be computed."]);
+    for (limit, sizes) in [
+        ("size * size > 1000".to_string(), &[LARGE][..]),
+        ("int(price * price) > 1000".to_string(), &[LARGE]),
+        ("price * price * price > 1000".to_string(), &[LARGE]),
+        ("int(string(size) + string(size)) > 1000".to_string(), &[LARGE]),
+        // Of one row, and of two that fit each.
+        (format!("{past}.sum(t, t.size * t.size) > 1000"), &[LARGE, 1]),
+        (format!("{past}.exists(t, t.size * t.size > 1000)"), &[LARGE, 1]),
+        (format!("{past}.sum(t, t.size * t.size) + size > 1000"), &[3_000_000_000, 3_000_000_000, 1]),
+        (format!("{past}.map(t, t.size * t.size).avg() > 1000"), &[3_000_000_000, 3_000_000_000, 1]),
+    ] {
+        // Many rules are judged by an index, and few one by one.
+        for others in [0, 30] {
+            let others = Vec::from_iter((0..others).map(|number| format!("size == -{number}")));
+            let conditions = Vec::from_iter([&limit].into_iter().chain(&others).map(String::as_str));
+            let mut database = running(&pack_of(&conditions));
+            let last = sizes.iter().map(|size| decide(&mut database, *size)).last();
+            assert_eq!(last, Some(("STOP".to_string(), too_large.clone())), "{limit}");
+        }
+    }
+}
+
+#[test]
+fn an_overflow_allows_nothing_and_a_division_by_zero_refuses_nothing() {
+    let allow = "[[rule]]\nname = 'vip'\nwhen = 'size * size > 0'\naction = 'PASS'\nprecedence = 'allow'";
+    let mut database = running(&edited("", "", allow));
+    assert_eq!(decide(&mut database, 4_000_000_000), ("STOP".to_string(), Json::Null));
+    let overruled = json!(["r0 says STOP, but vip has precedence."]);
+    assert_eq!(decide(&mut database, 6), ("PASS".to_string(), overruled));
+    assert_eq!(decide(&mut running(&pack_of(&["100 / size > 5"])), 0).0, "PASS");
+}
+
+#[test]
+fn a_row_that_another_one_hides_is_remarked_on() {
+    let pack = edited("[[rule]]", "[[table]]\nname = 't'\nfile = 't.csv'\n[[rule]]", "");
+    let mut database = running(&with_file(pack, "t.csv", "size,action\n> 1,PASS\n> 0,STOP"));
+    let remarks =
+        ["t_2 holds, too, but only the first row counts: t_1.", "r0 says STOP, but t_1 stands before it."];
+    assert_eq!(decide(&mut database, 6), ("PASS".to_string(), json!(remarks)));
+}
+
+#[test]
+fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
+    const LEVEL: &str = "[[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'PASS'\n";
+    const TABLE: &str = "[[table]]\nname = 't'\nfile = 't.csv'\n";
+    let publishing = |columns: &str| {
+        let stream =
+            format!("CREATE STREAM told PARTITION ON COLUMN owner_id (owner_id BIGINT NOT NULL, {columns});");
+        with_ddl(edited("", "", "[publish]\nstream = 'told'"), &stream)
+    };
+    for (pack, told) in [
+        (edited("action = 'STOP'", "points = 60", LEVEL), "levels count only with a [score]"),
+        (edited("action = 'STOP'", "points = 60", ""), "the points of the rule r0 count only"),
+        (edited("", "", &format!("[score]\n{LEVEL}")), "not the action of the rule r0"),
+        (
+            with_file(edited("", "", TABLE), "t.csv", "size,action\n> 3,PASS"),
+            "the table t would decide before r0",
+        ),
+        (pack_of(&["at > now - duration('1y')"]), "`duration('1y')` never has a value"),
+        (pack_of(&["at > timestamp('01.03.2026')"]), "an example is timestamp(\"2026-03-02T10:00:00Z\")"),
+        (pack_of(&["price % 0 > 1"]), "it divides by zero"),
+        (edited("", "", "[http]\npath = '/prüfen'"), "write it in ASCII"),
+        (edited("", "", "[lists]\nsizes = { of = 'size', first = ['007'] }"), "write '7'"),
+        (publishing("kind VARCHAR(8) NOT NULL"), "TOLD.KIND is NOT NULL"),
+        (publishing("kind VARCHAR(4)"), "TOLD.KIND does not take every event"),
+        (publishing("size INTEGER"), "make it BIGINT, too"),
+    ] {
+        let found = check(&Registry::new(), &pack).map(drop).expect_err(told);
+        assert!(matches!(&found[..], [only] if only.is_error && only.message.contains(told)), "{found:?}");
+        // As the data of an earlier version has it.
+        let registry = Registry::new().pack(&pack).expect("it compiles");
+        SchemaChange::by_ddl(&registry, "CREATE TABLE other (id INTEGER)", 0).map(drop).expect("it goes on");
+        let start = |catalog| SchemaChange::by_schemas(&registry, &Store::new(catalog), 0).map(drop);
+        assert!(start(registry.catalog().clone()).is_ok() && start(Arc::default()).is_err(), "{told}");
+    }
+    assert!(check(&Registry::new(), &publishing("kind VARCHAR(9), size DECIMAL")).is_ok());
+}
+
+#[test]
+fn a_key_of_the_entity_alone_and_a_misspelt_group_are_warned_of() {
+    let score = "[score]\ngroups = { velocity = 10 }\n[[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'PASS'";
+    for (pack, told) in [
+        (with_ddl(edited("", "", ""), "ALTER TABLE things ADD PRIMARY KEY (owner_id);"), "the same owner_id"),
+        (edited("action = 'STOP'", "points = 5\ngroup = 'velocty'", score), "did you mean velocity?"),
+    ] {
+        let (_, found) = check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
+        assert!(matches!(&found[..], [only] if only.message.contains(told)), "{found:?}");
+    }
+}
+
+#[test]
+fn a_long_severity_fails_no_event() {
+    let pack = edited("", "", "severity = \"'medium'\"");
+    let mut database = running(&with_ddl(pack, "ALTER TABLE things ADD COLUMN severity VARCHAR(4);"));
+    assert_eq!(decide(&mut database, 6).0, "STOP");
+}
+
+#[test]
+fn entries_of_a_list_of_numbers_are_numbers() {
+    for (column, entry) in [("size", " 0042"), ("price", "42.0")] {
+        let lists = format!("[lists]\nbad = '{column}'");
+        let mut database = running(&edited("size > 5", &format!("{column} in lists.bad"), &lists));
+        let form = database.registry().policies().entry_form("bad");
+        assert!(form("abc").is_err_and(|error| error.contains("would match nothing")));
+        database.put_on_list("bad", &[form(entry).expect("a number")]).expect("it is put there");
+        assert_eq!([42, 43].map(|size| decide(&mut database, size).0), ["STOP", "PASS"], "{column}");
+    }
+}
+
+#[test]
+fn a_deployment_that_forgets_earlier_decisions_is_warned_of() {
+    let policies = |pack: &PackDef| running(pack).registry().policies().clone();
+    let before = policies(&edited("", "", ""));
+    for (from, to, told) in [
+        ("size > 5", "size > 6", None),
+        ("policy = 'things'", "policy = 'items'", Some("the policy things.things is gone")),
+        ("time = 'at'", "time = 'at', id = 'kind'", Some("things.things has another `id`")),
+    ] {
+        let losses = Vec::from_iter(before.losses(&policies(&edited(from, to, ""))));
+        assert_eq!(
+            Vec::from_iter(losses.iter().filter_map(|loss| loss.split(':').next())),
+            Vec::from_iter(told)
+        );
+    }
+}
+
+#[test]
+fn earlier_rules_find_the_action_in_a_table_whose_columns_have_moved() {
+    let mut pack = edited("", "", "");
+    let former = running(&pack);
+    let former = former.registry().policies().get("things", "things").expect("it runs");
+    pack.files[0].1 =
+        pack.files[0].1.replace("action VARCHAR", "channel VARCHAR(8) DEFAULT 'web', action VARCHAR");
+    let mut database = running(&pack);
+    decide(&mut database, 6);
+    let (catalog, tx) = (database.catalog(), database.partition_of(1));
+    let mut rows = tx.store().history(catalog.find("things").expect("the table"), 1).up_to(i64::MAX);
+    let row = rows.next().expect("the event's row").into();
+    assert_eq!(explanation::event(former, &catalog, &row).expect("a row")["action"], "STOP");
+}
+
+#[test]
+fn no_enormous_number_switches_off_a_limit() {
+    // A second policy sums what the first one stores.
+    let mut pack = pack_of(&["price * 100 > 5000", "owner_id % 10 * 2 == 7"]);
+    let limit = "owner.things.within('1d').map(t, t.size).sum() + 1 > 1000";
+    let reader = pack_of(&[limit]).files.remove(1).1.replace("policy = 'things'", "policy = 'reader'");
+    pack.files.push(("reader.toml".to_string(), reader));
+    let mut database = Database::new(Registry::new().pack(&pack).expect("a sound pack"));
+    let mut call = |policy: &str, size: i64, price: i64| {
+        let answer = database.call(policy, (i64::MAX, Value::Null, size, price));
+        answer.map(|answer| answer.get::<String>("action")).map_err(|error| error.to_string())
+    };
+    for (size, price, told) in [
+        (i64::MAX, 1, "less than 9000000000000"),
+        (-i64::MAX, 1, "greater than -9000000000000"),
+        (1, i64::MAX, "less than 9000000000000"),
+    ] {
+        assert!(call("things", size, price).is_err_and(|error| error.contains(told)), "{size} {price}");
+    }
+    assert_eq!(call("things", 8_999_999_999_999, 1).as_deref(), Ok("PASS"));
+    assert_eq!(call("reader", 1, 1).as_deref(), Ok("STOP"));
+}
+
+#[test]
+fn a_policy_says_itself_how_large_its_amounts_may_be() {
+    let pack = changed("assess.toml", "above = 0", "above = 0, below = 1_000_000_000_000_000");
+    for (pack, is_taken) in [(self::pack("payments"), false), (pack, true)] {
+        let mut database = Database::new(Registry::new().pack(&pack).expect("a sound pack"));
+        let answer = database.call("AssessPayment", ("u1", "m1", "card", 100_000_000_000_000_i64));
+        assert_eq!(answer.is_ok(), is_taken, "{answer:?}");
+    }
+}
+
+#[test]
+fn an_event_needs_a_time_of_the_calendar_and_an_id_that_is_not_empty() {
+    let mut database = database("payments");
+    let usual = Value::Timestamp(database.now_us);
+    for (id, at, told) in [
+        ("", usual, "must not be empty"),
+        ("tx", Value::Timestamp(i64::MAX), "must lie in the years"),
+        ("tx", Value::Timestamp(-i64::MAX), "must lie in the years"),
+    ] {
+        let error = database.call("DecideTransaction", (id, "a", 1, at)).expect_err(told).to_string();
+        assert!(error.contains(told), "{error}");
+    }
+}
+
+#[test]
+fn operands_that_cannot_be_meant_are_told() {
+    let declined = |action: &str| format!("owner.things.within('1d').exists(t, t.action == '{action}')");
+    let told = "`t.action == 'STPO'`: no decision has the action STPO; did you mean STOP?";
+    assert_eq!(warnings_of(&[&declined("STPO")]), [told]);
+    for (condition, told) in [
+        ("now.getMonth() == 12", "December 11"),
+        ("7 == now.getDayOfWeek('Europe/Berlin')", "Sunday is 0"),
+        ("kind.lowerAscii() == 'Bonn'", "a capital letter"),
+        ("kind == 'Frankfurt am Main'", "no VARCHAR(8"),
+        ("kind == '*'", "an empty cell"),
+    ] {
+        let warnings = warnings_of(&[condition]);
+        assert!(matches!(&warnings[..], [only] if only.contains(told)), "{warnings:?}");
+    }
+    for sound in [
+        &declined("STOP"),
+        &declined("FORMER"),
+        "now.getMonth() == 11",
+        "owner.things.exists(t, t.kind == 'STPO')",
+    ] {
+        assert_eq!(warnings_of(&[sound]), Vec::<String>::new(), "{sound}");
+    }
+}
+
+#[test]
+fn a_conflict_is_told_where_its_value_stands() {
+    let line_of = |from: &str, to: &str| {
+        let mut pack = pack_of(&["size > 5"]);
+        pack.files[1].1 = pack.files[1].1.replace(from, to);
+        let found = check(&crate::transit::registry(), &pack).map(drop).expect_err(to);
+        assert_eq!(found[0].file, "things.toml");
+        pack.files[1].1.lines().nth(found[0].line as usize - 1).map(str::to_string)
+    };
+    assert_eq!(line_of("STOP", "STOP_AT_ONCE").as_deref(), Some("action = 'STOP_AT_ONCE'"));
+    let procedure = "procedure = 'ValidateEntry'";
+    assert_eq!(line_of("event =", &format!("{procedure}\nevent =")).as_deref(), Some(procedure));
+}
