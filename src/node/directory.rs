@@ -138,7 +138,7 @@ pub(crate) fn is_database(path: &Path) -> bool {
     [IDENTITY, NEW].iter().any(|name| path.join(name).exists())
 }
 
-/// Whether nothing is there, but for what a file system and a refused start leave.
+/// Whether nothing is there, but for what a file system and a refused or killed start leave.
 fn is_unused(path: &Path) -> Result<bool> {
     let entries = match fs::read_dir(path) {
         Ok(entries) => entries,
@@ -147,7 +147,7 @@ fn is_unused(path: &Path) -> Result<bool> {
     };
     for entry in entries {
         let name = entry.with_context(|| format!("{}", path.display()))?.file_name();
-        if name != "lost+found" && name != "lock" {
+        if !["lost+found", "lock", "new.tmp"].iter().any(|known| name == *known) {
             return Ok(false);
         }
     }
@@ -385,6 +385,8 @@ mod tests {
     fn a_directory_that_never_served_is_still_new() {
         let temporary = tempfile::tempdir().expect("a directory");
         let config = Config { create_data_dir: false, ..config(temporary.path()) };
+        fs::create_dir(&config.data_dir).expect("a directory");
+        fs::write(config.data_dir.join(NEW).with_extension("tmp"), "").expect("what a kill leaves");
         create(&config.data_dir).expect("made");
         assert!(create(&config.data_dir).is_err(), "only once");
         assert!(DataDirectory::open(&config).expect("opened").is_new());

@@ -1,7 +1,7 @@
 //! The threads around the engine: [`executor`]s with their [`mailbox`]es, [`log_thread`], [`snapshot_thread`]
 //! and [`watchdog`]; [`executors`], what others ask of them; [`status_board`], where they say how they are;
 //! [`replication`], the log that they share, with its `backlog`; the data [`directory`] with its
-//! [`snapshot_files`], how it is [`recover`]ed, and the [`upgrade`] of an old one.
+//! [`snapshot_files`] and its [`log_end`], how it is [`recover`]ed, and the [`upgrade`] of an old one.
 //!
 //! It never knows: a protocol.
 
@@ -10,6 +10,7 @@ pub(crate) mod directory;
 pub(crate) mod executor;
 pub(crate) mod executors;
 mod linger;
+pub(crate) mod log_end;
 pub(crate) mod log_thread;
 pub(crate) mod mailbox;
 pub(crate) mod memory_provider;

@@ -30,6 +30,13 @@ pub(crate) fn open_log(
         upgrade(opened, recovery)?;
         opened = open()?;
     }
+    if let Some((file, offset)) = &opened.report.torn {
+        tracing::warn!(
+            file,
+            offset,
+            "the log ended in a write that is not whole, as after a crash; it is cut off"
+        );
+    }
     let group = opened.take_group(GROUP);
     Ok((opened.writer, group))
 }

@@ -16,6 +16,7 @@ use crate::{
     limits,
     node::{
         directory::{self, MemberIdentity},
+        log_end,
         snapshot_files::SnapshotDirectory,
         snapshot_thread,
         thread::{guarded, join, spawn},
@@ -38,7 +39,7 @@ use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
     task::JoinSet,
-    time::{sleep, sleep_until, timeout_at},
+    time::{sleep, sleep_until, timeout, timeout_at},
 };
 use tollgate_cluster::consensus::{Consensus, Frame, MemberView, Role, SnapshotOffer};
 use tollgate_engine::expiry::Retention;
@@ -123,9 +124,8 @@ impl PeersThread {
                 tokio::spawn(transport.clone().renew_birth());
                 tokio::spawn(transport.clone().greet_seeds());
                 tokio::spawn(transport.clone().tick());
-                tokio::spawn(transport.take_offers(offers));
-                // Ends when told to, or when the node is dropped.
-                let _ = stopped.await;
+                tokio::spawn(transport.clone().take_offers(offers));
+                transport.note_log_end(stopped).await;
             });
             runtime.shutdown_background();
             Ok(())
@@ -370,6 +370,22 @@ impl Transport {
                 }
             }
             sleep(UPKEEP_EVERY).await;
+        }
+    }
+
+    /// Ends, after a last note, when it is told to or the node is dropped.
+    async fn note_log_end(&self, mut stopped: oneshot::Receiver<()>) {
+        let (mut noted, mut is_last) = (0, false);
+        while !is_last {
+            is_last = timeout(UPKEEP_EVERY, &mut stopped).await.is_ok();
+            let view = self.cluster.replication.read(Consensus::view);
+            let index = view.durable_index.min(view.members[0].committed_index);
+            if index > noted && self.cluster.id.get().is_some() {
+                let data_dir = self.config.data_dir.clone();
+                // It only tells less if it fails, and a disk that fails is noticed by the log.
+                drop(tokio::task::spawn_blocking(move || log_end::note(&data_dir, index)).await);
+                noted = index;
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use crate::{
         directory::DataDirectory,
         executor::{Executor, ExecutorContext, ExecutorMailbox, Input},
         executors::Executors,
-        log_thread,
+        log_end, log_thread,
         mailbox::{Helper, RunOn},
         pacing::Pacing,
         recover::{NodeState, Recovery},
@@ -274,6 +274,9 @@ fn recover(
     // The first transaction brings the schemas in.
     let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
     let (mut writer, log) = upgrade::open_log(&directory.log(), &log_config(config, directory), &recovery)?;
+    if directory.member.is_some() {
+        log_end::check(&config.data_dir, log.last_index())?;
+    }
     // All that a node alone has written is committed as soon as it leads.
     let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
     let state = recovery.run(&log, through_index)?;

@@ -8,7 +8,11 @@ use crate::support::{
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::Value as Json;
-use std::{fs, path::Path, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 fn wait_for_words(node: &Server, words: &str) {
     wait::until(|| node.log().contains(words).then_some(())).unwrap_or_else(|| panic!("no {words:?}"));
@@ -157,6 +161,31 @@ fn an_old_copy_of_a_member_is_refused_and_whoever_knows_better_ends() {
     [absent, copied].into_iter().for_each(|node| cluster.nodes[node].start_unwatched());
     [absent, copied].into_iter().for_each(|node| cluster.nodes[node].wait_until_well());
     assert!(refusal(&cluster.nodes[leader], &["serve"]).contains("the leader has replaced entry"));
+}
+
+#[test]
+fn a_member_whose_log_has_lost_its_end_does_not_start() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    sql(&cluster.nodes[leader], "CREATE TABLE t (text VARCHAR(99))");
+    sql(&cluster.nodes[leader], "INSERT INTO t VALUES ('the last decision')");
+    let committed = report(&cluster.nodes[leader]).nodes[0].view.committed_index;
+    let node = &mut cluster.nodes[(leader + 1) % 3];
+    let noted = || fs::read_to_string(node.data_directory().join("log-end")).ok()?.trim().parse::<u64>().ok();
+    wait::until(|| noted().filter(|noted| *noted >= committed)).expect("it learns what is committed");
+    node.kill();
+    let (path, at) = last_decision(node).expect("its log has it");
+    fs::File::options().write(true).open(path).unwrap().set_len(at as u64).unwrap();
+    assert!(refusal(node, &["serve"]).contains("its end is damaged"));
+}
+
+/// The segment of a node's log that has the last decision, and where.
+fn last_decision(node: &Server) -> Option<(PathBuf, usize)> {
+    const ROW: &[u8] = b"the last decision";
+    fs::read_dir(node.data_directory().join("log")).ok()?.flatten().find_map(|file| {
+        let at = fs::read(file.path()).ok()?.windows(ROW.len()).position(|bytes| bytes == ROW)?;
+        Some((file.path(), at))
+    })
 }
 
 #[test]

@@ -43,8 +43,8 @@ pub enum MessageError {
     /// The leader has another entry in the place of one that this member knows to be committed. Only a
     /// member that forgot what it had acknowledged can have elected it.
     #[error(
-        "the leader has replaced entry {index}, which was committed: some member was started on an old copy of its \
-         data, and the cluster has lost decisions that this node still has. Keep this data directory, and start \
+        "the leader has replaced entry {index}, which was committed: some member was started on an old or damaged copy of \
+         its data, and the cluster has lost decisions that this node still has. Keep this data directory, and start \
          the node with an empty one"
     )]
     ReplacedEntry {
