@@ -82,15 +82,14 @@ fn streams_leave_for_a_cluster() {
     let Some(broker) = KafkaBroker::start() else { return };
     let directory = tempfile::tempdir().unwrap();
     let address = broker.address.to_string();
-    let mut told = 0;
-    for _ in 0..2 {
+    // On a busy machine a run may end before the broker has answered.
+    let run = || {
         let line = timed(directory.path(), &["--kafka", &address]);
         let export = &line["export"];
         assert_eq!(export["state"], "running", "{line}");
-        let rows = export["rows"].as_u64().expect("a number");
-        assert!(rows > 0 && line["fraud"].as_u64() > Some(0), "{line}");
-        told += rows;
-    }
+        export["rows"].as_u64().filter(|rows| *rows > 0 && line["fraud"].as_u64() > Some(0))
+    };
+    let told: u64 = (0..2).map(|_| wait::until(run).expect("rows have left")).sum();
     let consumer = broker.consumer(&[]);
     let records_of = |topic: &str| {
         let metadata = consumer.fetch_metadata(Some(topic), wait::PATIENCE).expect("the topic was made");
