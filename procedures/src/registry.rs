@@ -609,13 +609,12 @@ impl Registry {
     /// What the schemas say and the server does not do as they say it: for its log.
     pub fn warnings(&self) -> Vec<String> {
         let missing = self.catalog.procedures.iter().filter_map(|declared| self.missing(&declared.name));
-        self.warnings
-            .iter()
-            .cloned()
-            .chain(missing)
-            .chain(sql::view_warnings(&self.catalog))
-            .chain(self.pack_warnings.iter().cloned())
-            .collect()
+        self.warnings.iter().cloned().chain(missing).chain(sql::view_warnings(&self.catalog)).collect()
+    }
+
+    /// What is probably not meant in the packs that it runs, each line with the name of its pack.
+    pub fn pack_warnings(&self) -> &[String] {
+        &self.pack_warnings
     }
 
     #[inline]

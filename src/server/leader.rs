@@ -91,7 +91,9 @@ impl LeaderDuties {
         if !self.tolerate(tenure, "the schema stays as it was", brought_in.context(UNFIT_SCHEMAS))? {
             shared.schema_changes.by_schemas(false).await.context(UNFIT_SCHEMAS)?;
         }
-        shared.router.registry().path_warnings().for_each(|warning| tracing::warn!("{warning}"));
+        let registry = shared.router.registry();
+        let warnings = registry.path_warnings().chain(registry.pack_warnings().iter().cloned());
+        warnings.for_each(|warning| tracing::warn!("{warning}"));
         shared.schemas.forget();
         self.take_config(tenure).await?;
         self.tolerate(tenure, "the Kafka port is closed while it leads", self.kafka.open().await)?;

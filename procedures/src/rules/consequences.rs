@@ -6,7 +6,7 @@ use super::{
     decision_id, hex,
     language::Observations,
     ledgers::{LedgerKind, NewEntry},
-    lists,
+    lists::{self, Matching},
     own_tables::{Partitions, clip, text_of},
     policy::{EntityPath, Policy, Precedence, Rule},
 };
@@ -122,6 +122,10 @@ impl Policy {
             }
             Consequence::List { list, lasts_us, .. } => {
                 let list = &self.lists[list];
+                // A caller who gives 0.0.0.0/0 for his address must not put everybody on the list.
+                if list.matching == Matching::Network && holder.contains('/') {
+                    return Ok(false);
+                }
                 let Ok(entry) = &list.matching.entry(clip(&holder)) else { return Ok(false) };
                 let (until, reason) =
                     (Some(now_us + lasts_us), Some(clip(reason.as_deref().unwrap_or(name))));

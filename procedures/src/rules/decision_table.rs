@@ -70,17 +70,17 @@ pub(super) fn rules(
                 "customer" => rule.customer = text(),
                 "advise" => rule.advise = text(),
                 _ if cell.is_empty() => {}
+                subject if delimiter == b';' && !is_text(subject) && may_group_thousands(cell) => {
+                    return Err((
+                        at,
+                        format!("'{cell}': a point is a decimal point here, so write thousands without one"),
+                    ));
+                }
                 subject => {
                     if !rule.when.is_empty() {
                         rule.when.push_str(" && ");
                     }
-                    match condition(subject, cell, is_text(subject)) {
-                        // These bind less than the `&&` between cells.
-                        loose if loose.contains("||") || loose.contains('?') && loose.contains(':') => {
-                            rule.when.extend(["(", &loose, ")"]);
-                        }
-                        condition => rule.when.push_str(&condition),
-                    }
+                    rule.when.push_str(&enclosed(condition(&enclosed(subject), cell, is_text(subject))));
                 }
             }
         }
@@ -93,6 +93,25 @@ pub(super) fn rules(
         return Err((0, format!("the table {} has no row", table.name.get_ref())));
     }
     Ok(rules)
+}
+
+/// In parentheses if it has something that would else reach into what stands beside it.
+fn enclosed(text: impl Into<String>) -> String {
+    match text.into() {
+        // A comment goes to the end of its line.
+        text if text.contains("//") => format!("({text}\n)"),
+        text if text.contains("||") || text.contains('?') && text.contains(':') => format!("({text})"),
+        text => text,
+    }
+}
+
+/// Where cells are parted by semicolons, people write ten thousand as `10.000`.
+fn may_group_thousands(cell: &str) -> bool {
+    let number = cell.trim_start_matches(['<', '>', '=', '!', ' ', '-']);
+    let is_group = |digits: &str| digits.len() == 3 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    number.split_once('.').is_some_and(|(first, rest)| {
+        matches!(first.parse(), Ok(1..1000_u16)) && rest.split('.').all(is_group)
+    })
 }
 
 /// What a cell says of its column. Without an operator it is the value itself.
@@ -137,7 +156,15 @@ mod tests {
     }
 
     #[test]
+    fn no_cell_reaches_into_another() {
+        let rules = read("km,a || b\n> 100 // far,false").expect("a table");
+        assert_eq!(rules[0].when, "(km > 100 // far\n) && ((a || b) == false)");
+    }
+
+    #[test]
     fn what_is_no_table() {
+        assert!(read("km;points\n> 10.000;1").is_err_and(|(_, why)| why.contains("write thousands without")));
+        assert!(read("km;points\n> 0.125;1\n> 10.5;1").is_ok());
         assert_eq!(read("amount,points\n1,many"), Err((14, "points: 'many' is no whole number".to_string())));
         assert!(read("amount,points\n1,2,3").is_err_and(|(at, _)| at == 14));
         assert!(read("amount").is_err_and(|(_, why)| why.contains("has no row")));

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::transaction::Outcome;
 use serde_json::{Map, Value as Json, json, value::RawValue};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
     ddl,
@@ -120,11 +120,13 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
     // Of the strongest, the first.
     let deciding = hits.iter().rev().filter(|rule| rule.action.is_some()).max_by_key(|rule| rule.precedence);
     let deciding = deciding.filter(|rule| rule.action.as_deref() == Some(&judgement.action));
+    let is_muted = |rule: &Rule| decision.circumstances.muted.iter().any(|muted| *muted == rule.name);
+    let rows = policy.rules.iter().filter(|rule| is_hit(rule) || is_muted(rule));
+    let first_rows: BTreeMap<usize, &Rule> = rows.filter_map(|row| Some((row.first_of?, row))).collect();
     let remark = |rule: &Rule| {
         let name = &rule.name;
         if !is_hit(rule) {
-            let first =
-                hits.iter().find(|other| other.first_of.is_some() && other.first_of == rule.first_of)?;
+            let first = *first_rows.get(&rule.first_of?).filter(|first| first.name != *name)?;
             let holds = policy.program.holds(rule.condition, event, at_us, seen) == Truth::Yes;
             return holds
                 .then(|| format!("{name} holds, too, but only the first row counts: {}.", first.name));
@@ -137,7 +139,13 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
         let why = if deciding.precedence == rule.precedence { "stands before it" } else { "has precedence" };
         Some(format!("{name} says {action}, but {} {why}.", deciding.name))
     };
-    policy.rules.iter().filter_map(remark).collect()
+    let level = policy.scoring.as_ref().zip(judgement.score.filter(|score| *score != NO_SCORE));
+    let level =
+        level.map(|(scoring, score)| scoring.level(score.into())).filter(|it| it.action != judgement.action);
+    let of_score = level
+        .zip(deciding)
+        .map(|(level, rule)| format!("The score says {}, but {} has precedence.", level.action, rule.name));
+    policy.rules.iter().filter_map(remark).chain(of_score).collect()
 }
 
 fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &StoredDecision<'_>) -> Json {

@@ -21,6 +21,7 @@ use crate::{parameter::Parameter, transaction::Outcome};
 use smallvec::SmallVec;
 use std::{
     borrow::Cow,
+    collections::BTreeMap,
     fmt,
     mem::take,
     sync::atomic::{AtomicU64, Ordering},
@@ -480,8 +481,37 @@ impl Policy {
     /// would be the way past a limit.
     #[inline(always)]
     pub(super) fn judge(&self, event: &[Value], at_us: i64, seen: &Observations) -> language::Judgement {
-        let is_against = |condition| self.is_against(&self.rules[self.rule_position(condition)]);
-        self.program.judge_with_overflows(event, at_us, seen, is_against)
+        let mut judged = self.program.judge(event, at_us, seen);
+        let case = Case { event, at_us, seen };
+        if let Some(hits) = judged.overflow_suspects().map(|all| self.overflow_hits(all, &judged, &case)) {
+            judged.assume(hits);
+        }
+        judged
+    }
+
+    /// Of a table whose first hit counts only the strictest row hits so, or a mild one would hide it.
+    #[cold]
+    fn overflow_hits(
+        &self,
+        suspects: impl Iterator<Item = ExpressionId>,
+        judged: &language::Judgement,
+        &Case { event, at_us, seen }: &Case<'_>,
+    ) -> Vec<ExpressionId> {
+        let rule = |condition: ExpressionId| &self.rules[self.rule_position(condition)];
+        let counts =
+            |id: &ExpressionId| self.is_against(rule(*id)) && self.program.overflows(*id, event, at_us, seen);
+        let mut hits: Vec<ExpressionId> = suspects.filter(counts).collect();
+        let strictness =
+            |rule: &Rule| (rule.action.as_ref().map(|action| self.outcome(action) as u8), rule.points);
+        let mut strictest = BTreeMap::new();
+        for rule in hits.iter().copied().chain(judged.hits()).map(rule) {
+            let known = strictest.entry(rule.first_of).or_insert(strictness(rule));
+            *known = strictness(rule).max(*known);
+        }
+        hits.retain(|id| {
+            rule(*id).first_of.is_none() || strictest[&rule(*id).first_of] == strictness(rule(*id))
+        });
+        hits
     }
 
     /// To mute a rule must not make a decision stricter, nor let through what is final.
@@ -654,7 +684,7 @@ impl Scoring {
         self.scores[(points + grouped - self.points_min) as usize]
     }
 
-    fn level(&self, score: i64) -> &Level {
+    pub(super) fn level(&self, score: i64) -> &Level {
         let reached = self.levels.iter().find(|level| score >= level.from);
         reached.or(self.levels.last()).expect("a score has levels")
     }

@@ -21,9 +21,6 @@ use tollgate_schema::{
 /// So many rows of a decision table are compared with those before them.
 const ROWS_COMPARED_MAX: usize = 1_000;
 
-/// What people write into a cell for "any", and what Excel makes of `=DE`.
-const SPREADSHEET_TEXTS: [&str; 3] = ["*", "-", "#NAME?"];
-
 /// Where something stands: a file, its text, and a byte of it.
 type Place<'a> = (&'a str, &'a str, usize);
 
@@ -152,8 +149,8 @@ fn about_operands(
             Some(meant) if !actions.contains(&text) => {
                 format!("no decision has the action {text}; did you mean {meant}?")
             }
-            _ if SPREADSHEET_TEXTS.contains(&text) => {
-                "it asks for that very text; in a table, an empty cell says nothing".to_string()
+            _ if is_no_plain_cell(text) => {
+                "it asks for that very text; in a table an empty cell says nothing, and in ['A', 'B'] names several".to_string()
             }
             _ if convert(&Value::from(text), column_type).is_err() => {
                 format!("no {column_type} is as long as {text:?}")
@@ -164,4 +161,9 @@ fn about_operands(
             warn(&written, format!("`{written}`: {message}"));
         }
     }
+}
+
+/// What people write into a cell for "any" or for "or", a formula, and what Excel makes of that.
+fn is_no_plain_cell(text: &str) -> bool {
+    matches!(text, "*" | "-" | "#NAME?") || text.starts_with('=') || text.contains("||")
 }

@@ -139,11 +139,17 @@ fn has_plain_action(rule: &RuleDefinition) -> bool {
     rule.action.is_some() && rule.precedence == Precedence::Plain
 }
 
-/// Whether a type lacks room for some values of another one of its kind.
+/// Whether a type lacks room for some values of another one.
 fn is_narrower(this: Type, other: Type) -> bool {
     match (this, other) {
+        // A character takes up to four bytes.
+        (Type::Varchar { max, in_bytes: true }, Type::Varchar { max: other, in_bytes: false }) => {
+            max / 4 < other
+        }
         (Type::Varchar { max, .. }, Type::Varchar { max: other, .. })
         | (Type::Varbinary { max }, Type::Varbinary { max: other }) => max < other,
+        (_, Type::Varchar { .. }) => true,
+        (_, Type::Decimal | Type::Float) => this.is_integer(),
         _ => this.is_integer() && other.is_integer() && this.fixed_width() < other.fixed_width(),
     }
 }

@@ -109,7 +109,7 @@ impl<'a> Scope<'a> {
             Node::Or(left, right) => self.joined(*left, *right, true),
             Node::Not(of) => self.truth(*of).map(|truth| !truth),
             Node::Choice(condition, this, that) => self.truth(self.chosen(*condition, *this, *that)?),
-            Node::Given(of) => Ok(self.is_given(*of)),
+            Node::Given(of) => self.is_given(*of),
             Node::Fails(of) => match self.truth(*of) {
                 Err(Absence::Row) => Ok(true),
                 other => other.map(|truth| !truth),
@@ -139,11 +139,13 @@ impl<'a> Scope<'a> {
         Ok(if self.truth(condition)? { this } else { that })
     }
 
-    fn is_given(&self, id: NodeId) -> bool {
+    fn is_given(&self, id: NodeId) -> Outcome<bool> {
         match self.scalar(id) {
-            Ok(Scalar::Text(text)) => !text.is_empty(),
-            Ok(Scalar::Binary(bytes)) => !bytes.is_empty(),
-            other => other.is_ok(),
+            Ok(Scalar::Text(text)) => Ok(!text.is_empty()),
+            Ok(Scalar::Binary(bytes)) => Ok(!bytes.is_empty()),
+            // Else `given(total) && total > 1000` would be false of an enormous total.
+            Err(Absence::Overflow) => Err(Absence::Overflow),
+            other => Ok(other.is_ok()),
         }
     }
 

@@ -210,7 +210,8 @@ fn reached(mut open: Vec<NodeId>, follow: impl Fn(NodeId, &mut Vec<NodeId>)) -> 
 /// The parts with which a number grows.
 fn push_magnitudes(code: &Code, id: NodeId, open: &mut Vec<NodeId>) {
     match code.node(id) {
-        Node::Arithmetic(Operator::Remainder, ..) => {}
+        // A difference may well be small of large numbers, such as microseconds since 1970.
+        Node::Arithmetic(Operator::Remainder | Operator::Subtract, ..) => {}
         Node::Arithmetic(Operator::Divide, dividend, _) => open.push(*dividend),
         Node::Arithmetic(..) | Node::Negative(_) | Node::Converted(_) | Node::Choice(..) | Node::Call(..) => {
             code.visit_parts(id, |part| open.extend(code.kind(part).is_number().then_some(part)));

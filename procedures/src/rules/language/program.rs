@@ -48,6 +48,20 @@ impl Judgement {
         self.0.unknown.len()
     }
 
+    /// Those that can't be judged, if some of them may [overflow](Program::overflows).
+    #[inline]
+    pub fn overflow_suspects(&self) -> Option<impl Iterator<Item = ExpressionId>> {
+        self.0.has_overflow.then(|| self.0.unknown.iter().copied().map(ExpressionId))
+    }
+
+    /// From now on these conditions hold, which could not be judged.
+    pub fn assume(&mut self, conditions: impl IntoIterator<Item = ExpressionId>) {
+        let Verdicts { holding, unknown, .. } = &mut self.0;
+        holding.extend(conditions.into_iter().map(|id| id.0));
+        holding.sort_unstable();
+        unknown.retain(|id| holding.binary_search(id).is_err());
+    }
+
     /// The conditions that hold, in the order in which they were compiled.
     #[inline]
     pub fn hits(&self) -> impl Iterator<Item = ExpressionId> {
@@ -156,28 +170,6 @@ impl Program {
     #[inline]
     pub fn judge(&self, event: &[Value], at_us: i64, seen: &Observations) -> Judgement {
         Judgement(self.index.judge(&self.judging(event, at_us, seen)))
-    }
-
-    /// The same, but conditions that [overflow](Program::overflows) hold if `must_hold` says so of them. They
-    /// still count as unknown.
-    #[inline]
-    pub fn judge_with_overflows(
-        &self,
-        event: &[Value],
-        at_us: i64,
-        seen: &Observations,
-        must_hold: impl Fn(ExpressionId) -> bool,
-    ) -> Judgement {
-        let mut judgement = self.judge(event, at_us, seen);
-        if judgement.0.has_overflow {
-            let Verdicts { holding, unknown, .. } = &mut judgement.0;
-            let holds = |id: &u32| {
-                must_hold(ExpressionId(*id)) && self.overflows(ExpressionId(*id), event, at_us, seen)
-            };
-            holding.extend(unknown.iter().copied().filter(holds));
-            holding.sort_unstable();
-        }
-        judgement
     }
 
     /// Whether a condition is [`Truth::Unknown`] because a number is too large for its type.

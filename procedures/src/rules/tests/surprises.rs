@@ -45,6 +45,7 @@ fn a_limit_hits_when_its_numbers_are_too_large_to_be_computed() {
     for (limit, sizes) in [
         ("size * size > 1000".to_string(), &[LARGE][..]),
         ("int(price * price) > 1000".to_string(), &[LARGE]),
+        ("given(size * size) && size * size > 1000".to_string(), &[LARGE]),
         ("price * price * price > 1000".to_string(), &[LARGE]),
         ("int(string(size) + string(size)) > 1000".to_string(), &[LARGE]),
         // Of one row, and of two that fit each.
@@ -72,6 +73,40 @@ fn an_overflow_allows_nothing_and_a_division_by_zero_refuses_nothing() {
     let overruled = json!(["r0 says STOP, but vip has precedence."]);
     assert_eq!(decide(&mut database, 6), ("PASS".to_string(), overruled));
     assert_eq!(decide(&mut running(&pack_of(&["100 / size > 5"])), 0).0, "PASS");
+}
+
+#[test]
+fn an_overflow_takes_the_strictest_row_of_a_table() {
+    let pack = edited("[[rule]]\nname = 'r0'\nwhen = '''size > 5'''\naction = 'STOP'", SCORED_TABLE, "");
+    let rows = "size * size,points\n<= 1000,5\n> 10000,90\n> 1000,30";
+    let mut database = running(&with_file(pack, "t.csv", rows));
+    assert_eq!([1, 50, 4_000_000_000].map(|size| decide(&mut database, size).0), ["PASS", "PASS", "STOP"]);
+    let overruled = json!([
+        "t_3 holds, too, but only the first row counts: t_2.",
+        "The score says STOP, but vip has precedence."
+    ]);
+    assert_eq!(decide(&mut database, 777), ("PASS".to_string(), overruled));
+}
+
+const SCORED_TABLE: &str = "table = [{ name = 't', file = 't.csv' }]
+    rule = [{ name = 'vip', when = 'size == 777', action = 'PASS', precedence = 'allow' }]
+    score = {}
+    level = [{ from = 0, level = 'LOW', action = 'PASS' }, { from = 70, level = 'HIGH', action = 'STOP' }]";
+
+#[test]
+fn a_rule_puts_no_network_on_a_list() {
+    let more =
+        "list = { nets = '1d' }\n[[rule]]\nname = 'listed'\nwhen = 'kind in lists.nets'\naction = 'STOP'
+        [lists]\nnets = { of = 'kind', match = 'network' }";
+    let mut database = running(&edited("", "", more));
+    let events = [(9, "::/0"), (1, "::1"), (9, "::1"), (1, "::1")];
+    let actions = events.map(|(size, address)| {
+        database
+            .call("things", (1, Value::Null, size, 1, address))
+            .expect("a decision")
+            .get::<String>("action")
+    });
+    assert_eq!(actions, ["STOP", "PASS", "STOP", "STOP"]);
 }
 
 #[test]
@@ -107,12 +142,15 @@ fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
         (edited("", "", "[lists]\nsizes = { of = 'size', first = ['007'] }"), "write '7'"),
         (publishing("kind VARCHAR(8) NOT NULL"), "TOLD.KIND is NOT NULL"),
         (publishing("kind VARCHAR(4)"), "TOLD.KIND does not take every event"),
+        (publishing("kind VARCHAR(20 BYTES)"), "TOLD.KIND does not take every event"),
+        (publishing("price BIGINT"), "make it DECIMAL, too"),
         (publishing("size INTEGER"), "make it BIGINT, too"),
     ] {
         let found = check(&Registry::new(), &pack).map(drop).expect_err(told);
         assert!(matches!(&found[..], [only] if only.is_error && only.message.contains(told)), "{found:?}");
         // As the data of an earlier version has it.
         let registry = Registry::new().pack(&pack).expect("it compiles");
+        assert!(registry.over(registry.catalog().clone()).pack_warnings().concat().contains(told));
         SchemaChange::by_ddl(&registry, "CREATE TABLE other (id INTEGER)", 0).map(drop).expect("it goes on");
         let start = |catalog| SchemaChange::by_schemas(&registry, &Store::new(catalog), 0).map(drop);
         assert!(start(registry.catalog().clone()).is_ok() && start(Arc::default()).is_err(), "{told}");
@@ -186,7 +224,11 @@ fn earlier_rules_find_the_action_in_a_table_whose_columns_have_moved() {
 #[test]
 fn no_enormous_number_switches_off_a_limit() {
     // A second policy sums what the first one stores.
-    let mut pack = pack_of(&["price * 100 > 5000", "owner_id % 10 * 2 == 7"]);
+    let mut pack = pack_of(&[
+        "price * 100 > 5000",
+        "owner_id % 10 * 2 == 7",
+        "owner.things.sum(t, owner_id - t.owner_id) > 0",
+    ]);
     let limit = "owner.things.within('1d').map(t, t.size).sum() + 1 > 1000";
     let reader = pack_of(&[limit]).files.remove(1).1.replace("policy = 'things'", "policy = 'reader'");
     pack.files.push(("reader.toml".to_string(), reader));
