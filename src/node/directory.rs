@@ -68,10 +68,13 @@ const BIRTH: &str = "birth";
 /// promised since, and with one other node it is a majority that drops acknowledged decisions.
 fn refuse_copy(directory: &Path) -> Result<()> {
     let path = directory.join(BIRTH);
-    let is_original =
-        || io::Result::Ok(!path.try_exists()? || fs::read(&path)? == birth_of(&File::open(&path)?)?);
+    let is_original = || {
+        let (said, birth) = (fs::read(&path)?, birth_of(&File::open(&path)?)?);
+        // A system may tell the time of birth at one start and not at another.
+        io::Result::Ok(said == birth || said.is_empty() || birth.is_empty())
+    };
     ensure!(
-        is_original().with_context(|| path.display().to_string())?,
+        !path.exists() || is_original().with_context(|| path.display().to_string())?,
         "{} is a copy of a member's directory, and lacks what that member has acknowledged since. If it was moved \
          here whole after the node had stopped, and the original never runs again, remove {}. Else, if a majority \
          runs without this node, empty the directory: the node joins anew and gets all data",

@@ -93,6 +93,9 @@ pub struct Replica {
     durable_handed_out_index: u64,
     /// What the caller reported as applied; raft is told as far as it is durable.
     reported_applied_index: u64,
+    /// The highest term of a member that has asked for a pre-vote. Raft takes over its commit index, and not
+    /// its term.
+    pre_voters_term: u64,
     members: Membership,
     appended_bytes: u64,
 }
@@ -283,8 +286,11 @@ impl Replica {
     /// Takes a message from another member. A refused message changes nothing.
     pub fn step(&mut self, message: RaftMessage) -> Result<(), MessageError> {
         message.check(self.member, self.last_index())?;
+        if message.0.msg_type == MessageType::MsgRequestPreVote {
+            self.pre_voters_term = self.pre_voters_term.max(message.0.term - 1);
+        }
         // A deposed leader may well have other entries. Raft itself takes the committed ones for granted.
-        if message.0.term >= self.term() {
+        if message.0.term >= self.term().max(self.pre_voters_term) {
             let mut committed =
                 message.claimed_entries().take_while(|&(index, _)| index <= self.committed_index());
             let is_other = |&(index, term): &(u64, u64)| self.term_of(index).is_some_and(|own| own != term);

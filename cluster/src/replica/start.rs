@@ -141,6 +141,7 @@ impl Replica {
             vote_unpersisted: None,
             reported_leader_term: None,
             led_and_applied_term: 0,
+            pre_voters_term: 0,
             handed_out_index: begin.applied,
             durable_handed_out_index: begin.applied,
             reported_applied_index: begin.applied,

@@ -386,6 +386,19 @@ fn messages_that_members_never_send_each_other_are_refused() {
 }
 
 #[test]
+fn only_a_leader_that_has_to_know_a_committed_entry_is_held_to_it() {
+    let mut peers = trio();
+    let replica = &mut peers[0].replica;
+    let (term, index) = (replica.term(), replica.committed_index());
+    let of = |msg_type, term| Message { msg_type, from: 2, to: 1, term, ..Message::default() };
+    let other_entry = |term| RaftMessage(Message { index, log_term: 99, ..of(MessageType::MsgAppend, term) });
+    assert_eq!(replica.step(other_entry(term - 1)), Ok(()), "it was deposed");
+    assert_eq!(replica.step(other_entry(term + 1)), Err(MessageError::ReplacedEntry { index }));
+    replica.step(RaftMessage(of(MessageType::MsgRequestPreVote, term + 3))).unwrap();
+    assert_eq!(replica.step(other_entry(term + 1)), Ok(()), "a later leader may have committed it");
+}
+
+#[test]
 fn a_replica_can_move_to_another_thread() {
     fn is_send<T: Send>() {}
     is_send::<Replica>();
