@@ -111,9 +111,6 @@ fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>>
     })
 }
 
-/// As long as a decision's id, and twice as long as a ruleset.
-const SOME_ID: &str = "0123456789abcdef0123456789abcdef";
-
 /// An action or a level that does not fit its column would fail just the events that get it.
 fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
     let published = policy.publish.iter().map(|(stream, fills)| (*stream, fills));
@@ -126,8 +123,6 @@ fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'
                     let levels = scoring.levels.iter().map(|level| &*level.level);
                     levels.chain((scoring.coverage_min > 0).then_some(NO_LEVEL)).collect()
                 }
-                (Fill::Told(Told::Id), _) => vec![SOME_ID],
-                (Fill::Told(Told::Ruleset), _) => vec![&SOME_ID[..16]],
                 _ => continue,
             };
             if let Some(text) =

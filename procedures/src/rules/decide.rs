@@ -228,10 +228,7 @@ impl Policy {
             ParameterError::value(&table.names[position], position, reason.to_string())
         };
         if !TIMES_US.contains(&at_us) {
-            return Err(refused(
-                table.time,
-                "must lie in the years 1 to 9998; as a number, it is microseconds",
-            ));
+            return Err(refused(table.time, "must lie in the years 1 to 9998"));
         }
         let id = match table.id.map(|id| (id, &values[id])) {
             None | Some((_, Value::Null)) => None,

@@ -81,6 +81,13 @@ pub(super) struct EventDefinition {
     pub(super) columns: Members<Spanned<String>>,
 }
 
+impl EventDefinition {
+    /// What rules call the earlier events.
+    pub(super) fn history_name(&self) -> String {
+        self.history.clone().unwrap_or_else(|| self.table.get_ref().to_ascii_lowercase())
+    }
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct EntityDefinition {

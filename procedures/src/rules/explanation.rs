@@ -145,7 +145,13 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
     let of_score = level
         .zip(deciding)
         .map(|(level, rule)| format!("The score says {}, but {} has precedence.", level.action, rule.name));
-    policy.rules.iter().filter_map(remark).chain(of_score).collect()
+    let groups = policy.scoring.iter().flat_map(|scoring| scoring.groups.iter().enumerate());
+    let of_groups = groups.filter_map(|(group, (name, most))| {
+        let points: i64 = hits.iter().filter(|rule| rule.group == Some(group)).map(|rule| rule.points).sum();
+        (points > *most)
+            .then(|| format!("The rules of the group {name} have {points} points, of which {most} count."))
+    });
+    policy.rules.iter().filter_map(remark).chain(of_groups).chain(of_score).collect()
 }
 
 fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &StoredDecision<'_>) -> Json {

@@ -318,8 +318,8 @@ pub(super) fn rule_positions(rules: &[Rule]) -> Vec<u16> {
 /// From points to a score and a level.
 #[derive(Debug)]
 pub(super) struct Scoring {
-    /// What the rules of each group give together at most.
-    pub(super) groups: Vec<i64>,
+    /// The name of each group, and what its rules give together at most.
+    pub(super) groups: Vec<(String, i64)>,
     /// The score of `points_min` points, and of each more.
     pub(super) scores: Vec<i16>,
     pub(super) points_min: i64,
@@ -489,7 +489,8 @@ impl Policy {
         judged
     }
 
-    /// Of a table whose first hit counts only the strictest row hits so, or a mild one would hide it.
+    /// Where the first hit counts, among actions and in a table, a mild one would hide a strict one. So only
+    /// the strictest hit so.
     #[cold]
     fn overflow_hits(
         &self,
@@ -501,15 +502,16 @@ impl Policy {
         let counts =
             |id: &ExpressionId| self.is_against(rule(*id)) && self.program.overflows(*id, event, at_us, seen);
         let mut hits: Vec<ExpressionId> = suspects.filter(counts).collect();
-        let strictness =
-            |rule: &Rule| (rule.action.as_ref().map(|action| self.outcome(action) as u8), rule.points);
-        let mut strictest = BTreeMap::new();
+        let outcome = |rule: &Rule| rule.action.as_ref().map(|action| self.outcome(action) as u8);
+        let (mut strictest, mut of_tables) = (None, BTreeMap::new());
         for rule in hits.iter().copied().chain(judged.hits()).map(rule) {
-            let known = strictest.entry(rule.first_of).or_insert(strictness(rule));
-            *known = strictness(rule).max(*known);
+            strictest = strictest.max(outcome(rule));
+            let known = of_tables.entry(rule.first_of).or_insert(rule.points);
+            *known = rule.points.max(*known);
         }
-        hits.retain(|id| {
-            rule(*id).first_of.is_none() || strictest[&rule(*id).first_of] == strictness(rule(*id))
+        hits.retain(|id| match rule(*id) {
+            rule if rule.action.is_some() => outcome(rule) == strictest,
+            rule => rule.first_of.is_none() || of_tables[&rule.first_of] == rule.points,
         });
         hits
     }
@@ -680,7 +682,7 @@ impl Scoring {
                 None => points += rule.points,
             }
         }
-        let grouped: i64 = groups.iter().zip(&self.groups).map(|(points, most)| points.min(most)).sum();
+        let grouped: i64 = groups.iter().zip(&self.groups).map(|(points, (_, most))| points.min(most)).sum();
         self.scores[(points + grouped - self.points_min) as usize]
     }
 

@@ -21,6 +21,10 @@ use tollgate_schema::{
 /// So many rows of a decision table are compared with those before them.
 const ROWS_COMPARED_MAX: usize = 1_000;
 
+/// So many comparisons with constants are looked at, each beside so many actions.
+const COMPARISONS_MAX: usize = 2_000;
+const ACTIONS_MAX: usize = 100;
+
 /// Where something stands: a file, its text, and a byte of it.
 type Place<'a> = (&'a str, &'a str, usize);
 
@@ -50,6 +54,9 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
                 );
                 warn((file, text, name.span().start), message);
             }
+            for message in about_events(catalog, policy, policies) {
+                warn((file, text, name.span().start), message);
+            }
             let mut warn_at = |expression: &str, message| {
                 let in_file = text.find(expression).map(|at| (file, text, at));
                 let in_rule =
@@ -72,7 +79,7 @@ fn places<'a>(
     let rows = definition.tables.iter().flat_map(|table| {
         let file = pack.files.iter().find(|(name, _)| name == table.file.get_ref());
         let (file, text) = file.expect("the pack was compiled");
-        let rows = decision_table::rules(table, text, |_| false).expect("the pack was compiled");
+        let rows = decision_table::rules(table, text, |_| true).expect("the pack was compiled");
         rows.into_iter().map(move |row| (file.as_str(), text.as_str(), row.at))
     });
     let rules = definition.rules.iter().filter(|rule| rule.after.is_none());
@@ -108,6 +115,29 @@ fn about_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
     }
 }
 
+/// Why an event may not be judged at all. `all`: the policies of the pack.
+fn about_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl Iterator<Item = String> {
+    let (event, table) = (&policy.event, catalog.table(policy.event.table));
+    let is_of_entity = |column: &usize| {
+        let mut values = policy.entities.iter().map(|entity| entity.value).filter(|it| Some(*it) != event.id);
+        values.any(|value| event.fills.get(*column) == Some(&Fill::Value(value)))
+    };
+    let mut keys = table.primary_key.iter().chain(&table.uniques);
+    let of_key = keys.find(|key| key.columns.iter().all(is_of_entity)).map(|key| {
+        let columns =
+            Vec::from_iter(key.columns.iter().map(|column| &*event.column_names[*column])).join(", ");
+        format!("a key of {} refuses every second event with the same {columns}", table.name)
+    });
+    let has_ids = |policy: &Policy| policy.keeps_decisions() && policy.event.id.is_some();
+    let mut earlier = all.iter().take_while(|other| other.name != policy.name);
+    let of_ids = earlier
+        .find(|other| has_ids(policy) && has_ids(other) && other.event.table == event.table)
+        .map(|other| {
+            format!("{} has the same table: an id that it has decided gets that answer here, too", other.name)
+        });
+    of_key.into_iter().chain(of_ids).filter(|_| policy.keeps_decisions())
+}
+
 /// `warn` gets an expression as it is written, and what there is to say of it.
 fn about_windows(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, String)) {
     for window in policy.program.windows() {
@@ -132,17 +162,19 @@ fn about_operands(
     all: &[Arc<Policy>],
     mut warn: impl FnMut(&str, String),
 ) {
-    for (written, why) in policy.program.futile_comparisons() {
+    for (written, why) in policy.program.futile_comparisons().take(COMPARISONS_MAX) {
         warn(&written, format!("the sides of `{written}` are never equal: {why}"));
     }
     let mut told = BTreeSet::new();
-    for TextComparison { operand, text, written } in policy.program.text_comparisons() {
+    for TextComparison { operand, text, written } in
+        policy.program.text_comparisons().into_iter().take(COMPARISONS_MAX)
+    {
         let Some((table, column)) = policy.column_of(catalog, operand) else { continue };
         let fills_it = |writer: &&Arc<Policy>| {
             writer.event.table == table && writer.event.fills.get(column) == Some(&Fill::Told(Told::Action))
         };
         let actions = all.iter().filter(fills_it).flat_map(|writer| &writer.actions);
-        let actions: Vec<&str> = actions.map(|(action, _)| action.as_str()).collect();
+        let actions: Vec<&str> = actions.map(|(action, _)| action.as_str()).take(ACTIONS_MAX).collect();
         let column_type = catalog.table(table).columns[column].column_type;
         // Rows may have an action of earlier rules, so only what looks like a typing error is told.
         let message = match nearest(text, actions.iter().copied()) {

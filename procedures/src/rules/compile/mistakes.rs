@@ -5,14 +5,17 @@
 use super::{
     super::{
         decision_table::TableRule,
-        definition::{RuleDefinition, TableDefinition},
+        definition::{EventDefinition, RuleDefinition, TableDefinition},
         language::Program,
-        policy::{Fill, Precedence},
+        policy::{Fill, Precedence, Told},
     },
     PolicyCompiler,
     event::EventColumns,
 };
-use tollgate_schema::{catalog::TableId, types::Type};
+use tollgate_schema::{catalog::TableId, types::Type, value::Value};
+
+/// Each of them is looked for in the whole file.
+const PARTS_TOLD_MAX: usize = 20;
 
 impl PolicyCompiler<'_> {
     /// `publish`: its stream of decisions, and what fills that.
@@ -23,7 +26,7 @@ impl PolicyCompiler<'_> {
         publish: Option<&(TableId, Vec<Fill>)>,
     ) {
         let policy = self.definition;
-        for (part, why) in program.valueless_parts() {
+        for (part, why) in program.valueless_parts().take(PARTS_TOLD_MAX) {
             let at = self.findings.place_of(&part).unwrap_or(policy.policy.span().start);
             self.findings.mistake(at, format!("`{part}` never has a value: {why}"));
         }
@@ -46,9 +49,12 @@ impl PolicyCompiler<'_> {
             self.findings.mistake(path.span().start, "no request would find this path: write it in ASCII");
         }
         self.check_first_entries(event);
-        self.check_keys(event);
+        if let Some(definition) = &policy.event {
+            self.check_history(definition, event.table.table);
+            self.check_fills(event, event.table.table, &event.table.fills, definition.table.span().start);
+        }
         if let (Some(declared), Some((stream, fills))) = (&policy.publish, publish) {
-            self.check_stream(event, *stream, fills, declared.stream.span().start);
+            self.check_fills(event, *stream, fills, declared.stream.span().start);
         }
     }
 
@@ -96,40 +102,41 @@ impl PolicyCompiler<'_> {
         }
     }
 
-    /// A key that has nothing of the single event lets each entity have one. That may be meant.
-    fn check_keys(&mut self, event: &EventColumns) {
-        let (table, event) = (self.surroundings.catalog.table(event.table.table), &event.table);
-        let entities = &self.definition.entities.0;
-        let is_of_entity = |column: &usize| match event.fills.get(*column) {
-            Some(Fill::Value(value)) if Some(*value) != event.id => entities
-                .iter()
-                .any(|(_, entity)| entity.get_ref().0.column.eq_ignore_ascii_case(&event.names[*value])),
-            _ => false,
-        };
-        let mut keys = table.primary_key.iter().chain(&table.uniques);
-        if let Some(key) = keys.find(|key| key.columns.iter().all(is_of_entity)) {
-            let columns =
-                Vec::from_iter(key.columns.iter().map(|column| &*event.column_names[*column])).join(", ");
-            let message =
-                format!("a key of {} refuses every second event with the same {columns}", table.name);
-            self.findings.warning(self.definition.policy.span().start, message);
+    /// Rules would find the rows of another table by the name that this policy gives its own.
+    fn check_history(&mut self, definition: &EventDefinition, own: TableId) {
+        let name = definition.history_name();
+        let mut histories = self.surroundings.histories.iter();
+        if let Some(other) =
+            histories.find(|known| known.name.eq_ignore_ascii_case(&name)).filter(|it| it.table != own)
+        {
+            let table = &self.surroundings.catalog.table(other.table).name;
+            let message = format!(
+                "rules would find the rows of {table} as {name}: give these events another `history`"
+            );
+            self.findings.mistake(definition.table.span().start, message);
         }
     }
 
-    /// An event that its own table takes and the stream does not would fail.
-    fn check_stream(&mut self, event: &EventColumns, stream: TableId, fills: &[Fill], at: usize) {
-        let stream = self.surroundings.catalog.table(stream);
-        for (column, fill) in stream.columns.iter().zip(fills) {
-            let Fill::Value(value) = *fill else { continue };
-            let (own_type, is_nullable) = event.types[value];
-            let may_lack =
-                is_nullable && event.table.defaults.get(value).is_some_and(|default| default.is_null());
-            let name = format!("{}.{}", stream.name, column.name);
-            if may_lack && !column.nullable && value != event.table.time {
+    /// An event fails if a table or a stream does not take what fills it.
+    fn check_fills(&mut self, event: &EventColumns, table: TableId, fills: &[Fill], at: usize) {
+        let table = self.surroundings.catalog.table(table);
+        for (column, fill) in table.columns.iter().zip(fills) {
+            let (own_type, may_lack) = match *fill {
+                Fill::Value(value) => {
+                    let (own_type, is_nullable) = event.types[value];
+                    let has_no_default = event.table.defaults.get(value).is_some_and(Value::is_null);
+                    (own_type, is_nullable && has_no_default && value != event.table.time)
+                }
+                // Both are hexadecimal digits.
+                Fill::Told(Told::Id) => (Type::Varchar { max: 32, in_bytes: true }, false),
+                Fill::Told(Told::Ruleset) => (Type::Varchar { max: 16, in_bytes: true }, false),
+                Fill::Told(_) | Fill::Default => continue,
+            };
+            let name = format!("{}.{}", table.name, column.name);
+            if may_lack && !column.nullable {
                 self.findings.mistake(at, format!("{name} is NOT NULL, so an event without it would fail"));
             } else if is_narrower(column.column_type, own_type) {
-                self.findings
-                    .mistake(at, format!("{name} does not take every event: make it {own_type}, too"));
+                self.findings.mistake(at, format!("{name} does not take every event: make it {own_type}"));
             }
         }
     }
@@ -148,7 +155,7 @@ fn is_narrower(this: Type, other: Type) -> bool {
         }
         (Type::Varchar { max, .. }, Type::Varchar { max: other, .. })
         | (Type::Varbinary { max }, Type::Varbinary { max: other }) => max < other,
-        (_, Type::Varchar { .. }) => true,
+        (_, Type::Varchar { .. }) => !matches!(this, Type::Varbinary { .. }),
         (_, Type::Decimal | Type::Float) => this.is_integer(),
         _ => this.is_integer() && other.is_integer() && this.fixed_width() < other.fixed_width(),
     }

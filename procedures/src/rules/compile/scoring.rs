@@ -64,8 +64,7 @@ impl PolicyCompiler<'_> {
         }
         let coverage_min = score.coverage.as_ref().map_or(1, |coverage| *coverage.get_ref());
         let levels = self.levels(at)?;
-        let groups = groups.iter().map(|(_, most)| *most).collect();
-        Some(Scoring { groups, scores, points_min, coverage_min, levels })
+        Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels })
     }
 
     fn levels(&mut self, at: usize) -> Option<Vec<Level>> {

@@ -59,11 +59,7 @@ impl<'a> Surroundings<'a> {
         for event in definitions.filter_map(|definition| definition.event.as_ref()) {
             let Some(table) = catalog.find(event.table.get_ref()) else { continue };
             let Some(time) = catalog.table(table).column(event.time.get_ref()) else { continue };
-            add(
-                event.history.clone().unwrap_or_else(|| event.table.get_ref().to_ascii_lowercase()),
-                table,
-                time,
-            );
+            add(event.history_name(), table, time);
         }
         for (id, table) in catalog.tables.iter().enumerate().filter(|(_, table)| !table.is_internal()) {
             if let TableKind::Table(Organisation::History { time, .. }) = table.kind {

@@ -191,7 +191,7 @@ impl Accumulator {
             Computation::Exists => return self.count == 0,
             Computation::IntegerSum { offset, width, .. } => self.sum += integers(rows, mask, offset, width),
             Computation::DecimalSum { offset, .. } => {
-                self.sum = self.sum.saturating_add(decimals(rows, mask, offset));
+                self.sum = add_decimals(self.sum, decimals(rows, mask, offset));
             }
             Computation::DistinctIntegers { offset, width } => self.distinct.add(rows, mask, offset, width),
             Computation::Newest(_) => {
@@ -257,10 +257,15 @@ fn short_integers<const WIDTH: usize>(rows: &[RowRef<'_>], mask: u64, offset: us
     i128::from(sum)
 }
 
-/// What has no room is as large as there is room for, and so no DECIMAL.
+/// A sum that has no room is [`i128::MAX`], which is no DECIMAL, and stays so whatever is added.
+#[inline]
+fn add_decimals(sum: i128, more: i128) -> i128 {
+    sum.checked_add(more).filter(|_| sum.max(more) != i128::MAX).unwrap_or(i128::MAX)
+}
+
 fn decimals(rows: &[RowRef<'_>], mask: u64, offset: usize) -> i128 {
     let mut sum = 0_i128;
-    visit_rows(rows, mask, |row| sum = sum.saturating_add(decimal_at(row, offset)));
+    visit_rows(rows, mask, |row| sum = add_decimals(sum, decimal_at(row, offset)));
     sum
 }
 

@@ -18,7 +18,7 @@ use super::{
     tally::Tally,
 };
 
-/// Why there is no value. Of two reasons the later one counts.
+/// Why there is no value. Where there are two reasons, the one that is declared later counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Absence {
     /// A row has none: the row does not meet a condition about it, and adds nothing to a sum.

@@ -104,7 +104,7 @@ impl<'a> Tally<'a> {
         Ok(Tally {
             aggregate,
             scope: scope.inner(),
-            // A walk knows no reason why a window has no beginning.
+            // An overflow here counts as a missing value, as it does in a walk.
             range: Range::of(&aggregate.windows, scope).map_err(|absence| absence.min(Absence::Event))?,
             steps: steps.collect(),
             seen: Vec::new(),

@@ -22,6 +22,15 @@ fn with_ddl(mut pack: PackDef, ddl: &str) -> PackDef {
     pack
 }
 
+/// [`pack_of`] one rule whose events have ids, and a copy of its policy for that table.
+fn with_second_policy(table: &str, more_of_event: &str) -> PackDef {
+    let pack = edited("time = 'at'", "time = 'at', id = 'kind'", "");
+    let copy = pack.files[1].1.replace("policy = 'things'", "policy = 'second'");
+    let copy = copy.replace("table = 'things'", &format!("table = '{table}', {more_of_event}"));
+    let others = pack.files[0].1.replace("things", "others");
+    with_file(with_ddl(pack, &others), "second.toml", &copy)
+}
+
 fn running(pack: &PackDef) -> Database {
     let registry = Registry::new().pack(pack).unwrap_or_else(|error| panic!("{error}"));
     Database::new(registry.over(registry.catalog().clone()))
@@ -73,6 +82,8 @@ fn an_overflow_allows_nothing_and_a_division_by_zero_refuses_nothing() {
     let overruled = json!(["r0 says STOP, but vip has precedence."]);
     assert_eq!(decide(&mut database, 6), ("PASS".to_string(), overruled));
     assert_eq!(decide(&mut running(&pack_of(&["100 / size > 5"])), 0).0, "PASS");
+    let mild = "[[rule]]\nname = 'small'\nwhen = 'size * size < 100'\naction = 'REVIEW'\n[[rule]]";
+    assert_eq!(decide(&mut running(&edited("[[rule]]", mild, "")), 4_000_000_000).0, "STOP");
 }
 
 #[test]
@@ -83,14 +94,15 @@ fn an_overflow_takes_the_strictest_row_of_a_table() {
     assert_eq!([1, 50, 4_000_000_000].map(|size| decide(&mut database, size).0), ["PASS", "PASS", "STOP"]);
     let overruled = json!([
         "t_3 holds, too, but only the first row counts: t_2.",
+        "The rules of the group large have 90 points, of which 80 count.",
         "The score says STOP, but vip has precedence."
     ]);
     assert_eq!(decide(&mut database, 777), ("PASS".to_string(), overruled));
 }
 
-const SCORED_TABLE: &str = "table = [{ name = 't', file = 't.csv' }]
+const SCORED_TABLE: &str = "table = [{ name = 't', file = 't.csv', group = 'large' }]
     rule = [{ name = 'vip', when = 'size == 777', action = 'PASS', precedence = 'allow' }]
-    score = {}
+    score = { groups = { large = 80 } }
     level = [{ from = 0, level = 'LOW', action = 'PASS' }, { from = 70, level = 'HIGH', action = 'STOP' }]";
 
 #[test]
@@ -143,8 +155,10 @@ fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
         (publishing("kind VARCHAR(8) NOT NULL"), "TOLD.KIND is NOT NULL"),
         (publishing("kind VARCHAR(4)"), "TOLD.KIND does not take every event"),
         (publishing("kind VARCHAR(20 BYTES)"), "TOLD.KIND does not take every event"),
-        (publishing("price BIGINT"), "make it DECIMAL, too"),
-        (publishing("size INTEGER"), "make it BIGINT, too"),
+        (publishing("price BIGINT"), "make it DECIMAL"),
+        (publishing("ruleset VARCHAR(8)"), "make it VARCHAR(16 BYTES)"),
+        (with_second_policy("others", "history = 'things'"), "rules would find the rows of OTHERS as things"),
+        (publishing("size INTEGER"), "make it BIGINT"),
     ] {
         let found = check(&Registry::new(), &pack).map(drop).expect_err(told);
         assert!(matches!(&found[..], [only] if only.is_error && only.message.contains(told)), "{found:?}");
@@ -159,11 +173,20 @@ fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
 }
 
 #[test]
-fn a_key_of_the_entity_alone_and_a_misspelt_group_are_warned_of() {
+fn what_may_keep_rules_from_counting_is_warned_of() {
     let score = "[score]\ngroups = { velocity = 10 }\n[[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'PASS'";
     for (pack, told) in [
         (with_ddl(edited("", "", ""), "ALTER TABLE things ADD PRIMARY KEY (owner_id);"), "the same owner_id"),
         (edited("action = 'STOP'", "points = 5\ngroup = 'velocty'", score), "did you mean velocity?"),
+        (with_second_policy("things", "history = 'things'"), "has the same table"),
+        (
+            with_file(
+                edited("[[rule]]", "[[table]]\nname = 't'\nfile = 't.csv'\n[[rule]]", ""),
+                "t.csv",
+                "kind;action\n1.168.100.200;STOP",
+            ),
+            "is as long as",
+        ),
     ] {
         let (_, found) = check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
         assert!(matches!(&found[..], [only] if only.message.contains(told)), "{found:?}");

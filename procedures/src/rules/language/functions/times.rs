@@ -3,7 +3,12 @@
 use tollgate_schema::timestamp::{Date, MICROS_PER_DAY, date_of, parse_moment};
 
 use super::{Arguments, Function};
-use crate::rules::language::{code::Resource, evaluate::Outcome, scalar::Scalar, spans};
+use crate::rules::language::{
+    code::Resource,
+    evaluate::{Absence, Outcome},
+    scalar::Scalar,
+    spans,
+};
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 
@@ -13,7 +18,9 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
             return Ok(spans::parse(&text).ok().map(Scalar::Duration));
         }
         Scalar::Text(text) => return Ok(parse_moment(text.trim()).map(Scalar::Time)),
-        Scalar::Integer(seconds) => return Ok(seconds.checked_mul(MICROS_PER_SECOND).map(Scalar::Time)),
+        Scalar::Integer(seconds) => {
+            return Ok(Some(Scalar::Time(seconds.checked_mul(MICROS_PER_SECOND).ok_or(Absence::Overflow)?)));
+        }
         Scalar::Duration(micros) => return Ok(Some(of_duration(function, micros))),
         Scalar::Time(micros) => micros,
         _ => return Ok(None),
