@@ -157,6 +157,9 @@ fn an_old_copy_of_a_member_is_refused_and_whoever_knows_better_ends() {
     assert!(refusal(&cluster.nodes[copied], &["serve"]).contains("is a copy of a member's directory"));
 
     // No node can tell a snapshot of the whole volume.
+    fs::remove_dir_all(&directory).unwrap();
+    fs::rename(&old, &directory).unwrap();
+    // The original of this file would have come back with the volume.
     fs::remove_file(directory.join("birth")).unwrap();
     [absent, copied].into_iter().for_each(|node| cluster.nodes[node].start_unwatched());
     [absent, copied].into_iter().for_each(|node| cluster.nodes[node].wait_until_well());
