@@ -90,7 +90,8 @@ impl Placement {
 
     fn hold_calls(&self, holds: bool) {
         let (spare, of_disk) = self.processors.split_at(1);
-        for (thread, name) in process::threads() {
+        // A listing may leave threads out when others end meanwhile, so there are two.
+        for (thread, name) in [process::threads(), process::threads()].concat() {
             let wanted = match &*name {
                 NET_THREAD | LOG_THREAD if holds => of_disk,
                 MEMORY_THREAD if holds => spare,
