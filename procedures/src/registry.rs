@@ -270,7 +270,6 @@ impl Registry {
         for pack in &self.catalog.clone().packs[packs..] {
             let of_pack = rules::procedures(&self.catalog, pack)
                 .map_err(|found| RegistryError::Pack { pack: pack.name.clone(), found })?;
-            self.pack_warnings.extend(of_pack.warning_lines(pack));
             of_pack.procedures.iter().cloned().try_for_each(|procedure| self.add(procedure, Origin::Pack))?;
             for (name, policy) in of_pack.asked() {
                 if let Some(id) = self.find(&name) {
@@ -612,7 +611,7 @@ impl Registry {
         self.warnings.iter().cloned().chain(missing).chain(sql::view_warnings(&self.catalog)).collect()
     }
 
-    /// What is probably not meant in the packs that it runs, each line with the name of its pack.
+    /// What is probably not meant in the data's packs, each line with the pack: see [`Registry::over`].
     pub fn pack_warnings(&self) -> &[String] {
         &self.pack_warnings
     }

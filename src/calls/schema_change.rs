@@ -313,7 +313,8 @@ impl SchemaChanges {
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_known(&table.name)) {
             tracing::info!("the schema has a new {}: {}", table.kind_word(), table.name);
         }
-        for pack in &catalog.packs {
+        // Calls wait for this at each failover, so packs that are as they were are not hashed.
+        for pack in catalog.packs.iter().filter(|pack| !before.packs.contains(pack)) {
             let (ruleset, former) =
                 (rules::ruleset(pack), before.packs.iter().find(|known| known.name == pack.name));
             if let Some(former) = former.map(rules::ruleset).filter(|former| *former != ruleset) {

@@ -1,4 +1,4 @@
-//! The data directory: who owns it, and what was fixed when it was made.
+//! The data directory: who owns it, what was fixed when it was made, and whether it is a member's copy.
 
 use crate::{config::Config, os::clock};
 use anyhow::{Context, Result, bail, ensure};

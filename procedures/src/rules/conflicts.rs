@@ -1,5 +1,6 @@
 //! What compiles and yet would not work beside the other packs and tables. A deployment or DDL that brings it
 //! about is refused. A start is not: it has to go on over the data of a version that let it through.
+//! Only a new pack with a mistake is refused at a start, too.
 
 use super::{
     CompiledCatalog, Finding, Policy, SCHEMA_FILE,
