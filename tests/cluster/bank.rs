@@ -232,10 +232,10 @@ fn disturb(cluster: &mut Cluster, round: usize, go_on: &dyn Fn()) {
         0 => cluster.fail_over(),
         // When it wakes it still believes that it leads, and has calls waiting.
         1 => {
-            cluster.nodes[leader].signal("-STOP");
+            cluster.nodes[leader].pause();
             cluster.wait_for_successor(leader);
             go_on();
-            cluster.nodes[leader].signal("-CONT");
+            cluster.nodes[leader].resume();
         }
         _ => {
             cluster.nodes[leader].stop();

@@ -24,10 +24,10 @@ fn no_acknowledged_decision_is_lost_changed_or_made_twice() {
         cluster.fail_over();
     }
     let leader = cluster.leader();
-    cluster.nodes[leader].signal("-STOP");
+    cluster.nodes[leader].pause();
     cluster.wait_for_successor(leader);
     wait_for_decisions(&audit);
-    cluster.nodes[leader].signal("-CONT");
+    cluster.nodes[leader].resume();
     let explained = ask(&cluster.nodes[(leader + 1) % 3], &["cluster", "explain"]);
     assert!(explained.contains("fell silent"), "{explained}");
     cluster.nodes.iter_mut().for_each(Server::kill);
@@ -54,10 +54,10 @@ fn a_call_with_a_key_has_one_answer_and_a_minority_gives_none() {
     let [second, third] = [1, 2].map(|offset| (leader + offset) % 3);
     let first_answer = answer(&cluster.nodes[second], "a");
     // The next call is sent to it, and it never answers.
-    cluster.nodes[leader].signal("-STOP");
+    cluster.nodes[leader].pause();
     assert_ne!(answer(&cluster.nodes[second], "b"), first_answer);
     assert_eq!(answer(&cluster.nodes[third], "a"), first_answer);
-    cluster.nodes[leader].signal("-CONT");
+    cluster.nodes[leader].resume();
     let leader = cluster.leader();
     assert_eq!(sql(&cluster.nodes[leader], "SELECT COUNT(*) FROM card_events"), Some(Value::BigInt(2)));
 

@@ -84,8 +84,8 @@ fn statistics_have_the_rows_of_every_node_that_is_alive() {
     let line = status.lines().find(|line| line.starts_with("CARDS ")).unwrap();
     assert_eq!(line.split_whitespace().nth(1), Some(&*CARDS.to_string()), "`status` is about one node");
 
-    cluster.nodes[other].signal("-STOP");
+    cluster.nodes[other].pause();
     assert_eq!(cards(node).len(), 2);
     assert_eq!(report(node).voters(), 3);
-    cluster.nodes[other].signal("-CONT");
+    cluster.nodes[other].resume();
 }

@@ -289,10 +289,10 @@ fn exactly_once_is_once_whichever_node_leads() {
             cluster.fail_over();
         } else {
             // It wakes up amid a transaction, after its successor has begun.
-            cluster.nodes[leader].signal("-STOP");
+            cluster.nodes[leader].pause();
             cluster.wait_for_successor(leader);
             wait_until_rows_leave(&cluster.nodes[(leader + 1) % 3]);
-            cluster.nodes[leader].signal("-CONT");
+            cluster.nodes[leader].resume();
         }
         load.finish();
     }

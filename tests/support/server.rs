@@ -3,7 +3,8 @@
 
 use super::{http::Reply, wait};
 use std::{
-    fs,
+    fs, io,
+    mem::MaybeUninit,
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
@@ -208,9 +209,25 @@ postgres = \"{postgres}\"
         })
     }
 
-    pub(crate) fn signal(&self, signal: &str) {
+    fn signal(&self, signal: &str) {
         let sent = Command::new("kill").args([signal, &self.process_id().to_string()]).status();
         assert!(sent.expect("kill is there").success());
+    }
+
+    /// Stops the process, and returns when its last thread stands. A signal alone is not enough: the kernel
+    /// gives it to one thread, and the others go on answering until that one has had a processor.
+    #[allow(unsafe_code, reason = "std cannot wait for a child that stops")]
+    pub(crate) fn pause(&self) {
+        self.signal("-STOP");
+        let mut report = MaybeUninit::<libc::siginfo_t>::zeroed();
+        let events = libc::WSTOPPED | libc::WEXITED | libc::WNOWAIT;
+        // SAFETY: waitid writes only to `report`, which has its size. WNOWAIT leaves the child to `Child`.
+        let result = unsafe { libc::waitid(libc::P_PID, self.process_id(), report.as_mut_ptr(), events) };
+        assert_eq!(result, 0, "{}", io::Error::last_os_error());
+    }
+
+    pub(crate) fn resume(&self) {
+        self.signal("-CONT");
     }
 
     /// The program with these arguments, beside the server's configuration.
