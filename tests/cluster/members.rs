@@ -3,7 +3,7 @@
 use super::{load, sql, tap, verify, wait_for_decisions};
 use crate::support::{
     Server, Settings,
-    cluster::{Cluster, ask, report},
+    cluster::{Cluster, ask, report, transfer},
     programs, wait,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Stdio},
 };
 
 fn wait_for_words(node: &Server, words: &str) {
@@ -19,9 +19,21 @@ fn wait_for_words(node: &Server, words: &str) {
 }
 
 fn refusal(node: &Server, arguments: &[&str]) -> String {
-    let output = node.command(arguments).output().unwrap();
-    assert!(!output.status.success(), "{arguments:?}");
-    String::from_utf8_lossy(&output.stderr).into_owned()
+    let errors = tempfile::NamedTempFile::new().unwrap();
+    let mut command = node.command(arguments);
+    let mut child = command.stdout(Stdio::null()).stderr(errors.reopen().unwrap()).spawn().unwrap();
+    // A server that is not refused would never end.
+    let status = wait::until(|| child.try_wait().unwrap());
+    child.kill().and_then(|()| child.wait()).unwrap();
+    let errors = fs::read_to_string(errors.path()).unwrap();
+    assert!(status.is_some_and(|status| !status.success()), "{arguments:?}: {errors}");
+    errors
+}
+
+/// What `cluster status` prints. It fails while any member is behind, which is not looked at here.
+fn status_of(node: &Server) -> String {
+    let output = node.command(&["cluster", "status", "--http", &node.http.to_string()]).output().unwrap();
+    String::from_utf8(output.stdout).unwrap()
 }
 
 #[test]
@@ -42,7 +54,8 @@ fn one_node_grows_to_three_loses_a_disk_and_has_one_replaced_under_load() {
     assert_eq!(ask(&cluster.nodes[0], &["cluster", "add", "2"]), "2 has caught up and votes\n");
     cluster.leader();
     assert!(refusal(&fourth, &["cluster", "init"]).contains("belongs to a cluster already"));
-    assert!(refusal(&fourth, &["serve", "--name", "2"]).contains("another node is called 2"));
+    // The first seed answers, and only of itself is it sure that it is alive.
+    assert!(refusal(&fourth, &["serve", "--name", "0"]).contains("another node is called 0"));
 
     let founder = report(&cluster.nodes[0]).nodes[0].view.member;
     cluster.nodes[0].kill();
@@ -58,7 +71,7 @@ fn one_node_grows_to_three_loses_a_disk_and_has_one_replaced_under_load() {
     refusal(&fourth, &["cluster", "status", "--http", &cluster.nodes[leader].http.to_string()]);
     cluster.nodes[leader] = fourth;
     cluster.leader();
-    assert_eq!(ask(&cluster.nodes[0], &["cluster", "transfer", "3"]), "3 leads\n");
+    assert_eq!(transfer(&cluster.nodes[0], "3"), "3 leads\n");
     wait_for_decisions(&audit);
     verify(audit, &mut cluster);
 }
@@ -87,15 +100,14 @@ fn new_ddl_and_new_rules_wait_until_the_last_member_is_upgraded() {
     let (http, volt) = (node.http.to_string(), node.volt.to_string());
     assert!(refusal(node, &["rules", "deploy", PACK, "--http", &http]).contains(hindrance));
     assert!(refusal(node, &["call", "--server", &volt, "@AdHoc", DDL]).contains(hindrance));
-    let status = node.command(&["cluster", "status", "--http", &http]).output().unwrap().stdout;
-    let status = String::from_utf8_lossy(&status);
+    let status = status_of(node);
     assert!(status.contains("and cluster version 0:") && status.contains(hindrance), "{status}");
     load(node);
 
     cluster.nodes[2].restart();
     cluster.leader();
     sql(&cluster.nodes[0], DDL);
-    assert!(ask(&cluster.nodes[0], &["cluster", "status"]).contains("and cluster version 1:"));
+    assert!(status_of(&cluster.nodes[0]).contains("and cluster version 1:"));
 }
 
 #[test]
@@ -103,7 +115,7 @@ fn whoever_has_lost_a_majority_is_not_told_to_give_up_the_last_copy() {
     let mut cluster = Cluster::start(&Settings::default());
     let survivor = cluster.leader();
     let [wiped, dead] = [1, 2].map(|offset| (survivor + offset) % 3);
-    let [survivor_http, wiped_http] = [survivor, wiped].map(|node| cluster.nodes[node].http.to_string());
+    let survivor_http = cluster.nodes[survivor].http.to_string();
     cluster.nodes[dead].kill();
     let is_missed = || report(&cluster.nodes[survivor]).nodes.iter().any(|node| !node.view.is_alive);
     wait::until(|| is_missed().then_some(())).expect("its silence is noticed");
@@ -116,8 +128,7 @@ fn whoever_has_lost_a_majority_is_not_told_to_give_up_the_last_copy() {
     fs::remove_dir_all(cluster.nodes[wiped].data_directory()).unwrap();
     cluster.nodes[wiped].start_unwatched();
     let status = wait::until(|| {
-        let status = cluster.nodes[wiped].command(&["cluster", "status", "--http", &wiped_http]).output();
-        let status = String::from_utf8(status.unwrap().stdout).unwrap();
+        let status = status_of(&cluster.nodes[wiped]);
         (status.contains(&survivor_http) && status.contains("ask a node that has data")).then_some(status)
     });
     let status = status.expect("the empty node hears the one with the data");

@@ -23,20 +23,20 @@ fn timed(directory: &Path, more: &[&str]) -> serde_json::Value {
 #[test]
 fn two_runs_on_one_directory() {
     let directory = tempfile::tempdir().unwrap();
-    for blocks_min in [0, 10] {
+    // On a busy machine a second may pass before each simulator has had its turn.
+    let run = || {
         let line = timed(directory.path(), &[]);
-        for key in
-            ["decisions", "decisions_per_s", "accepted", "rejected", "fraud", "p50_ms", "p99_ms", "p999_ms"]
-        {
-            assert!(line[key].is_number(), "{key} in {line}");
-        }
-        assert!(line["decisions"].as_u64() > Some(300), "{line}");
-        for sent in ["train_events", "recharges"] {
-            assert!(line[sent].as_u64() > Some(0), "{sent} went over Kafka: {line}");
-        }
-        assert!(line["fraud"].as_u64() > Some(0), "{line}");
         assert_eq!(line["fraud_read"], line["fraud"], "what the group read over Kafka: {line}");
         assert_eq!(line["errors"].as_u64(), Some(0), "{line}");
+        eprintln!("{line}");
+        let counts = [("decisions", 300), ("fraud", 0), ("train_events", 0), ("recharges", 0)];
+        counts.iter().all(|(key, count)| line[key].as_u64() > Some(*count)).then_some(line)
+    };
+    for blocks_min in [0, 10] {
+        let line = wait::until(run).expect("riders, thieves, trains and recharges are counted");
+        for key in ["decisions_per_s", "accepted", "rejected", "p50_ms", "p99_ms", "p999_ms"] {
+            assert!(line[key].is_number(), "{key} in {line}");
+        }
         assert!(line["recovered_blocks"].as_u64() >= Some(blocks_min), "{line}");
     }
     assert!(directory.path().join("tollgate-demo").is_dir());
@@ -86,8 +86,9 @@ fn streams_leave_for_a_cluster() {
     let run = || {
         let line = timed(directory.path(), &["--kafka", &address]);
         let export = &line["export"];
-        assert_eq!(export["state"], "running", "{line}");
-        export["rows"].as_u64().filter(|rows| *rows > 0 && line["fraud"].as_u64() > Some(0))
+        assert_ne!(export["state"], "stopped", "{line}");
+        let has_run = export["state"] == "running" && line["fraud"].as_u64() > Some(0);
+        export["rows"].as_u64().filter(|rows| *rows > 0 && has_run)
     };
     let told: u64 = (0..2).map(|_| wait::until(run).expect("rows have left")).sum();
     let consumer = broker.consumer(&[]);

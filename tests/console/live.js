@@ -170,6 +170,18 @@ const states = {
     await close();
   },
 
+  async "what overruled a rule is said beside the decision"() {
+    const remark = "amount says REJECT, but regular has precedence.";
+    const { page, close } = await open("/console/");
+    await page.route("**/api/v1/decisions/tx1007", async (route) => {
+      const decision = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...decision, remarks: [remark] } });
+    });
+    await page.goto(`${server.base}/console/why/tx1007`);
+    await page.getByText(remark).waitFor();
+    await close();
+  },
+
   async "what is not there is said, with where to look"() {
     const { page, close } = await open("/console/why/tx0");
     await heading(page, "No decision is known by tx0.");

@@ -46,7 +46,9 @@ fn start(broker: &KafkaBroker, mode: &str) -> Server {
 }
 
 fn lanes(server: &Server) -> Vec<Json> {
-    let reply = http::get(server.http, "/api/v1/exports").expect("an answer");
+    // A new leader answers once it has taken over.
+    let ask = || Some(http::get(server.http, "/api/v1/exports").expect("an answer"));
+    let reply = wait::until(|| ask().filter(|reply| reply.status != 503)).expect("somebody leads");
     assert_eq!(reply.status, 200, "{}", reply.body);
     let Json::Array(lanes) = reply.json()["exports"].take() else { panic!("no exports: {}", reply.body) };
     assert_eq!(lanes.len(), usize::from(PARTITIONS));
@@ -57,13 +59,15 @@ fn number(lane: &Json, name: &str) -> u64 {
     lane[name].as_u64().unwrap_or_else(|| panic!("no {name} in {lane}"))
 }
 
+fn is_even(server: &Server, rows: u64) -> bool {
+    let lanes = lanes(server);
+    let acknowledged: u64 = lanes.iter().map(|lane| number(lane, "acknowledged")).sum();
+    acknowledged == rows && lanes.iter().all(|lane| number(lane, "lag_rows") == 0)
+}
+
 /// Waits until everything that was committed has left.
 fn wait_until_even(server: &Server, rows: u64) {
-    let even = wait::until(|| {
-        let lanes = lanes(server);
-        let acknowledged: u64 = lanes.iter().map(|lane| number(lane, "acknowledged")).sum();
-        (acknowledged == rows && lanes.iter().all(|lane| number(lane, "lag_rows") == 0)).then_some(())
-    });
+    let even = wait::until(|| is_even(server, rows).then_some(()));
     assert!(even.is_some(), "{rows} rows are to leave: {:#?}\n{}", lanes(server), server.log());
 }
 
@@ -298,6 +302,8 @@ fn exactly_once_is_once_whichever_node_leads() {
     }
     let leader = cluster.leader();
     let server = &cluster.nodes[leader];
-    wait_until_even(server, stream::rows(server, STREAM).len() as u64);
+    // Calls that lay in the socket of the paused leader may still be passed on, so the rows are counted anew.
+    let has_sent_all = || is_even(server, stream::rows(server, STREAM).len() as u64);
+    wait::until(|| has_sent_all().then_some(())).unwrap_or_else(|| panic!("{:#?}", lanes(server)));
     check_committed(server, &broker);
 }

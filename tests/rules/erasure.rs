@@ -118,7 +118,8 @@ fn a_node_that_was_away_forgets_her_when_it_is_back() {
     let first = pay(&cluster.nodes[0], JOHN, 2);
     let leader = cluster.leader();
     let [follower, away] = [1, 2].map(|offset| (leader + offset) % 3);
-    wait::until(|| has(&cluster.nodes[away], JANE).then_some(())).expect("every node has her");
+    let has_both = |node| has(node, JANE) && has(node, JOHN);
+    wait::until(|| cluster.nodes.iter().all(has_both).then_some(())).expect("every node has them");
     cluster.nodes[away].kill();
     let printed = erase(&cluster.nodes[follower], &["--trim-streams"]);
     assert!(printed.contains(&format!("node {away} is away")), "{printed}");

@@ -1,7 +1,11 @@
 //! Users, sessions and the audit trail are the cluster's, at whichever node somebody comes in.
 
 use super::*;
-use crate::support::{certificates::Authority, cluster::Cluster, line};
+use crate::support::{
+    certificates::Authority,
+    cluster::{Cluster, transfer},
+    line,
+};
 
 #[test]
 fn any_node_lets_in_the_same_users_before_and_after_a_failover() {
@@ -80,7 +84,7 @@ fn users_and_topics_change_when_the_files_of_all_running_nodes_agree() {
     let lead = |cluster: &mut Cluster, leader: usize| {
         cluster.leader();
         let node = &cluster.nodes[leader];
-        printed(&command(node, &["cluster", "transfer", &leader.to_string()], ""), true);
+        transfer(node, &leader.to_string());
         let status = |name| node.request(&user(name), "GET", "/api/v1/users", "").unwrap().status;
         let has_topic = |name| fetch(&mut kafka(node, "admin"), name).error == ErrorCode::None;
         (["former", "latter"].map(has_topic), ["former", "latter"].map(status))

@@ -7,7 +7,7 @@ use super::{
     server::free_address,
     wait,
 };
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, process::Stdio, sync::Arc};
 use tollgate::peers::report::{ClusterReport, Role};
 
 pub(crate) struct Cluster {
@@ -96,6 +96,20 @@ pub(crate) fn report(node: &Server) -> ClusterReport {
 /// Runs a command that asks a node over HTTP; what it printed.
 pub(crate) fn ask(node: &Server, arguments: &[&str]) -> String {
     programs::run(node.command(arguments).args(["--http", &node.http.to_string()]))
+}
+
+/// Has the node of that name lead, by a command to `node`; what that printed. A successor that the machine
+/// has held up for a moment is refused, and then an operator asks again, too.
+pub(crate) fn transfer(node: &Server, name: &str) -> String {
+    let printed = wait::until(|| {
+        let mut command = node.command(&["cluster", "transfer", name, "--http", &node.http.to_string()]);
+        let output = command.stdin(Stdio::null()).output().expect("the program is there");
+        let refusal = String::from_utf8_lossy(&output.stderr);
+        let may_pass = ["can take over", "please try again"].iter().any(|words| refusal.contains(words));
+        assert!(output.status.success() || may_pass, "{refusal}");
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    });
+    printed.unwrap_or_else(|| panic!("{name} does not take over: {:#?}", report(node)))
 }
 
 /// How often a test kills the leader; `TOLLGATE_FAILOVERS` asks for more.

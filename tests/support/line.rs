@@ -1,6 +1,6 @@
 //! The metro's line and its cards, as tests need them.
 
-use super::Server;
+use super::{Server, wait};
 use tollgate::tools::{
     client::Connection,
     simulate::line::{FARE_CENTS, STATIONS},
@@ -28,9 +28,12 @@ pub(crate) fn new_card(connection: &mut Connection, card: i32, balance_cents: i3
     succeed(connection, "CARDS.insert", &row);
 }
 
-/// A call that has to succeed; the first cell of its first row, which most calls have nothing but.
+/// A call that has to succeed; the first cell of its first row, which most calls have nothing but. A cluster
+/// on a busy machine may change its leader at any time, so a call that was not applied is sent again.
 pub(crate) fn succeed(connection: &mut Connection, procedure: &str, arguments: &[Value]) -> Option<Value> {
-    let answer = connection.call(procedure, arguments).unwrap_or_else(|e| panic!("{procedure}: {e}"));
+    let mut call = || connection.call(procedure, arguments).unwrap_or_else(|e| panic!("{procedure}: {e}"));
+    let answer = wait::until(|| Some(call()).filter(|answer| !answer.status_text.starts_with("not applied")));
+    let answer = answer.unwrap_or_else(call);
     assert!(answer.is_success(), "{procedure}: {}", answer.status_text);
     answer.into_first_table().rows.into_iter().next().and_then(|row| row.into_iter().next())
 }

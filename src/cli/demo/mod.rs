@@ -154,15 +154,15 @@ impl Demo {
         drive::line::create(&server).context("stations and trains")?;
         let mut drive = Drive { server, stop: stop.clone(), end: None, window: self.window };
         let created = create_cards(&drive, self.cards);
-        let began = clock::now();
-        drive.end = self.seconds.end();
-        let mut view = View::new(began);
         if stop.is_stopped() {
-            return Ok((view, Ok(())));
+            return Ok((View::new(clock::now()), Ok(())));
         }
         created?;
         let kafka = node.kafka_address.to_string();
         let reader = TopicReader::start(&kafka, "FRAUD", "tollgate-demo", |_| ())?;
+        let began = clock::now();
+        drive.end = self.seconds.end();
+        let mut view = View::new(began);
         let mut console = format!("the console is at http://{}/", node.http_address);
         if self.cards >= COPIED_CARD {
             drive::riders::copied_card(&drive, &view.tallies().rides)?;
