@@ -117,8 +117,7 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
     let (&Case { event, at_us, seen }, judgement) = (case, &decision.judgement);
     let is_hit = |rule: &Rule| judgement.rules.iter().any(|hit| *hit == rule.name);
     let hits: Vec<&Rule> = policy.rules.iter().filter(|rule| is_hit(rule)).collect();
-    // Of the strongest, the first.
-    let deciding = hits.iter().rev().filter(|rule| rule.action.is_some()).max_by_key(|rule| rule.precedence);
+    let deciding = hits.iter().copied().fold(None, Rule::deciding);
     let deciding = deciding.filter(|rule| rule.action.as_deref() == Some(&judgement.action));
     let is_muted = |rule: &Rule| decision.circumstances.muted.iter().any(|muted| *muted == rule.name);
     let rows = policy.rules.iter().filter(|rule| is_hit(rule) || is_muted(rule));

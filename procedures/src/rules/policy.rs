@@ -283,6 +283,16 @@ pub struct Rule {
     pub(super) guard: Option<Guard>,
 }
 
+impl Rule {
+    /// Which rule's action counts, of the one that did so far and the next that hit: of the strongest, the
+    /// first.
+    #[inline(always)]
+    pub(super) fn deciding<'r>(so_far: Option<&'r Rule>, next: &'r Rule) -> Option<&'r Rule> {
+        let wins = next.action.is_some() && so_far.is_none_or(|other| other.precedence < next.precedence);
+        if wins { Some(next) } else { so_far }
+    }
+}
+
 /// Which action counts when several rules hit; the weakest stands first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -605,9 +615,7 @@ impl Policy {
         let (mut rules, mut deciding): (Vec<Cow<'_, str>>, Option<&Rule>) = (take(&mut buffers.rules), None);
         let (mut first_customer, mut has_advice) = (None, false);
         rules.extend(hit().map(|rule| {
-            if rule.action.is_some() && deciding.is_none_or(|other| other.precedence < rule.precedence) {
-                deciding = Some(rule);
-            }
+            deciding = Rule::deciding(deciding, rule);
             (first_customer, has_advice) =
                 (first_customer.or(rule.customer), has_advice | rule.advise.is_some());
             Cow::from(&rule.name)

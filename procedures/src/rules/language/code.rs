@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use tollgate_schema::{row::Slot, types::Type, value::Decimal};
 
 use super::{
@@ -417,4 +417,19 @@ impl CodeBuilder {
         };
         self.node(Node::Observed(question), kind, origin)
     }
+}
+
+/// These nodes and those that `follow` leads to from them, each once.
+pub(super) fn reached(
+    mut open: Vec<NodeId>,
+    mut follow: impl FnMut(NodeId, &mut Vec<NodeId>),
+) -> Vec<NodeId> {
+    let (mut visited, mut found) = (FxHashSet::default(), Vec::new());
+    while let Some(id) = open.pop() {
+        if visited.insert(id) {
+            found.push(id);
+            follow(id, &mut open);
+        }
+    }
+    found
 }

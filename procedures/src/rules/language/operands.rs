@@ -5,7 +5,7 @@ use rustc_hash::FxHashSet;
 use tollgate_schema::catalog::TableDef;
 
 use super::{
-    code::{Aggregate, Code, End, Node, NodeId, Place},
+    code::{Aggregate, Code, End, Node, NodeId, Place, reached},
     evaluate::{Absence, Scope},
     facts::NoFacts,
     functions::{Function, SIGNATURES},
@@ -193,18 +193,6 @@ fn why_valueless(code: &Code, id: NodeId) -> Option<String> {
         }
         _ => "it is too long".to_string(),
     })
-}
-
-/// These nodes and those that `follow` leads to from them, each once.
-fn reached(mut open: Vec<NodeId>, follow: impl Fn(NodeId, &mut Vec<NodeId>)) -> Vec<NodeId> {
-    let (mut visited, mut found) = (FxHashSet::default(), Vec::new());
-    while let Some(id) = open.pop() {
-        if visited.insert(id) {
-            found.push(id);
-            follow(id, &mut open);
-        }
-    }
-    found
 }
 
 /// The parts with which a number grows.

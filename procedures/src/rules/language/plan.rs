@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use rustc_hash::FxHashSet;
 use tollgate_schema::value::Value;
 
 use super::{
-    code::{Code, Node, NodeId},
+    code::{Code, Node, NodeId, reached},
     evaluate::Scope,
     facts::Facts,
     observed::Observed,
@@ -110,17 +109,10 @@ fn groups(code: &Code) -> Vec<Vec<usize>> {
 
 /// The questions whose answers a node needs.
 fn needed(code: &Code, node: NodeId) -> Vec<usize> {
-    let mut found = Vec::new();
-    let mut seen = FxHashSet::default();
-    let mut open = vec![node];
-    while let Some(node) = open.pop() {
-        if !seen.insert(node) {
-            continue;
-        }
-        if let Node::Observed(question) = code.node(node) {
-            found.push(usize::from(*question));
-        }
-        code.visit_parts(node, |part| open.push(part));
-    }
-    found
+    let parts = reached(vec![node], |node, open| code.visit_parts(node, |part| open.push(part)));
+    let question = |part| match code.node(part) {
+        Node::Observed(question) => Some(usize::from(*question)),
+        _ => None,
+    };
+    parts.into_iter().filter_map(question).collect()
 }

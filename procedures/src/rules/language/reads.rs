@@ -3,13 +3,12 @@
 
 use super::{
     calendar::Unit,
-    code::{Aggregate, End, Node, NodeId, Place, Step, Window},
+    code::{Aggregate, End, Node, NodeId, Place, Step, Window, reached},
     compiler::ExpressionId,
     program::Program,
     totals::Signatures,
     walk::computation,
 };
-use rustc_hash::FxHashSet;
 use tollgate_schema::{catalog::TableDef, timestamp::MICROS_PER_DAY};
 
 /// A window of a history that ends somewhere in the past.
@@ -55,13 +54,8 @@ impl Program {
     /// What some expressions look at, each once.
     pub fn reads_of(&self, expressions: impl Iterator<Item = ExpressionId>) -> Vec<Read> {
         let code = self.code();
-        let mut open: Vec<NodeId> = expressions.flat_map(|id| self.roots(id)).collect();
-        let (mut reads, mut visited) = (Vec::new(), FxHashSet::default());
-        let mut signatures = Signatures::new(code);
-        while let Some(node) = open.pop() {
-            if !visited.insert(node) {
-                continue;
-            }
+        let (mut reads, mut signatures) = (Vec::new(), Signatures::new(code));
+        reached(expressions.flat_map(|id| self.roots(id)).collect(), |node, open| {
             match code.node(node) {
                 Node::Observed(question) => open.push(code.questions[usize::from(*question)]),
                 Node::Listed { list, .. } => reads
@@ -74,7 +68,7 @@ impl Program {
                     let (entity, history) = (usize::from(aggregate.entity), usize::from(aggregate.history));
                     if signatures.of_aggregate(aggregate).is_some() {
                         reads.push(Read::Totals { entity, history, reach_us: reach_us(aggregate) });
-                        continue;
+                        return;
                     }
                     reads.push(Read::History {
                         entity,
@@ -92,7 +86,7 @@ impl Program {
                 _ => {}
             }
             code.visit_parts(node, |part| open.push(part));
-        }
+        });
         reads.sort_unstable();
         reads.dedup();
         reads
