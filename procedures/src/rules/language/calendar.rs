@@ -74,7 +74,11 @@ impl Zone {
         let local_us = at_us.saturating_add(self.offset_us(at_us));
         let start_us = unit.start_us(local_us);
         if unit == Unit::Hour {
-            return at_us.saturating_sub(local_us.saturating_sub(start_us));
+            let full_hour_us = at_us.saturating_sub(local_us.saturating_sub(start_us));
+            // Clocks that are changed by half an hour begin an hour at half past.
+            let was_changed = self.offset_us(full_hour_us) != self.offset_us(at_us);
+            let change_us = was_changed.then(|| self.last_change_us(at_us)).flatten();
+            return change_us.map_or(full_hour_us, |change_us| change_us.max(full_hour_us));
         }
         // Clocks may have been changed since then, and may have jumped over midnight.
         let Date { year, month, day } = date_of(start_us);
@@ -82,6 +86,12 @@ impl Zone {
             jiff::civil::Date::new(year as i16, month as i8, day as i8).map(|date| date.at(0, 0, 0, 0));
         let start = midnight.and_then(|midnight| self.0.to_ambiguous_timestamp(midnight).compatible());
         start.map_or(start_us, Timestamp::as_microsecond)
+    }
+
+    /// When the clocks were last changed, at `at_us` or before.
+    fn last_change_us(&self, at_us: i64) -> Option<i64> {
+        let next_second = Timestamp::from_second(at_us.div_euclid(1_000_000) + 1).ok()?;
+        Some(self.0.preceding(next_second).next()?.timestamp().as_microsecond())
     }
 }
 
@@ -119,6 +129,10 @@ mod tests {
             // They jumped from midnight to one.
             ("America/Santiago", Unit::Day, "2026-09-06 12:00:00", "2026-09-06 04:00:00"),
             ("Asia/Kolkata", Unit::Hour, "2026-03-02 10:45:00", "2026-03-02 10:30:00"),
+            // They jumped from two to half past two, and from two back to half past one.
+            ("Australia/Lord_Howe", Unit::Hour, "2026-10-03 15:45:00", "2026-10-03 15:30:00"),
+            ("Australia/Lord_Howe", Unit::Hour, "2026-10-03 15:30:00", "2026-10-03 15:30:00"),
+            ("Australia/Lord_Howe", Unit::Hour, "2026-04-04 15:15:00", "2026-04-04 15:00:00"),
             ("+05:30", Unit::Hour, "2026-03-02 10:15:00", "2026-03-02 09:30:00"),
             ("-08:00", Unit::Day, "2026-03-02 07:15:00", "2026-03-01 08:00:00"),
         ] {
