@@ -42,7 +42,12 @@ pub struct SchemaChange {
     rules: NewRules,
     /// The numbers of the topics whose records go with it.
     emptied_logs: Vec<i64>,
+    /// The packs that stay as they were deployed, though the schemas have another version.
+    kept_packs: Vec<String>,
 }
+
+/// When a server alone was given its schemas: after every deployment that its data knows.
+pub const GIVEN_AT_START: i64 = i64::MAX;
 
 /// Of one partition. A step inside the partition has it for a moment; nobody else does then.
 type Prepared = Arc<Mutex<Preparation>>;
@@ -126,7 +131,6 @@ impl SchemaChange {
         self.emptied_logs = names.filter(|name| !stays(name)).flat_map(logs_of).collect();
     }
 
-    /// What `former` declares of tables is not done again.
     fn by_pack_over(
         registry: &Registry,
         pack: &PackDef,
@@ -135,8 +139,7 @@ impl SchemaChange {
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let (declared, warnings) = rules::declare(pack)?;
         let before = registry.catalog().clone();
-        let known = former.map(|known| rules::declarations_in_force(&before, known)).unwrap_or_default();
-        let after = ddl::declare(&before, &declared, &known)?;
+        let after = with_pack(&before, &declared, former)?;
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
         conflicts::check_tables(registry.catalog(), pack, &declared)?;
         conflicts::check_policies(&change.after)?;
@@ -169,15 +172,20 @@ impl SchemaChange {
         ddl::parse(next.ddl()).map_err(|error| {
             SchemaChangeError::Declaration(format!("the schema could not be read again: {}", error.message))
         })?;
-        let (prepared, emptied_logs) = Default::default();
-        Ok(SchemaChange { before, after, next, declared, now_us, prepared, rules, emptied_logs })
+        let (prepared, emptied_logs, kept_packs) = Default::default();
+        Ok(SchemaChange { before, after, next, declared, now_us, prepared, rules, emptied_logs, kept_packs })
     }
 
     /// What the registry's schemas declare and the data does not have yet; `None` if there is nothing.
-    /// `store`: any partition's.
+    /// `store`: the first partition's.
+    ///
+    /// A member of a cluster brings its schemas in when it leads, which may be long after it was given them
+    /// at `given_us`. The outcome is as if they had come then, and each pack that was deployed since had
+    /// followed.
     pub fn by_schemas(
         registry: &Registry,
         store: &Store,
+        given_us: i64,
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
         let (mut declared, mut known) = (ddl::declarations(registry.declared()), declared_last(store));
@@ -193,13 +201,30 @@ impl SchemaChange {
         // What a deployment has brought since the last start is not new.
         let deployed = before.packs.iter().flat_map(|pack| rules::declarations_in_force(&before, pack));
         known.extend(deployed.filter(|(name, text)| declared.get(name) == Some(text)));
-        let after = ddl::declare(&before, registry.declared(), &known)?;
+        let mut after = ddl::declare(&before, registry.declared(), &known)?;
+        let mut kept_packs = Vec::new();
+        for pack in &before.packs {
+            let of_files = after.packs.iter().find(|other| other.name == pack.name && *other != pack);
+            let Some(of_files) = of_files else { continue };
+            let Some(kind) = deployments::last_after(store, &pack.name, given_us) else { continue };
+            // A rollback has left the tables as they were.
+            let former = if kind == DeploymentKind::Rollback { pack } else { of_files };
+            let mut restored = with_pack(&after, &rules::declare(pack)?.0, Some(former))?;
+            rules::drop_former_topics(&after, &mut restored);
+            after = restored;
+            kept_packs.push(pack.name.clone());
+        }
         let change = SchemaChange::new(registry, before, after, Some(declared), now_us)?;
         let is_known = |pack: &PackDef| {
             change.before.packs.iter().any(|known| rules::ruleset(known) == rules::ruleset(pack))
         };
         conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
-        Ok(Some(change))
+        Ok(Some(SchemaChange { kept_packs, ..change }))
+    }
+
+    /// The packs that [`SchemaChange::by_schemas`] leaves as they were deployed later.
+    pub fn kept_packs(&self) -> &[String] {
+        &self.kept_packs
     }
 
     /// Whether there is anything to prepare: rows to be written anew, indexes to be filled, views to be
@@ -256,6 +281,12 @@ impl SchemaChange {
     pub fn after(&self) -> &CompiledCatalog {
         &self.after
     }
+}
+
+/// A catalogue with what a pack declares. What its `former` version declares of tables is not done again.
+fn with_pack(catalog: &Catalog, declared: &Catalog, former: Option<&PackDef>) -> Result<Catalog, DdlError> {
+    let known = former.map(|known| rules::declarations_in_force(catalog, known)).unwrap_or_default();
+    ddl::declare(catalog, declared, &known)
 }
 
 /// Whether the new tasks have procedures that they can call, and the roles permissions that there are.
@@ -467,12 +498,14 @@ mod tests {
 
     fn start(stores: &mut [Store; 2], ddl: &str) -> Registry {
         let registry = registry(ddl);
-        if let Some(mut change) = SchemaChange::by_schemas(&registry, &stores[0], 1).expect("a change") {
+        let plan =
+            |store: &Store| SchemaChange::by_schemas(&registry, store, GIVEN_AT_START, 1).expect("a change");
+        if let Some(mut change) = plan(&stores[0]) {
             let [a, b] = stores;
             change.run(&mut [a, b]).expect("it can be done");
         }
         assert_eq!(stores[0].catalog(), stores[1].catalog());
-        assert!(SchemaChange::by_schemas(&registry, &stores[0], 1).expect("a change").is_none());
+        assert!(plan(&stores[0]).is_none());
         registry.over(stores[0].catalog().clone())
     }
 
@@ -491,6 +524,53 @@ mod tests {
         let registry = start(&mut stores, &format!("CREATE TABLE w (a FLOAT); {DDL}"));
         assert!(registry.find("W.insert").is_some() && registry.find("V.insert").is_some());
         assert!(registry.find("U.insert").is_none());
+    }
+
+    /// A pack whose table has that column and keeps its rows for so many days, and whose topic has that name.
+    fn version(column: &str, days: u32, topic: &str) -> PackDef {
+        let schema = format!(
+            "CREATE TABLE e (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, action VARCHAR(8), {column} BIGINT)
+                USING TTL {days} DAYS ON COLUMN at;
+             PARTITION TABLE e ON COLUMN k; CREATE INDEX e_of_k ON e (k, at); CREATE INDEX e_at ON e (at);"
+        );
+        let policy = format!(
+            "policy = '{topic}'\nevent = {{ table = 'e', time = 'at' }}\nentities = {{ k = 'k' }}
+             otherwise = {{ action = 'PASS' }}\nkafka = {{ topic = '{topic}' }}"
+        );
+        let files = [("e.toml", policy), ("schema.sql", schema)].map(|(name, text)| (name.to_string(), text));
+        PackDef { name: "p".to_string(), files: files.to_vec() }
+    }
+
+    #[test]
+    fn files_that_come_into_force_late_leave_what_was_deployed_after_they_were_given() {
+        const DEPLOYED_US: i64 = 200;
+        let [first, of_files, deployed] =
+            [version("a", 30, "first"), version("b", 10, "of_files"), version("c", 60, "deployed")];
+        let with = |pack| Registry::new().pack(pack).expect("a sound pack");
+        for (given_us, in_force, topic, days) in [
+            (DEPLOYED_US - 1, &deployed, "deployed", 60),
+            (DEPLOYED_US + 1, &of_files, "of_files", 10),
+            (GIVEN_AT_START, &of_files, "of_files", 10),
+        ] {
+            let mut store = Store::new(Arc::default());
+            let take_over = |store: &mut Store, pack, given_us, now_us| {
+                let change = SchemaChange::by_schemas(&with(pack), store, given_us, now_us).expect("it fits");
+                change.map(|mut change| change.run(&mut [store]).expect("it can be done")).is_some()
+            };
+            assert!(take_over(&mut store, &first, GIVEN_AT_START, 1));
+            let running = with(&first).over(store.catalog().clone());
+            let mut deployment = SchemaChange::by_pack(&running, &deployed, DEPLOYED_US).expect("it fits").0;
+            deployment.run(&mut [&mut store]).expect("it can be done");
+
+            assert!(take_over(&mut store, &of_files, given_us, 300));
+            let catalog = store.catalog().clone();
+            assert_eq!(rules::ruleset(&catalog.packs[0]), rules::ruleset(in_force));
+            assert_eq!(Vec::from_iter(catalog.topics.iter().map(|topic| &topic.name)), [topic]);
+            let table = catalog.table(catalog.find("e").expect("the table"));
+            assert_eq!(table.ttl.as_ref().map(|ttl| ttl.period_us), Some(days * 86_400_000_000));
+            assert!(["a", "b", "c"].iter().all(|column| table.column(column).is_some()), "{table:?}");
+            assert!(!take_over(&mut store, &of_files, GIVEN_AT_START, 400), "the files are known now");
+        }
     }
 
     #[test]
@@ -526,11 +606,11 @@ mod tests {
         assert_eq!(refusal(deploy(&running, &a)), told("b", "a"));
 
         let both = registry(&[a, b]);
-        let new = SchemaChange::by_schemas(&both, &Store::new(Arc::default()), 0).map(drop);
+        let new = SchemaChange::by_schemas(&both, &Store::new(Arc::default()), GIVEN_AT_START, 0).map(drop);
         assert_eq!(refusal(new), told("a", "b"));
         let more = registry(&[pack("a", "/judge"), pack("b", "/judge"), pack("c", "/c")]);
         let store = Store::new(both.catalog().clone());
-        assert!(SchemaChange::by_schemas(&more, &store, 0).expect("it starts").is_some());
+        assert!(SchemaChange::by_schemas(&more, &store, GIVEN_AT_START, 0).expect("it starts").is_some());
         let warnings: Vec<String> = both.path_warnings().collect();
         assert_eq!(
             warnings,

@@ -31,8 +31,9 @@ use tollgate_engine::{
     failure::{Failure, FailureKind},
 };
 use tollgate_procedures::{
-    Abort, Registry, first_rows, rules,
-    schema_change::{PreparationStep, Replaced, SchemaChange, SchemaChangeError},
+    Abort, Registry, first_rows,
+    rules::{self, CompiledCatalog},
+    schema_change::{GIVEN_AT_START, PreparationStep, Replaced, SchemaChange, SchemaChangeError},
     tasks::{RunShortTaskEverywhere, RunTaskInPartition, Task},
 };
 use tollgate_schema::{
@@ -291,9 +292,9 @@ impl SchemaChanges {
     }
 
     /// Brings into the data what the server's schemas declare and it does not have yet. Nobody else calls
-    /// yet. `are_newest`: no other node was given newer ones; else the data stays as it is, if the procedures
-    /// can run on it.
-    pub(crate) async fn by_schemas(&self, are_newest: bool) -> Result<(), CallError> {
+    /// yet. `given_us` is as in [`SchemaChange::by_schemas`]. Without it the data stays as it is, if the
+    /// procedures can run on it.
+    pub(crate) async fn by_schemas(&self, given_us: Option<i64>) -> Result<(), CallError> {
         let registry = self.router.registry();
         let before = Arc::default();
         // A node that refuses writes has to be able to take over all the same.
@@ -303,7 +304,7 @@ impl SchemaChanges {
             Start {
                 registry: registry.clone(),
                 ring: self.router.shared_ring(),
-                are_newest,
+                given_us,
                 before: Arc::clone(&before),
             },
         )
@@ -323,6 +324,10 @@ impl SchemaChanges {
                     pack.name
                 );
             }
+        }
+        if before.packs != catalog.packs {
+            let (former, now) = (CompiledCatalog::from(before.clone()).policies(), self.router.registry());
+            former.change_warnings(now.policies()).iter().for_each(|warning| tracing::warn!("{warning}"));
         }
         ddl::moved_columns(&before, &catalog).for_each(|warning| tracing::warn!("{warning}"));
         let is_declared = |name: &str| registry.declared().find(name).is_some();
@@ -548,7 +553,7 @@ impl<T: Task> Task for TimedTask<T> {
 struct Start {
     registry: Arc<Registry>,
     ring: Arc<Ring>,
-    are_newest: bool,
+    given_us: Option<i64>,
     /// The catalogue that was found.
     before: Arc<Mutex<Arc<Catalog>>>,
 }
@@ -556,10 +561,11 @@ struct Start {
 impl Task for Start {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         *self.before.lock() = stores[0].catalog().clone();
-        if !self.are_newest && self.registry.check(&stores[0].catalog().clone().into()).is_ok() {
+        if self.given_us.is_none() && self.registry.check(&stores[0].catalog().clone().into()).is_ok() {
             return Ok(vec![0]);
         }
-        let change = SchemaChange::by_schemas(&self.registry, stores[0], clock::wall_us());
+        let given_us = self.given_us.unwrap_or(GIVEN_AT_START);
+        let change = SchemaChange::by_schemas(&self.registry, stores[0], given_us, clock::wall_us());
         if let Some(mut change) = change.map_err(|error| Abort::Row(error.to_string()))? {
             let before = stores[0].catalog().clone();
             change.run(stores)?;
@@ -570,6 +576,9 @@ impl Task for Start {
                 clock::wall_us(),
             )?;
             passed_over.iter().for_each(|warning| tracing::warn!("{warning}"));
+            for pack in change.kept_packs() {
+                tracing::warn!("pack {pack} stays as it was deployed, for this node's files of it are older");
+            }
         }
         Ok(vec![0])
     }

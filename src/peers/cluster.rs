@@ -37,6 +37,7 @@ use tokio::{
 };
 use tollgate_cluster::consensus::{ChangeRefusal, Consensus, CopyAge, MemberView, Role, TICK_MS, Tenure};
 use tollgate_engine::{engine::Engine, expiry::Retention};
+use tollgate_procedures::schema_change::GIVEN_AT_START;
 
 const LEADER_WAIT_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
 /// Before a handover, the calls that were taken have so long to be answered; new ones wait meanwhile.
@@ -392,11 +393,13 @@ impl Cluster {
         retention
     }
 
-    /// Whether no node was given other schemas or packs after this one: it must not take those back.
-    pub(crate) fn has_newest_schemas(&self) -> bool {
+    /// When the cluster was given this node's schemas and packs, in microseconds since 1970. `None` if a node
+    /// was given others since: this one must not take those back.
+    pub(crate) fn schemas_given_us(&self) -> Option<i64> {
         let roster = self.roster.lock();
-        let newest = roster.all().max_by_key(|profile| profile.schemas_edition);
-        newest.is_none_or(|newest| newest.settings.has_schemas_of(&self.own.settings))
+        let newest = roster.newest().unwrap_or(&self.own);
+        let given_us = newest.schemas_given_us.unwrap_or(GIVEN_AT_START);
+        newest.settings.has_schemas_of(&self.own.settings).then_some(given_us)
     }
 
     /// What this node's file says about data, if the log has something else, and all voters that run have

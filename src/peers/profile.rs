@@ -38,6 +38,10 @@ pub(crate) struct Profile {
     pub(crate) settings: DataSettings,
     /// Grows whenever a node starts with other schemas or packs than it had, beyond that of all others.
     pub(crate) schemas_edition: u64,
+    /// When the first node started with these schemas and packs in the place of others, in microseconds since
+    /// 1970. `None` if it has never had others.
+    #[serde(default)]
+    pub(crate) schemas_given_us: Option<i64>,
     /// Of its file's [`DataConfig`]; `None` of programs that replicate none.
     #[serde(default)]
     pub(crate) config_checksum: Option<u32>,
@@ -86,6 +90,7 @@ impl Profile {
             kafka_advertised: advertised.unwrap_or_else(|| at(ports.kafka)),
             settings: DataSettings::new(config, registry),
             schemas_edition: 0,
+            schemas_given_us: None,
             config_checksum: Some(DataConfig::of(config).checksum()),
         }
     }

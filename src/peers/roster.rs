@@ -28,12 +28,17 @@ impl Roster {
         directory::write(data_dir, &data_dir.join(FILE), &serde_json::to_string_pretty(&self.0)?)
     }
 
-    /// Takes the profile that this node starts with, and gives it the edition of its schemas.
+    /// Takes the profile that this node starts with, and gives it the edition and the age of its schemas.
     pub(super) fn enter(&mut self, own: &mut Profile) {
-        own.schemas_edition = match self.get(own.member) {
-            Some(before) if before.settings.has_schemas_of(&own.settings) => before.schemas_edition,
-            Some(_) => self.all().map(|profile| profile.schemas_edition).max().unwrap_or(0).saturating_add(1),
-            None => 0,
+        let is_same = |other: &&Profile| other.settings.has_schemas_of(&own.settings);
+        (own.schemas_edition, own.schemas_given_us) = match self.get(own.member).zip(self.newest()) {
+            Some((before, _)) if is_same(&before) => (before.schemas_edition, before.schemas_given_us),
+            Some((_, newest)) => {
+                // Nodes get their files one after the other, and those are as old as the first one's.
+                let of_first = Some(newest).filter(is_same).and_then(|newest| newest.schemas_given_us);
+                (newest.schemas_edition.saturating_add(1), of_first.or(Some(own.started_ms * 1000)))
+            }
+            None => (0, None),
         };
         self.0.insert(own.member, own.clone());
     }
@@ -54,6 +59,11 @@ impl Roster {
 
     pub(super) fn get(&self, member: u64) -> Option<&Profile> {
         self.0.get(&member)
+    }
+
+    /// The node that was given other schemas or packs last.
+    pub(super) fn newest(&self) -> Option<&Profile> {
+        self.all().max_by_key(|profile| profile.schemas_edition)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Profile> {

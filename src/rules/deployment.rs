@@ -28,11 +28,6 @@ use tollgate_schema::{
     nearest::did_you_mean,
 };
 
-/// Files come into force when their node leads, however long ago it has read them.
-const NEWER_FILES: &str = "another node was started with newer schemas or packs than the leader. If this pack has changed \
-     among them, that version replaces this deployment when the node takes over: `tollgate cluster transfer` to it, \
-     and deploy again";
-
 /// Who changes a pack, and on what condition.
 #[derive(Default)]
 pub(crate) struct Order {
@@ -189,7 +184,6 @@ impl Order {
         }
         let other_keys =
             shared.cluster.as_ref().map(|cluster| cluster.with_other_token_key()).unwrap_or_default();
-        let has_newest_files = shared.cluster.as_ref().is_none_or(|cluster| cluster.has_newest_schemas());
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &pack.name)?;
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
@@ -197,8 +191,7 @@ impl Order {
             self.check_schema(registry.catalog(), change.after(), &pack.name)?;
             let policies = change.after().policies();
             warnings.extend(ddl::moved_columns(registry.catalog(), change.after()));
-            warnings.extend(registry.policies().losses(&policies));
-            warnings.extend((!has_newest_files).then(|| NEWER_FILES.to_string()));
+            warnings.extend(registry.policies().change_warnings(&policies));
             if !other_keys.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens()) {
                 // After a failover every card would be a new one, and none would be on a list.
                 return Err(SchemaRefusal::User(format!(

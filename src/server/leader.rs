@@ -20,7 +20,7 @@ use std::{
 };
 use tollgate_cluster::consensus::{Consensus, Tenure};
 use tollgate_engine::engine::Engine;
-use tollgate_procedures::schema_change::SchemaChange;
+use tollgate_procedures::schema_change::{GIVEN_AT_START, SchemaChange};
 use tollgate_schema::store::Store;
 
 const UNFIT_SCHEMAS: &str = "the data cannot go on with the server's schemas";
@@ -35,10 +35,10 @@ pub(super) struct LeaderDuties {
 
 /// Finds out at a follower's start what would else show only when it has to take over.
 pub(super) fn check(shared: &Shared, store: &Store) -> Result<()> {
-    if !has_newest_schemas(shared) || store.catalog().tables.is_empty() {
+    let Some(given_us) = schemas_given_us(shared).filter(|_| !store.catalog().tables.is_empty()) else {
         return Ok(());
-    }
-    let change = SchemaChange::by_schemas(&shared.router.registry(), store, clock::wall_us());
+    };
+    let change = SchemaChange::by_schemas(&shared.router.registry(), store, given_us, clock::wall_us());
     match change.context(UNFIT_SCHEMAS)? {
         Some(change) => export::check(&shared.config.export, change.after()),
         None => export::check(&shared.config.export, store.catalog()),
@@ -52,8 +52,9 @@ pub(super) fn follow_pause(shared: &Shared) {
     }
 }
 
-fn has_newest_schemas(shared: &Shared) -> bool {
-    shared.cluster.as_ref().is_none_or(|cluster| cluster.has_newest_schemas())
+/// `None`: another node was given newer ones.
+fn schemas_given_us(shared: &Shared) -> Option<i64> {
+    shared.cluster.as_ref().map_or(Some(GIVEN_AT_START), |cluster| cluster.schemas_given_us())
 }
 
 impl LeaderDuties {
@@ -87,9 +88,9 @@ impl LeaderDuties {
     async fn take_over(&self, tenure: Tenure) -> Result<()> {
         let shared = &self.shared;
         shared.executors.wait_for(Engine::serves).await?;
-        let brought_in = shared.schema_changes.by_schemas(has_newest_schemas(shared)).await;
+        let brought_in = shared.schema_changes.by_schemas(schemas_given_us(shared)).await;
         if !self.tolerate(tenure, "the schema stays as it was", brought_in.context(UNFIT_SCHEMAS))? {
-            shared.schema_changes.by_schemas(false).await.context(UNFIT_SCHEMAS)?;
+            shared.schema_changes.by_schemas(None).await.context(UNFIT_SCHEMAS)?;
         }
         let registry = shared.router.registry();
         let warnings = registry.path_warnings().chain(registry.pack_warnings().iter().cloned());

@@ -3,7 +3,7 @@
 use super::{CARDS, load, sql};
 use crate::support::{
     Server, Settings,
-    cluster::{Cluster, ask, failovers, report},
+    cluster::{Cluster, ask, failovers, report, transfer},
     http, line, programs, wait,
 };
 use rdkafka::{
@@ -12,7 +12,7 @@ use rdkafka::{
     producer::{BaseProducer, BaseRecord, Producer},
 };
 use serde_json::{Value as Json, json};
-use std::{collections::BTreeSet, fs, time::Duration};
+use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 use tollgate_schema::value::Value;
 
 fn post(node: &Server, path: &str, body: &Json) -> Json {
@@ -32,7 +32,7 @@ fn tables_rules_and_message_schemas_go_from_leader_to_leader_and_into_a_backup()
     for (round, leader) in ["0", "1", "2", "0"].into_iter().enumerate() {
         cluster.leader();
         let node = &cluster.nodes[1];
-        ask(node, &["cluster", "transfer", leader]);
+        transfer(node, leader);
         // The device is in another partition than most players.
         let claim = json!({ "player_id": round, "claim_id": round.to_string(), "bonus": "welcome", "device_id": "d" });
         assert_eq!(
@@ -67,15 +67,9 @@ fn a_leader_with_older_files_takes_back_nothing_and_one_with_unfit_files_goes_on
     assert!(cluster.nodes[1].stop().success());
     declare(&cluster.nodes[1], "VARCHAR(20)");
     cluster.nodes[1].restart();
-    cluster.leader();
-    ask(&cluster.nodes[0], &["cluster", "transfer", "0"]);
-    let (node, pack) = (&cluster.nodes[0], concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus"));
-    let deployed =
-        node.command(&["rules", "deploy", pack, "--http", &node.http.to_string()]).output().unwrap();
-    assert!(String::from_utf8_lossy(&deployed.stderr).contains("started with newer schemas"), "{deployed:?}");
     for leader in ["1", "2"] {
         cluster.leader();
-        ask(&cluster.nodes[0], &["cluster", "transfer", leader]);
+        transfer(&cluster.nodes[0], leader);
         sql(&cluster.nodes[0], &format!("INSERT INTO own VALUES ({leader}, 'longer than two')"));
     }
     assert_eq!(report(&cluster.nodes[1]).nodes[1].differs_in, ["schema and packs"]);
@@ -85,10 +79,53 @@ fn a_leader_with_older_files_takes_back_nothing_and_one_with_unfit_files_goes_on
     declare(&cluster.nodes[1], "VARCHAR(20) UNIQUE");
     cluster.nodes[1].restart();
     cluster.leader();
-    ask(&cluster.nodes[0], &["cluster", "transfer", "1"]);
+    transfer(&cluster.nodes[0], "1");
     assert_eq!(sql(&cluster.nodes[0], "SELECT COUNT(*) FROM own"), Some(Value::BigInt(2)));
     let warnings = report(&cluster.nodes[1]).nodes[0].view.warnings.concat();
     assert!(warnings.starts_with("the schema stays as it was"), "{warnings}");
+}
+
+#[test]
+fn files_that_wait_for_their_node_to_lead_replace_no_later_deployment() {
+    let mut cluster = Cluster::prepare(3, &Settings { packs: vec!["limit".into()], ..Settings::default() });
+    let folder = |node: &Server| node.data_directory().with_file_name("limit");
+    let write = |folder: PathBuf, action: &str| {
+        let schema = "CREATE TABLE visits (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, action VARCHAR(8));
+            PARTITION TABLE visits ON COLUMN k; CREATE INDEX visits_of_k ON visits (k, at);";
+        let policy = format!(
+            "policy = 'visit'\nevent = {{ table = 'visits', time = 'at' }}\nentities = {{ k = 'k' }}
+             otherwise = {{ action = '{action}' }}\nhttp = {{ path = '/visit' }}"
+        );
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(folder.join("schema.sql"), schema).unwrap();
+        fs::write(folder.join("visit.toml"), policy).unwrap();
+        folder.display().to_string()
+    };
+    let give = |cluster: &mut Cluster, node: usize, action: &str| {
+        assert!(cluster.nodes[node].stop().success());
+        write(folder(&cluster.nodes[node]), action);
+        cluster.nodes[node].restart();
+    };
+    let action_under = |cluster: &mut Cluster, leader: &str| {
+        cluster.leader();
+        transfer(&cluster.nodes[0], leader);
+        post(&cluster.nodes[0], "/visit", &json!({ "k": 1 }))["action"].clone()
+    };
+    cluster.nodes.iter().for_each(|node| drop(write(folder(node), "PASS")));
+    cluster.found();
+
+    give(&mut cluster, 1, "REVIEW");
+    cluster.leader();
+    let elsewhere = tempfile::tempdir().unwrap();
+    ask(&cluster.nodes[0], &["rules", "deploy", &write(elsewhere.path().join("limit"), "BLOCK")]);
+    // The same files are no newer for coming to another node, or for being read again.
+    give(&mut cluster, 2, "REVIEW");
+    cluster.leader();
+    give(&mut cluster, 1, "REVIEW");
+    assert_eq!(["2", "1", "0"].map(|leader| action_under(&mut cluster, leader)), ["BLOCK"; 3]);
+
+    give(&mut cluster, 1, "REJECT");
+    assert_eq!(action_under(&mut cluster, "1"), "REJECT");
 }
 
 #[test]
@@ -106,7 +143,7 @@ fn an_export_begins_at_a_leader_in_office_when_the_last_file_has_it() {
         cluster.nodes[node].change_config("[cluster]", &export);
         cluster.nodes[node].restart();
         cluster.leader();
-        ask(&cluster.nodes[0], &["cluster", "transfer", "0"]);
+        transfer(&cluster.nodes[0], "0");
     }
     let sent = || {
         let status = http::get(cluster.nodes[0].http, "/api/v1/exports").unwrap().json();

@@ -148,6 +148,19 @@ impl Deployment {
         }
     }
 
+    /// `None` for a kind that a later release has written.
+    fn from_row(line: &TollgateDeploymentsRef<'_>) -> Option<Deployment> {
+        Some(Deployment {
+            pack: line.pack().to_string(),
+            kind: KINDS.into_iter().find(|(_, word)| *word == line.kind())?.0,
+            ruleset: line.ruleset(),
+            author: line.author().map(str::to_string),
+            note: line.note().map(str::to_string),
+            guards: line.guards().map(str::to_string),
+            at_us: line.at(),
+        })
+    }
+
     pub fn to_json(&self) -> Json {
         json!({
             "at": iso(self.at_us),
@@ -243,18 +256,16 @@ fn lines<'t>(tx: &'t Tx<'_>, pack: &str) -> Vec<TollgateDeploymentsRef<'t>> {
 
 fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Vec<Deployment>, Abort> {
     let lines = lines(tx, &pack);
-    let latest = lines[lines.len().saturating_sub(HISTORY_MAX)..].iter().filter_map(|line| {
-        Some(Deployment {
-            pack: pack.clone(),
-            kind: KINDS.into_iter().find(|(_, word)| *word == line.kind())?.0,
-            ruleset: line.ruleset(),
-            author: line.author().map(str::to_string),
-            note: line.note().map(str::to_string),
-            guards: line.guards().map(str::to_string),
-            at_us: line.at(),
-        })
-    });
-    Ok(latest.collect())
+    Ok(lines[lines.len().saturating_sub(HISTORY_MAX)..].iter().filter_map(Deployment::from_row).collect())
+}
+
+/// How a pack was last put in force, if that was after that time. `store`: partition 0.
+pub(crate) fn last_after(store: &Store, pack: &str, time_us: i64) -> Option<DeploymentKind> {
+    let table = store.catalog().find("TOLLGATE_DEPLOYMENTS")?;
+    let history = IndexKey::of(pack).rows(store, table, 0, 0).map(TollgateDeploymentsRef::from);
+    let last =
+        history.filter_map(|line| Deployment::from_row(&line)).filter(Deployment::puts_in_force).last()?;
+    (last.at_us > time_us).then_some(last.kind)
 }
 
 /// Writes the line of the rules that are in force, if the history has none.

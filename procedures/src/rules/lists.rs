@@ -205,18 +205,21 @@ pub(super) fn procedures() -> Vec<Procedure> {
     ]
 }
 
-/// Makes the lists that are not there, in one partition.
+/// Makes the lists that are not there, in one partition. A list that several policies name gets the first
+/// entries of them all.
 pub(crate) fn make(store: &mut Store, lists: &[ListUse], now_us: i64) -> Result<(), Abort> {
     let Some(table) = store.catalog().find("TOLLGATE_LISTS") else { return Ok(()) };
+    let mut missing = Vec::new();
     for list in lists {
+        if dynamic::find(store, table, &[Value::from(list.name.as_str()), Value::from(MADE)])?.is_none() {
+            missing.push(list);
+        }
+    }
+    for list in missing {
         let row = |entry: &str| {
             let (list, entry) = (Value::from(list.name.as_str()), Value::from(entry));
             [list, entry, Value::Null, Value::Null, Value::Null, Value::Timestamp(now_us)]
         };
-        let made = row(MADE);
-        if dynamic::find(store, table, &made[..2])?.is_some() {
-            continue;
-        }
         for entry in std::iter::once(MADE).chain(list.first.iter().map(String::as_str)) {
             dynamic::upsert(store, table, &row(entry), &[], now_us)?;
         }

@@ -12,7 +12,10 @@ use crate::{
     transaction::MultiTx,
 };
 use serde_json::{Value as Json, json};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tollgate_schema::nearest::did_you_mean;
 
 /// Cheap to clone.
@@ -40,7 +43,7 @@ impl FromIterator<Arc<Policy>> for Policies {
 }
 
 impl Policies {
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<Policy>> {
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Policy>> + Clone {
         self.0.iter()
     }
 
@@ -61,8 +64,38 @@ impl Policies {
         })
     }
 
+    /// What whoever replaces these policies by others may expect, and will not get.
+    pub fn change_warnings(&self, after: &Policies) -> Vec<String> {
+        self.losses(after).chain(self.ignored_first_entries(after)).collect()
+    }
+
+    /// A warning for each list that is there already, and whose `first` entries are others now.
+    fn ignored_first_entries(&self, after: &Policies) -> Vec<String> {
+        let now = after.first_entries();
+        let warning = |(list, before)| {
+            let changed: Vec<_> = now.get(list)?.symmetric_difference(&before).collect();
+            let example = changed.first()?;
+            let more =
+                if changed.len() > 1 { format!(" and {} more", changed.len() - 1) } else { String::new() };
+            Some(format!(
+                "the list {list} stays as it is, for `first` counts only when a list is made: change '{example}'{more} \
+                 at /api/v1/lists/{list}, or in the console"
+            ))
+        };
+        self.first_entries().into_iter().filter_map(warning).collect()
+    }
+
+    /// By the name of the list.
+    fn first_entries(&self) -> BTreeMap<&str, BTreeSet<&str>> {
+        let mut entries: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for list in self.iter().flat_map(|policy| &policy.lists) {
+            entries.entry(&list.name).or_default().extend(list.first.iter().map(String::as_str));
+        }
+        entries
+    }
+
     /// A warning for each policy whose earlier decisions those that come after it will not take for theirs.
-    pub fn losses(&self, after: &Policies) -> impl Iterator<Item = String> {
+    fn losses(&self, after: &Policies) -> impl Iterator<Item = String> {
         let id_of = |policy: &Policy| policy.event.id.map(|id| policy.event.names[id].clone());
         self.iter().filter(|policy| policy.keeps_decisions()).filter_map(move |policy| {
             let name = &policy.full_name;
@@ -70,6 +103,11 @@ impl Policies {
                 None => Some(format!(
                     "the policy {name} is gone: its timers find nothing, and reports and back-tests leave its \
                      decisions out. One of another name does not take them over"
+                )),
+                Some(next) if next.event.table_name != policy.event.table_name => Some(format!(
+                    "{name} has another table: an earlier event that comes again is decided again, and its \
+                     decision goes by the TTL of {}",
+                    next.event.table_name
                 )),
                 Some(next) => (id_of(next) != id_of(policy)).then(|| {
                     format!("{name} has another `id`: an earlier event that comes again is decided again")

@@ -75,6 +75,21 @@ fn a_limit_hits_when_its_numbers_are_too_large_to_be_computed() {
 }
 
 #[test]
+fn a_sum_of_decimals_that_has_overflowed_does_not_come_back_into_range() {
+    let enormous: Decimal = "99000000000000000000000000".parse().expect("26 digits fit");
+    // Rows are summed in batches, so the later counts overflow between two of those.
+    for rows in [2, 3, 4, 7, 65, 69, 200] {
+        let mut database = running(&pack_of(&["owner.things.within('1d').sum(t, t.price) > 1000"]));
+        for _ in 0..rows {
+            let row = (1, Value::Timestamp(database.now_us - 1), 1, enormous, "kind", "PASS");
+            database.call("THINGS.insert", row).expect("no bound holds for a table's own procedure");
+        }
+        let too_large = json!(["r0 counts as hit, for a number in it is too large to be computed."]);
+        assert_eq!(decide(&mut database, 1), ("STOP".to_string(), too_large), "{rows} rows");
+    }
+}
+
+#[test]
 fn an_overflow_allows_nothing_and_a_division_by_zero_refuses_nothing() {
     let allow = "[[rule]]\nname = 'vip'\nwhen = 'size * size > 0'\naction = 'PASS'\nprecedence = 'allow'";
     let mut database = running(&edited("", "", allow));
@@ -166,7 +181,7 @@ fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
         let registry = Registry::new().pack(&pack).expect("it compiles");
         assert!(registry.over(registry.catalog().clone()).pack_warnings().concat().contains(told));
         SchemaChange::by_ddl(&registry, "CREATE TABLE other (id INTEGER)", 0).map(drop).expect("it goes on");
-        let start = |catalog| SchemaChange::by_schemas(&registry, &Store::new(catalog), 0).map(drop);
+        let start = |catalog| SchemaChange::by_schemas(&registry, &Store::new(catalog), 0, 0).map(drop);
         assert!(start(registry.catalog().clone()).is_ok() && start(Arc::default()).is_err(), "{told}");
     }
     assert!(check(&Registry::new(), &publishing("kind VARCHAR(9), size DECIMAL")).is_ok());
@@ -221,12 +236,33 @@ fn a_deployment_that_forgets_earlier_decisions_is_warned_of() {
         ("policy = 'things'", "policy = 'items'", Some("the policy things.things is gone")),
         ("time = 'at'", "time = 'at', id = 'kind'", Some("things.things has another `id`")),
     ] {
-        let losses = Vec::from_iter(before.losses(&policies(&edited(from, to, ""))));
+        let losses = before.change_warnings(&policies(&edited(from, to, "")));
         assert_eq!(
             Vec::from_iter(losses.iter().filter_map(|loss| loss.split(':').next())),
             Vec::from_iter(told)
         );
     }
+}
+
+#[test]
+fn a_list_is_made_with_the_first_entries_of_all_policies_and_later_ones_are_warned_of() {
+    let list = |first: &str| format!("\n[lists]\nkinds = {{ of = 'kind', first = [{first}] }}");
+    let pack = |of_things: &str, of_second: &str| {
+        let pack = edited("size > 5", "kind in lists.kinds", "");
+        let second = pack.files[1].1.replace("policy = 'things'", "policy = 'second'") + &list(of_second);
+        with_file(edited("size > 5", "kind in lists.kinds", &list(of_things)), "second.toml", &second)
+    };
+    let mut database = running(&pack("'a'", "'b'"));
+    let actions = ["a", "b", "c"].map(|kind| {
+        database.call("things", (1, Value::Null, 1, 1, kind)).expect("a decision").get::<String>("action")
+    });
+    assert_eq!(actions, ["STOP", "STOP", "PASS"]);
+
+    let before = database.registry().policies();
+    let warnings = |pack: PackDef| before.change_warnings(running(&pack).registry().policies()).concat();
+    assert_eq!(warnings(pack("'b'", "'a', 'b'")), "");
+    assert!(warnings(pack("'a', 'c'", "'b'")).contains("change 'c' at /api/v1/lists/kinds"));
+    assert!(warnings(pack("'a', 'c'", "")).contains("change 'b' and 1 more at"));
 }
 
 #[test]
