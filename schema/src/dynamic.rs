@@ -1,6 +1,9 @@
 //! Rows by value: what loaders, default procedures and ad hoc SQL do to a store without typed rows.
 
-use std::borrow::{Borrow, Cow};
+use std::{
+    borrow::{Borrow, Cow},
+    collections::BTreeMap,
+};
 
 use crate::{
     catalog::{Organisation, TableDef, TableId, TableKind},
@@ -187,7 +190,8 @@ pub struct RowChange {
 }
 
 /// Changes rows that are there, each of them once, as if all changed at the same moment: a unique key may go
-/// from one to another.
+/// from one to another. A row of a history keeps its place among those of its time, unless more than
+/// 16 KiB of them follow it.
 pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> Result<(), WriteError> {
     let there = "the row is there";
     let def = store.catalog().table(table);
@@ -206,13 +210,71 @@ pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> 
         }
         return Ok(());
     }
-    for change in changes {
-        assert!(delete_row(store, table, change.old.as_ref())?, "{there}");
+    let has_updates = changes.iter().any(|change| change.new.is_some());
+    match def.kind {
+        TableKind::Table(Organisation::History { key, time }) if has_updates => {
+            let changes = last_first(store, table, &shape::key_columns(def, &[key, time]), changes);
+            let changes = changes.iter().map(Cow::as_ref);
+            rewrite(store, table, changes.clone(), changes.rev())
+        }
+        _ => rewrite(store, table, changes.iter(), changes.iter()),
     }
-    changes
-        .iter()
-        .filter_map(|change| change.new.as_ref())
-        .try_for_each(|new| store.insert(table, new.as_ref()))
+}
+
+/// Deletes the old rows in one order, and then inserts the new ones in another.
+fn rewrite<'c>(
+    store: &mut Store,
+    table: TableId,
+    deletions: impl Iterator<Item = &'c RowChange>,
+    insertions: impl Iterator<Item = &'c RowChange>,
+) -> Result<(), WriteError> {
+    for change in deletions {
+        assert!(delete_row(store, table, change.old.as_ref())?, "the row is there");
+    }
+    insertions.filter_map(|change| change.new.as_ref()).try_for_each(|new| store.insert(table, new.as_ref()))
+}
+
+/// So much of other rows may be written again for each changed row of a history, and for all together.
+/// Without a bound, one label among a million rows of one time would put them all into the log.
+const LATER_BYTES_MAX: usize = 16 << 10;
+const ALL_LATER_BYTES_MAX: usize = 16 << 20;
+
+/// The changes of a history from its last row to its first. An inserted row comes behind all of its time, so
+/// the rows that follow a changed one are among them, each changed into itself. `moment`: key and time.
+fn last_first<'c>(
+    store: &Store,
+    history: TableId,
+    moment: &[KeyColumn],
+    changes: &'c [RowChange],
+) -> Vec<Cow<'c, RowChange>> {
+    let mut changes: Vec<_> = changes.iter().map(|it| (key::of_row(it.old.as_ref(), moment), it)).collect();
+    changes.sort_by(|(this, _), (that, _)| that.cmp(this));
+    let mut ordered = Vec::with_capacity(changes.len());
+    let mut bytes_left = ALL_LATER_BYTES_MAX.min(changes.len() * LATER_BYTES_MAX);
+    for of_moment in changes.chunk_by(|(this, _), (that, _)| this == that) {
+        let mut open: BTreeMap<(&[u8], &[u8]), Vec<&RowChange>> = BTreeMap::new();
+        for (_, change) in of_moment {
+            open.entry((&change.old.fixed, &change.old.tail)).or_default().push(change);
+        }
+        let (mut left, mut later_rows) = (of_moment.len(), Vec::new());
+        for row in store.rows_of_moment(history, of_moment[0].1.old.as_ref()) {
+            let Some(change) = open.get_mut(&(row.fixed, row.tail)).and_then(Vec::pop) else {
+                let Some(rest) = bytes_left.checked_sub(row.fixed.len() + row.tail.len()) else { break };
+                bytes_left = rest;
+                later_rows.push(row);
+                continue;
+            };
+            let unchanged = |row: RowRef<'_>| RowChange { old: row.to_buf(), new: Some(row.to_buf()) };
+            ordered.extend(later_rows.drain(..).map(unchanged).map(Cow::Owned));
+            ordered.push(Cow::Borrowed(change));
+            left -= 1;
+            if left == 0 {
+                break;
+            }
+        }
+        ordered.extend(open.into_values().flatten().map(Cow::Borrowed));
+    }
+    ordered
 }
 
 /// Columns whose values lead to rows of the table without a walk: of the primary key, or what the rows of a

@@ -399,16 +399,16 @@ impl HistoryRows {
         Position { chunk, place }
     }
 
-    /// Rows of the row's key that have its time.
-    fn count_like(&self, row: RowRef<'_>) -> usize {
+    /// The rows of the row's key that have its time, the last first.
+    pub(crate) fn like<'a>(&'a self, row: RowRef<'_>) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
         let time = self.time.of(row.fixed);
         let not_later = self.not_later(self.head_of_row(row).0, time);
-        not_later.take_while(|other| self.time.of(other.fixed) == time).count()
+        not_later.take_while(move |other| self.time.of(other.fixed) == time)
     }
 
     /// Adds a row after so many of its key that have the same time; whether there was room.
     pub(crate) fn insert_after(&mut self, row: RowRef<'_>, equals_before: usize) -> bool {
-        match self.count_like(row) - equals_before {
+        match self.like(row).count() - equals_before {
             0 => self.insert(row),
             equals_after => self.insert_before(row, equals_after),
         }
@@ -417,12 +417,8 @@ impl HistoryRows {
     /// Adds a row to those of its key that have the same time and lie in the order of their bytes; whether
     /// there was room.
     pub(crate) fn insert_in_order(&mut self, row: RowRef<'_>) -> bool {
-        let time = self.time.of(row.fixed);
-        let not_later = self.not_later(self.head_of_row(row).0, time);
-        let is_after = |other: &RowRef<'_>| {
-            self.time.of(other.fixed) == time && (other.fixed, other.tail) > (row.fixed, row.tail)
-        };
-        match not_later.take_while(is_after).count() {
+        let is_after = |other: &RowRef<'_>| (other.fixed, other.tail) > (row.fixed, row.tail);
+        match self.like(row).take_while(is_after).count() {
             0 => self.insert(row),
             equals_after => self.insert_before(row, equals_after),
         }
@@ -430,7 +426,7 @@ impl HistoryRows {
 
     /// Takes out the row that comes after so many of its key that have the same time.
     pub(crate) fn remove_after(&mut self, row: RowRef<'_>, equals_before: usize) {
-        let equals_after = self.count_like(row) - equals_before;
+        let equals_after = self.like(row).count() - equals_before;
         let (head, tag) = self.head_of_row(row);
         let at = self.position(head, self.time.of(row.fixed), equals_after);
         self.remove_at(tag, head, at);

@@ -116,6 +116,15 @@ impl Store {
         }
     }
 
+    /// The rows of a history that have the key and the time of that one, the last first.
+    pub(crate) fn rows_of_moment<'a>(
+        &'a self,
+        history: TableId,
+        row: RowRef<'_>,
+    ) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
+        self.table(history).history().like(row)
+    }
+
     /// As [`Store::delete_equal`], for a row of a history that is too old: a walk in
     /// [slices](Store::freeze_slice) goes on over that.
     pub fn expire(&mut self, history: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {

@@ -4,6 +4,7 @@
 mod any_schema;
 mod catalog_changes;
 mod compare;
+mod equal_times;
 mod expression_keys;
 mod garbage;
 mod generate;
