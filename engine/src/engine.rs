@@ -615,7 +615,8 @@ impl Engine {
         // One that is about to leave has to settle.
         let leaves = |id| long_calls.as_ref().is_some_and(|long| long.is_next(id));
         let stay = self.partitions.iter_mut().flatten().filter(|partition| !leaves(partition.id));
-        stay.for_each(|partition| partition.expire(now_us, keep));
+        let registry = self.registry.get();
+        stay.for_each(|partition| partition.expire(&registry, now_us, keep));
     }
 
     /// Time has passed.

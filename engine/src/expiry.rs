@@ -6,7 +6,11 @@
 use super::idempotency;
 use crate::limits;
 use std::ops::Bound;
-use tollgate_procedures::builtin::{self, exports};
+use tollgate_procedures::{
+    Registry,
+    builtin::{self, exports},
+    rules::Lifetimes,
+};
 use tollgate_schema::{
     catalog::{Catalog, Organisation, TableDef, TableId, TableKind, Ttl},
     dynamic,
@@ -143,9 +147,9 @@ impl Expiry {
     }
 
     /// Deletes what is due at `now_us`, a bounded number of rows.
-    pub(crate) fn run(&mut self, store: &mut Store, now_us: i64, keep: &Retention) {
+    pub(crate) fn run(&mut self, store: &mut Store, registry: &Registry, now_us: i64, keep: &Retention) {
         for expiring in &mut self.tables {
-            expiring.run(store, now_us);
+            expiring.run(store, registry, now_us);
         }
         for &stream in &self.streams {
             let (first, next) = store.stream_bounds(stream);
@@ -176,10 +180,10 @@ fn index_on(def: &TableDef, column: usize) -> Option<usize> {
 }
 
 impl Expiring {
-    fn run(&mut self, store: &mut Store, now_us: i64) {
+    fn run(&mut self, store: &mut Store, registry: &Registry, now_us: i64) {
         let interval_us = 1_000_000 / i64::from(self.ttl.max_frequency.max(1));
         if now_us < self.due_us && self.pages_left > 0 {
-            return self.go(store, now_us);
+            return self.go(store, registry, now_us);
         }
         for _ in 0..GOES_PER_TICK_MAX {
             if now_us < self.due_us {
@@ -190,12 +194,12 @@ impl Expiring {
             self.due_us = if late_us > 1_000_000 { now_us } else { self.due_us } + interval_us;
             self.expired.last_rows = 0;
             self.pages_left = if self.index.is_none() { SWEEP_PAGES_MAX } else { 0 };
-            self.go(store, now_us);
+            self.go(store, registry, now_us);
         }
     }
 
     /// Deletes expired rows, up to a batch with those that this go has deleted already.
-    fn go(&mut self, store: &mut Store, now_us: i64) {
+    fn go(&mut self, store: &mut Store, registry: &Registry, now_us: i64) {
         let def = store.catalog().table(self.table).clone();
         let batch = self.ttl.batch_size as usize - self.expired.last_rows as usize;
         // Expired: column * unit < now - period.
@@ -204,7 +208,17 @@ impl Expiring {
             cutoff_us.div_euclid(self.ttl.unit_us) + i64::from(cutoff_us.rem_euclid(self.ttl.unit_us) > 0);
         let expired = match self.index {
             Some(index) => through_index(store, self.table, &def, self.ttl.column, index, cutoff, batch),
-            None => self.through_walk(store, &def, cutoff, batch),
+            None if store.count(self.table) == 0 => {
+                self.pages_left = 0;
+                Vec::new()
+            }
+            None => {
+                let (lifetimes, column) = (Lifetimes::of(self.table, store, registry), self.ttl.column);
+                self.through_walk(store, batch, |row| match &lifetimes {
+                    Some(lifetimes) => lifetimes.has_expired(row, cutoff_us),
+                    None => counted(&column_value(&def, row, column)).is_some_and(|value| value < cutoff),
+                })
+            }
         };
         let deleted =
             expired.iter().filter(|row| delete(store, self.table, &def, row.as_ref())).count() as u64;
@@ -218,13 +232,18 @@ impl Expiring {
         }
     }
 
-    fn through_walk(&mut self, store: &Store, def: &TableDef, cutoff: i64, batch: usize) -> Vec<RowBuf> {
+    fn through_walk(
+        &mut self,
+        store: &Store,
+        batch: usize,
+        has_expired: impl Fn(RowRef<'_>) -> bool,
+    ) -> Vec<RowBuf> {
         let mut expired = Vec::new();
         let pages_per_tick = SWEEP_PAGES_PER_TICK.saturating_mul(self.ttl.max_frequency.max(1) as usize);
         while self.pages_left > 0 {
             let (pages, found_before) = (self.pages_left.min(pages_per_tick), expired.len());
             let next = store.sweep(self.table, self.place, pages, &mut |row| {
-                if counted(&column_value(def, row, self.ttl.column)).is_some_and(|value| value < cutoff) {
+                if has_expired(row) {
                     expired.push(row.to_buf());
                 }
                 expired.len() < batch
@@ -296,7 +315,7 @@ fn delete(store: &mut Store, table: TableId, def: &TableDef, row: RowRef<'_>) ->
 mod tests {
     use super::*;
     use rand::{Rng, SeedableRng, rngs::SmallRng};
-    use tollgate_procedures::{Registry, Tx};
+    use tollgate_procedures::Tx;
 
     const SECOND_US: i64 = 1_000_000;
     const KEEP: Retention = Retention { stream_rows: 50, sessions_us: SECOND_US, exports: Vec::new() };
@@ -327,6 +346,7 @@ mod tests {
     const TABLES: [&str; 5] = ["INDEXED", "WALKED", "HISTORY", "HEAP", "SECONDS"];
 
     struct World {
+        registry: Registry,
         store: Store,
         expiry: Expiry,
         now_us: i64,
@@ -337,7 +357,7 @@ mod tests {
             let registry = Registry::new().schema("test", DDL, []).unwrap();
             let store = Store::new(registry.catalog().clone());
             let expiry = Expiry::new(store.catalog());
-            World { store, expiry, now_us: 1_000_000 * SECOND_US }
+            World { registry, store, expiry, now_us: 1_000_000 * SECOND_US }
         }
 
         fn id(&self, table: &str) -> TableId {
@@ -369,7 +389,7 @@ mod tests {
         }
 
         fn run(&mut self) {
-            self.expiry.run(&mut self.store, self.now_us, &KEEP);
+            self.expiry.run(&mut self.store, &self.registry, self.now_us, &KEEP);
         }
     }
 
@@ -506,7 +526,7 @@ mod tests {
                     exports::keep_position(&mut tx, export, "TOLD", *position as i64).unwrap();
                 }
             }
-            world.expiry.run(&mut world.store, world.now_us, &keep);
+            world.expiry.run(&mut world.store, &world.registry, world.now_us, &keep);
             let (first, next) = world.store.stream_bounds(stream);
             assert_eq!(next, n + 1);
             assert!(first <= next.saturating_sub(50), "as many as without exports stay");

@@ -32,8 +32,8 @@ use tollgate_cluster::{
     replica::Position,
 };
 use tollgate_procedures::{
-    Abort, Results, Tx, builtin::logs, interrupt::Interrupted, procedure::Code, registry::Registered,
-    transaction::Decision,
+    Abort, Registry, Results, Tx, builtin::logs, interrupt::Interrupted, procedure::Code,
+    registry::Registered, transaction::Decision,
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -388,13 +388,13 @@ impl Partition {
     }
 
     /// Lets go what is old, a bounded number of rows, as a transaction of its own.
-    pub(crate) fn expire(&mut self, now_us: i64, keep: &Retention) {
+    pub(crate) fn expire(&mut self, registry: &Registry, now_us: i64, keep: &Retention) {
         if !self.serves() {
             return;
         }
         self.follow_catalog();
         let mark = self.store.mark();
-        self.expiry.run(&mut self.store, now_us.max(self.last_timestamp_us), keep);
+        self.expiry.run(&mut self.store, registry, now_us.max(self.last_timestamp_us), keep);
         if self.store.mark() != mark {
             self.next_timestamp_us(now_us);
             self.joined();

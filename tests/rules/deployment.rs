@@ -359,3 +359,14 @@ fn a_decision_is_explained_after_its_pack_is_dropped() {
     let explained = http::get(server.http, "/api/v1/decisions/77").expect("an answer");
     assert_eq!(explained.json()["rules"][0]["hit"], true, "{}", explained.body);
 }
+
+#[test]
+fn a_ttl_that_a_table_gets_later_takes_its_earlier_decisions_too() {
+    let World { server, .. } = &start();
+    pay(server, 1, 10);
+    let status = || http::get(server.http, "/api/v1/decisions/1").expect("an answer").status;
+    assert_eq!(status(), 200);
+    let ddl = [Value::from("ALTER TABLE payments ADD USING TTL 1 SECONDS ON COLUMN at")];
+    line::succeed(&mut server.connect(), "@AdHoc", &ddl);
+    wait::until(|| (status() == 404).then_some(())).expect("the decision goes with the row");
+}

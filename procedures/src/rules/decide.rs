@@ -7,6 +7,7 @@ use super::{
     cells::{Cell, ListForm, push_hex},
     facts::StoredFacts,
     language::Facts,
+    lifetimes::NEVER_US,
     own_tables::Partitions,
     policy::{Fill, Judgement, Policy, Positions, Told},
     stored::{Circumstances, DecisionId, StoredDecision},
@@ -32,9 +33,6 @@ use tollgate_schema::{
     types::{Type, VARCHAR_DEFAULT},
     value::Value,
 };
-
-/// Decisions about rows that stay for good do, too: 9999-01-01.
-pub(super) const NEVER_US: i64 = 253_370_764_800_000_000;
 
 /// When events may happen: from 0001-01-01 on. Far beyond that, a time and a duration would overflow.
 const TIMES_US: Range<i64> = -62_135_596_800_000_000..NEVER_US;
@@ -412,14 +410,6 @@ impl Policy {
         self.draw_consequences(partitions, decided, hits)?;
         self.count(&decision.event, decision.decided_us, decision.judgement.outcome, hits);
         Ok(())
-    }
-
-    /// When the event's row goes, and all that is kept about it. A caller who dates an event back escapes
-    /// neither its review nor its timers.
-    pub(super) fn expiry_us(&self, decision: &StoredDecision<'_>) -> i64 {
-        let is_open = self.has_follow_ups() || self.is_reviewed(decision.judgement.outcome);
-        let from_us = if is_open { decision.at_us.max(decision.decided_us) } else { decision.at_us };
-        self.event.period_us.map_or(NEVER_US, |period_us| from_us.saturating_add(period_us))
     }
 
     /// The decision of that id, if the partition has it, with the columns that the event has now.

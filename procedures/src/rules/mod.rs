@@ -8,7 +8,7 @@
 //! - [`compiled_catalog`] passes on what is compiled, [`paths`] lets no two packs have the same, and
 //!   [`conflicts`] finds what else would keep rules from working;
 //! - [`decide`] is the procedure: it looks at the store through [`facts`], judges, and keeps a [`stored`]
-//!   decision;
+//!   decision for as long as [`lifetimes`] says;
 //! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
 //!   comes of it; [`formats`] does both for the messages of banks, and [`tokens`] hides their numbers;
 //! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, [`histories`] reads
@@ -51,6 +51,7 @@ pub mod labels;
 pub mod language;
 mod late;
 pub mod ledgers;
+mod lifetimes;
 pub mod links;
 pub mod lists;
 pub mod masking;
@@ -75,6 +76,7 @@ pub use compiled_catalog::CompiledCatalog;
 pub use costs::Cost;
 pub use decide::{decision_id, hex, parse_id};
 pub use finding::Finding;
+pub use lifetimes::Lifetimes;
 pub use models::model_text;
 pub use policies::{Policies, PolicyName};
 pub use policy::Policy;

@@ -80,10 +80,8 @@ impl OwnTables {
         id: &DecisionId,
     ) -> Result<Option<StoredDecision<'static>>, Abort> {
         let table = self.number(TollgateDecisions::ID);
-        let Some(row) = store.find(table, &IndexKey::of(id).0) else { return Ok(None) };
-        Ok(Some(
-            StoredDecision::read(TollgateDecisionsRef::from(store.row(table, row)).decision())?.into_owned(),
-        ))
+        let Some(row) = IndexKey::of(id).find(store, table) else { return Ok(None) };
+        Ok(Some(StoredDecision::read(TollgateDecisionsRef::from(row).decision())?.into_owned()))
     }
 }
 
@@ -169,6 +167,11 @@ impl IndexKey {
     pub(super) fn state(mut self, state: i8) -> IndexKey {
         key::push_integer(state.into(), Type::TinyInt, &mut self.0);
         self
+    }
+
+    /// The row that has this primary key.
+    pub(super) fn find(self, store: &Store, table: TableId) -> Option<RowRef<'_>> {
+        store.find(table, &self.0).map(|row| store.row(table, row))
     }
 
     /// The rows that begin so, and whose next column, a time or a BIGINT, is greater than `after`.

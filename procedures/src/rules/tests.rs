@@ -1,5 +1,6 @@
 //! The packs that come with the server, as their users have them.
 
+mod lifetimes;
 mod noon;
 mod surprises;
 mod windows;
@@ -282,6 +283,16 @@ fn a_typing_error_in_a_test_case_fails_it() {
     assert_eq!(failure("device_info = { is_rootet = true }", ""), told);
     let told = "event 1: the answer has no member decison; did you mean decision?";
     assert_eq!(failure("currency = 'EUR'", "decison = 'APPROVE'"), told);
+}
+
+#[test]
+fn a_test_case_cannot_pass_by_sending_its_event_no_time() {
+    let mut pack = pack_of(&["size > 5"]);
+    let case = "[[case]]\nname = 'it'\n[[case.event]]\nat = '2026-03-02 10:00:00'\nbody = {}\ntimes = 0";
+    pack.files.push(("things.test.toml".to_string(), case.to_string()));
+    let registry = Registry::new().pack(&pack).expect("a sound pack");
+    let refusal = cases::run(&registry, &pack).expect_err("it would try nothing").to_string();
+    assert!(refusal.contains("times = 0") && refusal.contains("nonzero"), "{refusal}");
 }
 
 #[test]

@@ -1,0 +1,133 @@
+//! How long a decision stays, with its labels and its review: as long as its event's row. The TTL of that
+//! table may have changed since the decision was made, so the time in a row's `EXPIRES` counts only when its
+//! policy is gone. Never knows: who deletes the rows, and at what pace.
+
+use super::{
+    Policy,
+    own_tables::{IndexKey, OwnTables},
+    policy::Fill,
+    stored::{DecisionHead, StoredDecision},
+};
+use crate::{
+    Registry,
+    builtin::tables::{
+        TollgateDecisions, TollgateDecisionsRef, TollgateLabels, TollgateLabelsRef, TollgateReviews,
+        TollgateReviewsRef,
+    },
+};
+use std::sync::Arc;
+use tollgate_schema::{catalog::TableId, row::RowRef, store::Store};
+
+/// Decisions about rows that stay for good do, too: 9999-01-01.
+pub(super) const NEVER_US: i64 = 253_370_764_800_000_000;
+
+/// An event that is older than its table's TTL when it comes loses its row at once. It is known for an hour
+/// all the same, so that a caller who tries again is not judged twice.
+const RETRY_US: i64 = 3_600_000_000;
+
+impl Policy {
+    /// When all goes that is kept about an event. A caller who dates an event back escapes neither its
+    /// review nor its timers.
+    pub(super) fn expiry_us(&self, decision: &StoredDecision<'_>) -> i64 {
+        let Some(period_us) = self.event.period_us else { return NEVER_US };
+        let is_open = self.has_follow_ups() || self.is_reviewed(decision.judgement.outcome);
+        let at_least_us = if is_open { period_us } else { period_us.min(RETRY_US) };
+        decision.at_us.saturating_add(period_us).max(decision.decided_us.saturating_add(at_least_us))
+    }
+
+    /// Whether a decision by this policy, or by an earlier version of it, had to go before that time. One
+    /// that can't be read is of a later release, and stays.
+    fn has_expired(&self, store: &Store, head: &DecisionHead<'_>, bytes: &[u8], cutoff_us: i64) -> bool {
+        // Most are told by their head, which is much cheaper to read.
+        let is_old = self.event.period_us.is_some_and(|period| head.at_us.saturating_add(period) < cutoff_us);
+        let Some(mut decision) = is_old.then(|| StoredDecision::read(bytes).ok()).flatten() else {
+            return false;
+        };
+        if self.expiry_us(&decision) >= cutoff_us {
+            return false;
+        }
+        let ttl = store.catalog().table(self.event.table).ttl.as_ref();
+        if ttl.and_then(|ttl| self.event.fills.get(ttl.column)) == Some(&Fill::Value(self.event.time)) {
+            return true;
+        }
+        // The TTL counts from another column, so only the row can tell.
+        decision.fit(&self.event);
+        matches!(self.event_row(store, &decision), Ok(None))
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Kept {
+    Decision,
+    Label,
+    Review,
+}
+
+/// Tells which rows of the table of decisions, of labels or of reviews have expired.
+pub struct Lifetimes<'a> {
+    store: &'a Store,
+    kept: Kept,
+    decisions: TableId,
+    /// `None`: the registry has not followed a change of the schema yet, and nothing expires until it has.
+    policies: Option<Vec<&'a Policy>>,
+    /// Of their tables' TTLs.
+    shortest_us: i64,
+}
+
+impl<'a> Lifetimes<'a> {
+    /// `None` for any other table: its TTL says it all.
+    pub fn of(table: TableId, store: &'a Store, registry: &'a Registry) -> Option<Lifetimes<'a>> {
+        let catalog = store.catalog();
+        let tables = catalog.table(table).is_internal().then(|| OwnTables::new(catalog))?;
+        let kinds = [
+            (TollgateDecisions::ID, Kept::Decision),
+            (TollgateLabels::ID, Kept::Label),
+            (TollgateReviews::ID, Kept::Review),
+        ];
+        let (_, kept) = kinds.into_iter().find(|(id, _)| tables.number(*id) == table)?;
+        let is_current = Arc::ptr_eq(catalog, registry.catalog()) || catalog == registry.catalog();
+        let policies = registry.policies().iter().filter(|policy| policy.keeps_decisions());
+        let shortest_us = policies.clone().filter_map(|policy| policy.event.period_us).min();
+        Some(Lifetimes {
+            store,
+            kept,
+            decisions: tables.number(TollgateDecisions::ID),
+            policies: is_current.then(|| policies.map(Arc::as_ref).collect()),
+            shortest_us: shortest_us.unwrap_or(i64::MAX),
+        })
+    }
+
+    /// Whether a row of the table had to go before that time, in microseconds since 1970.
+    pub fn has_expired(&self, row: RowRef<'_>, cutoff_us: i64) -> bool {
+        let Some(policies) = &self.policies else { return false };
+        // A walk looks at every row again and again, and these two times lie in the fixed part.
+        let is_suspect =
+            |at_us: i64, expires_us: i64| expires_us.min(at_us.saturating_add(self.shortest_us)) < cutoff_us;
+        let decision_has_expired = |row: TollgateDecisionsRef<'_>| {
+            let head = DecisionHead::read(row.decision()).ok();
+            let by_policy = head.and_then(|head| {
+                let policy = policies.iter().find(|it| it.name == head.policy && it.pack == head.pack)?;
+                Some(policy.has_expired(self.store, &head, row.decision(), cutoff_us))
+            });
+            by_policy.unwrap_or(row.expires() < cutoff_us)
+        };
+        let goes_with_decision = |id: &[u8]| {
+            let found = IndexKey::of(id).find(self.store, self.decisions);
+            found.is_none_or(|row| decision_has_expired(row.into()))
+        };
+        match self.kept {
+            Kept::Decision => {
+                let row = TollgateDecisionsRef::from(row);
+                is_suspect(row.at(), row.expires()) && decision_has_expired(row)
+            }
+            Kept::Label => {
+                let row = TollgateLabelsRef::from(row);
+                is_suspect(row.at(), row.expires()) && goes_with_decision(row.id())
+            }
+            Kept::Review => {
+                let row = TollgateReviewsRef::from(row);
+                is_suspect(row.at(), row.expires()) && goes_with_decision(row.id())
+            }
+        }
+    }
+}
