@@ -175,7 +175,7 @@ impl Store {
     ) -> Result<(), CatalogChangeError> {
         // A log may have such a change from before it was refused, and what is committed has to be applied.
         if self.is_recording {
-            self.check_new_columns(&next.catalog)?;
+            self.check_columns(&next.catalog)?;
         }
         // Those that nobody took before.
         self.replaced.clear();
@@ -192,13 +192,17 @@ impl Store {
         Ok(())
     }
 
-    /// Whoever reads a column that is NOT NULL does not look for NULL there, and would take it for a number.
-    fn check_new_columns(&self, next: &Catalog) -> Result<(), CatalogChangeError> {
+    /// Refuses a new column that the rows would lack, and a type under which they would not be found.
+    fn check_columns(&self, next: &Catalog) -> Result<(), CatalogChangeError> {
         for (table, (old, new)) in (0..).zip(self.catalog.tables.iter().zip(&next.tables)) {
             let is_table = matches!((&old.kind, &new.kind), (TableKind::Table(_), TableKind::Table(_)));
             if !is_table || old.name != new.name || self.count(table) == 0 {
                 continue;
             }
+            if !is_hashed_alike(old, new) {
+                return Err(CatalogChangeError::Partitioning { table });
+            }
+            // Whoever reads a column that is NOT NULL does not look for NULL, and would take it for a number.
             let lacks_value = |column: &ColumnDef| {
                 !column.nullable && default_value(column, 0).is_null() && old.column(&column.name).is_none()
             };
@@ -398,6 +402,15 @@ pub(super) fn rows_fate(old: Option<&TableDef>, new: &TableDef) -> RowsFate {
 pub(super) fn is_partitioned_alike(old: &TableDef, new: &TableDef) -> bool {
     let column = |table: &TableDef| table.partition_column.map(|c| table.columns[c].name.clone());
     column(old) == column(new)
+}
+
+/// Whether a key leads to the same partition under both types of the partitioning column. The text `7` does
+/// not lead where the number does.
+fn is_hashed_alike(old: &TableDef, new: &TableDef) -> bool {
+    let key_type = |table: &TableDef| table.partition_column.map(|column| table.columns[column].column_type);
+    key_type(old).zip(key_type(new)).is_none_or(|(old, new)| {
+        old.is_integer() && new.is_integer() || std::mem::discriminant(&old) == std::mem::discriminant(&new)
+    })
 }
 
 /// Whether two definitions, each in its catalogue, are of one view.

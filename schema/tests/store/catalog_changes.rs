@@ -311,6 +311,29 @@ fn rows_get_no_column_that_would_have_no_value() {
     assert_eq!(store.apply(&effects), Ok(()));
 }
 
+#[test]
+fn a_partitioning_column_gets_no_type_that_leads_to_other_partitions() {
+    let with = |key: &str| {
+        let text =
+            format!("CREATE TABLE t (k {key} NOT NULL, PRIMARY KEY (k)); PARTITION TABLE t ON COLUMN k");
+        Arc::new(ddl::parse(&text).expect("a schema"))
+    };
+    for (old, new, is_taken) in [
+        ("INTEGER", "BIGINT", true),
+        ("VARCHAR(9)", "VARCHAR(20 BYTES)", true),
+        ("INTEGER", "VARCHAR(9)", false),
+        ("VARCHAR(9)", "BIGINT", false),
+        ("VARCHAR(9)", "VARBINARY(9)", false),
+    ] {
+        let (mut store, next) = (Store::new(with(old)), with(new));
+        dynamic::insert(&mut store, 0, &[Value::from("77")], 0).expect("a new row");
+        let refusal = store.change_catalog(&next, 0).err().map(|error| error.message(&next));
+        assert_eq!(refusal.is_none(), is_taken, "{old} to {new}");
+        assert!(refusal.is_none_or(|refusal| refusal.contains("would belong to other partitions")));
+        assert_eq!(Store::new(with(old)).change_catalog(&next, 0), Ok(()), "it has no rows");
+    }
+}
+
 /// Code that was compiled before a column was added goes on, and neither loses nor changes what it does not
 /// know.
 #[test]
