@@ -250,20 +250,23 @@ fn last_first<'c>(
     let mut changes: Vec<_> = changes.iter().map(|it| (key::of_row(it.old.as_ref(), moment), it)).collect();
     changes.sort_by(|(this, _), (that, _)| that.cmp(this));
     let mut ordered = Vec::with_capacity(changes.len());
-    let mut bytes_left = ALL_LATER_BYTES_MAX.min(changes.len() * LATER_BYTES_MAX);
+    let mut bytes_left = ALL_LATER_BYTES_MAX;
     for of_moment in changes.chunk_by(|(this, _), (that, _)| this == that) {
         let mut open: BTreeMap<(&[u8], &[u8]), Vec<&RowChange>> = BTreeMap::new();
         for (_, change) in of_moment {
             open.entry((&change.old.fixed, &change.old.tail)).or_default().push(change);
         }
-        let (mut left, mut later_rows) = (of_moment.len(), Vec::new());
+        let (mut left, mut later_rows, mut later_bytes) = (of_moment.len(), Vec::new(), 0);
         for row in store.rows_of_moment(history, of_moment[0].1.old.as_ref()) {
             let Some(change) = open.get_mut(&(row.fixed, row.tail)).and_then(Vec::pop) else {
-                let Some(rest) = bytes_left.checked_sub(row.fixed.len() + row.tail.len()) else { break };
-                bytes_left = rest;
+                later_bytes += row.fixed.len() + row.tail.len();
+                if later_bytes > bytes_left.min(LATER_BYTES_MAX) {
+                    break;
+                }
                 later_rows.push(row);
                 continue;
             };
+            bytes_left -= std::mem::take(&mut later_bytes);
             let unchanged = |row: RowRef<'_>| RowChange { old: row.to_buf(), new: Some(row.to_buf()) };
             ordered.extend(later_rows.drain(..).map(unchanged).map(Cow::Owned));
             ordered.push(Cow::Borrowed(change));

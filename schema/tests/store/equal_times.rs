@@ -27,8 +27,7 @@ fn values((key, at, note): &Row) -> Vec<Value> {
 
 fn image(store: &Store, row: &Row) -> RowBuf {
     let mut image = RowBuf::default();
-    encode_row(store.catalog().table(0), &values(row), 0, &mut image.fixed, &mut image.tail)
-        .expect("a row");
+    encode_row(store.catalog().table(0), &values(row), 0, &mut image.fixed, &mut image.tail).expect("a row");
     image
 }
 
@@ -84,9 +83,14 @@ fn an_update_among_very_many_rows_of_one_time_writes_only_its_own() {
     let mut store = Store::new(catalog());
     let row = |number: usize| (0, 0, format!("{number:0100}"));
     (0..1_000).for_each(|number| dynamic::insert(&mut store, 0, &values(&row(number)), 0).unwrap());
+    // Those of another time keep their places all the same.
+    let [first, second, changed] = ["a", "b", "c"].map(|note| (0, -1, note.to_string()));
+    [&first, &second].into_iter().for_each(|row| dynamic::insert(&mut store, 0, &values(row), 0).unwrap());
     store.take_effects();
-    let change = RowChange { old: image(&store, &row(0)), new: Some(image(&store, &row(1_000))) };
-    dynamic::change_rows(&mut store, 0, &[change]).unwrap();
-    assert!(store.take_effects().len() < 300);
-    check(&store, &Vec::from_iter((1..=1_000).map(row)));
+    let change = |old, new| RowChange { old: image(&store, old), new: Some(image(&store, new)) };
+    let (old, new) = (row(0), row(1_000));
+    let changes = [change(&old, &new), change(&first, &changed)];
+    dynamic::change_rows(&mut store, 0, &changes).unwrap();
+    assert!(store.take_effects().len() < 400);
+    check(&store, &Vec::from_iter((1..=1_000).map(row).chain([changed, second])));
 }
