@@ -16,7 +16,10 @@ use crate::{
     },
     tasks::Task,
 };
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TableDef, TableId},
     ddl::{self, DdlError, DdlWarning, Declarations},
@@ -131,6 +134,7 @@ impl SchemaChange {
         self.emptied_logs = names.filter(|name| !stays(name)).flat_map(logs_of).collect();
     }
 
+    /// What `former` declares of tables is not done again.
     fn by_pack_over(
         registry: &Registry,
         pack: &PackDef,
@@ -139,7 +143,8 @@ impl SchemaChange {
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let (declared, warnings) = rules::declare(pack)?;
         let before = registry.catalog().clone();
-        let after = with_pack(&before, &declared, former)?;
+        let known = former.map(|known| rules::declarations_in_force(&before, known)).unwrap_or_default();
+        let after = ddl::declare(&before, &declared, &known)?;
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
         conflicts::check_tables(registry.catalog(), pack, &declared)?;
         conflicts::check_policies(&change.after)?;
@@ -180,8 +185,7 @@ impl SchemaChange {
     /// `store`: the first partition's.
     ///
     /// A member of a cluster brings its schemas in when it leads, which may be long after it was given them
-    /// at `given_us`. The outcome is as if they had come then, and each pack that was deployed since had
-    /// followed.
+    /// at `given_us`. A pack that was deployed since then stays, and its tables only get what they lack.
     pub fn by_schemas(
         registry: &Registry,
         store: &Store,
@@ -201,19 +205,27 @@ impl SchemaChange {
         // What a deployment has brought since the last start is not new.
         let deployed = before.packs.iter().flat_map(|pack| rules::declarations_in_force(&before, pack));
         known.extend(deployed.filter(|(name, text)| declared.get(name) == Some(text)));
-        let mut after = ddl::declare(&before, registry.declared(), &known)?;
-        let mut kept_packs = Vec::new();
-        for pack in &before.packs {
-            let of_files = after.packs.iter().find(|other| other.name == pack.name && *other != pack);
-            let Some(of_files) = of_files else { continue };
-            let Some(kind) = deployments::last_after(store, &pack.name, given_us) else { continue };
-            // A rollback has left the tables as they were.
-            let former = if kind == DeploymentKind::Rollback { pack } else { of_files };
-            let mut restored = with_pack(&after, &rules::declare(pack)?.0, Some(former))?;
-            rules::drop_former_topics(&after, &mut restored);
-            after = restored;
-            kept_packs.push(pack.name.clone());
+        let (mut later, mut kept_packs, present) = (BTreeSet::new(), Vec::new(), ddl::declarations(&before));
+        for pack in &registry.declared().packs {
+            let key = format!("pack {}", pack.name);
+            if known.get(&key) == declared.get(&key) {
+                continue;
+            }
+            let topics = rules::topic_declarations(pack);
+            let in_force = before.packs.iter().find(|known| known.name == pack.name);
+            match in_force.filter(|_| deployments::has_any_after(store, &pack.name, given_us)) {
+                Some(deployed) => {
+                    later.extend(rules::declarations_in_force(&before, deployed).into_keys());
+                    later.extend(topics.chain([key]));
+                    kept_packs.extend((deployed != pack).then(|| pack.name.clone()));
+                }
+                // A deployment may have taken out a topic that these rules need again.
+                None => {
+                    topics.filter(|key| !present.contains_key(key)).for_each(|key| drop(known.remove(&key)))
+                }
+            }
         }
+        let after = ddl::declare_beside(&before, registry.declared(), &known, &later)?;
         let change = SchemaChange::new(registry, before, after, Some(declared), now_us)?;
         let is_known = |pack: &PackDef| {
             change.before.packs.iter().any(|known| rules::ruleset(known) == rules::ruleset(pack))
@@ -281,12 +293,6 @@ impl SchemaChange {
     pub fn after(&self) -> &CompiledCatalog {
         &self.after
     }
-}
-
-/// A catalogue with what a pack declares. What its `former` version declares of tables is not done again.
-fn with_pack(catalog: &Catalog, declared: &Catalog, former: Option<&PackDef>) -> Result<Catalog, DdlError> {
-    let known = former.map(|known| rules::declarations_in_force(catalog, known)).unwrap_or_default();
-    ddl::declare(catalog, declared, &known)
 }
 
 /// Whether the new tasks have procedures that they can call, and the roles permissions that there are.
@@ -546,9 +552,10 @@ mod tests {
         const DEPLOYED_US: i64 = 200;
         let [first, of_files, deployed] =
             [version("a", 30, "first"), version("b", 10, "of_files"), version("c", 60, "deployed")];
+        let next_files = version("d", 10, "of_files");
         let with = |pack| Registry::new().pack(pack).expect("a sound pack");
         for (given_us, in_force, topic, days) in [
-            (DEPLOYED_US - 1, &deployed, "deployed", 60),
+            (DEPLOYED_US - 1, &deployed, "deployed", 400),
             (DEPLOYED_US + 1, &of_files, "of_files", 10),
             (GIVEN_AT_START, &of_files, "of_files", 10),
         ] {
@@ -561,6 +568,12 @@ mod tests {
             let running = with(&first).over(store.catalog().clone());
             let mut deployment = SchemaChange::by_pack(&running, &deployed, DEPLOYED_US).expect("it fits").0;
             deployment.run(&mut [&mut store]).expect("it can be done");
+            let (running, text) = (
+                running.over(store.catalog().clone()),
+                "ALTER TABLE e ALTER USING TTL 400 DAYS ON COLUMN at",
+            );
+            let mut alteration = SchemaChange::by_ddl(&running, text, DEPLOYED_US).expect("it fits").0;
+            alteration.run(&mut [&mut store]).expect("it can be done");
 
             assert!(take_over(&mut store, &of_files, given_us, 300));
             let catalog = store.catalog().clone();
@@ -570,6 +583,10 @@ mod tests {
             assert_eq!(table.ttl.as_ref().map(|ttl| ttl.period_us), Some(days * 86_400_000_000));
             assert!(["a", "b", "c"].iter().all(|column| table.column(column).is_some()), "{table:?}");
             assert!(!take_over(&mut store, &of_files, GIVEN_AT_START, 400), "the files are known now");
+
+            // Their next version has the same topic, which may not have been made yet.
+            assert!(take_over(&mut store, &next_files, GIVEN_AT_START, 500));
+            assert_eq!(Vec::from_iter(store.catalog().topics.iter().map(|topic| &topic.name)), ["of_files"]);
         }
     }
 

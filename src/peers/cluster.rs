@@ -398,7 +398,7 @@ impl Cluster {
     pub(crate) fn schemas_given_us(&self) -> Option<i64> {
         let roster = self.roster.lock();
         let newest = roster.newest().unwrap_or(&self.own);
-        let given_us = newest.schemas_given_us.unwrap_or(GIVEN_AT_START);
+        let given_us = roster.given_us(newest).unwrap_or(GIVEN_AT_START);
         newest.settings.has_schemas_of(&self.own.settings).then_some(given_us)
     }
 

@@ -31,14 +31,15 @@ impl Roster {
     /// Takes the profile that this node starts with, and gives it the edition and the age of its schemas.
     pub(super) fn enter(&mut self, own: &mut Profile) {
         let is_same = |other: &&Profile| other.settings.has_schemas_of(&own.settings);
+        let started_us = Some(own.started_ms * 1000);
         (own.schemas_edition, own.schemas_given_us) = match self.get(own.member).zip(self.newest()) {
             Some((before, _)) if is_same(&before) => (before.schemas_edition, before.schemas_given_us),
             Some((_, newest)) => {
                 // Nodes get their files one after the other, and those are as old as the first one's.
-                let of_first = Some(newest).filter(is_same).and_then(|newest| newest.schemas_given_us);
-                (newest.schemas_edition.saturating_add(1), of_first.or(Some(own.started_ms * 1000)))
+                let of_first = Some(newest).filter(is_same).and_then(|newest| self.given_us(newest));
+                (newest.schemas_edition.saturating_add(1), of_first.or(started_us))
             }
-            None => (0, None),
+            None => (0, started_us),
         };
         self.0.insert(own.member, own.clone());
     }
@@ -66,7 +67,65 @@ impl Roster {
         self.all().max_by_key(|profile| profile.schemas_edition)
     }
 
+    /// When the first node was given the schemas of that one. Nodes that had not heard of each other when
+    /// they got them have the same edition.
+    pub(super) fn given_us(&self, of: &Profile) -> Option<i64> {
+        let is_alike = |other: &&Profile| {
+            other.schemas_edition == of.schemas_edition && other.settings.has_schemas_of(&of.settings)
+        };
+        self.all().filter(is_alike).filter_map(|profile| profile.schemas_given_us).min()
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = &Profile> {
         self.0.values()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// Starts a member at that millisecond with the schemas of that checksum; the roster is everybody's.
+    fn start(roster: &mut Roster, member: u64, schemas: u32, started_ms: i64) {
+        let port = json!({ "host": "h", "port": 1 });
+        let retention = json!({ "stream_rows": 1, "sessions_us": 1, "exports": [] });
+        let profile = json!({
+            "member": member, "name": "n", "version": "1", "started_ms": started_ms, "schemas_edition": 0,
+            "peers": port, "volt": port, "http": port, "kafka": port, "kafka_advertised": port,
+            "settings": { "retention": retention, "checksums": { "schema and packs": schemas } },
+        });
+        roster.enter(&mut serde_json::from_value(profile).expect("a profile"));
+    }
+
+    fn newest_given_ms(roster: &Roster) -> Option<i64> {
+        roster.given_us(roster.newest()?).map(|given_us| given_us / 1000)
+    }
+
+    #[test]
+    fn files_are_as_old_as_the_start_of_the_first_node_that_had_them() {
+        let mut roster = Roster::default();
+        (1..=3).for_each(|member| start(&mut roster, member, 7, member as i64));
+        assert_eq!(newest_given_ms(&roster), Some(1));
+
+        // The second node has not heard of the first one's change.
+        let mut of_second = roster.clone();
+        start(&mut roster, 1, 8, 10);
+        start(&mut of_second, 2, 8, 20);
+        roster.learn(of_second.get(2).expect("its own").clone(), Vec::new());
+        assert_eq!(newest_given_ms(&roster), Some(10));
+        for member in [3, 1] {
+            start(&mut roster, member, 8, 30);
+            assert_eq!(newest_given_ms(&roster), Some(10));
+        }
+
+        // Files that are taken back are new; those that are left when the others' nodes are gone are not.
+        let mut without = roster.clone();
+        start(&mut roster, 3, 9, 40);
+        start(&mut roster, 3, 8, 50);
+        assert_eq!(newest_given_ms(&roster), Some(50));
+        start(&mut without, 3, 9, 40);
+        without.forget(3);
+        assert_eq!(newest_given_ms(&without), Some(10));
     }
 }

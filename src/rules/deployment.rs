@@ -28,6 +28,11 @@ use tollgate_schema::{
     nearest::did_you_mean,
 };
 
+/// Files come into force when their node leads, however long ago it has read them.
+const NEWER_FILES: &str = "another node was started with newer schemas or packs than the leader. If this deployment \
+     changes nothing, or that node gets other files again, its version of the pack comes into force when it takes \
+     over: `tollgate cluster transfer` to it to have that settled";
+
 /// Who changes a pack, and on what condition.
 #[derive(Default)]
 pub(crate) struct Order {
@@ -184,6 +189,7 @@ impl Order {
         }
         let other_keys =
             shared.cluster.as_ref().map(|cluster| cluster.with_other_token_key()).unwrap_or_default();
+        let has_older_files = shared.has_older_files();
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &pack.name)?;
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
@@ -192,6 +198,7 @@ impl Order {
             let policies = change.after().policies();
             warnings.extend(ddl::moved_columns(registry.catalog(), change.after()));
             warnings.extend(registry.policies().change_warnings(&policies));
+            warnings.extend(has_older_files.then(|| NEWER_FILES.to_string()));
             if !other_keys.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens()) {
                 // After a failover every card would be a new one, and none would be on a list.
                 return Err(SchemaRefusal::User(format!(

@@ -286,6 +286,9 @@ async fn change_schema(shared: &Shared, text: &str) -> Result<(), Reason> {
     match shared.schema_changes.by_ddl(text, shared.wants_four_eyes()).await {
         Ok(warnings) => {
             warnings.iter().for_each(|warning| tracing::warn!("a change of the schema, {warning}"));
+            if shared.has_older_files() {
+                tracing::warn!("another node has newer files, and what they change may replace this DDL");
+            }
             Ok(())
         }
         // Why it is not the one that is there already helps who runs a script again.

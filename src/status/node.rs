@@ -190,6 +190,11 @@ impl Shared {
             || self.cluster.as_ref().is_some_and(|cluster| cluster.differs_in_four_eyes())
     }
 
+    /// Whether another node was given schemas or packs after this one.
+    pub(crate) fn has_older_files(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.schemas_given_us().is_none())
+    }
+
     /// Refuses a user's DDL or rules while some member could not read all that this program takes. What was
     /// in force before, as for a rollback, needs no such check.
     pub(crate) fn admit_new_text(&self) -> Result<(), SchemaRefusal> {

@@ -117,7 +117,13 @@ fn files_that_wait_for_their_node_to_lead_replace_no_later_deployment() {
     give(&mut cluster, 1, "REVIEW");
     cluster.leader();
     let elsewhere = tempfile::tempdir().unwrap();
-    ask(&cluster.nodes[0], &["rules", "deploy", &write(elsewhere.path().join("limit"), "BLOCK")]);
+    let (node, pack) = (&cluster.nodes[0], write(elsewhere.path().join("limit"), "BLOCK"));
+    let deployed =
+        node.command(&["rules", "deploy", &pack, "--http", &node.http.to_string()]).output().unwrap();
+    assert!(deployed.status.success(), "{deployed:?}");
+    // Only a leader with older files warns, and a busy machine may have elected another.
+    let is_warned = String::from_utf8_lossy(&deployed.stderr).contains("started with newer schemas");
+    assert!(is_warned || cluster.nodes[1].log().contains("replace ruleset"), "{deployed:?}");
     // The same files are no newer for coming to another node, or for being read again.
     give(&mut cluster, 2, "REVIEW");
     cluster.leader();

@@ -259,13 +259,13 @@ fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Ve
     Ok(lines[lines.len().saturating_sub(HISTORY_MAX)..].iter().filter_map(Deployment::from_row).collect())
 }
 
-/// How a pack was last put in force, if that was after that time. `store`: partition 0.
-pub(crate) fn last_after(store: &Store, pack: &str, time_us: i64) -> Option<DeploymentKind> {
-    let table = store.catalog().find("TOLLGATE_DEPLOYMENTS")?;
+/// Whether a pack was deployed or rolled back after that time. `store`: partition 0.
+pub(crate) fn has_any_after(store: &Store, pack: &str, time_us: i64) -> bool {
+    let Some(table) = store.catalog().find("TOLLGATE_DEPLOYMENTS") else { return false };
     let history = IndexKey::of(pack).rows(store, table, 0, 0).map(TollgateDeploymentsRef::from);
-    let last =
-        history.filter_map(|line| Deployment::from_row(&line)).filter(Deployment::puts_in_force).last()?;
-    (last.at_us > time_us).then_some(last.kind)
+    history
+        .filter_map(|line| Deployment::from_row(&line))
+        .any(|line| line.puts_in_force() && line.at_us > time_us)
 }
 
 /// Writes the line of the rules that are in force, if the history has none.

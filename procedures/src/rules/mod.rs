@@ -160,6 +160,11 @@ pub(crate) fn declarations_in_force(data: &Catalog, pack: &PackDef) -> Declarati
     declared
 }
 
+/// The keys, among [`Declarations`], of the topics that a pack's policies read.
+pub(crate) fn topic_declarations(pack: &PackDef) -> impl Iterator<Item = String> {
+    compile::topics_of(pack).into_iter().map(|(topic, _)| format!("topic {topic}"))
+}
+
 fn schema_of(pack: &PackDef) -> &str {
     pack.files.iter().find(|(name, _)| name == SCHEMA_FILE).map_or("", |(_, text)| text)
 }

@@ -2,7 +2,7 @@
 //! for it may have been changed while a server ran; so only what the schemas say anew is done. Tables are
 //! known by their names. Nothing that has rows goes: what no schema declares any more stays.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     DdlError,
@@ -47,9 +47,27 @@ pub(super) fn rowless(catalog: &Catalog) -> [Vec<(String, String)>; 6] {
 
 /// The catalogue after the schemas' say. `known`: what they said when that was last done.
 pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> Result<Catalog, DdlError> {
+    declare_beside(catalog, declared, known, &BTreeSet::new())
+}
+
+/// The same, where `later` has the keys of declarations that something younger than the schemas has settled.
+/// Those are not done, except that a table gets the columns and indexes that it lacks.
+pub fn declare_beside(
+    catalog: &Catalog,
+    declared: &Catalog,
+    known: &Declarations,
+    later: &BTreeSet<String>,
+) -> Result<Catalog, DdlError> {
     let (new, present) = (declarations(declared), declarations(catalog));
+    let is_table = |key: &str| {
+        catalog
+            .tables
+            .iter()
+            .any(|table| matches!(table.kind, TableKind::Table(_)) && table_key(table) == key)
+    };
     let is_new = |key: &str| {
         new.get(key).is_some_and(|text| known.get(key) != Some(text) && present.get(key) != Some(text))
+            && (!later.contains(key) || is_table(key))
     };
     let mut places: Vec<Vec<Statement>> = Vec::new();
     for table in &catalog.tables {
@@ -75,7 +93,9 @@ pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> R
                 places.push(statements);
             }
             Some(place) if matches!(table.kind, TableKind::Table(_)) => {
-                let earlier = known.get(&table_key(table)).and_then(|text| super::parse(text).ok());
+                // What is declared as it was earlier stays as the data has it.
+                let earlier = if later.contains(&table_key(table)) { &new } else { known };
+                let earlier = earlier.get(&table_key(table)).and_then(|text| super::parse(text).ok());
                 if let Some(earlier) = earlier.as_ref().and_then(|earlier| earlier.tables.first())
                     && let [Statement::CreateTable(present), ..] = &places[place][..]
                     && let [Statement::CreateTable(new), ..] = &mut statements[..]
