@@ -111,7 +111,7 @@ CREATE TABLE TOLLGATE_DECLARATIONS (
 CREATE TABLE TOLLGATE_DECISIONS (
   ID             VARBINARY(16)       NOT NULL,  -- of the event's own id, or made up
   AT             TIMESTAMP           NOT NULL,
-  EXPIRES        TIMESTAMP           NOT NULL,  -- by the TTL of that time; it counts once its policy is gone
+  EXPIRES        TIMESTAMP           NOT NULL,  -- by the TTL of that time, which may have changed
   DECISION       VARBINARY(1048576)  NOT NULL,
   PRIMARY KEY (ID)
 ) USING TTL 1 SECONDS ON COLUMN EXPIRES;

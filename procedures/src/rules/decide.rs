@@ -250,7 +250,7 @@ impl Policy {
         let refused = |reason| ParameterError::value(&parameter.name, position, reason);
         let raw = reader.next_param()?.unwrap_or(RawParam::Omitted);
         match value_of(&raw, parameter.column_type).map_err(refused)? {
-            Value::Null if position == table.time => Ok(Value::Timestamp(now_us)),
+            Value::Null if table.now_values.contains(&position) => Ok(Value::Timestamp(now_us)),
             Value::Null if parameter.nullable => Ok(table.defaults[position].clone()),
             Value::Null => Err(refused("must not be NULL".to_string())),
             value => Ok(value),
@@ -281,8 +281,9 @@ impl Policy {
         let given = self.event.parameters.len();
         let differs = |position: &usize| {
             // A time that nobody gave is that of the first call.
-            let was_given = *position != self.event.time || event.at_us != tx.now_us();
-            was_given && known.event.get(*position) != event.values.get(*position)
+            let is_now = || event.values[*position] == Value::Timestamp(tx.now_us());
+            known.event.get(*position) != event.values.get(*position)
+                && !(self.event.now_values.contains(position) && is_now())
         };
         if let Some(position) = (0..given).find(differs) {
             let (name, id) = (&self.event.names[position], self.event.id.expect("it is identified"));

@@ -189,11 +189,7 @@ impl Policy {
     }
 
     /// The event's own row, if it is still there.
-    pub(super) fn event_row(
-        &self,
-        store: &Store,
-        decision: &StoredDecision<'_>,
-    ) -> Result<Option<RowBuf>, Abort> {
+    fn event_row(&self, store: &Store, decision: &StoredDecision<'_>) -> Result<Option<RowBuf>, Abort> {
         let table = store.catalog().table(self.event.table);
         let value = |column: usize| match self.event.fills.get(column) {
             Some(Fill::Value(position)) => decision.event.get(*position),

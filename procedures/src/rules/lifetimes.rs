@@ -1,6 +1,6 @@
 //! How long a decision stays, with its labels and its review: as long as its event's row. The TTL of that
-//! table may have changed since the decision was made, so the time in a row's `EXPIRES` counts only when its
-//! policy is gone. Never knows: who deletes the rows, and at what pace.
+//! table may have changed since the decision was made, so the time in a row's `EXPIRES` counts only when no
+//! policy knows the event any more. Never knows: who deletes the rows, and at what pace.
 
 use super::{
     Policy,
@@ -16,7 +16,12 @@ use crate::{
     },
 };
 use std::sync::Arc;
-use tollgate_schema::{catalog::TableId, row::RowRef, store::Store};
+use tollgate_schema::{
+    catalog::{TableId, Ttl},
+    row::RowRef,
+    store::Store,
+    value::Value,
+};
 
 /// Decisions about rows that stay for good do, too: 9999-01-01.
 pub(super) const NEVER_US: i64 = 253_370_764_800_000_000;
@@ -29,30 +34,55 @@ impl Policy {
     /// When all goes that is kept about an event. A caller who dates an event back escapes neither its
     /// review nor its timers.
     pub(super) fn expiry_us(&self, decision: &StoredDecision<'_>) -> i64 {
-        let Some(period_us) = self.event.period_us else { return NEVER_US };
+        let Some(ttl) = &self.event.ttl else { return NEVER_US };
         let is_open = self.has_follow_ups() || self.is_reviewed(decision.judgement.outcome);
-        let at_least_us = if is_open { period_us } else { period_us.min(RETRY_US) };
-        decision.at_us.saturating_add(period_us).max(decision.decided_us.saturating_add(at_least_us))
+        let at_least_us = if is_open { ttl.period_us } else { ttl.period_us.min(RETRY_US) };
+        let of_row = self.row_expiry_us(ttl, decision.at_us, decision.decided_us, |value| {
+            decision.event.get(value).cloned().unwrap_or(Value::Null)
+        });
+        of_row.max(decision.decided_us.saturating_add(at_least_us))
     }
 
-    /// Whether a decision by this policy, or by an earlier version of it, had to go before that time. One
-    /// that can't be read is of a later release, and stays.
-    fn has_expired(&self, store: &Store, head: &DecisionHead<'_>, bytes: &[u8], cutoff_us: i64) -> bool {
-        // Most are told by their head, which is much cheaper to read.
-        let is_old = self.event.period_us.is_some_and(|period| head.at_us.saturating_add(period) < cutoff_us);
-        let Some(mut decision) = is_old.then(|| StoredDecision::read(bytes).ok()).flatten() else {
-            return false;
+    /// When an event's row goes, if nobody changes it. `value_of` gives the event's values.
+    fn row_expiry_us(
+        &self,
+        ttl: &Ttl,
+        at_us: i64,
+        decided_us: i64,
+        value_of: impl FnOnce(usize) -> Value,
+    ) -> i64 {
+        let from_us = match self.event.fills.get(ttl.column) {
+            Some(&Fill::Value(value)) if value == self.event.time => Some(at_us),
+            Some(&Fill::Value(value)) => match value_of(value) {
+                Value::Timestamp(time_us) => Some(time_us),
+                // The column is younger than the decision.
+                Value::Null if self.event.now_values.contains(&value) => Some(decided_us),
+                other => other.as_integer().map(|count| count.saturating_mul(ttl.unit_us)),
+            },
+            // No caller gives it, so it is the time when the row was written.
+            _ => Some(decided_us),
         };
-        if self.expiry_us(&decision) >= cutoff_us {
-            return false;
-        }
-        let ttl = store.catalog().table(self.event.table).ttl.as_ref();
-        if ttl.and_then(|ttl| self.event.fills.get(ttl.column)) == Some(&Fill::Value(self.event.time)) {
-            return true;
-        }
-        // The TTL counts from another column, so only the row can tell.
-        decision.fit(&self.event);
-        matches!(self.event_row(store, &decision), Ok(None))
+        from_us.map_or(NEVER_US, |from_us| from_us.saturating_add(ttl.period_us))
+    }
+
+    /// Whether a decision about an event of this policy's table had to go before that time. One that can't be
+    /// read is of a later release, and stays.
+    fn has_expired(&self, head: &DecisionHead<'_>, bytes: &[u8], cutoff_us: i64) -> bool {
+        let Some(ttl) = &self.event.ttl else { return false };
+        let value_of = |value| head.value_at(&self.event, value).unwrap_or(Value::Null);
+        // Most are told by their head, which is much cheaper to read.
+        self.row_expiry_us(ttl, head.at_us, head.decided_us, value_of) < cutoff_us
+            && StoredDecision::read(bytes).is_ok_and(|mut decision| {
+                decision.fit(&self.event);
+                self.expiry_us(&decision) < cutoff_us
+            })
+    }
+
+    /// Whether a decision is about an event of this policy's table, under whatever names of policy and pack
+    /// it was made. Only an event with an id of its own tells that: the decision's is made of both.
+    pub(super) fn has_event_of(&self, id: &[u8], head: &DecisionHead<'_>) -> bool {
+        let event = self.event.id.and_then(|value| head.value_at(&self.event, value).ok());
+        event.is_some_and(|event| self.decision_id(&event.to_string()) == id)
     }
 }
 
@@ -87,7 +117,8 @@ impl<'a> Lifetimes<'a> {
         let (_, kept) = kinds.into_iter().find(|(id, _)| tables.number(*id) == table)?;
         let is_current = Arc::ptr_eq(catalog, registry.catalog()) || catalog == registry.catalog();
         let policies = registry.policies().iter().filter(|policy| policy.keeps_decisions());
-        let shortest_us = policies.clone().filter_map(|policy| policy.event.period_us).min();
+        let shortest_us =
+            policies.clone().filter_map(|policy| Some(policy.event.ttl.as_ref()?.period_us)).min();
         Some(Lifetimes {
             store,
             kept,
@@ -100,14 +131,17 @@ impl<'a> Lifetimes<'a> {
     /// Whether a row of the table had to go before that time, in microseconds since 1970.
     pub fn has_expired(&self, row: RowRef<'_>, cutoff_us: i64) -> bool {
         let Some(policies) = &self.policies else { return false };
-        // A walk looks at every row again and again, and these two times lie in the fixed part.
+        // A walk looks at every row again and again, and these two times lie in the fixed part. So after a
+        // shorter TTL a row that was written long after its event goes late.
         let is_suspect =
             |at_us: i64, expires_us: i64| expires_us.min(at_us.saturating_add(self.shortest_us)) < cutoff_us;
         let decision_has_expired = |row: TollgateDecisionsRef<'_>| {
             let head = DecisionHead::read(row.decision()).ok();
             let by_policy = head.and_then(|head| {
-                let policy = policies.iter().find(|it| it.name == head.policy && it.pack == head.pack)?;
-                Some(policy.has_expired(self.store, &head, row.decision(), cutoff_us))
+                let namesake = policies.iter().find(|it| it.name == head.policy && it.pack == head.pack);
+                let policy =
+                    namesake.or_else(|| policies.iter().find(|it| it.has_event_of(row.id(), &head)))?;
+                Some(policy.has_expired(&head, row.decision(), cutoff_us))
             });
             by_policy.unwrap_or(row.expires() < cutoff_us)
         };

@@ -2,8 +2,14 @@
 //! catalogue, so a call finds the rules that are in force at its position of the log.
 
 use super::{
-    Policy, analysis::erasure, labels, ledgers, links, lists::Matching, reviews, schedules, suppression,
-    timers,
+    Policy,
+    analysis::erasure,
+    labels,
+    language::span_text,
+    ledgers::{self, Ledger},
+    links,
+    lists::Matching,
+    reviews, schedules, suppression, timers,
 };
 use crate::{
     abort::Abort,
@@ -66,7 +72,49 @@ impl Policies {
 
     /// What whoever replaces these policies by others may expect, and will not get.
     pub fn change_warnings(&self, after: &Policies) -> Vec<String> {
-        self.losses(after).chain(self.ignored_first_entries(after)).collect()
+        let of_state = self.lost_timers(after).chain(self.changed_ledgers(after));
+        self.losses(after).chain(of_state).chain(self.ignored_first_entries(after)).collect()
+    }
+
+    /// A warning for each delay that events may be waiting for, and that no rule has any more.
+    fn lost_timers(&self, after: &Policies) -> impl Iterator<Item = String> {
+        let pairs = self.iter().filter_map(|policy| Some((policy, after.get(&policy.pack, &policy.name)?)));
+        pairs.flat_map(|(policy, next)| {
+            let delays = policy.follow_ups.iter().map(|later| later.delay_us);
+            delays.filter(|delay_us| next.follow_ups.iter().all(|later| later.delay_us != *delay_us)).map(|delay_us| {
+                format!(
+                    "no rule of {} runs after {} any more, so the events that wait for that are let go: to have them \
+                     judged, keep the old rule for so long",
+                    policy.full_name,
+                    span_text(delay_us)
+                )
+            })
+        })
+    }
+
+    /// A warning for each ledger that is gone, or whose entries would mean something else.
+    fn changed_ledgers(&self, after: &Policies) -> impl Iterator<Item = String> {
+        let now = after.ledgers();
+        self.ledgers().into_iter().filter_map(move |(name, ledger)| match now.get(name) {
+            None => Some(format!("the ledger {name} is gone: one of another name does not take its entries over")),
+            Some(next) => ((next.kind, &next.entity) != (ledger.kind, &ledger.entity)).then(|| {
+                format!(
+                    "the ledger {name} is of another kind or entity now, and its entries count for whoever has their \
+                     key: if that is not meant, roll back and give it another name"
+                )
+            }),
+        })
+    }
+
+    /// By their full names. Several policies of a pack may use one.
+    fn ledgers(&self) -> BTreeMap<&str, &Ledger> {
+        let ledgers = self.iter().flat_map(|policy| &policy.entities).flat_map(|entity| &entity.ledgers);
+        ledgers.map(|ledger| (ledger.full_name.as_str(), ledger)).collect()
+    }
+
+    /// What rows call the ledgers that are in use, those of suppressions too.
+    pub(super) fn ledger_names(&self) -> BTreeSet<&str> {
+        self.ledgers().into_keys().chain(self.iter().map(|policy| policy.suppressions.as_str())).collect()
     }
 
     /// A warning for each list that is there already, and whose `first` entries are others now.
@@ -101,8 +149,8 @@ impl Policies {
             let name = &policy.full_name;
             match after.get(&policy.pack, &policy.name) {
                 None => Some(format!(
-                    "the policy {name} is gone: its timers find nothing, and reports and back-tests leave its \
-                     decisions out. One of another name does not take them over"
+                    "the policy {name} is gone: its timers, open reviews and suppressions end, and reports and \
+                     back-tests leave its decisions out. One of another name does not take them over"
                 )),
                 Some(next) if next.event.table_name != policy.event.table_name => Some(format!(
                     "{name} has another table: an earlier event that comes again is decided again, and its \

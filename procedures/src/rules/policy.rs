@@ -27,7 +27,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 use tollgate_schema::{
-    catalog::{Catalog, TableId},
+    catalog::{Catalog, TableId, Ttl},
     types::Type,
     value::Value,
 };
@@ -135,8 +135,9 @@ pub struct EventTable {
     /// What the columns of the table are called, and what fills each.
     pub(super) column_names: Vec<String>,
     pub(super) fills: Vec<Fill>,
-    /// How long a row stays, in microseconds.
-    pub(super) period_us: Option<i64>,
+    /// The values that are the moment of the decision unless they are given: the time, and each DEFAULT NOW.
+    pub(super) now_values: Vec<usize>,
+    pub(super) ttl: Option<Ttl>,
 }
 
 impl EventTable {

@@ -205,7 +205,7 @@ pub(super) struct DecisionHead<'a> {
     pub(super) pack: Cow<'a, str>,
     pub(super) policy: Cow<'a, str>,
     pub(super) ruleset: Ruleset,
-    decided_us: i64,
+    pub(super) decided_us: i64,
     pub(super) at_us: i64,
     /// How many values the event has; the circumstances count as one.
     count: usize,

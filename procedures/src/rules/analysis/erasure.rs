@@ -134,7 +134,7 @@ pub fn search(
     let columns = paths.iter().map(|(policy, path)| policy.event.names[path.value].as_str()).collect();
     search.tables(pack, &paths, &columns)?;
     search.lists(pack, &columns)?;
-    search.decisions(pack, &paths)?;
+    search.decisions(policies, pack, &paths)?;
     search.audit_trail()?;
     Ok(search.traces)
 }
@@ -214,7 +214,12 @@ impl Search<'_, '_> {
 
     /// Two events with one id get two decisions of one id if they come to different partitions, so a decision
     /// is known by both.
-    fn decisions(&mut self, pack: &PackDef, paths: &[(&Policy, &EntityPath)]) -> Result<(), Abort> {
+    fn decisions(
+        &mut self,
+        policies: &Policies,
+        pack: &PackDef,
+        paths: &[(&Policy, &EntityPath)],
+    ) -> Result<(), Abort> {
         let (mut decisions, key) = (FxHashSet::default(), self.key.clone());
         for (partition, view) in (0..).zip(self.past.views) {
             for row in
@@ -222,8 +227,13 @@ impl Search<'_, '_> {
             {
                 self.progress.step()?;
                 let decision = DecisionHead::read(row.decision())?;
-                for (policy, path) in paths.iter().filter(|_| decision.pack == pack.name) {
-                    if is_key(&decision.value_at(&policy.event, path.value)?, &key) {
+                // The pack may have had another name.
+                let is_own = decision.pack == pack.name;
+                let is_orphan = !is_own && policies.of_pack(&decision.pack).next().is_none();
+                for (policy, path) in paths.iter().filter(|_| is_own || is_orphan) {
+                    if is_key(&decision.value_at(&policy.event, path.value)?, &key)
+                        && (is_own || policy.has_event_of(row.id(), &decision))
+                    {
                         decisions.insert((partition, id_of(row.id())));
                     }
                 }
@@ -234,14 +244,19 @@ impl Search<'_, '_> {
             paths.iter().filter(|(_, path)| path.is_home).map(|(policy, _)| policy.suppressions.clone());
         let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
         let ledgers: BTreeSet<String> = held.chain(suppressions).collect();
+        // A ledger that the pack had under another name no longer says of whom it is.
+        let (declared, prefix) = (policies.ledger_names(), format!("{}.", pack.name));
+        let is_former = |ledger: &str| !declared.contains(ledger);
         // What others hold stays theirs, unless it tells of the entity.
         self.table(self.past.tables.number(TollgateLedgers::ID), |row| {
             let entry = TollgateLedgersRef::from(row);
             let tells = || {
                 entry.counterpart() == Some(&key) || entry.reason().is_some_and(|text| has_word(text, &key))
             };
-            entry.holder() == key && ledgers.contains(entry.ledger())
-                || entry.decision().is_some_and(|id| ids.contains(id)) && tells()
+            let (ledger, is_by_decision) =
+                (entry.ledger(), entry.decision().is_some_and(|id| ids.contains(id)));
+            let was_own = || is_former(ledger) && (is_by_decision || ledger.starts_with(&prefix));
+            entry.holder() == key && (ledgers.contains(ledger) || was_own()) || is_by_decision && tells()
         })?;
         self.table(self.past.tables.number(TollgateSessions::ID), |row| {
             let session = TollgateSessionsRef::from(row);

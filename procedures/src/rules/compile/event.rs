@@ -306,6 +306,7 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
         }
     });
     let default = |column: &ColumnDef| if column.default_now { Value::Null } else { column.default.clone() };
+    let is_now = |value: &usize| given[*value] == time || table.columns[given[*value]].default_now;
     let mut names: Vec<String> = columns().map(name).collect();
     let mut types: Vec<(Type, bool)> =
         columns().map(|column| (column.column_type, column.nullable)).collect();
@@ -327,7 +328,8 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
             is_time_given: given_time.is_some(),
             columns: stored::marks(&names),
             names,
-            period_us: table.ttl.as_ref().map(|ttl| ttl.period_us),
+            now_values: (0..given.len()).filter(is_now).collect(),
+            ttl: table.ttl.clone(),
             ..EventTable::default()
         },
         types,

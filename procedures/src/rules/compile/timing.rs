@@ -42,7 +42,7 @@ impl<'a> PolicyCompiler<'a> {
         let mut delays = BTreeSet::new();
         for rule in &self.definition.rules {
             let Some(after) = &rule.after else { continue };
-            let (name, period_us) = (rule.name.get_ref(), policy.event.period_us);
+            let (name, period_us) = (rule.name.get_ref(), policy.event.ttl.as_ref().map(|ttl| ttl.period_us));
             let wrong = match length_us(after.get_ref()) {
                 Err(reason) => reason,
                 _ if policy.schedule.is_some() => {

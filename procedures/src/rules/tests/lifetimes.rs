@@ -13,14 +13,16 @@ const DAY_US: i64 = 24 * HOUR_US;
 /// One event in a table with a TTL of 30 days. It was so old when it came, and got a label.
 fn with_event(action: &str, age_us: i64) -> Database {
     let mut pack = pack_of(&["size > 5"]);
-    pack.files[0].1 =
-        pack.files[0].1.replace("action VARCHAR", "due TIMESTAMP, label VARCHAR(8), action VARCHAR");
+    pack.files[0].1 = pack.files[0]
+        .1
+        .replace("action VARCHAR", "due TIMESTAMP, closed TIMESTAMP, label VARCHAR(8), action VARCHAR");
     pack.files[1].1 = pack.files[1].1.replace("time = 'at'", "time = 'at', id = 'kind', label = 'label'");
     pack.files[1].1 = pack.files[1].1.replace("STOP", action) + "[review]\na_day = 1";
     let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
     let mut database = Database::new(registry.over(registry.catalog().clone()));
     let at = Value::Timestamp(database.now_us - age_us);
-    database.call("things", (1, at, 6, 1, "first")).expect("a decision");
+    let due = Value::Timestamp(database.now_us + 50 * DAY_US);
+    database.call("things", (1, at, 6, 1, "first", due)).expect("a decision");
     let policy = PolicyName { pack: "things".to_string(), policy: "things".to_string() };
     let labels = vec![EventLabel { id: "first".to_string(), label: Some("fraud".to_string()) }];
     assert_eq!(database.call_own(&Label { policy, column: None, labels }).ok(), Some(Vec::new()));
@@ -52,8 +54,9 @@ fn they_follow_each_change_of_the_ttl() {
         ("ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at", Some(400)),
         ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN at", Some(2)),
         ("ALTER TABLE things DROP TTL", None),
+        ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN due", Some(52)),
         // The row has no such time, and so it stays.
-        ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN due", None),
+        ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN closed", None),
         // Without a policy they go by the TTL of their time.
         ("ALTER TABLE things DROP TTL; DROP PACK things", Some(30)),
     ] {
@@ -66,13 +69,20 @@ fn they_follow_each_change_of_the_ttl() {
 }
 
 #[test]
-fn they_go_with_a_row_whose_ttl_counts_from_another_column() {
-    let mut database = with_event("REVIEW", 0);
-    alter(&mut database, "ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN due");
-    let (table, mut tx) = (database.catalog().find("things").expect("the table"), database.partition_of(1));
-    let row = tx.store().history(table, 1).next().expect("the event's row").to_buf();
-    assert_eq!(tx.store_mut().expire(table, row.as_ref()), Ok(true));
-    assert_eq!(expired_after(&mut database, 3 * DAY_US), [true; 3]);
+fn they_follow_their_table_to_a_policy_and_a_pack_of_other_names() {
+    for (ttl, days) in [("400 DAYS", 400), ("2 DAYS", 2)] {
+        let mut database = with_event("REVIEW", 0);
+        let mut pack = database.catalog().packs[0].clone();
+        pack.name = "items".to_string();
+        for (_, text) in &mut pack.files {
+            *text = text.replace("policy = 'things'", "policy = 'items'").replace("30 DAYS", ttl);
+        }
+        alter(&mut database, "DROP PACK things");
+        let change = SchemaChange::by_pack(database.registry(), &pack, database.now_us);
+        database.change(change.expect("a sound pack").0);
+        assert_eq!(expired_after(&mut database, days * DAY_US - HOUR_US), [false; 3], "{ttl}");
+        assert_eq!(expired_after(&mut database, days * DAY_US + HOUR_US), [true; 3], "{ttl}");
+    }
 }
 
 #[test]

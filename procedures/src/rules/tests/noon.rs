@@ -380,10 +380,25 @@ fn links_are_followed_to_a_depth_of_two() {
 
 #[test]
 fn an_erasure_leaves_the_key_in_no_table_and_others_as_they_were() {
+    erase_after(|_| ());
+}
+
+#[test]
+fn an_erasure_finds_what_was_kept_under_other_names() {
+    erase_after(|pack| {
+        for (_, text) in &mut pack.files {
+            *text = text.replace("heat", "warmth").replace("policy = \"spends\"", "policy = \"pays\"");
+        }
+    });
+}
+
+/// Erases a wallet after the pack was changed so.
+fn erase_after(change: impl FnOnce(&mut PackDef)) {
+    const OF_DEPLOYMENTS: [&str; 2] = ["TOLLGATE_DEPLOYMENTS", "TOLLGATE_RULESETS"];
     let end = "  reasons         VARCHAR(1024)      NOT NULL\n);";
     let view =
         "CREATE VIEW alerted (who, n) AS SELECT wallet_id, COUNT(*) FROM wallet_alerts GROUP BY wallet_id;";
-    let pack = wallet_with(&[(end, &format!("{end} {view}"))]);
+    let mut pack = wallet_with(&[(end, &format!("{end} {view}"))]);
     let mut world = World::new(&pack);
     world.live(1, 0..100, true);
     let tables = |world: &World| -> Vec<_> {
@@ -392,7 +407,7 @@ fn an_erasure_leaves_the_key_in_no_table_and_others_as_they_were() {
             .catalog()
             .tables
             .iter()
-            .filter(|table| !table.is_stream())
+            .filter(|table| !table.is_stream() && !OF_DEPLOYMENTS.contains(&&*table.name))
             .map(|table| world.0.table(&table.name))
             .collect()
     };
@@ -404,6 +419,8 @@ fn an_erasure_leaves_the_key_in_no_table_and_others_as_they_were() {
     }
     world.suppress("jane", &[]).unwrap();
     world.0.call("WALLET_ALERTS.insert", ("jane", "a", "rule", "reason")).unwrap();
+    change(&mut pack);
+    world.0.change(SchemaChange::by_pack(world.0.registry(), &pack, world.0.now_us).unwrap().0);
     let views = world.0.freeze();
     let found = erasure::search(
         &Past::new(&views),
@@ -416,6 +433,23 @@ fn an_erasure_leaves_the_key_in_no_table_and_others_as_they_were() {
     assert_eq!(found.in_tables.len(), 8, "{:?}", found.in_tables);
     world.0.call_own(&erasure::Erase { fingerprint: found.fingerprint, traces: found.rows }).unwrap();
     assert!(tables(&world) == before);
+}
+
+#[test]
+fn a_deployment_that_leaves_timers_or_entries_behind_is_warned_of() {
+    let policies =
+        |changes: &[(&str, &str)]| World::new(&wallet_with(changes)).0.registry().policies().clone();
+    for (change, told) in [
+        (("\"10m\"", "\"9m\""), "no rule of wallet.spends runs after 10m any more"),
+        (("heat", "warmth"), "the ledger wallet.heat is gone"),
+        (("heat = 70", "heat = 60"), ""),
+    ] {
+        let warnings = policies(&[]).change_warnings(&policies(&[change]));
+        assert!(
+            warnings.len() == usize::from(!told.is_empty()) && warnings.concat().starts_with(told),
+            "{warnings:?}"
+        );
+    }
 }
 
 #[test]

@@ -266,6 +266,48 @@ fn a_list_is_made_with_the_first_entries_of_all_policies_and_later_ones_are_warn
 }
 
 #[test]
+fn a_ledger_that_is_of_somebody_else_now_is_warned_of() {
+    let policies = |of: &str| {
+        let ledger = format!("[penalties]\nheat = {{ of = '{of}', lasts = '1d' }}");
+        let pack = edited(
+            "owner = 'owner_id'",
+            "owner = 'owner_id', sort = { column = 'kind', read = 'strict' }",
+            &ledger,
+        );
+        running(&pack).registry().policies().clone()
+    };
+    let warnings = policies("owner").change_warnings(&policies("sort")).concat();
+    assert!(warnings.starts_with("the ledger things.heat is of another kind or entity"), "{warnings}");
+}
+
+#[test]
+fn a_column_with_default_now_gets_the_time_of_the_first_call() {
+    let mut pack = edited("time = 'at'", "time = 'at', id = 'kind'", "");
+    pack.files[0].1 =
+        pack.files[0].1.replace("action VARCHAR", "seen TIMESTAMP DEFAULT NOW NOT NULL, action VARCHAR");
+    let mut database = running(&pack);
+    let first_us = database.now_us;
+    for _ in 0..2 {
+        database
+            .call("things", (1, Value::Timestamp(5), 1, 1, "first"))
+            .expect("a decision, and the same again");
+        database.now_us += 1_000;
+    }
+    assert_eq!(
+        database.table("things").rows,
+        [[
+            Value::BigInt(1),
+            Value::Timestamp(5),
+            Value::BigInt(1),
+            Value::Decimal(Decimal::from_integer(1)),
+            Value::from("first"),
+            Value::Timestamp(first_us),
+            Value::from("PASS")
+        ]]
+    );
+}
+
+#[test]
 fn earlier_rules_find_the_action_in_a_table_whose_columns_have_moved() {
     let mut pack = edited("", "", "");
     let former = running(&pack);
