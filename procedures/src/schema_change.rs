@@ -92,6 +92,7 @@ impl SchemaChange {
         let warnings = ddl::change(&mut after, text)?;
         let change = SchemaChange::new(registry, registry.catalog().clone(), after, None, now_us)?;
         conflicts::check_policies(&change.after)?;
+        conflicts::check_bystanders(&change.before, &change.after)?;
         Ok((change, warnings))
     }
 
@@ -148,6 +149,7 @@ impl SchemaChange {
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
         conflicts::check_tables(registry.catalog(), pack, &declared)?;
         conflicts::check_policies(&change.after)?;
+        conflicts::check_bystanders(&change.before, &change.after)?;
         Ok((change, warnings))
     }
 
@@ -211,17 +213,16 @@ impl SchemaChange {
             if known.get(&key) == declared.get(&key) {
                 continue;
             }
-            let topics = rules::topic_declarations(pack);
             let in_force = before.packs.iter().find(|known| known.name == pack.name);
+            let keys = rules::declaration_keys(pack);
             match in_force.filter(|_| deployments::has_any_after(store, &pack.name, given_us)) {
                 Some(deployed) => {
-                    later.extend(rules::declarations_in_force(&before, deployed).into_keys());
-                    later.extend(topics.chain([key]));
+                    later.extend(keys.chain([key]));
                     kept_packs.extend((deployed != pack).then(|| pack.name.clone()));
                 }
-                // A deployment may have taken out a topic that these rules need again.
+                // These rules may need what a deployment has taken out, or kept from being made.
                 None => {
-                    topics.filter(|key| !present.contains_key(key)).for_each(|key| drop(known.remove(&key)))
+                    keys.filter(|key| !present.contains_key(key)).for_each(|key| drop(known.remove(&key)))
                 }
             }
         }
@@ -554,10 +555,10 @@ mod tests {
             [version("a", 30, "first"), version("b", 10, "of_files"), version("c", 60, "deployed")];
         let next_files = version("d", 10, "of_files");
         let with = |pack| Registry::new().pack(pack).expect("a sound pack");
-        for (given_us, in_force, topic, days) in [
-            (DEPLOYED_US - 1, &deployed, "deployed", 400),
-            (DEPLOYED_US + 1, &of_files, "of_files", 10),
-            (GIVEN_AT_START, &of_files, "of_files", 10),
+        for (given_us, in_force, topic, days, columns) in [
+            (DEPLOYED_US - 1, &deployed, "deployed", 400, "CAB"),
+            (DEPLOYED_US + 1, &of_files, "of_files", 10, "BCA"),
+            (GIVEN_AT_START, &of_files, "of_files", 10, "BCA"),
         ] {
             let mut store = Store::new(Arc::default());
             let take_over = |store: &mut Store, pack, given_us, now_us| {
@@ -581,7 +582,8 @@ mod tests {
             assert_eq!(Vec::from_iter(catalog.topics.iter().map(|topic| &topic.name)), [topic]);
             let table = catalog.table(catalog.find("e").expect("the table"));
             assert_eq!(table.ttl.as_ref().map(|ttl| ttl.period_us), Some(days * 86_400_000_000));
-            assert!(["a", "b", "c"].iter().all(|column| table.column(column).is_some()), "{table:?}");
+            let last_columns = table.visible()[3..].iter().map(|column| &*column.name);
+            assert_eq!(String::from_iter(last_columns), columns, "callers give them in this order");
             assert!(!take_over(&mut store, &of_files, GIVEN_AT_START, 400), "the files are known now");
 
             // Their next version has the same topic, which may not have been made yet.

@@ -19,7 +19,9 @@ use super::{
     finding::{Finding, Findings},
     guards, is_attachment,
     language::Compiler,
-    policy::{Counters, HttpDoor, KafkaDoor, ListUse, Policy, Ruleset, Told, is_server_path},
+    policy::{
+        Counters, HttpDoor, KafkaDoor, ListUse, Policy, Ruleset, Told, is_server_path, reads_elsewhere,
+    },
     shadow,
 };
 use crate::transaction::Outcome;
@@ -214,13 +216,14 @@ impl PolicyCompiler<'_> {
         let mut consequences =
             rules.iter().flat_map(|rule| &rule.consequences).chain(&otherwise_consequences);
         let is_local = consequences.all(|consequence| consequence.is_local(&entities))
-            && entities.iter().enumerate().all(|(entity, path)| path.is_home || !program.asks(entity));
+            && !reads_elsewhere(&entities, &program);
         let mut http = self.http(&event);
         let mut kafka = self.kafka(&event);
         let publish = self.publish(&event, self.definition.publish.as_ref());
         let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
         self.messages(&mut event.table, http.as_mut(), kafka.as_mut(), &actions);
         self.find_mistakes(&event, &program, publish.as_ref());
+        self.find_mistakes_of_entities(&event, &entities, &program);
         let procedure = match (&self.definition.procedure, &self.definition.asked_by) {
             (Some(name), _) | (None, Some(name)) => name.get_ref().clone(),
             (None, None) => self.definition.policy.get_ref().clone(),

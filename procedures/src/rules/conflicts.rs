@@ -3,13 +3,14 @@
 //! Only a new pack with a mistake is refused at a start, too.
 
 use super::{
-    CompiledCatalog, Finding, Policy, SCHEMA_FILE,
+    CompiledCatalog, Finding, PackProcedures, Policy, SCHEMA_FILE,
     compile::definitions_of,
     finding::Findings,
     policy::{Fill, NO_LEVEL, Told},
     schema_of,
 };
 use crate::registry::RegistryError;
+use std::{cell::LazyCell, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
     ddl,
@@ -46,14 +47,34 @@ pub(crate) fn check_mistakes(
     is_new: impl Fn(&PackDef) -> bool,
 ) -> Result<(), RegistryError> {
     for (pack, compiled) in after.packs() {
-        let mistakes =
-            compiled.iter().flat_map(|compiled| &compiled.warnings).filter(|found| found.is_mistake);
-        let found: Vec<_> = mistakes.map(|mistake| Finding { is_error: true, ..mistake.clone() }).collect();
-        if !found.is_empty() && is_new(pack) {
-            return Err(RegistryError::Pack { pack: pack.name.clone(), found });
-        }
+        refuse(pack, mistakes(compiled).filter(|_| is_new(pack)).collect())?;
     }
     Ok(())
+}
+
+/// Refuses a change of tables after which a pack that stays as it is has a mistake that it did not have.
+pub(crate) fn check_bystanders(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), RegistryError> {
+    // Few packs have any, so this is hardly ever compiled.
+    let earlier = LazyCell::new(|| CompiledCatalog::from(before.clone()));
+    for (pack, compiled) in after.packs().filter(|(pack, _)| before.packs.contains(pack)) {
+        let is_new = |mistake: &Finding| {
+            let mut known =
+                earlier.packs().filter(|(known, _)| *known == pack).flat_map(|(_, it)| mistakes(it));
+            known.all(|known| (&known.file, known.line) != (&mistake.file, mistake.line))
+        };
+        refuse(pack, mistakes(compiled).filter(is_new).collect())?;
+    }
+    Ok(())
+}
+
+/// As errors.
+fn mistakes(compiled: &Result<PackProcedures, Vec<Finding>>) -> impl Iterator<Item = Finding> {
+    let mistakes = compiled.iter().flat_map(|compiled| &compiled.warnings).filter(|found| found.is_mistake);
+    mistakes.map(|mistake| Finding { is_error: true, ..mistake.clone() })
+}
+
+fn refuse(pack: &PackDef, found: Vec<Finding>) -> Result<(), RegistryError> {
+    if found.is_empty() { Ok(()) } else { Err(RegistryError::Pack { pack: pack.name.clone(), found }) }
 }
 
 /// Refuses a catalogue in which a policy could not do its work.

@@ -48,6 +48,12 @@ impl Policy {
     }
 
     fn describe(&self, read: Read) -> String {
+        let is_scattered = match read {
+            Read::Totals { entity, history, .. } | Read::History { entity, history, .. } => {
+                self.entities[entity].histories[history].is_scattered
+            }
+            _ => false,
+        };
         let (entity, text) = match read {
             Read::List { list, is_nested } => {
                 let how_often = if is_nested { " for each row" } else { "" };
@@ -80,6 +86,10 @@ impl Policy {
                 (entity, format!("a walk over {extent} of {}.{}{manner}", of.name, of.history_names[history]))
             }
         };
-        if self.entities[entity].is_home { text } else { format!("{text}, in all partitions") }
+        if self.entities[entity].is_home && !is_scattered {
+            text
+        } else {
+            format!("{text}, in all partitions")
+        }
     }
 }

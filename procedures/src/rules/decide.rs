@@ -31,7 +31,7 @@ use tollgate_schema::{
     store::Store,
     typed::Access,
     types::{Type, VARCHAR_DEFAULT},
-    value::Value,
+    value::{Value, convert},
 };
 
 /// When events may happen: from 0001-01-01 on. Far beyond that, a time and a duration would overflow.
@@ -260,6 +260,16 @@ impl Policy {
     /// The id of the decision about the event with that id.
     pub fn decision_id(&self, event: &str) -> DecisionId {
         decision_id(&self.event.table_name, event)
+    }
+
+    /// The same for an id as somebody writes it: `00ff` for the bytes that are shown as `00FF`.
+    pub fn decision_id_of_text(&self, text: &str) -> DecisionId {
+        let id = self
+            .event
+            .id
+            .and_then(|id| convert(&Value::from(text), self.event.parameters[id].column_type).ok());
+        id.filter(|id| !id.is_null())
+            .map_or_else(|| self.decision_id(text), |id| self.decision_id(&id.to_string()))
     }
 
     /// The decision about the same event, if it came before.

@@ -46,8 +46,8 @@ impl<'a> StoredFacts<'a> {
     #[inline(always)]
     fn rows_together(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'a>> {
         let path = &self.policy.entities[entity];
-        let HistoryPath { table, index, .. } = path.histories[history];
-        if !self.stores(path).is_empty() || index.is_some() {
+        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
+        if !self.stores(path).is_empty() || index.is_some() || is_scattered {
             return None;
         }
         let rows = match &self.event[path.value] {
@@ -163,10 +163,11 @@ impl Facts for StoredFacts<'_> {
     #[inline]
     fn timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
         let path = &self.policy.entities[entity];
-        let (table, index) = (path.histories[history].table, path.histories[history].index);
+        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
+        let stores = if is_scattered { self.all } else { self.stores(path) };
         // Each partition has all rows of a replicated table, and they count once.
-        let is_here = self.stores(path).is_empty() || self.home.catalog().is_replicated(table);
-        let stores = if is_here { std::slice::from_ref(&self.home) } else { self.all };
+        let is_here = stores.is_empty() || self.home.catalog().is_replicated(table);
+        let stores = if is_here { std::slice::from_ref(&self.home) } else { stores };
         Some(Timeline { stores, table, index, key: &self.event[path.value] })
     }
 

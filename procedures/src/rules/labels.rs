@@ -4,7 +4,7 @@
 use super::{
     Policies, PolicyName,
     own_tables::Partitions,
-    policy::{Fill, Policy},
+    policy::{EventTable, Fill, HistoryPath, Policy},
     stored::{DecisionId, StoredDecision},
 };
 use crate::{
@@ -17,12 +17,12 @@ use crate::{
 };
 use std::sync::Arc;
 use tollgate_schema::{
-    catalog::{Organisation, TableKind},
+    catalog::TableDef,
     codec::ParamReader,
     dynamic::{self, RowChange},
     record,
     row::{RowBuf, RowRef},
-    store::Store,
+    store::{Store, Timeline},
     types::VARCHAR_DEFAULT,
     value::Value,
 };
@@ -51,7 +51,7 @@ pub(super) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> R
     let column = policy.label_column(call.column.as_deref())?;
     let (partitions, mut unknown) = (&mut Partitions::all(tx, policy), Vec::new());
     for EventLabel { id, label } in call.labels {
-        match policy.label(partitions, &policy.decision_id(&id), column, label.as_deref()) {
+        match policy.label(partitions, &policy.decision_id_of_text(&id), column, label.as_deref()) {
             Ok(true) => {}
             Ok(false) => unknown.push(id),
             Err(Abort::Row(reason)) => return Err(Abort::user(format!("the label of {id}: {reason}"))),
@@ -92,7 +92,8 @@ impl Policy {
             let event = text(0, &policy.event.names[id])?.unwrap_or_default();
             let value = text(1, "label")?;
             let partitions = &mut Partitions::all(tx, &policy);
-            let is_known = policy.label(partitions, &policy.decision_id(&event), label, value.as_deref())?;
+            let is_known =
+                policy.label(partitions, &policy.decision_id_of_text(&event), label, value.as_deref())?;
             results.scalar("modified_tuples", i64::from(is_known));
             Ok(())
         };
@@ -191,39 +192,59 @@ impl Policy {
     /// The event's own row, if it is still there.
     fn event_row(&self, store: &Store, decision: &StoredDecision<'_>) -> Result<Option<RowBuf>, Abort> {
         let table = store.catalog().table(self.event.table);
-        let value = |column: usize| match self.event.fills.get(column) {
-            Some(Fill::Value(position)) => decision.event.get(*position),
-            _ => None,
-        };
-        let key: Option<Vec<Value>> =
-            dynamic::lookup_columns(table).iter().map(|column| value(*column).cloned()).collect();
-        let Some(key) = key.filter(|key| !key.is_empty()) else { return Ok(None) };
-        let id = self.event.id.and_then(|id| {
-            let column = self.event.fills.iter().position(|fill| *fill == Fill::Value(id))?;
-            Some((column, &decision.event[id]))
-        });
+        let value = |position: usize| decision.event.get(position).unwrap_or(&Value::Null);
+        let id = self.event.id.and_then(|id| Some((self.event.column_of(id)?, value(id))));
+        let is_it =
+            |row: RowRef<'_>| id.is_none_or(|(column, id)| record::column_value(table, row, column) == *id);
         let mut found = None;
-        let mut visit = |row: RowRef<'_>| {
-            let is_it = id.is_none_or(|(column, id)| record::column_value(table, row, column) == *id);
-            if is_it && found.is_none() {
-                found = Some(row.to_buf());
+        match RowPath::of(&self.event, table) {
+            Some(RowPath::PrimaryKey(values)) => {
+                let key: Vec<Value> = values.into_iter().map(value).cloned().collect();
+                dynamic::visit_rows(store, self.event.table, &key, &mut |row| {
+                    found = is_it(row).then(|| row.to_buf());
+                    Ok::<(), dynamic::DynamicError>(())
+                })?;
             }
-            Ok::<(), dynamic::DynamicError>(())
-        };
-        match table.kind {
-            TableKind::Table(Organisation::History { key: column, .. }) => {
-                let key_type = table.columns[column].column_type;
-                let bytes = super::facts::encoded(&key[0], key_type);
-                let rows = store.history_bytes(self.event.table, &bytes).up_to(decision.at_us);
-                let time = self.event.fills.iter().position(|fill| *fill == Fill::Value(self.event.time));
-                let is_then = |row: &RowRef<'_>| {
-                    let at = time.map(|column| record::column_value(table, *row, column));
-                    at == Some(Value::Timestamp(decision.at_us))
-                };
-                rows.take_while(is_then).try_for_each(&mut visit)?;
+            Some(RowPath::Timeline { key, path: HistoryPath { table, index, time_offset, .. } }) => {
+                Timeline { stores: &[store], table, index, key: value(key) }.visit(decision.at_us, |row| {
+                    let is_then = row.integer(time_offset, 8) == decision.at_us;
+                    found = (is_then && is_it(row)).then(|| row.to_buf());
+                    is_then && found.is_none()
+                });
             }
-            _ => dynamic::visit_rows(store, self.event.table, &key, &mut visit)?,
+            None => {}
         }
         Ok(found)
+    }
+}
+
+/// How an event's row is found by the event's values, each named by its position.
+pub(super) enum RowPath {
+    PrimaryKey(Vec<usize>),
+    /// Among the rows that have this key and the event's time.
+    Timeline {
+        key: usize,
+        path: HistoryPath,
+    },
+}
+
+impl RowPath {
+    /// `None`: neither a key nor an index of the table leads there.
+    pub(super) fn of(event: &EventTable, table: &TableDef) -> Option<RowPath> {
+        let value_of = |column: usize| match event.fills.get(column) {
+            Some(&Fill::Value(value)) => Some(value),
+            _ => None,
+        };
+        let primary_key = table
+            .primary_key
+            .as_ref()
+            .and_then(|key| key.columns.iter().map(|column| value_of(*column)).collect());
+        primary_key.map(RowPath::PrimaryKey).or_else(|| {
+            let (key, time) = (table.partition_column?, event.column_of(event.time)?);
+            Some(RowPath::Timeline {
+                key: value_of(key)?,
+                path: HistoryPath::find(table, event.table, key, time)?,
+            })
+        })
     }
 }

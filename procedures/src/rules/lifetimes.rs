@@ -56,11 +56,11 @@ impl Policy {
             Some(&Fill::Value(value)) => match value_of(value) {
                 Value::Timestamp(time_us) => Some(time_us),
                 // The column is younger than the decision.
-                Value::Null if self.event.now_values.contains(&value) => Some(decided_us),
+                Value::Null if self.event.is_ttl_from_now => Some(decided_us),
                 other => other.as_integer().map(|count| count.saturating_mul(ttl.unit_us)),
             },
-            // No caller gives it, so it is the time when the row was written.
-            _ => Some(decided_us),
+            Some(Fill::Told(_)) => Some(decided_us),
+            Some(Fill::Default) | None => self.event.is_ttl_from_now.then_some(decided_us),
         };
         from_us.map_or(NEVER_US, |from_us| from_us.saturating_add(ttl.period_us))
     }
@@ -82,7 +82,7 @@ impl Policy {
     /// it was made. Only an event with an id of its own tells that: the decision's is made of both.
     pub(super) fn has_event_of(&self, id: &[u8], head: &DecisionHead<'_>) -> bool {
         let event = self.event.id.and_then(|value| head.value_at(&self.event, value).ok());
-        event.is_some_and(|event| self.decision_id(&event.to_string()) == id)
+        event.is_some_and(|event| !event.is_null() && self.decision_id(&event.to_string()) == id)
     }
 }
 
@@ -139,8 +139,9 @@ impl<'a> Lifetimes<'a> {
             let head = DecisionHead::read(row.decision()).ok();
             let by_policy = head.and_then(|head| {
                 let namesake = policies.iter().find(|it| it.name == head.policy && it.pack == head.pack);
-                let policy =
-                    namesake.or_else(|| policies.iter().find(|it| it.has_event_of(row.id(), &head)))?;
+                // The policy of that name may have another table now.
+                let mut all = namesake.into_iter().chain(policies);
+                let policy = all.find(|it| it.has_event_of(row.id(), &head)).or(namesake)?;
                 Some(policy.has_expired(&head, row.decision(), cutoff_us))
             });
             by_policy.unwrap_or(row.expires() < cutoff_us)

@@ -160,9 +160,11 @@ pub(crate) fn declarations_in_force(data: &Catalog, pack: &PackDef) -> Declarati
     declared
 }
 
-/// The keys, among [`Declarations`], of the topics that a pack's policies read.
-pub(crate) fn topic_declarations(pack: &PackDef) -> impl Iterator<Item = String> {
-    compile::topics_of(pack).into_iter().map(|(topic, _)| format!("topic {topic}"))
+/// The keys, among [`Declarations`], of what comes with a pack: its tables and topics, and all else.
+pub(crate) fn declaration_keys(pack: &PackDef) -> impl Iterator<Item = String> {
+    let declared = ddl::parse(schema_of(pack)).map(|schema| ddl::declarations(&schema)).unwrap_or_default();
+    let topics = compile::topics_of(pack).into_iter().map(|(topic, _)| format!("topic {topic}"));
+    declared.into_keys().chain(topics)
 }
 
 fn schema_of(pack: &PackDef) -> &str {

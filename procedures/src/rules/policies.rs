@@ -154,7 +154,7 @@ impl Policies {
                 )),
                 Some(next) if next.event.table_name != policy.event.table_name => Some(format!(
                     "{name} has another table: an earlier event that comes again is decided again, and its \
-                     decision goes by the TTL of {}",
+                     decision may go by the TTL of {}",
                     next.event.table_name
                 )),
                 Some(next) => (id_of(next) != id_of(policy)).then(|| {

@@ -27,7 +27,8 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 use tollgate_schema::{
-    catalog::{Catalog, TableId, Ttl},
+    catalog::{Catalog, Organisation, TableDef, TableId, TableKind, Ttl},
+    row::Slot,
     types::Type,
     value::Value,
 };
@@ -138,9 +139,16 @@ pub struct EventTable {
     /// The values that are the moment of the decision unless they are given: the time, and each DEFAULT NOW.
     pub(super) now_values: Vec<usize>,
     pub(super) ttl: Option<Ttl>,
+    /// Whether the column that the TTL counts from has DEFAULT NOW.
+    pub(super) is_ttl_from_now: bool,
 }
 
 impl EventTable {
+    /// The column of the table that one of the values fills.
+    pub(super) fn column_of(&self, value: usize) -> Option<usize> {
+        self.fills.iter().position(|fill| *fill == Fill::Value(value))
+    }
+
     /// The type of the parameter of that name if it is a number; BIGINT for all integers.
     pub(super) fn number_type(&self, name: &str) -> Option<Type> {
         let parameter = self.parameters.iter().find(|parameter| parameter.name.eq_ignore_ascii_case(name))?;
@@ -181,6 +189,30 @@ pub struct HistoryPath {
     pub index: Option<usize>,
     /// Byte offset of the time in the fixed part of a row.
     pub time_offset: usize,
+    /// The table is partitioned by another column, so every partition may have rows of a key.
+    pub is_scattered: bool,
+}
+
+impl HistoryPath {
+    /// How the rows of a table are found by two of its columns. `None`: only by a walk over all.
+    pub(super) fn find(table: &TableDef, id: TableId, key: usize, time: usize) -> Option<HistoryPath> {
+        let Slot::Fixed { offset } = table.layout.slots[time] else { return None };
+        let index = match table.kind == TableKind::Table(Organisation::History { key, time }) {
+            true => None,
+            false => Some(table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?),
+        };
+        let is_scattered = table.partition_column.is_some_and(|column| column != key);
+        Some(HistoryPath { table: id, index, time_offset: offset as usize, is_scattered })
+    }
+}
+
+/// Whether rules read what lies in other partitions than their event.
+pub(super) fn reads_elsewhere(entities: &[EntityPath], program: &Program) -> bool {
+    entities.iter().enumerate().any(|(entity, path)| {
+        let mut histories = path.histories.iter().enumerate();
+        !path.is_home && program.asks(entity)
+            || histories.any(|(history, path)| path.is_scattered && program.reads_history(entity, history))
+    })
 }
 
 /// Where the entries of lists are.
@@ -551,10 +583,7 @@ impl Policy {
     /// The table that has an operand of its rules, and the position of its column.
     pub(super) fn column_of(&self, catalog: &Catalog, operand: Operand) -> Option<(TableId, usize)> {
         match operand {
-            Operand::Variable(value) => {
-                let column = self.event.fills.iter().position(|fill| *fill == Fill::Value(value))?;
-                Some((self.event.table, column))
-            }
+            Operand::Variable(value) => Some((self.event.table, self.event.column_of(value)?)),
             Operand::Column(column) => {
                 let table = self.entities[column.entity].histories[column.history].table;
                 Some((table, column.position(catalog.table(table))))

@@ -134,7 +134,7 @@ impl<'a, 's> Queue<'a, 's> {
     }
 
     fn find(&mut self, text: &str) -> Result<Place, Abort> {
-        for id in parse_id(text).into_iter().chain([self.policy.decision_id(text)]) {
+        for id in parse_id(text).into_iter().chain([self.policy.decision_id_of_text(text)]) {
             for partition in 0..self.partitions.count() {
                 let tx = self.partitions.at(partition);
                 if tx

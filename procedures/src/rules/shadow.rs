@@ -92,8 +92,7 @@ pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
                 shadow.name
             ));
         }
-        let mut entities = shadow.entities.iter().enumerate();
-        policy.is_local &= entities.all(|(entity, path)| path.is_home || !shadow.program.asks(entity));
+        policy.is_local &= !super::policy::reads_elsewhere(&shadow.entities, &shadow.program);
         shadow.lists.iter_mut().for_each(|list| list.is_provisional = true);
         policy.shadow = Some(Shadow(Box::new(shadow)));
     }

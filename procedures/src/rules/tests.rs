@@ -2,6 +2,7 @@
 
 mod lifetimes;
 mod noon;
+mod shapes;
 mod surprises;
 mod windows;
 

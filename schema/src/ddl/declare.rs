@@ -51,7 +51,7 @@ pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> R
 }
 
 /// The same, where `later` has the keys of declarations that something younger than the schemas has settled.
-/// Those are not done, except that a table gets the columns and indexes that it lacks.
+/// Those are not done, except that a table which is there gets the columns and indexes that it lacks.
 pub fn declare_beside(
     catalog: &Catalog,
     declared: &Catalog,
@@ -92,10 +92,12 @@ pub fn declare_beside(
                 places[place] = Vec::new();
                 places.push(statements);
             }
+            Some(place) if later.contains(&table_key(table)) => {
+                let present = std::mem::replace(&mut places[place], statements);
+                merge(&mut places[place], present);
+            }
             Some(place) if matches!(table.kind, TableKind::Table(_)) => {
-                // What is declared as it was earlier stays as the data has it.
-                let earlier = if later.contains(&table_key(table)) { &new } else { known };
-                let earlier = earlier.get(&table_key(table)).and_then(|text| super::parse(text).ok());
+                let earlier = known.get(&table_key(table)).and_then(|text| super::parse(text).ok());
                 if let Some(earlier) = earlier.as_ref().and_then(|earlier| earlier.tables.first())
                     && let [Statement::CreateTable(present), ..] = &places[place][..]
                     && let [Statement::CreateTable(new), ..] = &mut statements[..]

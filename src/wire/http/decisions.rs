@@ -252,7 +252,9 @@ async fn find(shared: &Shared, registry: &Registry, text: &str) -> Result<Vec<Fo
         .iter()
         .filter(|table| table.partition_column.is_some() && !table.is_internal());
     let mut ids: Vec<DecisionId> = tables.map(|table| decision_id(&table.name, text)).collect();
-    ids.extend(parse_id(text));
+    ids.extend(
+        registry.policies().iter().map(|policy| policy.decision_id_of_text(text)).chain(parse_id(text)),
+    );
     ids.sort_unstable();
     ids.dedup();
     let mut calls = Calls::new(&shared.router);

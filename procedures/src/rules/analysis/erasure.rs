@@ -244,9 +244,10 @@ impl Search<'_, '_> {
             paths.iter().filter(|(_, path)| path.is_home).map(|(policy, _)| policy.suppressions.clone());
         let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
         let ledgers: BTreeSet<String> = held.chain(suppressions).collect();
-        // A ledger that the pack had under another name no longer says of whom it is.
-        let (declared, prefix) = (policies.ledger_names(), format!("{}.", pack.name));
-        let is_former = |ledger: &str| !declared.contains(ledger);
+        // A ledger that no pack has any more does not say of whom it is, and a merchant may have the number
+        // of an account.
+        let in_use = policies.ledger_names();
+        let is_distinctive = key.len() >= WORD_BYTES_MIN && key.parse::<i64>().is_err();
         // What others hold stays theirs, unless it tells of the entity.
         self.table(self.past.tables.number(TollgateLedgers::ID), |row| {
             let entry = TollgateLedgersRef::from(row);
@@ -255,7 +256,7 @@ impl Search<'_, '_> {
             };
             let (ledger, is_by_decision) =
                 (entry.ledger(), entry.decision().is_some_and(|id| ids.contains(id)));
-            let was_own = || is_former(ledger) && (is_by_decision || ledger.starts_with(&prefix));
+            let was_own = || !in_use.contains(ledger) && (is_by_decision || is_distinctive);
             entry.holder() == key && (ledgers.contains(ledger) || was_own()) || is_by_decision && tells()
         })?;
         self.table(self.past.tables.number(TollgateSessions::ID), |row| {

@@ -330,6 +330,7 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
             names,
             now_values: (0..given.len()).filter(is_now).collect(),
             ttl: table.ttl.clone(),
+            is_ttl_from_now: table.ttl.as_ref().is_some_and(|ttl| table.columns[ttl.column].default_now),
             ..EventTable::default()
         },
         types,

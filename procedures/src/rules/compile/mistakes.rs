@@ -6,8 +6,9 @@ use super::{
     super::{
         decision_table::TableRule,
         definition::{EventDefinition, RuleDefinition, TableDefinition},
+        labels::RowPath,
         language::Program,
-        policy::{Fill, Precedence, Told},
+        policy::{EntityPath, Fill, Precedence, Told},
     },
     PolicyCompiler,
     event::EventColumns,
@@ -51,10 +52,65 @@ impl PolicyCompiler<'_> {
         self.check_first_entries(event);
         if let Some(definition) = &policy.event {
             self.check_history(definition, event.table.table);
+            self.check_labels(event, definition);
             self.check_fills(event, event.table.table, &event.table.fills, definition.table.span().start);
         }
         if let (Some(declared), Some((stream, fills))) = (&policy.publish, publish) {
             self.check_fills(event, *stream, fills, declared.stream.span().start);
+        }
+    }
+
+    /// Rules would not find what they ask for: by a key of another kind, or in a partition that they lack.
+    pub(super) fn find_mistakes_of_entities(
+        &mut self,
+        event: &EventColumns,
+        entities: &[EntityPath],
+        program: &Program,
+    ) {
+        let catalog = self.surroundings.catalog;
+        for (number, (entity, (_, definition))) in
+            entities.iter().zip(&self.definition.entities.0).enumerate()
+        {
+            let (at, column) = (definition.span().start, &event.table.names[entity.value]);
+            let histories = entity.histories.iter().enumerate();
+            let read = histories.filter(|(history, _)| program.reads_history(number, *history));
+            let row = entity.row.map(|table| (table, false));
+            for (id, is_scattered) in read.map(|(_, path)| (path.table, path.is_scattered)).chain(row) {
+                let (table, wanted) = (catalog.table(id), entity.key_type);
+                let Some(key_type) = table.column(column).map(|key| table.columns[key].column_type) else {
+                    continue;
+                };
+                let is_alike = match key_type {
+                    Type::Varchar { .. } => !wanted.is_integer(),
+                    other => other.is_integer() && wanted.is_integer(),
+                };
+                let is_elsewhere = is_scattered || !entity.is_home && !catalog.is_replicated(id);
+                let name = &table.name;
+                if !is_alike {
+                    let message = format!(
+                        "no row of {name} would be found: its {column} is {key_type}, and the event's {wanted}"
+                    );
+                    self.findings.mistake(at, message);
+                } else if is_elsewhere && self.definition.asked_by.is_some() && program.asks(number) {
+                    let message = format!(
+                        "a compiled procedure asks in one partition, and rows of {name} lie in all of them"
+                    );
+                    self.findings.mistake(at, message);
+                }
+            }
+        }
+    }
+
+    /// A label is written into its event's row, which has to be found.
+    fn check_labels(&mut self, event: &EventColumns, definition: &EventDefinition) {
+        let table = self.surroundings.catalog.table(event.table.table);
+        if !event.table.later.is_empty() && RowPath::of(&event.table, table).is_none() {
+            let home = table.partition_column.map_or("", |column| &table.columns[column].name);
+            let (name, time) = (&table.name, definition.time.get_ref());
+            let message = format!(
+                "no label would find its event: CREATE INDEX {name}_IN_ORDER ON {name} ({home}, {time})"
+            );
+            self.findings.mistake(definition.table.span().start, message);
         }
     }
 
@@ -125,7 +181,7 @@ impl PolicyCompiler<'_> {
                 Fill::Value(value) => {
                     let (own_type, is_nullable) = event.types[value];
                     let has_no_default = event.table.defaults.get(value).is_some_and(Value::is_null);
-                    (own_type, is_nullable && has_no_default && value != event.table.time)
+                    (own_type, is_nullable && has_no_default && !event.table.now_values.contains(&value))
                 }
                 // Both are hexadecimal digits.
                 Fill::Told(Told::Id) => (Type::Varchar { max: 32, in_bytes: true }, false),

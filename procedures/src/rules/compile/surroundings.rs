@@ -16,7 +16,7 @@ use super::{
     event::EventColumns,
 };
 use tollgate_schema::{
-    catalog::{Catalog, Organisation, PackDef, TableDef, TableId, TableKind},
+    catalog::{Catalog, Organisation, PackDef, TableId, TableKind},
     nearest::did_you_mean,
     row::Slot,
     types::{Type, VARCHAR_DEFAULT},
@@ -206,7 +206,9 @@ impl<'a> PolicyCompiler<'a> {
             let mut histories = Vec::new();
             for (number, history) in entity.histories.iter().enumerate() {
                 let table = catalog.table(history.table);
-                let path = history_path(table, history.table, &column, history.time);
+                let path = table
+                    .column(&column)
+                    .and_then(|key| HistoryPath::find(table, history.table, key, history.time));
                 if path.is_none() && program.reads_history(position, number) {
                     let lower = str::to_ascii_lowercase;
                     let (name, column) = (lower(&table.name), lower(&column));
@@ -223,6 +225,7 @@ impl<'a> PolicyCompiler<'a> {
                     table: history.table,
                     index: None,
                     time_offset: 0,
+                    is_scattered: false,
                 }));
             }
             let is_home = home == Some(column.as_str());
@@ -267,18 +270,6 @@ impl ListUse {
         let first = first.iter().filter_map(|entry| matching.entry(entry).ok()).collect();
         ListUse { name: name.to_string(), first, matching: *matching, of: of.clone(), is_provisional: false }
     }
-}
-
-/// How the rows of a key are found in the order of their time.
-fn history_path(table: &TableDef, id: TableId, column: &str, time: usize) -> Option<HistoryPath> {
-    let key = table.column(column)?;
-    let Slot::Fixed { offset } = table.layout.slots[time] else { return None };
-    let time_offset = offset as usize;
-    if table.kind == TableKind::Table(Organisation::History { key, time }) {
-        return Some(HistoryPath { table: id, index: None, time_offset });
-    }
-    let index = table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?;
-    Some(HistoryPath { table: id, index: Some(index), time_offset })
 }
 
 impl EventColumns {

@@ -13,10 +13,13 @@ const DAY_US: i64 = 24 * HOUR_US;
 /// One event in a table with a TTL of 30 days. It was so old when it came, and got a label.
 fn with_event(action: &str, age_us: i64) -> Database {
     let mut pack = pack_of(&["size > 5"]);
-    pack.files[0].1 = pack.files[0]
+    pack.files[0].1 = pack.files[0].1.replace(
+        "action VARCHAR",
+        "due TIMESTAMP, closed TIMESTAMP, settled TIMESTAMP, label VARCHAR(8), action VARCHAR",
+    );
+    pack.files[1].1 = pack.files[1]
         .1
-        .replace("action VARCHAR", "due TIMESTAMP, closed TIMESTAMP, label VARCHAR(8), action VARCHAR");
-    pack.files[1].1 = pack.files[1].1.replace("time = 'at'", "time = 'at', id = 'kind', label = 'label'");
+        .replace("time = 'at'", "time = 'at', id = 'kind', label = 'label', later = ['settled']");
     pack.files[1].1 = pack.files[1].1.replace("STOP", action) + "[review]\na_day = 1";
     let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
     let mut database = Database::new(registry.over(registry.catalog().clone()));
@@ -57,6 +60,7 @@ fn they_follow_each_change_of_the_ttl() {
         ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN due", Some(52)),
         // The row has no such time, and so it stays.
         ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN closed", None),
+        ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN settled", None),
         // Without a policy they go by the TTL of their time.
         ("ALTER TABLE things DROP TTL; DROP PACK things", Some(30)),
     ] {

@@ -412,13 +412,13 @@ fn erase_after(change: impl FnOnce(&mut PackDef)) {
             .collect()
     };
     let before = tables(&world);
-    world.0.call("WALLETS.upsert", ("jane", 2)).unwrap();
+    world.0.call("WALLETS.upsert", ("janet", 2)).unwrap();
     for (id, cents) in [("a", 90_000), ("b", 90_000), ("c", 90_000), ("d", 1)] {
-        world.spend("jane", id, cents, "d");
+        world.spend("janet", id, cents, "d");
         world.label("challenge", id.to_string(), "failed");
     }
-    world.suppress("jane", &[]).unwrap();
-    world.0.call("WALLET_ALERTS.insert", ("jane", "a", "rule", "reason")).unwrap();
+    world.suppress("janet", &[]).unwrap();
+    world.0.call("WALLET_ALERTS.insert", ("janet", "a", "rule", "reason")).unwrap();
     change(&mut pack);
     world.0.change(SchemaChange::by_pack(world.0.registry(), &pack, world.0.now_us).unwrap().0);
     let views = world.0.freeze();
@@ -426,7 +426,7 @@ fn erase_after(change: impl FnOnce(&mut PackDef)) {
         &Past::new(&views),
         world.0.registry().policies(),
         &pack,
-        ("wallet", "jane"),
+        ("wallet", "janet"),
         &mut Nobody,
     )
     .unwrap();
