@@ -368,9 +368,13 @@ impl Engine {
         {
             return refuse(batch, call, NOT_LEADER);
         }
-        let home = self.partitions[0].as_mut().expect("all partitions are here");
-        if let Some(ran) = home.repeat(registered, batch, call) {
-            return ran;
+        let home = self.session_partition(registered, batch, call);
+        // Earlier releases kept all such replies in the first partition.
+        for partition in [home, 0] {
+            let partition = self.partitions[partition].as_mut().expect("all partitions are here");
+            if let Some(ran) = partition.repeat(registered, batch, call) {
+                return ran;
+            }
         }
         let partitions: Vec<&mut Partition> = self.partitions.iter_mut().flatten().collect();
         let (mut stores, mut marks) = (Vec::new(), Vec::new());
@@ -402,11 +406,20 @@ impl Engine {
         let reply = outcome.and_then(|()| {
             let mut reply = Vec::new();
             response::write_success(&mut reply, call.handle, Tables { count, bytes: &tables });
-            let home = self.partitions[0].as_mut().expect("all partitions are here");
+            let home = self.partitions[home].as_mut().expect("all partitions are here");
             home.keep_session(registered, batch, call, &reply, timestamp_us)?;
             Ok(reply)
         });
         self.finish_multi(&marks, reply, batch, call)
+    }
+
+    /// Where the reply to a call over all partitions is kept. A policy's is in the partition of its event: it
+    /// may run there alone when the call comes again, after a deployment or the end of a shadow.
+    fn session_partition(&self, registered: &Registered, batch: &Batch, call: &Call) -> usize {
+        let policy = registered.procedure.policy.as_ref().filter(|_| batch.identity(call).is_some());
+        policy
+            .and_then(|policy| policy.partition_of(&self.ring, batch.parameters(call)))
+            .map_or(0, usize::from)
     }
 
     /// `reply`: a frame, or why everything back to `marks` is to be undone.

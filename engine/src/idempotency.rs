@@ -1,6 +1,6 @@
 //! Sessions: a call with an identity runs once; a repetition gets the stored reply. The reply is a row like
 //! any other, written by the call's own transaction in the partition it ran in (a call over all partitions:
-//! in the first), so it is there exactly if what the call did is there.
+//! in the first, or in that of a policy's event), so it is there exactly if what the call did is there.
 //!
 //! Kept are replies of calls that committed. An aborted call changed nothing and may be tried again. Rows go
 //! when they are old, or when there are too many, the oldest first.

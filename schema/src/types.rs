@@ -49,6 +49,13 @@ impl Type {
     pub const fn is_integer(self) -> bool {
         matches!(self, Type::TinyInt | Type::SmallInt | Type::Integer | Type::BigInt)
     }
+
+    /// Whether keys of the two types find each other, and lead to the same partition. The text `7` does not
+    /// lead where the number does.
+    pub fn is_key_like(self, other: Type) -> bool {
+        self.is_integer() && other.is_integer()
+            || std::mem::discriminant(&self) == std::mem::discriminant(&other)
+    }
 }
 
 impl fmt::Display for Type {

@@ -370,3 +370,24 @@ fn a_ttl_that_a_table_gets_later_takes_its_earlier_decisions_too() {
     line::succeed(&mut server.connect(), "@AdHoc", &ddl);
     wait::until(|| (status() == 404).then_some(())).expect("the decision goes with the row");
 }
+
+#[test]
+fn an_idempotency_key_outlasts_rules_that_begin_or_cease_to_need_all_partitions() {
+    let World { server, .. } = &start();
+    let local = policy(LIMIT).replace("id = \"payment_id\"\nlabel = \"label\"", "");
+    let wide =
+        local.replace("reason = ", "list = { large = \"1d\" }\nreason = ") + "[lists]\nlarge = \"user_id\"";
+    let mut payments = 0;
+    for rules in [&local, &wide, &local] {
+        succeed_to_deploy(server, "limits", &[("schema.sql", SCHEMA), ("limit.toml", rules)], None);
+        payments += 8;
+        for payment in 0..payments {
+            let body = json!({ "user_id": format!("u{payment}"), "payment_id": payment, "amount": 1 });
+            let headers = format!("Content-Type: application/json\r\nIdempotency-Key: key-{payment}");
+            let reply = http::post_with(server.http, "/pay", &headers, &body.to_string()).expect("an answer");
+            assert_eq!(reply.status, 200, "{}", reply.body);
+        }
+        let count = [Value::from("SELECT COUNT(*) FROM payments")];
+        assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &count), Some(Value::BigInt(payments)));
+    }
+}

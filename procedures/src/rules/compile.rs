@@ -4,6 +4,7 @@
 mod amounts;
 mod consequences;
 mod event;
+pub(super) mod fit;
 mod messages;
 mod mistakes;
 mod models;
@@ -222,13 +223,12 @@ impl PolicyCompiler<'_> {
         let publish = self.publish(&event, self.definition.publish.as_ref());
         let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
         self.messages(&mut event.table, http.as_mut(), kafka.as_mut(), &actions);
-        self.find_mistakes(&event, &program, publish.as_ref());
-        self.find_mistakes_of_entities(&event, &entities, &program);
+        self.find_mistakes(&event, &program);
         let procedure = match (&self.definition.procedure, &self.definition.asked_by) {
             (Some(name), _) | (None, Some(name)) => name.get_ref().clone(),
             (None, None) => self.definition.policy.get_ref().clone(),
         };
-        Some(Policy {
+        let policy = Policy {
             name: self.definition.policy.get_ref().clone(),
             pack: self.surroundings.pack.name.clone(),
             ruleset,
@@ -263,7 +263,9 @@ impl PolicyCompiler<'_> {
             answer,
             http,
             kafka,
-        })
+        };
+        self.check_fit(&policy, &event.types);
+        Some(policy)
     }
 
     /// A model is what its inputs and its file are.

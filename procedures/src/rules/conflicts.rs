@@ -4,9 +4,9 @@
 
 use super::{
     CompiledCatalog, Finding, PackProcedures, Policy, SCHEMA_FILE,
-    compile::definitions_of,
+    compile::{definitions_of, fit::ordering_time},
     finding::Findings,
-    policy::{Fill, NO_LEVEL, Told},
+    policy::{EntityPath, Fill, NO_LEVEL, Told},
     schema_of,
 };
 use crate::registry::RegistryError;
@@ -48,11 +48,16 @@ pub(crate) fn check_mistakes(
 ) -> Result<(), RegistryError> {
     for (pack, compiled) in after.packs() {
         refuse(pack, mistakes(compiled).filter(|_| is_new(pack)).collect())?;
+        let policies = compiled.as_ref().map_or(&[][..], |compiled| &compiled.policies);
+        if let Some((policy, conflict)) = unlike_holders(policies).filter(|_| is_new(pack)) {
+            return Err(conflict.error(pack, policy));
+        }
     }
     Ok(())
 }
 
-/// Refuses a change of tables after which a pack that stays as it is has a mistake that it did not have.
+/// Refuses a change of tables after which a pack that stays as it is has a mistake that it did not have,
+/// or whose windows go by another time.
 pub(crate) fn check_bystanders(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), RegistryError> {
     // Few packs have any, so this is hardly ever compiled.
     let earlier = LazyCell::new(|| CompiledCatalog::from(before.clone()));
@@ -63,6 +68,9 @@ pub(crate) fn check_bystanders(before: &Arc<Catalog>, after: &CompiledCatalog) -
             known.all(|known| (&known.file, known.line) != (&mistake.file, mistake.line))
         };
         refuse(pack, mistakes(compiled).filter(is_new).collect())?;
+        for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
+            other_time(policy, before, after).map_or(Ok(()), |conflict| Err(conflict.error(pack, policy)))?;
+        }
     }
     Ok(())
 }
@@ -120,6 +128,56 @@ fn rival<'a>(policy: &'a Policy, asked: &[&Policy]) -> Option<Conflict<'a>> {
         "{procedure} asks the rules of pack {pack} already: to change them, deploy a folder called {pack}"
     );
     Some(Conflict { about: &policy.procedure, message })
+}
+
+/// Nothing but its first index says by which time the rows of a table count, if they are no policy's events.
+fn other_time<'a>(policy: &'a Policy, before: &Catalog, after: &CompiledCatalog) -> Option<Conflict<'a>> {
+    let mut read = policy.with_follow_ups().flat_map(|reader| {
+        reader.entities.iter().enumerate().flat_map(move |(entity, path)| {
+            let histories = path.histories.iter().enumerate();
+            histories.filter(move |(history, _)| reader.program.reads_history(entity, *history))
+        })
+    });
+    read.find_map(|(_, path)| {
+        let table = after.table(path.table);
+        let (name, now) = (&table.name, ordering_time(table)?);
+        let was = ordering_time(before.table(before.find(name)?)).filter(|was| *was != now)?;
+        let is_of_events = |other: &Arc<Policy>| other.event.table == path.table && other.schedule.is_none();
+        (!after.policies().of_pack(&policy.pack).any(is_of_events)).then(|| Conflict {
+            about: &policy.name,
+            message: format!(
+                "windows over {name} would go by {now}, and no longer by {was}: its first index says which"
+            ),
+        })
+    })
+}
+
+/// The entries of a ledger lie in the partition of their holder.
+fn unlike_holders(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)> {
+    let mut holders: Vec<(&Policy, &EntityPath)> = Vec::new();
+    for policy in pack.iter().flat_map(|policy| policy.with_follow_ups()) {
+        for (number, entity) in policy.entities.iter().enumerate() {
+            let is_unlike = |other: &EntityPath| {
+                other.name == entity.name && !other.key_type.is_key_like(entity.key_type)
+            };
+            // To see what rules use takes longer, and is hardly ever needed.
+            if !pack.iter().flat_map(|other| &other.entities).any(is_unlike)
+                || !policy.uses_ledgers_of(number)
+            {
+                continue;
+            }
+            if let Some((other, theirs)) = holders.iter().find(|(_, other)| is_unlike(other)) {
+                let (name, own, theirs, other) =
+                    (&entity.name, entity.key_type, theirs.key_type, &other.name);
+                let message = format!(
+                    "{name} is {own} here and {theirs} in the policy {other}, so its ledgers would not be found"
+                );
+                return Some((policy, Conflict { about: &policy.name, message }));
+            }
+            holders.push((policy, entity));
+        }
+    }
+    None
 }
 
 fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {

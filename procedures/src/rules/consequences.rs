@@ -5,6 +5,7 @@ use super::{
     decide::Decided,
     decision_id, hex,
     language::Observations,
+    language::Read,
     ledgers::{LedgerKind, NewEntry},
     lists::{self, Matching},
     own_tables::{Partitions, clip, text_of},
@@ -35,6 +36,21 @@ impl Consequence {
 }
 
 impl Policy {
+    /// All that its rules may write.
+    pub(super) fn consequences(&self) -> impl Iterator<Item = &Consequence> {
+        self.rules.iter().flat_map(|rule| &rule.consequences).chain(&self.otherwise_consequences)
+    }
+
+    /// Whether a condition asks a ledger of the entity at that position, or a rule writes into one.
+    pub(super) fn uses_ledgers_of(&self, entity: usize) -> bool {
+        self.consequences()
+            .any(|it| matches!(it, Consequence::Give { entity: holder, .. } if *holder == entity))
+            || self
+                .program
+                .reads_of(self.rules.iter().map(|rule| rule.condition))
+                .contains(&Read::Ledger(entity))
+    }
+
     /// Does what the rules at these positions say. Whether that has changed anything.
     #[inline]
     pub(super) fn draw_consequences(

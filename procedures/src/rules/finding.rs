@@ -63,7 +63,11 @@ impl<'a> Findings<'a> {
     /// See [`Finding::is_mistake`].
     pub(super) fn mistake(&mut self, at: usize, message: impl Into<String>) {
         self.warning(at, message);
-        self.found.last_mut().expect("it was just added").is_mistake = true;
+        let mistake = Finding { is_mistake: true, ..self.found.pop().expect("it was just added") };
+        // The rules of each delay are compiled apart, and what they share would be told again.
+        if !self.found.contains(&mistake) {
+            self.found.push(mistake);
+        }
     }
 
     /// The byte at which the file first has that.

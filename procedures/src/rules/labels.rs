@@ -17,7 +17,7 @@ use crate::{
 };
 use std::sync::Arc;
 use tollgate_schema::{
-    catalog::TableDef,
+    catalog::{Organisation, TableDef, TableKind},
     codec::ParamReader,
     dynamic::{self, RowChange},
     record,
@@ -212,6 +212,16 @@ impl Policy {
                     is_then && found.is_none()
                 });
             }
+            Some(RowPath::History { key }) => {
+                let rows =
+                    Timeline { stores: &[store], table: self.event.table, index: None, key: value(key) };
+                let (time, at) = (self.event.column_of(self.event.time), Value::Timestamp(decision.at_us));
+                rows.visit(i64::MAX, |row| {
+                    let is_then = time.is_none_or(|time| record::column_value(table, row, time) == at);
+                    found = (is_then && is_it(row)).then(|| row.to_buf());
+                    found.is_none()
+                });
+            }
             None => {}
         }
         Ok(found)
@@ -225,6 +235,10 @@ pub(super) enum RowPath {
     Timeline {
         key: usize,
         path: HistoryPath,
+    },
+    /// Among all rows of this key, for they lie in the order of another time.
+    History {
+        key: usize,
     },
 }
 
@@ -240,11 +254,14 @@ impl RowPath {
             .as_ref()
             .and_then(|key| key.columns.iter().map(|column| value_of(*column)).collect());
         primary_key.map(RowPath::PrimaryKey).or_else(|| {
-            let (key, time) = (table.partition_column?, event.column_of(event.time)?);
-            Some(RowPath::Timeline {
-                key: value_of(key)?,
-                path: HistoryPath::find(table, event.table, key, time)?,
-            })
+            let column = table.partition_column?;
+            let key = value_of(column)?;
+            let path = event
+                .column_of(event.time)
+                .and_then(|time| HistoryPath::find(table, event.table, column, time));
+            let is_history = matches!(table.kind, TableKind::Table(Organisation::History { .. }));
+            path.map(|path| RowPath::Timeline { key, path })
+                .or(is_history.then_some(RowPath::History { key }))
         })
     }
 }

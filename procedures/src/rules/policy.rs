@@ -17,7 +17,10 @@ use super::{
     texts::{TEXTS_BYTES_MAX, Texts},
     timers::FollowUp,
 };
-use crate::{parameter::Parameter, transaction::Outcome};
+use crate::{
+    parameter::{Parameter, partition_of},
+    transaction::Outcome,
+};
 use smallvec::SmallVec;
 use std::{
     borrow::Cow,
@@ -28,6 +31,8 @@ use std::{
 };
 use tollgate_schema::{
     catalog::{Catalog, Organisation, TableDef, TableId, TableKind, Ttl},
+    codec::ParamReader,
+    ring::Ring,
     row::Slot,
     types::Type,
     value::Value,
@@ -123,6 +128,8 @@ pub struct EventTable {
     /// Which of the values is its time; it is the last, and the transaction's, if nobody gives it.
     pub time: usize,
     pub is_time_given: bool,
+    /// Which of the values the table is partitioned by.
+    pub(super) home: usize,
     /// Which of the values identifies it.
     pub id: Option<usize>,
     /// The column of the table that gets a label later.
@@ -577,7 +584,13 @@ impl Policy {
 
     /// Which of the event's values says what partition it belongs to.
     pub(super) fn home(&self) -> usize {
-        self.entities.first().map_or(0, |entity| entity.value)
+        self.event.home
+    }
+
+    /// The partition of the event that a call brings. `None`: the call is wrong, and will be refused.
+    pub fn partition_of(&self, ring: &Ring, parameters: &[u8]) -> Option<u16> {
+        let key = ParamReader::new(parameters).ok()?.nth(self.home())?.ok()?;
+        partition_of(ring, self.event.parameters.get(self.home())?.column_type, &key).ok()
     }
 
     /// The table that has an operand of its rules, and the position of its column.

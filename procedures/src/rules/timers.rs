@@ -45,6 +45,11 @@ impl Policy {
         !self.follow_ups.is_empty()
     }
 
+    /// Its own rules, and those of each delay.
+    pub(super) fn with_follow_ups(&self) -> impl Iterator<Item = &Policy> {
+        std::iter::once(self).chain(self.follow_ups.iter().map(|later| &later.rules))
+    }
+
     pub(super) fn set_timers(&self, tx: &mut Tx<'_>, id: &DecisionId) -> Result<(), Abort> {
         for &FollowUp { delay_us, .. } in &self.follow_ups {
             let due = tx.now_us() + delay_us;

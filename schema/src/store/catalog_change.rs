@@ -404,13 +404,10 @@ pub(super) fn is_partitioned_alike(old: &TableDef, new: &TableDef) -> bool {
     column(old) == column(new)
 }
 
-/// Whether a key leads to the same partition under both types of the partitioning column. The text `7` does
-/// not lead where the number does.
+/// Whether a key leads to the same partition under both types of the partitioning column.
 fn is_hashed_alike(old: &TableDef, new: &TableDef) -> bool {
     let key_type = |table: &TableDef| table.partition_column.map(|column| table.columns[column].column_type);
-    key_type(old).zip(key_type(new)).is_none_or(|(old, new)| {
-        old.is_integer() && new.is_integer() || std::mem::discriminant(&old) == std::mem::discriminant(&new)
-    })
+    key_type(old).zip(key_type(new)).is_none_or(|(old, new)| old.is_key_like(new))
 }
 
 /// Whether two definitions, each in its catalogue, are of one view.

@@ -256,7 +256,12 @@ impl Search<'_, '_> {
             };
             let (ledger, is_by_decision) =
                 (entry.ledger(), entry.decision().is_some_and(|id| ids.contains(id)));
-            let was_own = || !in_use.contains(ledger) && (is_by_decision || is_distinctive);
+            let is_of_other_pack = || {
+                let name = ledger.split('.').next().unwrap_or_default();
+                name != pack.name && policies.of_pack(name).next().is_some()
+            };
+            let was_own =
+                || !in_use.contains(ledger) && (is_by_decision || is_distinctive && !is_of_other_pack());
             entry.holder() == key && (ledgers.contains(ledger) || was_own()) || is_by_decision && tells()
         })?;
         self.table(self.past.tables.number(TollgateSessions::ID), |row| {

@@ -325,6 +325,7 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
             tokens: Vec::new(),
             defaults: columns().map(default).collect(),
             time: given_time.unwrap_or(given.len()),
+            home: given.iter().position(|column| Some(*column) == table.partition_column).unwrap_or(0),
             is_time_given: given_time.is_some(),
             columns: stored::marks(&names),
             names,

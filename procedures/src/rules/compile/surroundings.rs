@@ -29,6 +29,8 @@ pub(super) struct Surroundings<'a> {
     pub(super) models: super::models::ModelCache,
     /// What the events of each policy are called.
     pub(super) histories: Vec<EventHistory>,
+    /// So many of those are of the pack's own policies. They come first, and then all other histories.
+    pub(super) own_histories: usize,
     /// Those of all policies: one reads what another gives.
     pub(super) ledgers: Vec<Ledger>,
     pub(super) own_tables: OwnTables,
@@ -51,7 +53,7 @@ impl<'a> Surroundings<'a> {
         let ledgers = definitions.clone().flat_map(|policy| ledgers_of(policy, pack, &own_tables));
         let ledgers = ledgers.filter_map(|(_, ledger)| ledger.ok()).collect();
         let mut histories: Vec<EventHistory> = Vec::new();
-        let mut add = |name: String, table: TableId, time: usize| {
+        let add = |histories: &mut Vec<EventHistory>, name: String, table: TableId, time: usize| {
             if histories.iter().all(|known| known.name != name) {
                 histories.push(EventHistory { name, table, time });
             }
@@ -59,14 +61,23 @@ impl<'a> Surroundings<'a> {
         for event in definitions.filter_map(|definition| definition.event.as_ref()) {
             let Some(table) = catalog.find(event.table.get_ref()) else { continue };
             let Some(time) = catalog.table(table).column(event.time.get_ref()) else { continue };
-            add(event.history_name(), table, time);
+            add(&mut histories, event.history_name(), table, time);
         }
+        let own_histories = histories.len();
         for (id, table) in catalog.tables.iter().enumerate().filter(|(_, table)| !table.is_internal()) {
             if let TableKind::Table(Organisation::History { time, .. }) = table.kind {
-                add(table.name.to_ascii_lowercase(), id as TableId, time);
+                add(&mut histories, table.name.to_ascii_lowercase(), id as TableId, time);
             }
         }
-        Surroundings { catalog, pack, models: Default::default(), histories, ledgers, own_tables }
+        Surroundings {
+            catalog,
+            pack,
+            models: Default::default(),
+            histories,
+            own_histories,
+            ledgers,
+            own_tables,
+        }
     }
 
     fn ledgers_of(&self, entity: &str) -> impl Iterator<Item = &Ledger> {

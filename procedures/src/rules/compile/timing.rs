@@ -134,7 +134,12 @@ impl<'a> PolicyCompiler<'a> {
         };
         let entity = &entity.get_ref().0;
         let row = entity.row.iter().filter_map(|row| catalog.find(row));
-        let mut tables = row.chain(self.surroundings.histories.iter().map(|history| history.table));
+        // Any table of the server may have a column of that name, so those come last that the pack neither
+        // fills nor names.
+        let (own, others) = self.surroundings.histories.split_at(self.surroundings.own_histories);
+        let named = self.named();
+        let read = others.iter().filter(|history| named.contains(history.name.as_str()));
+        let mut tables = row.chain(own.iter().chain(read).chain(others).map(|history| history.table));
         let found = tables.find_map(|id| {
             let table = catalog.table(id);
             let key = table.column(&entity.column).filter(|key| table.partition_column == Some(*key))?;

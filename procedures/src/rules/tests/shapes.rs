@@ -42,7 +42,7 @@ fn a_history_that_is_partitioned_by_somebody_else_is_read_in_all_partitions() {
     }
     let mut asked = pack_over(&[EVENTS, transfers].concat(), "", "", "u.t.size() > 5");
     asked.files[0].1.insert_str(0, "asked_by = 'Compiled'\n");
-    assert!(refusal(&asked).contains("rows of T lie in all of them"), "{}", refusal(&asked));
+    assert!(refusal(&asked).contains("what is known of u lies in all"), "{}", refusal(&asked));
 }
 
 #[test]
@@ -86,10 +86,11 @@ fn a_label_finds_its_event_by_any_key_or_index_and_its_id_in_any_spelling() {
     for (id_type, id, rest) in [
         ("VARBINARY(4)", "00ff", format!("{home} {in_order}")),
         ("DECIMAL", "123456", format!("{by_seen} {in_order}")),
+        ("BIGINT", "8", by_seen.clone()),
         ("BIGINT", "007", format!(", PRIMARY KEY (k, id, action){home} {in_order}")),
         ("VARCHAR(8)", "007", format!(", PRIMARY KEY (k, id){home} {in_order}")),
     ] {
-        let when = "u.e.exists(e, e.label == 'fraud')";
+        let when = if rest == by_seen { "id == 22" } else { "u.e.exists(e, e.label == 'fraud')" };
         let mut database = running(&pack_over(&schema(id_type, &rest), event, "", when));
         let mut decide = |id: &str| database.call("p", (1, Value::Timestamp(5), id)).expect("a decision");
         assert_eq!([id, "11"].map(|id| decide(id).get::<String>("action")), ["PASS"; 2]);
@@ -100,6 +101,119 @@ fn a_label_finds_its_event_by_any_key_or_index_and_its_id_in_any_spelling() {
         assert_eq!(answer.get::<String>("action"), "STOP", "{rest}");
         assert_eq!(database.table("e").column::<Option<String>>("label").iter().flatten().count(), 1);
     }
-    let told = refusal(&pack_over(&schema("BIGINT", &by_seen), event, "", "k > 1"));
+    let told = refusal(&pack_over(&schema("BIGINT", home), event, "", "k > 1"));
     assert!(told.starts_with("no label would find its event: CREATE INDEX"), "{told}");
+}
+
+/// [`pack_over`] with more lines of its policy.
+fn with_lines(mut pack: PackDef, lines: &str) -> PackDef {
+    pack.files[0].1 += &format!("\n{lines}");
+    pack
+}
+
+#[test]
+fn what_would_fail_an_event_or_miss_a_row_is_refused() {
+    let with_columns =
+        |columns: &str| EVENTS.replace("action VARCHAR(8)", &format!("action VARCHAR(8), {columns}"));
+    let plain = |schema: &str| pack_over(schema, "", "", "k > 1");
+    let stream = |columns: &str, key: &str, lines: &str| {
+        let schema = format!(
+            "{} CREATE STREAM s PARTITION ON COLUMN {key} ({columns});",
+            with_columns("m BIGINT NOT NULL")
+        );
+        with_lines(plain(&schema), lines)
+    };
+    let later = |mut pack: PackDef| {
+        pack.files[0].1 = pack.files[0].1.replace("}]", "}, { name = 'l', when = 'k > 2', after = '1s' }]");
+        pack
+    };
+    let second = |pack: PackDef, changes: &[(&str, &str)]| {
+        let text = changes
+            .iter()
+            .fold(pack.files[0].1.replace("'p'", "'q'"), |text, (from, to)| text.replace(from, to));
+        PackDef { files: [pack.files, vec![("q.toml".to_string(), text)]].concat(), ..pack }
+    };
+    let (publish, alerts) = ("publish = { stream = 's' }", "alerts = { stream = 's' }");
+    let narrow_row = format!(
+        "{EVENTS} CREATE TABLE r (k INTEGER NOT NULL, tier TINYINT, PRIMARY KEY (k)); PARTITION TABLE r ON COLUMN k;"
+    );
+    let mut setting = pack_over(&narrow_row, "", "row = 'r'", "k > 1");
+    setting.files[0].1 =
+        setting.files[0].1.replace("action = 'STOP'", "action = 'STOP', set = { 'u.tier' = 1 }");
+    let mut listing = with_lines(plain(EVENTS), "kafka = { topic = 't' }\nlists = { l = 'k' }");
+    listing.files[0].1 =
+        listing.files[0].1.replace("action = 'STOP'", "action = 'STOP', list = { l = '1d' }");
+    let texts = EVENTS.replace("BIGINT", "VARCHAR(8)").replace(" e ", " f ").replace("e_of", "f_of");
+    let holders = pack_over(&format!("{EVENTS} {texts}"), "", "", "u.heat > 1");
+    let ledger = "penalties = { heat = { of = 'u', lasts = '1d' } }";
+    let by_seen = with_columns("id BIGINT NOT NULL, seen TIMESTAMP NOT NULL")
+        .replace("CREATE INDEX", "CREATE INDEX by_seen ON e (k, seen); CREATE INDEX")
+        + "CREATE STREAM s PARTITION ON COLUMN k (k BIGINT NOT NULL);";
+    for (pack, told) in [
+        (stream("m BIGINT NOT NULL", "m", publish), "partition it on k BIGINT"),
+        (stream("k VARCHAR(20) NOT NULL", "k", publish), "partition it on k BIGINT"),
+        (later(stream("k BIGINT NOT NULL, m INTEGER", "k", alerts)), "S.M does not take every event"),
+        (later(stream("k BIGINT NOT NULL, action VARCHAR(3)", "k", alerts)), "ALERT does not fit S.ACTION"),
+        (plain(&with_columns("score INTEGER DEFAULT 0 NOT NULL")), "E.SCORE is NOT NULL"),
+        (plain(&with_columns("severity TINYINT NOT NULL")), "E.SEVERITY is NOT NULL"),
+        (plain(&with_columns("advice INTEGER")), "E.ADVICE does not take every event"),
+        (
+            pack_over(&with_columns("label VARCHAR(8) NOT NULL"), "label = 'label'", "", "k > 1"),
+            "E.LABEL is NOT NULL",
+        ),
+        (setting, "`set` could not make a row of R"),
+        (listing, "records of a topic are judged in one partition"),
+        (
+            second(plain(&with_columns("booked TIMESTAMP NOT NULL")), &[("'at'", "'booked'")]),
+            "the rows of E by their AT",
+        ),
+        (
+            second(with_lines(holders, ledger), &[("'e'", "'f'"), (ledger, "")]),
+            "its ledgers would not be found",
+        ),
+        (
+            with_lines(pack_over(&by_seen, "id = 'id', alert_if_late = true", "", "k > 1"), alerts),
+            "late events would be missed",
+        ),
+    ] {
+        let found = check(&Registry::new(), &pack).map(drop).expect_err(told);
+        assert!(matches!(&found[..], [only] if only.message.contains(told)), "{told}: {found:?}");
+        // One that is in force goes on, and keeps no other change from being made.
+        let in_force = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
+        assert!(SchemaChange::by_ddl(&in_force, "CREATE TABLE other (a INTEGER)", 0).is_ok(), "{told}");
+    }
+}
+
+#[test]
+fn an_index_that_says_by_which_time_windows_go_is_not_dropped() {
+    let bets = "CREATE TABLE b (k BIGINT NOT NULL, placed TIMESTAMP NOT NULL, settled TIMESTAMP NOT NULL);
+        PARTITION TABLE b ON COLUMN k; CREATE INDEX first ON b (k, placed); CREATE INDEX second ON b (k, settled);";
+    let database = running(&pack_over(&[EVENTS, bets].concat(), "", "", "u.b.within('1h').size() > 1"));
+    let change =
+        |ddl| SchemaChange::by_ddl(database.registry(), ddl, 0).map(drop).map_err(|it| it.to_string());
+    assert_eq!(change("DROP INDEX second"), Ok(()));
+    assert!(change("DROP INDEX first").expect_err("it is refused").contains("would go by SETTLED"));
+}
+
+#[test]
+fn a_policy_without_entities_runs_in_the_partition_of_its_event() {
+    let mut pack = pack_over(&EVENTS.replace("(k BIGINT", "(price DECIMAL, k BIGINT"), "", "", "k > 1");
+    pack.files[0].1 = pack.files[0].1.replace("entities = ", "# ");
+    let mut database = running(&pack);
+    (0..20).for_each(|key| drop(database.call("p", (1, key, Value::Null)).expect("a decision")));
+}
+
+#[test]
+fn a_schedule_takes_its_keys_from_the_table_that_its_rules_name() {
+    let other = EVENTS.replace("BIGINT", "VARCHAR(8)").replace(" e ", " a ").replace("e_of", "a_of");
+    let policy =
+        "policy = 'night'\nevery = '1d'\nentities = { u = 'k' }\ntags = { busy = { of = 'u', lasts = '1d' } }
+        rule = [{ name = 'r', when = 'u.e.size() > 0', tag = ['busy'] }]";
+    let files =
+        vec![("night.toml".to_string(), policy.to_string()), ("schema.sql".to_string(), other + EVENTS)];
+    let mut database = running(&PackDef { name: "p".to_string(), files });
+    database.call("A.insert", ("other", Value::Timestamp(1), "")).expect("a row");
+    database.call("E.insert", (7, Value::Timestamp(1), "")).expect("a row");
+    let policy = database.registry().policies().get("p", "night").expect("it runs").clone();
+    assert_eq!(policy.keys(&database.freeze(), &mut || ()), Ok(vec!["7".to_string()]));
 }
