@@ -370,7 +370,7 @@ impl Engine {
         }
         let home = self.session_partition(registered, batch, call);
         // Earlier releases kept all such replies in the first partition.
-        for partition in [home, 0] {
+        for partition in std::iter::once(home).chain((home != 0).then_some(0)) {
             let partition = self.partitions[partition].as_mut().expect("all partitions are here");
             if let Some(ran) = partition.repeat(registered, batch, call) {
                 return ran;

@@ -1,5 +1,6 @@
 //! What goes by itself: rows of `USING TTL` tables, the oldest rows of streams, old sessions. In small steps,
 //! each an ordinary transaction of the partition's leader, so that replicas and views see ordinary deletes.
+//! For decisions, with their labels and reviews, [`Lifetimes`] says when.
 //!
 //! Runs on: executor threads, once a tick. It never knows: clocks, IO.
 

@@ -191,7 +191,7 @@ pub struct RowChange {
 
 /// Changes rows that are there, each of them once, as if all changed at the same moment: a unique key may go
 /// from one to another. A row of a history keeps its place among those of its time, unless more than
-/// 16 KiB of them follow it.
+/// 16 KiB of them follow it, or the call has written 16 MiB of such rows again already.
 pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> Result<(), WriteError> {
     let there = "the row is there";
     let def = store.catalog().table(table);

@@ -38,8 +38,8 @@ pub(crate) struct Profile {
     pub(crate) settings: DataSettings,
     /// Grows whenever a node starts with other schemas or packs than it had, beyond that of all others.
     pub(crate) schemas_edition: u64,
-    /// When it first started with these schemas and packs, or an earlier node that it knew of, in
-    /// microseconds since 1970. `None` if its program did not note that then.
+    /// When the first node that it knew of started with these schemas and packs, in microseconds since 1970.
+    /// `None` if it got them under a program that did not note that.
     #[serde(default)]
     pub(crate) schemas_given_us: Option<i64>,
     /// Of its file's [`DataConfig`]; `None` of programs that replicate none.

@@ -7,7 +7,7 @@ use super::{
     facts::{StoredFacts, encoded},
     language::Facts,
     own_tables::{Partitions, text_of},
-    policy::{Fill, Judgement, Policy},
+    policy::{Judgement, Policy},
     stored::StoredDecision,
 };
 use crate::abort::Abort;
@@ -40,8 +40,7 @@ impl Policy {
         }
         let store = partitions.store(home);
         let value = |row, value| {
-            let column = self.event.fills.iter().position(|fill| *fill == Fill::Value(value));
-            column.map_or(Value::Null, |column| {
+            self.event.column_of(value).map_or(Value::Null, |column| {
                 column_value(store.catalog().table(self.event.table), row, column)
             })
         };

@@ -1,5 +1,6 @@
 //! The policies of all packs, and the server's own procedures that go by them. Those are made anew with each
-//! catalogue, so a call finds the rules that are in force at its position of the log.
+//! catalogue, so a call finds the rules that are in force at its position of the log. It also says
+//! what a change from one set of policies to another leaves behind.
 
 use super::{
     Policy,

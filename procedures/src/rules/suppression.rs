@@ -70,7 +70,7 @@ pub(super) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress
             policy.full_name
         ))
     })?;
-    let rules = || policy.rules.iter().chain(policy.follow_ups.iter().flat_map(|later| &later.rules.rules));
+    let rules = || policy.with_follow_ups().flat_map(|part| &part.rules);
     for name in &call.rules {
         let Some(rule) = rules().find(|rule| rule.name == *name) else {
             let hint = did_you_mean(name, rules().map(|rule| rule.name.as_str()));

@@ -3,7 +3,6 @@
 
 use super::super::policy::{Fill, Policy};
 use rustc_hash::FxHashSet;
-use std::iter::once;
 use tollgate_schema::catalog::Catalog;
 
 /// A million amounts of this size fit into a sum of BIGINTs.
@@ -13,7 +12,7 @@ const AMOUNT_MAX: i64 = 9_000_000_000_000;
 pub(super) fn bound(catalog: &Catalog, policies: &mut [Policy]) {
     let mut columns = FxHashSet::default();
     for policy in &*policies {
-        for policy in once(policy).chain(policy.follow_ups.iter().map(|later| &later.rules)) {
+        for policy in policy.with_follow_ups() {
             let amounts = policy.program.amounts().into_iter();
             columns.extend(amounts.filter_map(|amount| policy.column_of(catalog, amount)));
         }
