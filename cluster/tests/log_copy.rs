@@ -49,7 +49,7 @@ fn blocks(segments: &[Bytes]) -> Result<Vec<Bytes>, String> {
     let (mut log, mut found) = (CopiedLog::default(), Vec::new());
     for segment in segments {
         log.read(segment, &mut |_, parts| {
-            found.extend(parts.iter().flat_map(GroupAppend::blocks).cloned());
+            found.extend(parts.iter().flat_map(GroupAppend::blocks).map(|(_, data)| data.clone()));
         })?;
     }
     Ok(found)

@@ -130,8 +130,6 @@ impl<'a> Restorable<'a> {
         let mut writer = log::open(disk, directory, config)?.writer;
         let beginnings = self.plan.beginnings();
         writer.append(&LogBatch { groups: beginnings.clone() })?;
-        let start_of =
-            |group| beginnings.iter().find(|part| part.group == group)?.start().map(|start| start.index);
         let (mut log, mut outcome, mut reached) = (CopiedLog::default(), Ok(()), 0);
         for file in &self.chosen.segments {
             let mut visit = |sequence, parts: Vec<GroupAppend>| {
@@ -141,8 +139,7 @@ impl<'a> Restorable<'a> {
                 {
                     return;
                 }
-                let behind = |part: &GroupAppend| part.behind(start_of(part.group)?);
-                outcome = writer.append(&LogBatch { groups: parts.iter().filter_map(behind).collect() });
+                outcome = writer.append(&LogBatch { groups: self.plan.entries(&beginnings, &parts) });
             };
             let read = read_segment(self.archive, file, &mut log, &mut visit);
             progress.add(file.bytes());

@@ -3,6 +3,7 @@
 //! The log has the changes of all partitions in one order, and a transaction over several of them in one
 //! record. So every beginning of it is a state that there was: that of a moment ends before the first change
 //! that came later. In a log of layout 1 each partition has a group of its own; since then all follow one.
+//! There the log ends at an entry, for a member that catches up writes minutes of them into one record.
 
 use super::Moment;
 use bytes::Bytes;
@@ -37,6 +38,8 @@ pub(crate) struct Timeline {
     last_sequence: u64,
     /// A later change was seen.
     ended: bool,
+    /// See [`Plan::end_index`].
+    end_index: u64,
     /// Time of the latest change so far.
     seen_us: Option<i64>,
     /// When the first partition was made, empty.
@@ -71,11 +74,22 @@ pub struct Plan {
     /// The first and the last record of the log that are in it.
     pub first_sequence: u64,
     pub last_sequence: u64,
+    /// The first entry that is too late. Earlier records may have entries from there on, which it replaced.
+    end_index: u64,
     /// By partition.
     pub bases: Vec<Base>,
 }
 
 impl Plan {
+    /// The entries of a record that are in it. `beginnings`: its own.
+    pub(crate) fn entries(&self, beginnings: &[GroupAppend], parts: &[GroupAppend]) -> Vec<GroupAppend> {
+        let within = |part: &GroupAppend| {
+            let start = beginnings.iter().find(|beginning| beginning.group == part.group)?.start()?;
+            part.between(start.index, self.end_index)
+        };
+        parts.iter().filter_map(within).collect()
+    }
+
     /// What the log of each group begins with: it goes back as far as any of its partitions needs.
     pub fn beginnings(&self) -> Vec<GroupAppend> {
         let mut parts: Vec<_> = self.bases.iter().map(|base| base.beginning.clone()).collect();
@@ -114,6 +128,7 @@ impl Timeline {
             first_sequence: 0,
             last_sequence: 0,
             ended: false,
+            end_index: u64::MAX,
             seen_us: None,
             made_us,
             partitions: (0..u32::from(partitions)).map(course).collect(),
@@ -127,13 +142,26 @@ impl Timeline {
             return;
         }
         for part in parts {
-            if let Err(refusal) = part.blocks().try_for_each(|data| self.see(sequence, part.group, data)) {
-                self.refusal.get_or_insert(refusal);
+            for (index, data) in part.blocks() {
+                if let Err(refusal) = self.see(sequence, part.group, data) {
+                    self.refusal.get_or_insert(refusal);
+                }
+                match self.seen_us > Some(self.until_us) {
+                    _ if self.ended || part.group != GROUP => {}
+                    true => self.end_index = self.end_index.min(index),
+                    false => self.moment_us = self.seen_us,
+                }
             }
         }
-        self.ended |= self.seen_us > Some(self.until_us);
-        if !self.ended {
+        let is_late = self.seen_us > Some(self.until_us);
+        // The last entry of this record that counts, if any does.
+        let last_index =
+            (!self.ended && (!is_late || self.end_index < u64::MAX)).then_some(self.end_index - 1);
+        self.ended |= is_late;
+        if last_index.is_some() {
             self.last_sequence = sequence;
+        }
+        if !self.ended {
             self.moment_us = self.seen_us;
         }
         for part in parts {
@@ -148,7 +176,7 @@ impl Timeline {
             }
             for (partition, course) in (0..).zip(&mut self.partitions) {
                 if part.group == if self.first_sequence == 0 { partition } else { GROUP } {
-                    course.part(part, self.ended, self.seen_us);
+                    course.part(part, last_index, self.seen_us);
                 }
             }
         }
@@ -211,13 +239,14 @@ impl Timeline {
             earliest_us,
             first_sequence: self.first_sequence,
             last_sequence: self.last_sequence,
+            end_index: self.end_index,
             bases,
         })
     }
 }
 
 impl Course {
-    fn part(&mut self, part: &GroupAppend, ended: bool, seen_us: Option<i64>) {
+    fn part(&mut self, part: &GroupAppend, last_wanted: Option<u64>, seen_us: Option<i64>) {
         if let Some(start) = part.start() {
             self.origin.get_or_insert_with(|| start.clone());
             self.start_index = self.start_index.max(start.index);
@@ -231,8 +260,8 @@ impl Course {
             self.first_index = Some(first);
             self.last_index = first - 1;
         }
-        if !ended {
-            self.last_index = last;
+        if let Some(last_wanted) = last_wanted {
+            self.last_index = last.min(last_wanted);
         }
         let Some(oldest) = self.oldest().filter(|_| self.from_us.is_none()) else { return };
         if oldest.meta.index < first {

@@ -61,22 +61,26 @@ impl GroupAppend {
         Some((self.entries.first()?.index, self.entries.last()?.index))
     }
 
-    /// Data of its blocks: of entries that are neither raft's own nor changes of members.
-    pub fn blocks(&self) -> impl Iterator<Item = &bytes::Bytes> {
+    /// Index and data of its blocks: of entries that are neither raft's own nor changes of members.
+    pub fn blocks(&self) -> impl Iterator<Item = (u64, &bytes::Bytes)> {
         let is_block = |entry: &&Entry| entry.entry_type == EntryType::EntryNormal && !entry.data.is_empty();
-        self.entries.iter().filter(is_block).map(|entry| &entry.data)
+        self.entries.iter().filter(is_block).map(|entry| (entry.index, &entry.data))
     }
 
-    /// Its entries behind `index`, if there are any, and nothing else. Changes of members become empty
+    /// Its entries between two indexes, if there are any, and nothing else. Changes of members become empty
     /// entries, for what is restored from them is a node alone.
     #[must_use]
-    pub fn behind(&self, index: u64) -> Option<Self> {
+    pub fn between(&self, after: u64, before: u64) -> Option<Self> {
         let plain = |entry: &Entry| match entry.entry_type {
             EntryType::EntryNormal => entry.clone(),
             _ => Entry { index: entry.index, term: entry.term, ..Entry::default() },
         };
-        let entries: Vec<Entry> =
-            self.entries.iter().filter(|entry| entry.index > index).map(plain).collect();
+        let entries: Vec<Entry> = self
+            .entries
+            .iter()
+            .filter(|entry| after < entry.index && entry.index < before)
+            .map(plain)
+            .collect();
         (!entries.is_empty()).then(|| Self { group: self.group, entries, ..Self::default() })
     }
 

@@ -143,6 +143,40 @@ fn without_a_moment_it_is_the_end() {
 }
 
 #[test]
+fn a_record_in_which_a_member_caught_up_is_cut_at_the_moment() {
+    let rounds = |term, offset: u64, times_us: &[i64]| {
+        let round = |time_us: &i64| {
+            let mut round = round::RoundWriter::new(1, 0);
+            round.add(0, false, |out| {
+                let start = out.len();
+                block::begin(out);
+                block::finish(&mut out[start..], 0, *time_us, 1);
+            });
+            round.finish()
+        };
+        GroupAppend::of_blocks(GROUP, term, FOUNDING_INDEX + offset, times_us.iter().map(round).collect())
+    };
+    let founding =
+        LogStart { reset: true, index: FOUNDING_INDEX, term: 1, members: Membership::of_voters(&[1]) };
+    // It led, and nobody else got its last two entries.
+    let records =
+        [GroupAppend::anew(GROUP, founding), rounds(1, 1, &[10, 20, 30]), rounds(2, 2, &[40, 50, 60])];
+    let spans = |until_us| {
+        let mut timeline = Timeline::new(1, Vec::new(), 0, Some(until_us));
+        (1..)
+            .zip(&records)
+            .for_each(|(sequence, part)| timeline.record(sequence, std::slice::from_ref(part)));
+        let plan = timeline.finish().unwrap();
+        let kept = plan.entries(&plan.beginnings(), &records[..plan.last_sequence as usize]);
+        let spans = kept.iter().filter_map(GroupAppend::span);
+        Vec::from_iter(spans.map(|(first, last)| (first - FOUNDING_INDEX, last - FOUNDING_INDEX)))
+    };
+    assert_eq!(spans(35), [(1, 1)]);
+    assert_eq!(spans(55), [(1, 3), (2, 3)]);
+    assert_eq!(spans(99), [(1, 3), (2, 4)]);
+}
+
+#[test]
 fn what_is_no_block_is_named() {
     let mut timeline = Timeline::new(1, Vec::new(), 0, None);
     timeline.record(7, &[GroupAppend::of_blocks(0, 1, 2, vec![Bytes::from_static(b"x")])]);
