@@ -8,7 +8,7 @@
 //! Runs on: the net thread, the log thread, executor threads. It never knows: what the work is.
 
 use super::{
-    pacing::{Intake, Pacing, Pause},
+    pacing::{Intake, Pacing, Pause, RoundSize},
     thread,
 };
 use crate::{
@@ -295,8 +295,8 @@ impl Helper {
             self.called.notified().await;
             let began_us = clock::stopwatch_us();
             affinity.keep_if(pacing.wants_net_core(began_us));
-            let calls = run_round(mailboxes, &gather);
-            if let Some(pause) = intake.after_round(pacing, calls, began_us, clock::stopwatch_us()) {
+            let size = run_round(mailboxes, &gather);
+            if let Some(pause) = intake.after_round(pacing, size, began_us, clock::stopwatch_us()) {
                 self.pause(pause, mailboxes).await;
             }
         }
@@ -327,10 +327,11 @@ impl Helper {
     }
 }
 
-/// Helps each executor once, and answers how many calls were waiting.
-fn run_round<W: Worker>(mailboxes: &[Arc<Mailbox<W>>], gather: impl Fn(&dyn Fn())) -> usize {
+/// Helps each executor once, and answers what was waiting.
+fn run_round<W: Worker>(mailboxes: &[Arc<Mailbox<W>>], gather: impl Fn(&dyn Fn())) -> RoundSize {
     let weights = mailboxes.iter().map(|mailbox| mailbox.weight.load(Ordering::Relaxed));
     let (calls, most) = weights.fold((0, 0), |(sum, most), weight| (sum + weight, weight.max(most)));
+    let requests = mailboxes.iter().map(|mailbox| mailbox.waiting()).sum();
     // While the helper has the first executor.
     mailboxes.iter().skip(1).for_each(|mailbox| mailbox.share());
     let help_all = || mailboxes.iter().for_each(|mailbox| mailbox.help());
@@ -339,7 +340,7 @@ fn run_round<W: Worker>(mailboxes: &[Arc<Mailbox<W>>], gather: impl Fn(&dyn Fn()
         true => gather(&help_all),
         false => help_all(),
     }
-    calls
+    RoundSize { calls, requests }
 }
 
 /// Unlike tokio's `yield_now`, it does not have the runtime ask its sockets for more.

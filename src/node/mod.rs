@@ -15,6 +15,7 @@ pub(crate) mod log_thread;
 pub(crate) mod mailbox;
 pub(crate) mod memory_provider;
 pub mod pacing;
+mod pacing_trial;
 pub mod recover;
 pub mod recovery_progress;
 pub(crate) mod replication;

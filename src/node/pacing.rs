@@ -4,9 +4,11 @@
 //! for the round. The figures are in docs/DESIGN.md, "Where does the tail come from?".
 //!
 //! In a cluster a round wakes threads and disks on all nodes, so there a much slower stream is paced.
+//! A single node paces a slower stream of many small requests if a [`PacingTrial`] finds that harmless.
 //!
 //! Time is an argument, in microseconds of the stopwatch. It never knows: what the calls are.
 
+use super::pacing_trial::PacingTrial;
 use std::{
     sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     time::Duration,
@@ -14,6 +16,9 @@ use std::{
 
 /// It is longer than a host polls for a wake-up, and mostly longer than the round's sync.
 const PAUSE: Duration = Duration::from_micros(500);
+
+/// Small requests leave the net thread less time for it.
+const REQUESTS_PAUSE: Duration = Duration::from_micros(250);
 
 /// A leader begins a round so often. Its work counts towards that, so a busy one does not pause at all.
 const CLUSTER_ROUND_EVERY_US: u64 = 1_300;
@@ -99,11 +104,24 @@ pub(super) enum Pause {
     RepliesOnly(Duration),
 }
 
+/// What waited for the executors when a round began.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RoundSize {
+    pub(super) calls: usize,
+    /// In so many pieces they came.
+    pub(super) requests: usize,
+}
+
 /// The calls that the net thread has taken in lately.
 #[derive(Debug, Default)]
 pub(super) struct Intake {
     since_us: u64,
     calls: u64,
+    /// Until when they count as a dense stream.
+    dense_until_us: u64,
+    trial: PacingTrial,
+    /// What the other threads were last told.
+    on_until_us: u64,
     /// In a cluster: when the last round was over, with its pause.
     resumed_us: u64,
 }
@@ -113,7 +131,7 @@ impl Intake {
     pub(super) fn after_round(
         &mut self,
         pacing: &Pacing,
-        calls: usize,
+        RoundSize { calls, requests }: RoundSize,
         began_us: u64,
         ended_us: u64,
     ) -> Option<Pause> {
@@ -121,22 +139,28 @@ impl Intake {
         if keeps_up {
             self.calls += calls as u64;
         }
+        let stalls = ended_us < pacing.stalls_until_us.load(Relaxed);
+        self.trial.count(requests, stalls && !pacing.is_in_cluster, ended_us);
         let elapsed_us = ended_us - self.since_us;
         if elapsed_us >= PERIOD_US {
             let calls_per_ms_min =
                 if pacing.is_in_cluster { CLUSTER_CALLS_PER_MS_MIN } else { CALLS_PER_MS_MIN };
             let is_dense = self.calls * 1_000 >= calls_per_ms_min * elapsed_us;
-            if is_dense && ended_us < pacing.stalls_until_us.load(Relaxed) {
+            if is_dense && stalls {
                 // It outlasts a stall and the backlog behind it.
-                pacing.on_until_us.store(ended_us + 4 * PERIOD_US, Relaxed);
+                self.dense_until_us = ended_us + 4 * PERIOD_US;
             }
             (self.since_us, self.calls) = (ended_us, 0);
+        }
+        let on_until_us = self.dense_until_us.max(self.trial.paced_until_us());
+        if std::mem::replace(&mut self.on_until_us, on_until_us) != on_until_us {
+            pacing.on_until_us.store(on_until_us, Relaxed);
         }
         if calls == 0 || !keeps_up || !pacing.is_on(ended_us) {
             return None;
         }
         if !pacing.is_in_cluster {
-            return Some(Pause::Sleep(PAUSE));
+            return Some(Pause::Sleep(if ended_us < self.dense_until_us { PAUSE } else { REQUESTS_PAUSE }));
         }
         let pause_us = (self.resumed_us + CLUSTER_ROUND_EVERY_US).saturating_sub(ended_us);
         self.resumed_us = ended_us + pause_us;
@@ -150,9 +174,13 @@ mod tests {
 
     /// How many of 200 rounds, 2 ms apart, are followed by a pause.
     fn pauses(pacing: &Pacing, from_us: u64, calls: usize, round_us: u64) -> usize {
+        pauses_after(RoundSize { calls, requests: 1 }, pacing, from_us, round_us)
+    }
+
+    fn pauses_after(size: RoundSize, pacing: &Pacing, from_us: u64, round_us: u64) -> usize {
         let mut intake = Intake { since_us: from_us, ..Intake::default() };
         let ends_us = (1..=200).map(|round| from_us + round * 2_000);
-        ends_us.filter_map(|end_us| intake.after_round(pacing, calls, end_us - round_us, end_us)).count()
+        ends_us.filter_map(|end_us| intake.after_round(pacing, size, end_us - round_us, end_us)).count()
     }
 
     fn after_stalls(pacing: Pacing) -> Pacing {
@@ -170,6 +198,15 @@ mod tests {
     }
 
     #[test]
+    fn many_small_requests_are_paced_after_a_trial() {
+        let pauses =
+            |pacing, requests| pauses_after(RoundSize { calls: requests, requests }, &pacing, 0, 100);
+        let stalling = || after_stalls(Pacing::of_single_node(true));
+        assert_eq!([15, 16].map(|requests| pauses(stalling(), requests)), [0, 151]);
+        assert_eq!(pauses(Pacing::of_single_node(true), 20), 0, "a calm machine");
+    }
+
+    #[test]
     fn a_leader_pauses_for_what_its_work_leaves_of_a_round() {
         let last_pause = |calls, work_us| {
             let (pacing, mut intake, mut now_us) =
@@ -177,7 +214,8 @@ mod tests {
             let mut pause_us = 0;
             while now_us < 1_000_000 {
                 now_us += pause_us + work_us;
-                pause_us = match intake.after_round(&pacing, calls, now_us - 100, now_us) {
+                let size = RoundSize { calls, requests: 1 };
+                pause_us = match intake.after_round(&pacing, size, now_us - 100, now_us) {
                     Some(Pause::RepliesOnly(pause)) => pause.as_micros() as u64,
                     _ => 0,
                 };
