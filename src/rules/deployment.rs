@@ -196,6 +196,11 @@ impl Order {
             let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
             self.check_schema(registry.catalog(), change.after(), &pack.name)?;
             let policies = change.after().policies();
+            if is_rollback && let Some(column) = registry.policies().tokens_lacking_in(&policies).first() {
+                return Err(SchemaRefusal::User(format!(
+                    "those rules would keep {column} in clear, which is a token now. Deploy them with that token"
+                )));
+            }
             warnings.extend(ddl::moved_columns(registry.catalog(), change.after()));
             warnings.extend(registry.policies().change_warnings(&policies));
             warnings.extend(has_older_files.then(|| NEWER_FILES.to_string()));

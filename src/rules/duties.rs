@@ -125,7 +125,7 @@ async fn run_schedules(shared: &Arc<Shared>) {
 async fn run_if_due(shared: &Arc<Shared>, policy: PolicyName, period_us: i64) -> anyhow::Result<()> {
     let record = ScheduleRecord { policy: policy.clone(), period_us, is_done: false };
     if own::call(&shared.router, None, record.clone()).await? {
-        let result = Job::finish(shared, move |job| job.run_schedule(&policy, period_us)).await?;
+        let result = Job::finish(shared, move |job| job.run_schedule(&policy, period_us, true)).await?;
         tracing::debug!(%result, "a scheduled policy has run");
         own::call(&shared.router, None, ScheduleRecord { is_done: true, ..record }).await?;
     }

@@ -188,16 +188,19 @@ impl Job {
         Ok(report::run(&Past::new(&views), registry.policies(), pack, period, self)?)
     }
 
-    pub(crate) fn run_schedule(&mut self, policy: &PolicyName, period_us: i64) -> Result<Json> {
+    /// `is_due`: the clock has begun the run, and not a person.
+    pub(crate) fn run_schedule(&mut self, name: &PolicyName, period_us: i64, is_due: bool) -> Result<Json> {
         let (views, registry) = self.freeze()?;
-        let keys = registry.policies().find(policy)?.keys(&views, &mut || self.throttle.step())?;
+        let policy = registry.policies().find(name)?;
+        let keys = policy.keys(&views, &mut || self.throttle.step())?;
         drop(views);
-        self.begin("judging", Some(keys.len() as u64));
-        let mut changed = 0;
-        for keys in keys.chunks(STEP) {
-            changed += self.call(ScheduleStep { policy: policy.clone(), period_us, keys: keys.to_vec() })?;
-            keys.iter().try_for_each(|_| self.step())?;
+        let (entities, mut changed) = (keys.len(), 0);
+        self.begin("judging", Some(entities as u64));
+        for keys in policy.steps(keys, STEP)? {
+            let count = keys.len();
+            changed += self.call(ScheduleStep { policy: name.clone(), period_us, keys, is_due })?;
+            (0..count).try_for_each(|_| self.step())?;
         }
-        Ok(json!({ "policy": policy.policy, "entities": keys.len(), "changed": changed }))
+        Ok(json!({ "policy": name.policy, "entities": entities, "changed": changed }))
     }
 }

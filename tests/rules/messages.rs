@@ -161,6 +161,27 @@ fn json_and_csv_have_tokens_too_and_nothing_runs_without_the_key() {
 }
 
 #[test]
+fn a_rollback_does_not_bring_numbers_in_clear_back() {
+    let schema = "CREATE TABLE uses (pan VARCHAR(36) NOT NULL, at TIMESTAMP NOT NULL);
+        PARTITION TABLE uses ON COLUMN pan;";
+    let in_clear = "policy = 'Uses'\nevent = { table = 'uses', time = 'at' }\n\
+        entities.card = 'pan'\notherwise.action = 'PASS'\nhttp = { path = '/uses', body = { pan = 'pan' } }";
+    let with_tokens = in_clear.replace("time = 'at'", "time = 'at', tokens = ['pan']");
+    let mut server = start(&[]);
+    for policy in [in_clear, &with_tokens] {
+        succeed_to_deploy(&server, "uses", &[("schema.sql", schema), ("uses.toml", policy)], None);
+    }
+    let refused = http::post(server.http, "/api/v1/packs/uses/rollback", JSON, "{}").expect("an answer");
+    assert!(
+        refused.status >= 400 && refused.body.contains("would keep USES.pan in clear"),
+        "{}",
+        refused.body
+    );
+    post(&server, "/uses", JSON, &json!({ "pan": PAN }).to_string(), 200);
+    check_only_tokens_are_kept(&mut server, &[PAN]);
+}
+
+#[test]
 fn a_node_starts_only_with_the_key_that_it_had() {
     const REFUSAL: &str = "does not name the key that this data directory was used with";
     let mut server = start(&[]);

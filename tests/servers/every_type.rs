@@ -37,6 +37,16 @@ fn insert_and_panic(tx: &mut Tx<'_>, id: i32) -> Result<i64, Abort> {
     panic!("on purpose");
 }
 
+/// Once it runs alone it asks for no table and no time, so it can't be ended.
+fn hang_alone(tx: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
+    while std::thread::current().name() != Some("long call") {
+        std::hint::black_box(tx.now_us());
+    }
+    loop {
+        std::thread::park();
+    }
+}
+
 fn count_here(tx: &mut Tx<'_>) -> Result<i64, Abort> {
     Ok(tx.every_type().scan().count() as i64)
 }
@@ -54,6 +64,7 @@ fn main() -> std::process::ExitCode {
     let procedures = vec![
         Procedure::single("InsertAndAbort", ["id", "reason"], insert_and_abort),
         Procedure::single("InsertAndPanic", ["id"], insert_and_panic),
+        Procedure::single("Hang", ["id"], hang_alone),
         Procedure::directed("CountHere", [], count_here).read_only(),
         Procedure::directed("PlacesHere", [], places_here).read_only(),
         Procedure::multi("CountEverywhere", [], count_everywhere).read_only(),

@@ -176,7 +176,7 @@ fn prepare(database: &mut Database, policy: &Policy, event: &Event, at_us: i64) 
     for name in &event.run {
         let policy = PolicyName { pack: policy.pack.clone(), policy: name.clone() };
         let keys = database.registry().policies().find(&policy)?.keys(&database.freeze(), &mut || ())?;
-        database.call_own(&ScheduleStep { policy, period_us: at_us, keys })?;
+        database.call_own(&ScheduleStep { policy, period_us: at_us, keys, is_due: false })?;
     }
     if let Some(expected) = event.alerts {
         let rows = |stream| database.table(&database.catalog().table(stream).name).rows.len();

@@ -106,6 +106,7 @@ pub fn compile(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Fi
         policies.extend(made);
     }
     amounts::bound(catalog, &mut policies);
+    super::tokens::tell_schedules(&mut policies);
     guards::attach(pack, &mut policies);
     found.extend(shadow::attach(catalog, pack, &mut policies));
     if found.iter().any(|finding| finding.is_error) {
@@ -248,8 +249,8 @@ impl PolicyCompiler<'_> {
             reviews_a_day: self.definition.review.as_ref().map(|review| review.a_day),
             review_within_us: self.review_within_us(),
             entities,
+            lists: self.lists(&event),
             event: event.table,
-            lists: self.lists(),
             lists_table: self.surroundings.lists_table(),
             counters: Counters::new(rules.len()),
             rule_positions: super::policy::rule_positions(&rules),

@@ -7,7 +7,7 @@ use super::{
     compile::{definitions_of, fit::ordering_time},
     finding::Findings,
     policy::{EntityPath, Fill, NO_LEVEL, Told},
-    schema_of,
+    schema_of, tokens,
 };
 use crate::registry::RegistryError;
 use std::{cell::LazyCell, sync::Arc};
@@ -49,7 +49,9 @@ pub(crate) fn check_mistakes(
     for (pack, compiled) in after.packs() {
         refuse(pack, mistakes(compiled).filter(|_| is_new(pack)).collect())?;
         let policies = compiled.as_ref().map_or(&[][..], |compiled| &compiled.policies);
-        if let Some((policy, conflict)) = unlike_holders(policies).filter(|_| is_new(pack)) {
+        if let Some((policy, conflict)) =
+            unlike_holders(policies).or_else(|| clear_key(policies)).filter(|_| is_new(pack))
+        {
             return Err(conflict.error(pack, policy));
         }
     }
@@ -133,12 +135,13 @@ fn rival<'a>(policy: &'a Policy, asked: &[&Policy]) -> Option<Conflict<'a>> {
 /// Nothing but its first index says by which time the rows of a table count, if they are no policy's events.
 fn other_time<'a>(policy: &'a Policy, before: &Catalog, after: &CompiledCatalog) -> Option<Conflict<'a>> {
     let mut read = policy.with_follow_ups().flat_map(|reader| {
-        reader.entities.iter().enumerate().flat_map(move |(entity, path)| {
-            let histories = path.histories.iter().enumerate();
-            histories.filter(move |(history, _)| reader.program.reads_history(entity, *history))
-        })
+        reader
+            .entities
+            .iter()
+            .enumerate()
+            .flat_map(|(entity, path)| path.histories_read(entity, &reader.program))
     });
-    read.find_map(|(_, path)| {
+    read.find_map(|path| {
         let table = after.table(path.table);
         let (name, now) = (&table.name, ordering_time(table)?);
         let was = ordering_time(before.table(before.find(name)?)).filter(|was| *was != now)?;
@@ -178,6 +181,21 @@ fn unlike_holders(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)> {
         }
     }
     None
+}
+
+/// An entity that one policy knows by its token would be another one in the next, and lie there in clear.
+fn clear_key(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)> {
+    let deciding = pack.iter().filter(|policy| policy.keeps_decisions());
+    let mut entities =
+        deciding.flat_map(|policy| policy.entities.iter().map(move |entity| (&**policy, entity)));
+    entities.find_map(|(policy, entity)| {
+        let other =
+            &tokens::keeper(pack.iter().map(Arc::as_ref), &entity.name).filter(|_| !entity.is_token)?.name;
+        let (name, column) = (&entity.name, &policy.event.names[entity.value]);
+        let message =
+            format!("the policy {other} knows a {name} by its token: add {column} to [event] tokens");
+        Some((policy, Conflict { about: &policy.name, message }))
+    })
 }
 
 fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {

@@ -122,9 +122,11 @@ impl Policy {
                 {
                     return Ok(false);
                 }
+                // The same cause makes the same entry, and so makes it once. Events of several customers may
+                // have one id.
+                let cause = format!("{} {name} {}", hex(&decided.id), event[self.home()]);
                 let entry = NewEntry {
-                    // The same cause makes the same entry, and so makes it once.
-                    id: decision_id(&ledger.full_name, &format!("{} {name}", hex(&decided.id))),
+                    id: decision_id(&ledger.full_name, &cause),
                     holder: &holder,
                     points,
                     lasts_us: ledger.lasts_us,

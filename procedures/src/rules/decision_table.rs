@@ -17,6 +17,8 @@ pub(super) struct TableRule {
     pub(super) reason: Option<String>,
     pub(super) customer: Option<String>,
     pub(super) advise: Option<String>,
+    /// A part of a cell that [may group thousands](may_group_thousands).
+    pub(super) doubtful_number: Option<String>,
 }
 
 /// Reads a file. `is_text`: whether what a column is called after is a text. An error: where it is, and what
@@ -56,6 +58,7 @@ pub(super) fn rules(
             reason: None,
             customer: None,
             advise: None,
+            doubtful_number: None,
         };
         for (header, cell) in headers.iter().zip(&record) {
             let text = || Some(cell.to_string()).filter(|text| !text.is_empty());
@@ -77,10 +80,15 @@ pub(super) fn rules(
                     ));
                 }
                 subject => {
+                    if delimiter == b';' && !is_text(subject) && !cell.contains(['"', '\'']) {
+                        let mut words = cell.split(|it: char| !it.is_alphanumeric() && it != '.');
+                        let doubtful = words.find(|word| may_group_thousands(word)).map(str::to_string);
+                        rule.doubtful_number = rule.doubtful_number.or(doubtful);
+                    }
                     if !rule.when.is_empty() {
                         rule.when.push_str(" && ");
                     }
-                    rule.when.push_str(&enclosed(condition(&enclosed(subject), cell, is_text(subject))));
+                    rule.when.push_str(&enclosed(condition(&operand(subject, cell), cell, is_text(subject))));
                 }
             }
         }
@@ -101,6 +109,16 @@ fn enclosed(text: impl Into<String>) -> String {
         // A comment goes to the end of its line.
         text if text.contains("//") => format!("({text}\n)"),
         text if text.contains("||") || text.contains('?') && text.contains(':') => format!("({text})"),
+        text => text,
+    }
+}
+
+/// The same for a column's heading. A cell that is a truth is about all of `a && b`; any other can only be
+/// about `b`.
+fn operand(subject: &str, cell: &str) -> String {
+    let is_truth = matches!(cell.trim_start_matches(['=', '!', ' ']), "true" | "false");
+    match enclosed(subject) {
+        text if is_truth && text == subject && text.contains("&&") => format!("({text})"),
         text => text,
     }
 }
@@ -159,6 +177,8 @@ mod tests {
     fn no_cell_reaches_into_another() {
         let rules = read("km,a || b\n> 100 // far,false").expect("a table");
         assert_eq!(rules[0].when, "(km > 100 // far\n) && ((a || b) == false)");
+        assert_eq!(read("a && b,action\nfalse,STOP").expect("a table")[0].when, "(a && b) == false");
+        assert_eq!(read("a && km,action\n> 5,STOP").expect("a table")[0].when, "a && km > 5");
     }
 
     #[test]

@@ -4,14 +4,14 @@ use super::{
     buffers::with_key,
     language::Facts,
     lists::MADE,
-    own_tables::with_text_of,
+    own_tables::{clip, with_text_of},
     policy::{EntityPath, HistoryPath, ListUse, Policy},
 };
 use tollgate_schema::{
     row::RowRef,
     store::{History, Store, Timeline, key},
     types::Type,
-    value::{NULL_BIGINT, Value},
+    value::{NULL_BIGINT, Value, compare, convert},
 };
 
 /// For one event.
@@ -78,6 +78,19 @@ impl<'a> StoredFacts<'a> {
         }
         list.matching.any_entry(text, is_there)
     }
+}
+
+/// A number of another kind than a list has, as that kind, if it is one of those too.
+#[inline]
+fn same_number(value: &Value, number_type: Type) -> Option<Value> {
+    let own_type = match value {
+        Value::Decimal(_) => Type::Decimal,
+        Value::Float(_) => Type::Float,
+        other => other.as_integer().map(|_| Type::BigInt)?,
+    };
+    (own_type != number_type)
+        .then(|| convert(value, number_type).ok())?
+        .filter(|it| compare(it, value).is_eq())
 }
 
 /// What the rows of an entity are found by: most keys are numbers, for which there is a quicker way.
@@ -172,8 +185,12 @@ impl Facts for StoredFacts<'_> {
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {
-        let is_listed = |text: &str| with_key(|key| self.has_entry(&self.policy.lists[list], text, key));
-        with_text_of(value, is_listed).unwrap_or(false)
+        let list = &self.policy.lists[list];
+        let is_listed = |text: &str| with_key(|key| self.has_entry(list, clip(text), key));
+        let converted = list.number_type.and_then(|number_type| same_number(value, number_type));
+        // Where policies differ about a list's type, its entries are as somebody wrote them.
+        with_text_of(value, is_listed) == Some(true)
+            || converted.is_some_and(|value| with_text_of(&value, is_listed) == Some(true))
     }
 
     fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {

@@ -143,28 +143,40 @@ impl Policy {
     ) -> Result<bool, Abort> {
         let mut is_known = false;
         for partition in 0..partitions.count() {
-            let Some(known) = self.decision_in(partitions.store(partition), id)? else { continue };
-            let has_changed =
-                self.write_label(partitions.store_mut(partition), &known.decision, column, label)?;
-            is_known |= has_changed.is_some();
-            if has_changed != Some(true) {
-                continue;
-            }
-            let mut later = self.event.later.iter();
-            let (column_name, _) = later.find(|(_, known)| *known == column).expect("it is set later");
-            let (at, expires) = (partitions.now_us, self.expiry_us(&known.decision));
-            partitions.at(partition).tollgate_labels().upsert(TollgateLabels {
-                id,
-                at,
-                column_name,
-                label,
-                expires,
-            })?;
-            if self.event.label == Some(column) && self.is_fraud(label) {
-                self.revoke_rewards(partitions, &known)?;
-            }
+            is_known |= self.label_in(partitions, partition, id, column, label)?;
         }
         Ok(is_known)
+    }
+
+    /// The same in one partition: an event of another customer may have that id, too.
+    pub(super) fn label_in(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        partition: usize,
+        id: &DecisionId,
+        column: usize,
+        label: Option<&str>,
+    ) -> Result<bool, Abort> {
+        let Some(known) = self.decision_in(partitions.store(partition), id)? else { return Ok(false) };
+        let has_changed =
+            self.write_label(partitions.store_mut(partition), &known.decision, column, label)?;
+        if has_changed != Some(true) {
+            return Ok(has_changed.is_some());
+        }
+        let mut later = self.event.later.iter();
+        let (column_name, _) = later.find(|(_, known)| *known == column).expect("it is set later");
+        let (at, expires) = (partitions.now_us, self.expiry_us(&known.decision));
+        partitions.at(partition).tollgate_labels().upsert(TollgateLabels {
+            id,
+            at,
+            column_name,
+            label,
+            expires,
+        })?;
+        if self.event.label == Some(column) && self.is_fraud(label) {
+            self.revoke_rewards(partitions, &known)?;
+        }
+        Ok(true)
     }
 
     /// Whether that has changed the event's row. `None`: the row is gone.

@@ -10,6 +10,7 @@ use super::{
     ledgers::{self, Ledger},
     links,
     lists::Matching,
+    policy::EventTable,
     reviews, schedules, suppression, timers,
 };
 use crate::{
@@ -74,7 +75,28 @@ impl Policies {
     /// What whoever replaces these policies by others may expect, and will not get.
     pub fn change_warnings(&self, after: &Policies) -> Vec<String> {
         let of_state = self.lost_timers(after).chain(self.changed_ledgers(after));
-        self.losses(after).chain(of_state).chain(self.ignored_first_entries(after)).collect()
+        let of_tokens = self.tokens_lacking_in(after).into_iter().chain(after.tokens_lacking_in(self)).map(|column| {
+            format!(
+                "{column} changes between a token and the number in clear: windows, ledgers and lists do not find \
+                 what was kept the other way"
+            )
+        });
+        self.losses(after).chain(of_tokens).chain(of_state).chain(self.ignored_first_entries(after)).collect()
+    }
+
+    /// The columns that these policies keep as tokens and the others in clear, as `TABLE.column`.
+    pub fn tokens_lacking_in(&self, others: &Policies) -> BTreeSet<String> {
+        let columns = |policies: &Policies, are_tokens: bool| -> BTreeSet<String> {
+            let events =
+                policies.iter().filter(|policy| policy.keeps_decisions()).map(|policy| &policy.event);
+            let of_event = |event: &EventTable| {
+                let names = event.names.iter().enumerate();
+                let names = names.filter(|(position, _)| event.tokens.contains(position) == are_tokens);
+                Vec::from_iter(names.map(|(_, name)| format!("{}.{name}", event.table_name)))
+            };
+            events.flat_map(of_event).collect()
+        };
+        &columns(self, true) & &columns(others, false)
     }
 
     /// A warning for each delay that events may be waiting for, and that no rule has any more.

@@ -188,6 +188,18 @@ pub struct EntityPath {
     pub(super) row_columns: Vec<(usize, i64)>,
 }
 
+impl EntityPath {
+    /// Those of its histories that a program reads. `number`: its position among the entities.
+    pub(super) fn histories_read(
+        &self,
+        number: usize,
+        program: &Program,
+    ) -> impl Iterator<Item = &HistoryPath> {
+        let histories = self.histories.iter().enumerate();
+        histories.filter(move |(history, _)| program.reads_history(number, *history)).map(|(_, path)| path)
+    }
+}
+
 /// Where an entity's events are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryPath {
@@ -216,9 +228,8 @@ impl HistoryPath {
 /// Whether rules read what lies in other partitions than their event.
 pub(super) fn reads_elsewhere(entities: &[EntityPath], program: &Program) -> bool {
     entities.iter().enumerate().any(|(entity, path)| {
-        let mut histories = path.histories.iter().enumerate();
         !path.is_home && program.asks(entity)
-            || histories.any(|(history, path)| path.is_scattered && program.reads_history(entity, history))
+            || path.histories_read(entity, program).any(|it| it.is_scattered)
     })
 }
 
@@ -239,6 +250,8 @@ pub struct ListUse {
     pub matching: Matching,
     /// The value of the event that it holds.
     pub of: String,
+    /// The type of that value if it is a number: an entry is a number as that type writes it.
+    pub(super) number_type: Option<Type>,
     /// A shadow asks it, which makes no list: until somebody does, it has its first entries.
     pub(super) is_provisional: bool,
 }
@@ -553,9 +566,14 @@ impl Policy {
             |id: &ExpressionId| self.is_against(rule(*id)) && self.program.overflows(*id, event, at_us, seen);
         let mut hits: Vec<ExpressionId> = suspects.filter(counts).collect();
         let outcome = |rule: &Rule| rule.action.as_ref().map(|action| self.outcome(action) as u8);
-        let (mut strictest, mut of_tables) = (None, BTreeMap::new());
-        for rule in hits.iter().copied().chain(judged.hits()).map(rule) {
-            strictest = strictest.max(outcome(rule));
+        // Of the rules that really hit, only a table's first row counts, and only one action.
+        let mut real: Vec<&Rule> = judged.hits().map(rule).collect();
+        real.dedup_by(|row, first| row.first_of.is_some() && row.first_of == first.first_of);
+        let deciding = real.iter().copied().fold(None, Rule::deciding);
+        let suspects = || hits.iter().copied().map(rule);
+        let strictest = suspects().chain(deciding).filter_map(outcome).max();
+        let mut of_tables = BTreeMap::new();
+        for rule in suspects().chain(real) {
             let known = of_tables.entry(rule.first_of).or_insert(rule.points);
             *known = rule.points.max(*known);
         }
@@ -734,7 +752,8 @@ impl Scoring {
             }
         }
         let grouped: i64 = groups.iter().zip(&self.groups).map(|(points, (_, most))| points.min(most)).sum();
-        self.scores[(points + grouped - self.points_min) as usize]
+        // A pack of an earlier version may have a group whose limit is negative.
+        self.scores[(points.saturating_add(grouped).max(self.points_min) - self.points_min) as usize]
     }
 
     pub(super) fn level(&self, score: i64) -> &Level {

@@ -133,21 +133,25 @@ impl<'a, 's> Queue<'a, 's> {
         found.into_iter().take_while(|(at_us, _)| *at_us <= last_us).map(|(_, place)| place).collect()
     }
 
-    fn find(&mut self, text: &str) -> Result<Place, Abort> {
+    /// Events of several customers may have one id. The reviewer means the one that he has claimed, or else
+    /// one that is not closed.
+    fn find(&mut self, text: &str, reviewer: &str) -> Result<Place, Abort> {
+        let mut found = Vec::new();
         for id in parse_id(text).into_iter().chain([self.policy.decision_id_of_text(text)]) {
             for partition in 0..self.partitions.count() {
                 let tx = self.partitions.at(partition);
-                if tx
-                    .read()
-                    .tollgate_reviews()
-                    .get(&id)
-                    .is_some_and(|row| row.policy() == self.policy.full_name)
-                {
-                    return Ok((id, partition));
-                }
+                let read = tx.read();
+                let row =
+                    read.tollgate_reviews().get(&id).filter(|row| row.policy() == self.policy.full_name);
+                found.extend(row.map(|row| {
+                    let is_his =
+                        row.state() == ReviewState::Claimed as i8 && row.reviewer() == Some(reviewer);
+                    ((!is_his, row.state(), row.at()), (id, partition))
+                }));
             }
         }
-        Err(Abort::user(format!("{} has no review of {text}", self.policy.full_name)))
+        let best = found.into_iter().min().map(|(_, place)| place);
+        best.ok_or_else(|| Abort::user(format!("{} has no review of {text}", self.policy.full_name)))
     }
 
     fn show(&mut self, places: &[Place]) -> Result<Json, Abort> {
@@ -209,7 +213,7 @@ impl<'a, 's> Queue<'a, 's> {
         if let (Some(verdict), Ok(column)) = (&call.verdict, self.policy.label_column(None))
             && !self.policy.has_label(self.partitions.store(partition), &id, column)?
         {
-            self.policy.label(&mut self.partitions, &id, column, Some(verdict))?;
+            self.policy.label_in(&mut self.partitions, partition, &id, column, Some(verdict))?;
         }
         Ok(())
     }
@@ -237,7 +241,7 @@ pub(super) fn work(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork) 
         )));
     }
     let place = match &call.id {
-        Some(id) => Some(queue.find(id)?),
+        Some(id) => Some(queue.find(id, &call.reviewer)?),
         None if call.state != ReviewState::Claimed => return Err(Abort::user("say which review, by its id")),
         None => {
             let own = queue.oldest(ReviewState::Claimed, 0, Some(&call.reviewer), 1).pop();

@@ -1,6 +1,7 @@
 //! Policies that run `every` so often, for each entity. A frozen view says which entities there are; short
-//! transactions judge them, so that nothing is written by what is no longer true. A run that was cut short is
-//! begun again, and what it had done changes nothing the second time. Never knows: what time it is.
+//! transactions judge them, so that nothing is written by what is no longer true. A run that was cut short
+//! goes on behind its last transaction: rules that read what they write must not judge an entity twice.
+//! Never knows: what time it is.
 
 use super::{
     Policies, Policy, PolicyName, decision_id,
@@ -30,6 +31,12 @@ impl Schedule {
         let local_us = now_us + self.zone.as_ref().map_or(0, |zone| zone.offset_us(now_us));
         local_us - (local_us - self.offset_us).rem_euclid(self.every_us)
     }
+
+    /// An entity's *turn*: a moment of the period that follows from its key alone. Nobody waits for it, but
+    /// a run goes by turns, so one time says how far it has come.
+    fn turn_us(&self, period_us: i64, key: &str) -> i64 {
+        period_us + (u128::from_be_bytes(decision_id("", key)) % self.every_us as u128) as i64
+    }
 }
 
 own_call! {
@@ -38,6 +45,9 @@ own_call! {
         policy: PolicyName,
         period_us: i64,
         keys: Vec<String>,
+        /// The clock has begun the run, and these keys are one of its [steps](Policy::steps). Else somebody
+        /// has asked for it, and all are judged.
+        is_due: bool,
     }
 }
 
@@ -54,14 +64,9 @@ impl Policy {
     /// The entities that have a row, or events that the rules read. `views`: of this policy's catalogue.
     /// `pause` is called for each row.
     pub fn keys(&self, views: &[Frozen], pause: &mut dyn FnMut()) -> Result<Vec<String>, Abort> {
-        self.check_schedule()?;
-        let entity = &self.entities[0];
-        let read = entity
-            .histories
-            .iter()
-            .enumerate()
-            .filter(|(history, _)| self.program.reads_history(0, *history));
-        let tables: FxHashSet<_> = read.map(|(_, history)| history.table).chain([self.event.table]).collect();
+        self.own_schedule()?;
+        let read = self.entities[0].histories_read(0, &self.program);
+        let tables: FxHashSet<_> = read.map(|history| history.table).chain([self.event.table]).collect();
         let mut keys = FxHashSet::default();
         for (view, &id) in views.iter().flat_map(|view| tables.iter().map(move |id| (view, id))) {
             let table = view.catalog().table(id);
@@ -74,15 +79,47 @@ impl Policy {
         Ok(keys.into_iter().collect())
     }
 
-    fn check_schedule(&self) -> Result<(), Abort> {
+    /// The keys in the order of their turns, in steps of about that size. Keys of one turn stay together.
+    pub fn steps(&self, keys: Vec<String>, size: usize) -> Result<Vec<Vec<String>>, Abort> {
+        let schedule = self.own_schedule()?;
+        let mut turns = Vec::from_iter(keys.into_iter().map(|key| (schedule.turn_us(0, &key), key)));
+        turns.sort_unstable_by_key(|(turn_us, _)| *turn_us);
+        let (mut steps, mut last_us) = (Vec::<Vec<String>>::new(), None);
+        for (turn_us, key) in turns {
+            let is_same_turn = last_us.replace(turn_us) == Some(turn_us);
+            match steps.last_mut().filter(|step| step.len() < size || is_same_turn) {
+                Some(step) => step.push(key),
+                None => steps.push(vec![key]),
+            }
+        }
+        Ok(steps)
+    }
+
+    fn own_schedule(&self) -> Result<&Schedule, Abort> {
         let refusal = || Abort::user(format!("{} has no `every`: events run it", self.full_name));
-        self.schedule.as_ref().map(drop).ok_or_else(refusal)
+        self.schedule.as_ref().ok_or_else(refusal)
+    }
+
+    /// What the row is called that has the last turn of its unfinished run.
+    fn progress_name(&self) -> String {
+        format!("{} so far", self.full_name)
     }
 }
 
-pub(super) fn step(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleStep) -> Result<u64, Abort> {
+pub(super) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: ScheduleStep) -> Result<u64, Abort> {
     let policy = policies.find(&call.policy)?;
-    policy.check_schedule()?;
+    let schedule = policy.own_schedule()?;
+    if call.is_due {
+        let (name, tx) = (&policy.progress_name(), &mut tx.partition(0));
+        let turn_us = |key: &String| schedule.turn_us(call.period_us, key);
+        // One beyond the period is that of a longer one, which the policy had before.
+        let done_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());
+        let done_us = done_us.filter(|done_us| *done_us < call.period_us + schedule.every_us);
+        call.keys.retain(|key| Some(turn_us(key)) > done_us);
+        if let Some(last_us) = call.keys.last().map(turn_us) {
+            tx.tollgate_runs().upsert(TollgateRuns { policy: name, period_start: last_us })?;
+        }
+    }
     let (now_us, mut changed) = (tx.now_us(), 0);
     for key in &call.keys {
         let id = decision_id(&policy.full_name, &format!("{} {key}", call.period_us));
@@ -95,7 +132,11 @@ pub(super) fn step(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleStep
 }
 
 pub(super) fn record(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleRecord) -> Result<bool, Abort> {
-    let (policy, tx) = (&policies.find(&call.policy)?.full_name, &mut tx.partition(0));
+    let (policy, tx) = (policies.find(&call.policy)?, &mut tx.partition(0));
+    if call.is_done {
+        tx.tollgate_runs().delete(&policy.progress_name())?;
+    }
+    let policy = &policy.full_name;
     let last_us = tx.read().tollgate_runs().get(policy).map(|run| run.period_start());
     if call.is_done || last_us.is_none() {
         tx.tollgate_runs().upsert(TollgateRuns { policy, period_start: call.period_us })?;

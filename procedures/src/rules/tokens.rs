@@ -154,6 +154,21 @@ pub(super) fn expand(cases: &str) -> String {
     call.replace_all(cases, token).into_owned()
 }
 
+/// The policy of a pack that keeps an entity's key as a token.
+pub(super) fn keeper<'p>(mut pack: impl Iterator<Item = &'p Policy>, entity: &str) -> Option<&'p Policy> {
+    pack.find(|policy| policy.entities.iter().any(|path| path.name == entity && path.is_token))
+}
+
+/// A policy with `every` has no event that could say what is a token, so it goes by the others of its pack.
+pub(super) fn tell_schedules(pack: &mut [Policy]) {
+    for position in 0..pack.len() {
+        let entity = pack[position].entities.first().filter(|_| pack[position].schedule.is_some());
+        if entity.is_some_and(|entity| keeper(pack.iter(), &entity.name).is_some()) {
+            pack[position].entities[0].is_token = true;
+        }
+    }
+}
+
 /// The columns that no other procedure may write in clear: those of events, their copies in streams, and the
 /// keys of their entities' rows. `None`: there is none.
 pub(crate) fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumns>> {

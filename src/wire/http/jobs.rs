@@ -92,7 +92,7 @@ async fn run(
     Path(policy): Path<PolicyName>,
     _: JsonBody<Json>,
 ) -> Result<Response, ApiError> {
-    answer(&shared, &one, move |job| job.run_schedule(&policy, clock::wall_us())).await
+    answer(&shared, &one, move |job| job.run_schedule(&policy, clock::wall_us(), false)).await
 }
 
 async fn answer(

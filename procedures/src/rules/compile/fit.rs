@@ -52,14 +52,13 @@ impl PolicyCompiler<'_> {
             (self.surroundings.catalog, &policy.entities[number], &policy.program);
         let at = self.definition.entities.0[number].1.span().start;
         let (column, wanted) = (&policy.event.names[entity.value], entity.key_type);
-        let histories = entity.histories.iter().enumerate();
-        let read = histories.filter(|(history, _)| program.reads_history(number, *history));
+        let read = entity.histories_read(number, program);
         let is_set = policy
             .consequences()
             .any(|it| matches!(it, Consequence::Set { entity, .. } if *entity == number));
         let mut is_elsewhere = policy.is_asked && !entity.is_home && policy.uses_ledgers_of(number);
         for (id, is_scattered) in
-            read.map(|(_, it)| (it.table, it.is_scattered)).chain(entity.row.zip(Some(false)))
+            read.map(|it| (it.table, it.is_scattered)).chain(entity.row.zip(Some(false)))
         {
             let (table, name) = (catalog.table(id), &catalog.table(id).name);
             let Some(key_type) = table.column(column).map(|key| table.columns[key].column_type) else {

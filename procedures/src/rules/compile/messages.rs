@@ -63,12 +63,27 @@ impl PolicyCompiler<'_> {
         if let (Some(door), Some(declared)) = (kafka, &definition.kafka) {
             door.format = self.format(declared.format.as_ref());
             // Members of these formats are never called like columns, so one list of them serves both doors.
-            if let Some(http) =
-                http.filter(|_| declared.record.is_none() && !matches!(door.format, Format::Json))
-            {
-                door.inputs.clone_from(&http.inputs);
+            match http.filter(|_| declared.record.is_none()) {
+                Some(http) if !matches!(door.format, Format::Json) => door.inputs.clone_from(&http.inputs),
+                Some(http) if matches!(http.format, Format::Json) => {
+                    self.check_default_record(&http.inputs, &door.inputs, declared.topic.span().start)
+                }
+                _ => {}
             }
             self.check_door(event, &door.format, &door.inputs, declared.topic.span().start);
+        }
+    }
+
+    /// A producer that sends what `[http.body]` describes would have its records judged without some values.
+    fn check_default_record(&mut self, of_body: &[Input], of_record: &[Input], at: usize) {
+        let pairs = || of_body.iter().zip(of_record).filter(|_| of_body.len() == of_record.len());
+        if let Some((body, record)) = pairs().find(|(body, record)| body != record) {
+            let (body, record) = (body.member(), record.member());
+            let message = format!(
+                "a record's {record} would not be read as [http.body] reads {body}: say in `record` where its \
+                 members are, or write `record = {{}}` if all are called like their columns"
+            );
+            self.findings.mistake(at, message);
         }
     }
 

@@ -7,6 +7,7 @@ use super::{
         decision_table::TableRule,
         definition::{RuleDefinition, TableDefinition},
         language::Program,
+        lists::Matching,
         policy::Precedence,
     },
     PolicyCompiler,
@@ -19,10 +20,15 @@ const PARTS_TOLD_MAX: usize = 20;
 impl PolicyCompiler<'_> {
     pub(super) fn find_mistakes(&mut self, event: &EventColumns, program: &Program) {
         let policy = self.definition;
-        for (part, why) in program.valueless_parts().take(PARTS_TOLD_MAX) {
+        let valueless =
+            program.valueless_parts().map(|(part, why)| (part, format!("never has a value: {why}")));
+        let misread = program.misread_parts().into_iter();
+        let misread = misread.map(|(part, why)| (part, format!("can't be computed: {why}")));
+        for (part, what) in valueless.chain(misread).take(PARTS_TOLD_MAX) {
             let at = self.findings.place_of(&part).unwrap_or(policy.policy.span().start);
-            self.findings.mistake(at, format!("`{part}` never has a value: {why}"));
+            self.findings.mistake(at, format!("`{part}` {what}"));
         }
+        self.check_prefix_lists();
         // The rest is shared with the rules that run later, and would be told again.
         if !self.decides() {
             return;
@@ -41,13 +47,50 @@ impl PolicyCompiler<'_> {
         {
             self.findings.mistake(path.span().start, "no request would find this path: write it in ASCII");
         }
+        for (group, most) in
+            policy.score.iter().flat_map(|score| &score.groups.0).filter(|(_, most)| *most < 0)
+        {
+            let at = self.findings.place_of(group).unwrap_or(policy.policy.span().start);
+            self.findings
+                .mistake(at, format!("the group {group} has a limit of {most} points: write 0 or more"));
+        }
         self.check_first_entries(event);
+    }
+
+    /// Whoever sends a value of one character would put all on the list that begin with it.
+    fn check_prefix_lists(&mut self) {
+        let lists =
+            self.definition.lists.0.iter().filter(|(_, list)| list.get_ref().0.matching == Matching::Prefix);
+        for (name, list) in lists {
+            if self.own_rules().any(|rule| rule.list.0.iter().any(|(written, _)| written == name)) {
+                let message = format!(
+                    "a rule puts values on {name}, a list of prefixes: a short one would stand for many"
+                );
+                self.findings.warning(list.span().start, message);
+            }
+        }
     }
 
     pub(super) fn find_mistakes_of_table(&mut self, table: &TableDefinition, rows: &[TableRule]) {
         let (what, at) = (format!("the table {}", table.name.get_ref()), table.name.span().start);
         let has_actions = rows.iter().any(|row| row.action.is_some());
         self.check_effect(&what, at, rows.iter().any(|row| row.points != 0), has_actions);
+        if let Some(number) = rows.iter().find_map(|row| row.doubtful_number.as_ref()) {
+            let message = format!(
+                "{what} has {number}: a point is a decimal point there, so write thousands without one"
+            );
+            self.findings.mistake(at, message);
+        }
+        let mut earlier = self.definition.tables.iter().filter(|other| other.name.span().start < at);
+        if earlier.any(|other| other.name.get_ref() == table.name.get_ref()) {
+            self.findings.mistake(at, format!("{what} is there twice, and so are the names of its rows"));
+        }
+        let is_silent =
+            |row: &&TableRule| row.action.is_none() && has_actions && self.definition.score.is_none();
+        if let Some(row) = rows.iter().find(is_silent) {
+            self.findings
+                .warning(at, format!("row {} of {what} has no action, so it refuses nothing", row.number));
+        }
         let is_above = |rule: &&RuleDefinition| has_plain_action(rule) && rule.name.span().start < at;
         if let Some(rule) = self.own_rules().find(is_above).filter(|_| has_actions) {
             let message = format!(

@@ -77,7 +77,7 @@ impl PolicyCompiler<'_> {
             }
             levels.push(Level { from, level: definition.level.clone(), action: definition.action.clone() });
         }
-        levels.sort_by_key(|level| -level.from);
+        levels.sort_by_key(|level| std::cmp::Reverse(level.from));
         if levels.last().is_none_or(|lowest| lowest.from > 0) {
             self.findings.error(at, "no [[level]] begins at 0: scores below the lowest one have no action");
             return None;

@@ -191,8 +191,9 @@ impl<'a> PolicyCompiler<'a> {
         }
     }
 
-    pub(super) fn lists(&self) -> Vec<ListUse> {
-        self.definition.lists.0.iter().map(|(name, list)| ListUse::new(name, list)).collect()
+    pub(super) fn lists(&self, event: &EventColumns) -> Vec<ListUse> {
+        let lists = self.definition.lists.0.iter().map(|(name, list)| ListUse::new(name, list));
+        lists.map(|list| ListUse { number_type: event.table.number_type(&list.of), ..list }).collect()
     }
 
     /// How the rows of entities are found. `None`: of one that the rules ask for, they can't be.
@@ -279,7 +280,14 @@ impl ListUse {
     pub(super) fn new(name: &str, list: &Spanned<Short<ListDefinition>>) -> ListUse {
         let ListDefinition { of, first, matching } = &list.get_ref().0;
         let first = first.iter().filter_map(|entry| matching.entry(entry).ok()).collect();
-        ListUse { name: name.to_string(), first, matching: *matching, of: of.clone(), is_provisional: false }
+        ListUse {
+            name: name.to_string(),
+            first,
+            matching: *matching,
+            of: of.clone(),
+            number_type: None,
+            is_provisional: false,
+        }
     }
 }
 

@@ -51,7 +51,7 @@ impl Zone {
     pub(crate) fn find(name: &str) -> Option<Zone> {
         if let Some(offset) = name.strip_prefix(['+', '-']) {
             let (hours, minutes) = offset.split_once(':')?;
-            let [hours, minutes] = [hours, minutes].map(|digits| digits.parse::<i32>().ok());
+            let [hours, minutes] = [hours, minutes].map(|digits| digits.parse::<u8>().ok().map(i32::from));
             let seconds = (hours? * 60 + minutes?) * if name.starts_with('-') { -60 } else { 60 };
             return jiff::tz::Offset::from_seconds(seconds).ok().map(|offset| Zone(TimeZone::fixed(offset)));
         }

@@ -205,6 +205,8 @@ pub(super) struct Code {
     pub(super) scores: Vec<NodeId>,
     /// What is asked of the store for each event, in an order in which each needs only those before it.
     pub(super) questions: Vec<NodeId>,
+    /// Where `sum(x, …)` or the like maps values that are distinct. An aggregate can only say the opposite.
+    pub(super) mappings_of_distinct: Vec<Origin>,
 }
 
 impl Code {

@@ -5,7 +5,7 @@ use rustc_hash::FxHashSet;
 use tollgate_schema::catalog::TableDef;
 
 use super::{
-    code::{Aggregate, Code, End, Node, NodeId, Place, reached},
+    code::{Aggregate, Code, End, LEVELS_MAX, Node, NodeId, Place, reached},
     evaluate::{Absence, Scope},
     facts::NoFacts,
     functions::{Function, SIGNATURES},
@@ -57,19 +57,57 @@ pub struct TextComparison<'a> {
 }
 
 impl Program {
-    /// The numbers that expressions add up over a history, and the event's values that they multiply.
+    /// The numbers that expressions add up over a history, and those that they multiply.
     pub fn amounts(&self) -> FxHashSet<Operand> {
         let code = self.code();
         let is_product = |id: &NodeId| matches!(code.node(*id), Node::Arithmetic(Operator::Multiply, ..));
-        let sums = code.aggregates.iter().filter(|of| matches!(of.end, End::Sum | End::Average));
-        let sums = sums.map(|of| (Some(of), Vec::from_iter(of.element)));
-        let mut amounts = FxHashSet::default();
-        for (aggregate, roots) in sums.chain([(None, code.ids().filter(is_product).collect())]) {
+        let mut open = Vec::new();
+        for (aggregate, parts) in parts_by_aggregate(code) {
+            let summand =
+                aggregate.filter(|of| matches!(of.end, End::Sum | End::Average)).and_then(|of| of.element);
+            open.push((aggregate, Vec::from_iter(parts.into_iter().filter(is_product).chain(summand))));
+        }
+        let (mut amounts, mut followed) = (FxHashSet::default(), FxHashSet::default());
+        while let Some((aggregate, roots)) = open.pop() {
             for id in reached(roots, |id, open| push_magnitudes(code, id, open)) {
                 amounts.extend(Operand::of(code.node(id), aggregate));
+                // The last or the greatest of some numbers is one of them.
+                if let Node::Aggregate(place) = *asked(code, id)
+                    && let inner = &code.aggregates[place as usize]
+                    && inner.end != End::Size
+                    && followed.insert(place)
+                {
+                    open.push((Some(inner), Vec::from_iter(inner.element)));
+                }
             }
         }
         amounts
+    }
+
+    /// The parts of expressions that would not be computed as they are written, each with the reason.
+    pub fn misread_parts(&self) -> Vec<(String, String)> {
+        let code = self.code();
+        let advice = "distinct() would count for what is mapped after it: write .map(…).distinct() last";
+        let mut found =
+            Vec::from_iter(code.mappings_of_distinct.iter().map(|at| (self.written(*at), advice.into())));
+        // A name of `[let]` may bring its histories into others. A node comes after its parts.
+        let mut depths: Vec<usize> = Vec::new();
+        for id in code.ids() {
+            let mut depth = 0;
+            code.visit_parts(id, |part| depth = depths[part.0 as usize].max(depth));
+            if let Node::Aggregate(place) = code.node(id) {
+                let mut below = 0;
+                code.aggregates[*place as usize]
+                    .visit_row_parts(|part| below = depths[part.0 as usize].max(below));
+                if below == LEVELS_MAX {
+                    let why = format!("at most {LEVELS_MAX} histories may stand in each other");
+                    found.push((self.written(code.facet(id).origin), why));
+                }
+                depth = depth.max(below + 1);
+            }
+            depths.push(depth);
+        }
+        found
     }
 
     /// The parts of expressions that have a value for no event, each as it is written and with the reason.
@@ -85,11 +123,7 @@ impl Program {
         let code = self.code();
         code.ids().filter_map(move |id| {
             let (other, constant) = compared(code, id)?;
-            let call = match code.node(other) {
-                Node::Observed(question) => code.node(code.questions[usize::from(*question)]),
-                node => node,
-            };
-            let Node::Call(function, _) = call else { return None };
+            let Node::Call(function, _) = asked(code, other) else { return None };
             let why = why_never(*function, constant)?;
             Some((self.written(code.facet(id).origin), why))
         })
@@ -98,18 +132,7 @@ impl Program {
     /// Where expressions ask whether a value of the event, or a column of a history, is some text.
     pub fn text_comparisons(&self) -> Vec<TextComparison<'_>> {
         let (code, mut found) = (self.code(), Vec::new());
-        let of_rows = code.aggregates.iter().map(|aggregate| {
-            let mut roots = Vec::new();
-            aggregate.visit_row_parts(|part| roots.push(part));
-            // The rows of a history inside of this one are another aggregate's.
-            let parts = reached(roots, |id, open| {
-                if !matches!(code.node(id), Node::Aggregate(_)) {
-                    code.visit_parts(id, |part| open.push(part));
-                }
-            });
-            (Some(aggregate), parts)
-        });
-        for (aggregate, parts) in of_rows.chain([(None, code.ids().collect())]) {
+        for (aggregate, parts) in parts_by_aggregate(code) {
             for id in parts {
                 if let Some((other, Node::Text(text))) = compared(code, id)
                     && let Some(operand) = Operand::of(code.node(other), aggregate)
@@ -136,6 +159,30 @@ impl Operand {
             }
             _ => None,
         }
+    }
+}
+
+/// The nodes that each aggregate evaluates for its rows, and then all nodes, without one.
+fn parts_by_aggregate(code: &Code) -> impl Iterator<Item = (Option<&Aggregate>, Vec<NodeId>)> {
+    let of_rows = code.aggregates.iter().map(|aggregate| {
+        let mut roots = Vec::new();
+        aggregate.visit_row_parts(|part| roots.push(part));
+        // The rows of a history inside of this one are another aggregate's.
+        let parts = reached(roots, |id, open| {
+            if !matches!(code.node(id), Node::Aggregate(_)) {
+                code.visit_parts(id, |part| open.push(part));
+            }
+        });
+        (Some(aggregate), parts)
+    });
+    of_rows.chain([(None, code.ids().collect())])
+}
+
+/// A node, or the question that it is the answer to.
+fn asked(code: &Code, id: NodeId) -> &Node {
+    match code.node(id) {
+        Node::Observed(question) => code.node(code.questions[usize::from(*question)]),
+        node => node,
     }
 }
 

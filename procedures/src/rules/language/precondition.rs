@@ -4,7 +4,7 @@
 
 use super::{
     cases::{Comparison, Constant, Key, cases},
-    code::{Aggregate, Code, End, Node, NodeId},
+    code::{Aggregate, Code, End, Node, NodeId, reached},
     facts::Facts,
     syntax::Operator,
     tally::Range,
@@ -77,5 +77,24 @@ fn rows_needed<'a>(code: &'a Code, comparison: &Comparison) -> Option<(&'a Aggre
         _ => return None,
     };
     let range = Range::around_event(&aggregate.windows)?;
-    (rows > 0).then_some((aggregate, range, rows.min(ROWS_MAX) as usize))
+    // A rule hits if it overflows, and one row is enough for that.
+    let rows_max = if may_overflow(code, aggregate) { 1 } else { ROWS_MAX };
+    (rows > 0).then_some((aggregate, range, rows.min(rows_max) as usize))
+}
+
+fn may_overflow(code: &Code, aggregate: &Aggregate) -> bool {
+    let mut roots = Vec::new();
+    aggregate.visit_row_parts(|part| roots.push(part));
+    let parts = reached(roots, |id, open| code.visit_parts(id, |part| open.push(part)));
+    parts.into_iter().any(|id| {
+        matches!(
+            code.node(id),
+            Node::Arithmetic(..)
+                | Node::Negative(_)
+                | Node::Converted(_)
+                | Node::Call(..)
+                | Node::Aggregate(_)
+                | Node::Observed(_)
+        )
+    })
 }

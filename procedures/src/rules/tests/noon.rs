@@ -13,6 +13,7 @@ use crate::{
         links::LinksFind,
         lists::{ListChange, ListEntry},
         reviews::{ReviewState, ReviewWork},
+        schedules::ScheduleStep,
         shadow,
         suppression::Suppress,
         timers::TimersFire,
@@ -342,6 +343,38 @@ fn a_few_customers_can_not_have_a_rule_demoted() {
 }
 
 #[test]
+fn events_of_two_customers_with_one_id_have_their_own_reviews_labels_and_penalties() {
+    let of_device = "heat = { of = \"wallet\", lasts = \"7d\", decays = true }\ncrowd = { of = \"device\", lasts = \"7d\" }";
+    let mut world = World::new(&wallet_with(&[
+        ("heat = { of = \"wallet\", lasts = \"7d\", decays = true }", of_device),
+        (
+            "action = \"REVIEW\"\n\n[[rule]]\nname = \"burst\"",
+            "action = \"REVIEW\"\ngive = { crowd = 1 }\n[[rule]]\nname = \"burst\"",
+        ),
+    ]));
+    world.0.put_on_list("crowded_devices", &["d".to_string()]).unwrap();
+    // Only those of other partitions can have an id that is taken.
+    let wallets = (0..20).map(|wallet| wallet.to_string());
+    let spend = |wallet: &String| world.0.call("Spend", (&**wallet, "x", 1, Value::Null, "d")).is_ok();
+    let wallets: Vec<String> = wallets.filter(spend).collect();
+    let statement =
+        world.0.call_own(&LedgerStatement { holding: Holding { ledger: "crowd".into(), ..heat("d") } });
+    assert!(wallets.len() > 1 && statement.unwrap()["balance"] == wallets.len());
+    for (closed, wallet) in wallets.iter().enumerate() {
+        let mut work = |id: Option<&str>, state, verdict: Option<&str>| {
+            let (id, verdict) = (id.map(str::to_string), verdict.map(str::to_string));
+            let work =
+                ReviewWork { policy: spends(), id, state, reviewer: "ann".into(), verdict, note: None };
+            world.0.call_own(&work).unwrap()["reviews"][0]["decision"]["about"]["wallet"].clone()
+        };
+        assert_eq!(work(None, ReviewState::Claimed, None), **wallet);
+        assert_eq!(work(Some("x"), ReviewState::Closed, Some("fraud")), **wallet);
+        let labels = world.0.table("spends").column::<Option<String>>("label");
+        assert_eq!(labels.iter().filter(|label| label.as_deref() == Some("fraud")).count(), closed + 1);
+    }
+}
+
+#[test]
 fn a_review_has_one_reviewer_and_its_verdict_is_a_label() {
     let mut world = World::new(&wallet_with(&[]));
     world.0.put_on_list("crowded_devices", &["d".to_string()]).unwrap();
@@ -460,6 +493,22 @@ fn a_night_begins_at_its_hour_in_its_zone() {
         let night_us = tollgate_schema::value::timestamp::parse_moment(night).unwrap();
         assert_eq!(schedule.period_us(night_us) - schedule.period_us(night_us - 1), DAY_US);
     }
+}
+
+#[test]
+fn a_run_that_was_cut_short_judges_nobody_twice() {
+    let steps_down = "when = 'wallet.tier == 3'\nset = { \"wallet.tier\" = 2 }
+        [[rule]]\nname = 'further'\nwhen = 'wallet.tier == 2'\nset = { \"wallet.tier\" = 1 }";
+    let known_fraud = "when = 'wallet.spends.exists(s, s.label == \"fraud\")'\nset = { \"wallet.tier\" = 0 }";
+    let World(mut database) = World::new(&wallet_with(&[(known_fraud, steps_down)]));
+    (0..50).for_each(|wallet| drop(database.call("WALLETS.upsert", (wallet.to_string(), 3)).unwrap()));
+    let nightly = database.registry().policies().get("wallet", "nightly").unwrap().clone();
+    let mut run = |period_us, steps_max| {
+        let steps = nightly.steps(nightly.keys(&database.freeze(), &mut || ()).unwrap(), 10).unwrap();
+        let step = |keys| ScheduleStep { policy: (&*nightly).into(), period_us, keys, is_due: true };
+        steps.into_iter().take(steps_max).map(|keys| database.call_own(&step(keys)).unwrap()).sum::<u64>()
+    };
+    assert_eq!([run(0, 2), run(0, 5), run(0, 5), run(DAY_US, 5)], [20, 30, 0, 50]);
 }
 
 #[test]

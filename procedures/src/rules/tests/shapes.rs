@@ -46,6 +46,30 @@ fn a_history_that_is_partitioned_by_somebody_else_is_read_in_all_partitions() {
 }
 
 #[test]
+fn an_entity_is_known_by_its_token_in_the_whole_pack() {
+    let events = EVENTS.replace("k BIGINT", "k VARCHAR(40)");
+    let other_events = events.replace("TABLE e", "TABLE f").replace("e_of_k ON e", "f_of_k ON f");
+    let schema = format!(
+        "{events} {other_events} CREATE TABLE r (k VARCHAR(40) NOT NULL, tier TINYINT, PRIMARY KEY (k)); PARTITION TABLE r ON COLUMN k;"
+    );
+    let with = |policy: &str| {
+        let mut pack = pack_over(&schema, "tokens = ['k']", "", "u.e.size() > 5");
+        pack.files.insert(0, ("a.toml".to_string(), policy.to_string()));
+        pack
+    };
+    let in_clear = pack_over(&schema, "", "", "u.e.size() > 5");
+    let second =
+        in_clear.files[0].1.replace("policy = 'p'", "policy = 'a'").replace("table = 'e'", "table = 'f'");
+    assert_eq!(refusal(&with(&second)), "the policy p knows a u by its token: add k to [event] tokens");
+    let nightly = "policy = 'a'\nevery = '1d'\nentities = { u = { column = 'k', row = 'r' } }
+        rule = [{ name = 'r', when = 'u.e.size() > 5', set = { 'u.tier' = 1 } }]";
+    let [tokens, in_clear] =
+        [with(nightly), in_clear].map(|pack| running(&pack).registry().policies().clone());
+    assert!(tokens.iter().all(|policy| policy.entities[0].check_token("4111111111111111").is_err()));
+    assert!(tokens.change_warnings(&in_clear).concat().contains("E.k changes between a token and"));
+}
+
+#[test]
 fn a_key_of_another_kind_is_refused_in_a_pack_and_in_later_ddl() {
     let row =
         |key: &str| format!("{EVENTS} CREATE TABLE r (k {key} NOT NULL, tier TINYINT, PRIMARY KEY (k));");

@@ -17,6 +17,13 @@ fn with_file(mut pack: PackDef, name: &str, text: &str) -> PackDef {
     pack
 }
 
+const TABLE: &str = "[[table]]\nname = 't'\nfile = 't.csv'\n";
+
+/// [`pack_of`] one rule with these tables above it, whose file has these rows.
+fn tables(declarations: &str, rows: &str) -> PackDef {
+    with_file(edited("[[rule]]", &format!("{declarations}[[rule]]"), ""), "t.csv", rows)
+}
+
 fn with_ddl(mut pack: PackDef, ddl: &str) -> PackDef {
     pack.files[0].1 += ddl;
     pack
@@ -115,6 +122,24 @@ fn an_overflow_takes_the_strictest_row_of_a_table() {
     assert_eq!(decide(&mut database, 777), ("PASS".to_string(), overruled));
 }
 
+#[test]
+fn a_rule_that_would_not_decide_hides_no_overflow() {
+    let one_rule = "[[rule]]\nname = 'r0'\nwhen = '''size > 5'''\naction = 'STOP'";
+    let table = edited(one_rule, "table = [{ name = 't', file = 't.csv' }]", "");
+    let table = with_file(table, "t.csv", "size * size,kind,action\n> 1000,,REFUSE\n,kind,PASS\n,,BLOCK");
+    let rule = |(when, action): (&str, &str)| {
+        format!("[[rule]]\nname = '{}'\nwhen = '{when}'\naction = '{action}'\n", action.to_lowercase())
+    };
+    let rules = [("size * size > 1000", "REFUSE"), ("size > 1", "PASS"), ("size > 0", "BLOCK")].map(rule);
+    for pack in [table, edited(one_rule, &rules.concat(), "")] {
+        let mut database = running(&pack);
+        assert_eq!(
+            [5, 4_000, 4_000_000_000].map(|size| decide(&mut database, size).0),
+            ["PASS", "REFUSE", "REFUSE"]
+        );
+    }
+}
+
 const SCORED_TABLE: &str = "table = [{ name = 't', file = 't.csv', group = 'large' }]
     rule = [{ name = 'vip', when = 'size == 777', action = 'PASS', precedence = 'allow' }]
     score = { groups = { large = 80 } }
@@ -148,7 +173,6 @@ fn a_row_that_another_one_hides_is_remarked_on() {
 #[test]
 fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
     const LEVEL: &str = "[[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'PASS'\n";
-    const TABLE: &str = "[[table]]\nname = 't'\nfile = 't.csv'\n";
     let publishing = |columns: &str| {
         let stream =
             format!("CREATE STREAM told PARTITION ON COLUMN owner_id (owner_id BIGINT NOT NULL, {columns});");
@@ -165,6 +189,25 @@ fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
         (pack_of(&["at > now - duration('1y')"]), "`duration('1y')` never has a value"),
         (pack_of(&["at > timestamp('01.03.2026')"]), "an example is timestamp(\"2026-03-02T10:00:00Z\")"),
         (pack_of(&["price % 0 > 1"]), "it divides by zero"),
+        (
+            pack_of(&["owner.things.map(t, t.size).distinct().sum(x, x / 100) > 2"]),
+            "write .map(…).distinct() last",
+        ),
+        (edited("size > 5", IN_DEEP, DEEP), "at most 3 histories"),
+        (
+            edited(
+                "action = 'STOP'",
+                "points = 5\ngroup = 'v'",
+                &format!("[score]\ngroups = {{ v = -5 }}\n{LEVEL}"),
+            ),
+            "write 0 or more",
+        ),
+        (
+            edited("", "", &format!("{NESTED_BODY}[kafka]\ntopic = 'things_in'")),
+            "as [http.body] reads thing.size",
+        ),
+        (tables(TABLE, "size;action\n>= 10.000 && size < 20.000;STOP"), "write thousands without"),
+        (tables(&TABLE.repeat(2), "size,action\n> 3,STOP"), "the table t is there twice"),
         (edited("", "", "[http]\npath = '/prüfen'"), "write it in ASCII"),
         (edited("", "", "[lists]\nsizes = { of = 'size', first = ['007'] }"), "write '7'"),
         (publishing("kind VARCHAR(8) NOT NULL"), "TOLD.KIND is NOT NULL"),
@@ -184,8 +227,22 @@ fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
         let start = |catalog| SchemaChange::by_schemas(&registry, &Store::new(catalog), 0, 0).map(drop);
         assert!(start(registry.catalog().clone()).is_ok() && start(Arc::default()).is_err(), "{told}");
     }
-    assert!(check(&Registry::new(), &publishing("kind VARCHAR(9), size DECIMAL")).is_ok());
+    for pack in [
+        publishing("kind VARCHAR(9), size DECIMAL"),
+        pack_of(&["owner.things.map(t, t.size).distinct().sum(x, x) > 2"]),
+        edited("size > 5", "deep.size() > 0", DEEP),
+        edited("", "", &format!("{NESTED_BODY}[kafka]\ntopic = 'things_in'\nrecord = {{}}")),
+    ] {
+        check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
+    }
 }
+
+const NESTED_BODY: &str = "[http]\npath = '/things'\nbody = { owner_id = 'owner_id', size = 'thing.size' }\n";
+
+/// Three histories in each other, and a condition that puts them into a fourth.
+const DEEP: &str = "[let]
+    deep = 'owner.things.filter(x, owner.things.exists(y, owner.things.exists(z, z.size == x.size + y.size)))'";
+const IN_DEEP: &str = "owner.things.exists(w, deep.exists(q, q.size == w.size))";
 
 #[test]
 fn what_may_keep_rules_from_counting_is_warned_of() {
@@ -194,13 +251,11 @@ fn what_may_keep_rules_from_counting_is_warned_of() {
         (with_ddl(edited("", "", ""), "ALTER TABLE things ADD PRIMARY KEY (owner_id);"), "the same owner_id"),
         (edited("action = 'STOP'", "points = 5\ngroup = 'velocty'", score), "did you mean velocity?"),
         (with_second_policy("things", "history = 'things'"), "has the same table"),
+        (tables(TABLE, "kind;action\n1.168.100.200;STOP"), "is as long as"),
+        (tables(TABLE, "size,action\n> 9,\n> 7,STOP"), "row 1 of the table t has no action"),
         (
-            with_file(
-                edited("[[rule]]", "[[table]]\nname = 't'\nfile = 't.csv'\n[[rule]]", ""),
-                "t.csv",
-                "kind;action\n1.168.100.200;STOP",
-            ),
-            "is as long as",
+            edited("", "", "list = { l = '1d' }\n[lists]\nl = { of = 'kind', match = 'prefix' }"),
+            "a short one",
         ),
     ] {
         let (_, found) = check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
@@ -225,6 +280,38 @@ fn entries_of_a_list_of_numbers_are_numbers() {
         database.put_on_list("bad", &[form(entry).expect("a number")]).expect("it is put there");
         assert_eq!([42, 43].map(|size| decide(&mut database, size).0), ["STOP", "PASS"], "{column}");
     }
+}
+
+#[test]
+fn a_list_has_a_number_of_whatever_type() {
+    for (asked, of) in [("price", "size"), ("size", "price"), ("double(size)", "size")] {
+        let pack = edited("size > 5", &format!("{asked} in lists.l"), &format!("[lists]\nl = '{of}'"));
+        let mut database = running(&pack);
+        let entry = database.registry().policies().entry_form("l")("42").expect("a number");
+        database.put_on_list("l", &[entry]).expect("it is put there");
+        assert_eq!([42, 43].map(|size| decide(&mut database, size).0), ["STOP", "PASS"], "{asked}");
+    }
+}
+
+#[test]
+fn a_long_value_that_a_rule_has_listed_is_found() {
+    let more = "list = { l = '1d' }\n[[rule]]\nname = 'listed'\nwhen = 'kind in lists.l'\naction = 'STOP'
+        [lists]\nl = 'kind'";
+    let mut pack = edited("", "", more);
+    pack.files[0].1 = pack.files[0].1.replace("kind VARCHAR(8)", "kind VARCHAR(2000)");
+    let mut database = running(&pack);
+    for size in [9, 1] {
+        let answer =
+            database.call("things", (1, Value::Null, size, 1, "k".repeat(1500))).expect("a decision");
+        assert_eq!(answer.get::<String>("action"), "STOP");
+    }
+}
+
+#[test]
+fn a_level_may_begin_at_the_least_number() {
+    let level = format!("[score]\n[[level]]\nfrom = {}\nlevel = 'LOW'\naction = 'PASS'", i64::MIN);
+    let level = format!("{level}\n[[level]]\nfrom = 50\nlevel = 'HIGH'\naction = 'STOP'");
+    assert_eq!(decide(&mut running(&edited("action = 'STOP'", "points = 5", &level)), 9).0, "PASS");
 }
 
 #[test]
@@ -347,6 +434,19 @@ fn no_enormous_number_switches_off_a_limit() {
     }
     assert_eq!(call("things", 8_999_999_999_999, 1).as_deref(), Ok("PASS"));
     assert_eq!(call("reader", 1, 1).as_deref(), Ok("STOP"));
+}
+
+#[test]
+fn a_column_of_a_history_that_is_multiplied_is_bounded() {
+    for (condition, is_bounded) in [
+        ("owner.things.exists(t, t.size * 2 < size)", true),
+        ("owner.things.last().size * 2 < size", true),
+        ("owner.things.max(t, t.size) * 2 < size", true),
+        ("owner.things.map(t, t.size).distinct().size() * 2 > 5", false),
+    ] {
+        let answer = running(&pack_of(&[condition])).call("things", (1, Value::Null, i64::MAX, 1, "kind"));
+        assert_eq!(answer.is_err(), is_bounded, "{condition}");
+    }
 }
 
 #[test]

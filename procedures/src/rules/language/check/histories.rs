@@ -154,7 +154,14 @@ impl Checker<'_> {
             ("sum" | "min" | "max" | "avg" | "last" | "first", _) => {
                 // payments.sum(p, p.cents) is short for payments.map(p, p.cents).sum().
                 if !arguments.is_empty() {
-                    rows.element = Some(self.lambda(&rows, function, arguments, Checker::scalar)?);
+                    let element = Some(self.lambda(&rows, function, arguments, Checker::scalar)?);
+                    // The least and the greatest are the same however often a value comes.
+                    if rows.is_distinct && rows.element != element && !matches!(function.text, "min" | "max")
+                    {
+                        let origin = self.origin(span);
+                        self.builder.code.mappings_of_distinct.push(origin);
+                    }
+                    rows.element = element;
                 }
                 self.value_of_rows(rows, function, span)
             }

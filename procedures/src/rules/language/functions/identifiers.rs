@@ -101,7 +101,11 @@ impl Network {
         let address: IpAddr = address.parse().ok()?;
         let bits_max = if address.is_ipv4() { 32 } else { 128 };
         let bits = bits.unwrap_or(bits_max);
-        (bits <= bits_max).then_some(Network { address, bits })
+        let network = match address.to_canonical() {
+            mapped if mapped != address && bits >= 96 => Network { address: mapped, bits: bits - 96 },
+            _ => Network { address, bits },
+        };
+        (bits <= bits_max).then_some(network)
     }
 
     fn contains(&self, address: IpAddr) -> bool {
@@ -121,6 +125,14 @@ impl Network {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_network_of_ipv4_may_be_written_as_ipv6() {
+        let has =
+            |network, address: &str| Network::parse(network).unwrap().contains(address.parse().unwrap());
+        assert!(has("::ffff:10.0.0.0/104", "::ffff:10.1.2.3") && has("::ffff:10.1.2.3", "10.1.2.3"));
+        assert!(!has("::ffff:10.0.0.0/104", "11.1.2.3"));
+    }
 
     #[test]
     fn addresses_have_one_form() {

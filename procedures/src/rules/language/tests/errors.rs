@@ -31,6 +31,7 @@ fn names_that_are_not_known() {
     check("country in lists.^bloked", "did you mean blocked?");
     check("account.payments.^witin(\"1h\").size() > 5", "did you mean within?");
     check("^givn(country)", "did you mean given?");
+    check("now.getHours(^\"+99999999:00\") > 1", "zone");
 }
 
 #[test]

@@ -237,6 +237,25 @@ fn windows_hold_what_lists_hold() {
 }
 
 #[test]
+fn one_row_may_make_a_count_overflow() {
+    let (policy, at) = (policy(), NOW - SECOND);
+    let mut world = policy.world();
+    world.add(
+        0,
+        0,
+        at,
+        policy.row("payments", &[("at", Value::Timestamp(at)), ("cents", Value::Integer(9))]),
+    );
+    for (filter, may_hit) in [("p.cents > 0", false), ("p.cents * 4000000000000000000 > 0", true)] {
+        let mut compiler = policy.compiler();
+        compiler
+            .condition(&format!("account.payments.within('1h').filter(p, {filter}).size() >= 5"))
+            .unwrap();
+        assert_eq!(compiler.finish().may_hit(NOW, &world), may_hit, "{filter}");
+    }
+}
+
+#[test]
 fn no_condition_holds_where_none_may_hit() {
     let policy = policy();
     let event = policy.event(&[("cents", Value::Integer(3))]);
