@@ -155,7 +155,7 @@ impl Watchdog {
             }
             // Executors wait for the partitions of long calls before they end.
             let give_up = clock::now() + ENDS_WITHIN;
-            while clock::now() < give_up && watchdog.end_all() {
+            while clock::now() < give_up && watchdog.end_all("nothing was done: the node stops") {
                 std::thread::park_timeout(Duration::from_millis(1));
             }
         };
@@ -213,13 +213,13 @@ impl Watchdog {
         }
     }
 
-    /// Ends every call that runs alone, for the node stops; false: there is none.
-    fn end_all(&self) -> bool {
+    /// Ends every call that runs alone, with that reason for its caller; false: there is none.
+    pub(crate) fn end_all(&self, reason: &str) -> bool {
         let mut any = false;
         for Watched { running, .. } in self.watched.lock().iter().filter(|watched| watched.running.is_alone())
         {
             if let Some(call) = running.call() {
-                running.end(call.number, "nothing was done: the node stops");
+                running.end(call.number, reason);
                 any = true;
             }
         }

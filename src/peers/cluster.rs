@@ -16,7 +16,7 @@ use crate::{
         replication::{Leadership, Replication},
     },
     os::clock,
-    ports::client::Voucher,
+    ports::client::{Voucher, discard_rest},
     tls::Stream,
 };
 use anyhow::Result;
@@ -31,6 +31,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{
+    io::AsyncWriteExt,
     sync::{RwLock, RwLockReadGuard, watch},
     task::JoinSet,
     time::{sleep, timeout, timeout_at},
@@ -60,7 +61,7 @@ pub struct Cluster {
     /// Shared by the calls that are being taken here.
     admission: RwLock<()>,
     is_drained: watch::Sender<bool>,
-    is_stopping: AtomicBool,
+    is_stopping: watch::Sender<bool>,
     /// It is the only member, and a seed belongs to an older cluster: it should have joined that.
     pub(super) is_second_founder: AtomicBool,
 }
@@ -84,6 +85,10 @@ pub(crate) enum NoRoute {
     Unreachable(String),
     #[error("not applied: this node is shutting down; please try another")]
     Stopping,
+    #[error(
+        "not applied: this node has other data than the cluster of its seeds; ask another, and see `tollgate cluster status` here"
+    )]
+    SecondFounder,
 }
 
 /// What a caller is told whose call was passed on to a leader that has gone since.
@@ -138,8 +143,12 @@ impl Cluster {
 
     /// Where a call goes now. While there is no leader it waits, for as long as an election may take.
     pub(crate) async fn route(&self) -> Result<Route<'_>, NoRoute> {
-        if self.is_stopping.load(Ordering::Relaxed) {
+        if *self.is_stopping.borrow() {
             return Err(NoRoute::Stopping);
+        }
+        // What it decided would be missing from the cluster, and lost when its directory is emptied.
+        if self.is_second_founder() {
+            return Err(NoRoute::SecondFounder);
         }
         loop {
             let admission = self.admission.read().await;
@@ -174,6 +183,32 @@ impl Cluster {
             }
         }
         Ok(None)
+    }
+
+    /// Passes a client's bytes on and the leader's back, until both have hung up or the leader is lost. When
+    /// this node stops, the leader is told that no more requests come, and answers those that it has.
+    pub(crate) async fn pass_on(&self, client: Stream, leader: u64, upstream: Stream) -> io::Result<()> {
+        let ((mut from_client, mut to_client), (mut from_leader, mut to_leader)) =
+            (client.into_split(), upstream.into_split());
+        let stopping =
+            async { self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await.is_ok() };
+        let requests = async {
+            tokio::select! {
+                biased;
+                _ = stopping => {}
+                copied = tokio::io::copy(&mut from_client, &mut to_leader) => copied.map(drop)?,
+            }
+            to_leader.shutdown().await?;
+            discard_rest(&mut from_client).await
+        };
+        let answers = async {
+            tokio::io::copy(&mut from_leader, &mut to_client).await?;
+            to_client.shutdown().await
+        };
+        tokio::select! {
+            passed = async { tokio::try_join!(requests, answers) } => passed.map(drop),
+            () = self.lost(leader) => Ok(()),
+        }
     }
 
     /// Connects to the leader, for a call that has waited since then. `None`: ask for the route
@@ -333,7 +368,11 @@ impl Cluster {
 
     /// From now on no call is passed on: its answer might come too late.
     pub(crate) fn stop(&self) {
-        self.is_stopping.store(true, Ordering::Relaxed);
+        self.is_stopping.send_replace(true);
+    }
+
+    pub(crate) fn is_second_founder(&self) -> bool {
+        self.is_second_founder.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_drained(&self) -> bool {
@@ -349,7 +388,7 @@ impl Cluster {
     pub(crate) fn is_ready(&self) -> bool {
         let Leadership { is_serving, other, .. } = self.replication.leadership();
         let is_level = || self.replication.read(Consensus::view).members[0].is_caught_up;
-        (is_serving || other.is_some() && is_level()) && !self.is_second_founder.load(Ordering::Relaxed)
+        (is_serving || other.is_some() && is_level()) && !self.is_second_founder()
     }
 
     /// Waits until the log here has all that any node which is heard had committed when this was called.

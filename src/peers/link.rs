@@ -28,6 +28,8 @@ pub(super) const GREETING_MAX: Duration = Duration::from_secs(2);
 /// The system gives up a connection whose other end takes nothing for so long. It would else wait longer and
 /// longer between its attempts, and a cable that is back would not be noticed.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
+
+pub(super) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(UNACKNOWLEDGED_MAX);
 const READ_BYTES: usize = 256 << 10;
 
 /// The first message in each direction.
@@ -122,7 +124,7 @@ impl Connector {
 fn tuned(stream: TcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(UNACKNOWLEDGED_MAX))?;
+    socket.set_tcp_keepalive(&KEEPALIVE)?;
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
     Ok(stream)

@@ -62,6 +62,8 @@ pub(super) async fn open(
 ) -> io::Result<Stream> {
     let connect = async |address: &str| {
         let socket = TcpStream::connect(address).await?;
+        // A firewall may forget an idle connection, and the next call on it would wait for minutes.
+        socket2::SockRef::from(&socket).set_tcp_keepalive(&link::KEEPALIVE)?;
         socket.set_nodelay(true).map(|()| socket)
     };
     if !leader.takes_relays {

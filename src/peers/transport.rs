@@ -326,9 +326,10 @@ impl Transport {
             if let Some(other) = &greeting.sender
                 && Some(&other.cluster) != self.cluster.id.get()
             {
-                // What is restored from a backup is as old as the cluster that was lost.
+                // A copy of a cluster's data is as old as that. It counts once somebody has founded it anew.
+                let (start_ms, is_founded) = (self.cluster.start_ms, self.cluster.id.get().is_some());
                 let is_older =
-                    self.cluster.id.get().is_some() && other.cluster_start_ms < self.cluster.start_ms;
+                    other.cluster_start_ms < start_ms || other.cluster_start_ms == start_ms && !is_founded;
                 older = older.or(is_older.then_some(seed));
                 warning = Some(format!(
                     "the seed {seed} belongs to another cluster, with other data: only a node with an empty directory joins"

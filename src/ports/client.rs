@@ -74,3 +74,9 @@ pub(super) async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io:
     let outcome = tokio::time::timeout(Duration::from_millis(limits::LOGIN_MAX_MS), part).await;
     outcome.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake did not come in time"))?
 }
+
+/// Waits until a client hangs up. To close on bytes that were not read resets the connection, and the client
+/// would lose the answers that it has not read yet.
+pub(crate) async fn discard_rest(client: &mut (impl tokio::io::AsyncRead + Unpin)) -> std::io::Result<()> {
+    tokio::io::copy(client, &mut tokio::io::sink()).await.map(drop)
+}

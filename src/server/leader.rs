@@ -9,9 +9,10 @@ use crate::{
     status::node::Shared,
     wire::kafka::server::KafkaPort,
 };
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use parking_lot::Mutex;
 use std::{
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -24,6 +25,10 @@ use tollgate_procedures::schema_change::{GIVEN_AT_START, SchemaChange};
 use tollgate_schema::store::Store;
 
 const UNFIT_SCHEMAS: &str = "the data cannot go on with the server's schemas";
+
+/// A call that was ended and still runs after that never looks whether it should.
+const LONG_CALL_END_MAX: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 pub(super) struct LeaderDuties {
     shared: Arc<Shared>,
@@ -39,10 +44,13 @@ pub(super) fn check(shared: &Shared, store: &Store) -> Result<()> {
         return Ok(());
     };
     let change = SchemaChange::by_schemas(&shared.router.registry(), store, given_us, clock::wall_us());
-    match change.context(UNFIT_SCHEMAS)? {
+    let checked = match change.context(UNFIT_SCHEMAS)? {
         Some(change) => export::check(&shared.config.export, change.after()),
         None => export::check(&shared.config.export, store.catalog()),
-    }
+    };
+    checked.map_err(|error| {
+        anyhow!("{error:#}; if the schema was changed while this node was down, let it catch up with its former file")
+    })
 }
 
 /// Has the router go by what this node has heard of an operator's pause.
@@ -55,6 +63,17 @@ pub(super) fn follow_pause(shared: &Shared) {
 /// `None`: another node was given newer ones.
 fn schemas_given_us(shared: &Shared) -> Option<i64> {
     shared.cluster.as_ref().map_or(Some(GIVEN_AT_START), |cluster| cluster.schemas_given_us())
+}
+
+/// To the next member that can take over. Two nodes that each have a call that hangs must not choose each
+/// other for ever.
+fn hand_over_in_turn(consensus: &mut Consensus) {
+    let mut members = Vec::from_iter(consensus.view().members.iter().map(|node| node.member));
+    let own = members[0];
+    members.sort_unstable_by_key(|member| member.wrapping_sub(own));
+    if let Some(successor) = members.into_iter().find_map(|member| consensus.successor(Some(member)).ok()) {
+        consensus.hand_over(successor);
+    }
 }
 
 impl LeaderDuties {
@@ -87,7 +106,7 @@ impl LeaderDuties {
 
     async fn take_over(&self, tenure: Tenure) -> Result<()> {
         let shared = &self.shared;
-        shared.executors.wait_for(Engine::serves).await?;
+        self.wait_for_partitions().await?;
         let brought_in = shared.schema_changes.by_schemas(schemas_given_us(shared)).await;
         if !self.tolerate(tenure, "the schema stays as it was", brought_in.context(UNFIT_SCHEMAS))? {
             shared.schema_changes.by_schemas(None).await.context(UNFIT_SCHEMAS)?;
@@ -99,6 +118,24 @@ impl LeaderDuties {
         self.take_config(tenure).await?;
         self.tolerate(tenure, "the Kafka port is closed while it leads", self.kafka.open().await)?;
         self.tolerate(tenure, "nothing is exported while it leads", self.start_exports()).map(drop)
+    }
+
+    /// A long call of an earlier tenure may still have a partition, and none serves before all are back. It
+    /// would be undone anyway, so it is ended. If it can't be, another node leads.
+    async fn wait_for_partitions(&self) -> Result<()> {
+        let Shared { executors, watchdog, replication, cluster, .. } = &*self.shared;
+        let (mut served, mut clear_at) = (pin!(executors.wait_for(Engine::serves)), clock::now());
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(LOOK_EVERY, &mut served).await {
+                return Ok(outcome?);
+            }
+            if cluster.is_none() || !watchdog.end_all("nothing was done: the leader has changed") {
+                clear_at = clock::now();
+            } else if clear_at.elapsed() >= LONG_CALL_END_MAX {
+                replication.change(hand_over_in_turn);
+                clear_at = clock::now();
+            }
+        }
     }
 
     /// Settles which configuration this tenure goes by.

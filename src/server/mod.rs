@@ -200,10 +200,11 @@ impl Node {
         if let Some(cluster) = &shared.cluster {
             net.runtime.block_on(drain(cluster, &shared));
         }
-        let deadline = clock::now() + STOPPING_MAX;
         threads.snapshots.ask_to_stop();
         threads.watchdog.ask_to_stop();
-        duties.stop_exports(deadline);
+        duties.stop_exports(clock::now() + STOPPING_MAX);
+        // An export whose target does not answer must not take the time of the last sync.
+        let deadline = clock::now() + STOPPING_MAX;
         shared.router.stop();
         shared.cluster.iter().for_each(|cluster| cluster.stop());
         let _ = net.stop.send(());
@@ -226,18 +227,26 @@ impl Node {
     }
 }
 
-/// How long a node takes to stop, whatever runs.
+/// How long a node takes to stop, whatever runs; and its exports before that.
 const STOPPING_MAX: Duration = Duration::from_millis(1_500);
 /// Of that, a last backup may take so much.
 const LAST_BACKUP_MAX: Duration = Duration::from_millis(800);
 /// Before that, a node of a cluster gives its clients so long to leave.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
+/// And before that, a leader waits so long for a follower that can take over.
+const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The calls that a node has taken have so long to be answered when it stops.
 const LAST_ANSWERS_MAX: Duration = Duration::from_millis(300);
 
 /// Hands over, and passes calls on until the clients have left.
 async fn drain(cluster: &Cluster, shared: &Shared) {
-    if cluster.drain().await.is_err() {
-        return tracing::warn!("the leader stops, and no other node could take over");
+    let deadline = clock::now() + SUCCESSOR_WAIT_MAX;
+    while cluster.drain().await.is_err() {
+        // Under load, followers are at times behind for a moment.
+        if cluster.for_clients().len() == 1 || clock::now() >= deadline {
+            return tracing::warn!("the leader stops, and no other node could take over");
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let deadline = clock::now() + DRAIN_MAX;
     let has_clients = || shared.ports.volt.open() + shared.ports.http.open() > 0;
@@ -558,7 +567,7 @@ fn start_net(
             }
             let rules = tokio::spawn(crate::rules::duties::run(shared.clone()));
             let tasks = tokio::spawn(tasks::run(shared.clone()));
-            let watch = tokio::spawn(keep_up(shared.clone(), duties));
+            let watch = tokio::spawn(keep_up(shared.clone(), duties.clone()));
             let relays = tokio::spawn(security::take_relays(front, relays));
             tokio::spawn(security::renew_certificates(shared.clone()));
             tokio::spawn(shared.security.clone().run(shared.cluster.clone()));
@@ -571,19 +580,31 @@ fn start_net(
             http.abort();
             kafka.abort();
             postgres.abort();
-            // Nothing more is passed on; what was, a moment ago, gets its answer.
-            if shared.replication.leadership().other.is_some() {
-                tokio::time::sleep(LAST_ANSWERS_MAX).await;
-            }
+            duties.kafka.close();
+            let _ = tokio::time::timeout(LAST_ANSWERS_MAX, last_answers(&shared)).await;
             watch.abort();
             front_watch.abort();
             help.abort();
         });
-        // Replies on their way get a moment; then connections are cut.
+        // Connections are cut, and blocking work gets a moment.
         runtime.shutdown_timeout(Duration::from_millis(200));
         Ok(())
     })?;
     Ok(NetThread { runtime: handle, stop, thread })
+}
+
+/// Ends when the calls that a node took before it stopped have their answers.
+async fn last_answers(shared: &Shared) {
+    const WRITING: Duration = Duration::from_millis(20);
+    // Nobody counts the calls that were passed on.
+    if shared.replication.leadership().other.is_some() {
+        return std::future::pending().await;
+    }
+    let _ = shared.executors.wait_for(Engine::is_settled).await;
+    tokio::time::sleep(WRITING).await;
+    while shared.ports.kafka.open() > 0 {
+        tokio::time::sleep(WRITING).await;
+    }
 }
 
 async fn keep_up(shared: Arc<Shared>, duties: Arc<LeaderDuties>) {

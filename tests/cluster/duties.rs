@@ -4,7 +4,9 @@ use super::{CARDS, load, sql};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask, failovers, report, transfer},
-    http, line, programs, wait,
+    http,
+    kafka_client::{self, KafkaClient, PRODUCE_VERSION},
+    line, programs, wait,
 };
 use rdkafka::{
     ClientConfig, Message,
@@ -12,7 +14,9 @@ use rdkafka::{
     producer::{BaseProducer, BaseRecord, Producer},
 };
 use serde_json::{Value as Json, json};
-use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fs, io::Write, path::PathBuf, time::Duration};
+use tollgate::wire::kafka::protocol::{ApiKey, Response};
+use tollgate_engine::records::Compression;
 use tollgate_schema::value::Value;
 
 fn post(node: &Server, path: &str, body: &Json) -> Json {
@@ -192,6 +196,62 @@ fn a_producer_and_a_consumer_group_go_on_across_failovers() {
     }
     let cents = i64::from(CARDS) * 100_000 + (failovers * RECORDS) as i64;
     assert_eq!(sql(&cluster.nodes[2], "SELECT SUM(balance) FROM cards"), Some(Value::BigInt(cents)));
+}
+
+/// Recharges card 1 by a cent, with many requests under way, until the node ends the connection because of
+/// `event`. Answers how many recharges were acknowledged.
+fn recharge_during(node: &Server, event: impl FnOnce()) -> i64 {
+    const UNDER_WAY: usize = 32;
+    let batch = kafka_client::batch(&["1,1,4".to_string()], Compression::None, None);
+    let request = kafka_client::produce_request(&[("RECHARGE", 0, batch.into())]);
+    let (request, mut client) = (kafka_client::frame(PRODUCE_VERSION, &request), KafkaClient::connect(node));
+    kafka_client::recharge(&mut client, 1, 1);
+    let producer = std::thread::spawn(move || {
+        client.socket.write_all(&request.repeat(UNDER_WAY)).expect("it is connected");
+        let mut acknowledged = 1;
+        while let Ok(Response::Produce(answer)) = client.answer(ApiKey::Produce, PRODUCE_VERSION) {
+            acknowledged += i64::from(!answer.responses[0].partition_responses[0].error.is_error());
+            // The connection may be closed already, with answers that are still to be read.
+            let _ = client.socket.write_all(&request);
+        }
+        acknowledged
+    });
+    event();
+    wait::until(|| producer.is_finished().then_some(())).expect("the connection ends");
+    producer.join().expect("the producer does not panic")
+}
+
+#[test]
+fn a_handover_answers_every_record_that_it_has_taken() {
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[0]);
+    let mut cents = 100_000;
+    // At the leader, and through a follower.
+    for distance in [0, 1] {
+        let leader = cluster.leader();
+        let hand_over = || drop(transfer(&cluster.nodes[leader], &((leader + 2) % 3).to_string()));
+        cents += recharge_during(&cluster.nodes[(leader + distance) % 3], hand_over);
+    }
+    let balance = sql(&cluster.nodes[0], "SELECT SUM(balance) FROM cards WHERE card_id = 1");
+    assert_eq!(balance, Some(Value::BigInt(cents)));
+}
+
+#[test]
+fn a_node_with_a_call_that_cannot_be_ended_lets_another_one_lead() {
+    let mut cluster = Cluster::start(&Settings::example("every_type"));
+    let stuck = cluster.leader();
+    let (node, mut connection) = (&cluster.nodes[stuck], cluster.nodes[stuck].connect());
+    std::thread::spawn(move || connection.call("Hang", &[Value::Integer(1)]));
+    wait::until(|| node.log().contains("has run for a second").then_some(())).expect("it runs alone");
+    let other = &cluster.nodes[(stuck + 1) % 3];
+    transfer(node, &((stuck + 1) % 3).to_string());
+    let (term, back) =
+        (report(other).term, ["cluster", "transfer", &stuck.to_string(), "--http", &other.http.to_string()]);
+    // Whether the command counts that as a transfer does not matter.
+    let has_led = || other.command(&back).output().ok().filter(|_| report(other).term > term);
+    wait::until(has_led).expect("it is elected again");
+    let count = || other.connect().call("CountEverywhere", &[]).ok().filter(|answer| answer.is_success());
+    assert!(wait::until(count).is_some(), "{:#?}", report(other));
 }
 
 #[test]

@@ -216,11 +216,33 @@ fn of_two_founders_only_the_older_is_well_and_nobody_joins_either() {
         wait::until(|| status("/api/v1/cluster").filter(|status| *status == 200)).expect("it has started");
         refusal(node, &["cluster", "status", "--http", &node.http.to_string()]);
         assert_eq!(status("/api/v1/health"), Some(health));
+        assert_eq!(status("/api/v1/packs"), Some(health));
     }
     third.start_unwatched();
     wait_for_words(third, "the seeds belong to several");
     founders[1].kill();
     third.wait_until_well();
+}
+
+#[test]
+fn a_node_that_has_served_alone_takes_no_calls_beside_an_older_cluster() {
+    let mut cluster = Cluster::prepare(2, &Settings::default());
+    let [founder, stray] = &mut cluster.nodes[..] else { panic!("there are two") };
+    programs::run(&mut founder.command(&["cluster", "init"]));
+    founder.restart();
+    assert!(founder.stop().success());
+    programs::run(&mut stray.command(&["cluster", "init"]));
+    stray.restart();
+    assert!(stray.stop().success());
+    // What is left is a directory as any node alone has it.
+    fs::remove_file(stray.data_directory().join("cluster.toml")).unwrap();
+    founder.restart();
+    stray.start_unwatched();
+    wait_for_words(stray, "belongs to another cluster, which is older");
+    let call = || stray.request(&stray.credentials, "GET", "/api/v1/packs", "").ok();
+    let refusal =
+        wait::until(|| call().filter(|reply| reply.body.contains("has other data than the cluster")));
+    assert_eq!(refusal.expect("it is refused").status, 503);
 }
 
 /// A certificate for the loopback address and its authority, in a directory; the configuration for them.

@@ -58,7 +58,7 @@ async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io::Result<T> 
 }
 
 async fn connection(client: Client, shared: Arc<Shared>, sessions: Arc<Sessions>) -> io::Result<()> {
-    let (mut client, opening, packet) = in_time(login::open(client, shared.ports.tls.is_some())).await?;
+    let (client, opening, packet) = in_time(login::open(client, shared.ports.tls.is_some())).await?;
     // All sessions are at the leader, and so a request to cancel finds its own from any node.
     if let Some(cluster) = &shared.cluster {
         match cluster.way_to_leader(Service::Postgres, &client.voucher).await {
@@ -66,10 +66,7 @@ async fn connection(client: Client, shared: Arc<Shared>, sessions: Arc<Sessions>
             Ok(Some((leader, mut upstream))) => {
                 upstream.write_all(&packet).await?;
                 upstream.flush().await?;
-                return tokio::select! {
-                    copied = tokio::io::copy_bidirectional(&mut client.stream, &mut upstream) => copied.map(drop),
-                    () = cluster.lost(leader) => Ok(()),
-                };
+                return cluster.pass_on(client.stream, leader, upstream).await;
             }
             Err(no_route) => {
                 Link::new(client.stream)

@@ -6,20 +6,20 @@ use super::{
     front::KafkaFront,
     late,
     login::{Login, REFUSED_FOR},
-    memory_budget::Reservation,
+    memory_budget::{ConnectionBudget, Reservation},
     metadata::Address,
 };
 use crate::{
     limits,
     os::clock,
-    ports::client::Client,
+    ports::client::{Client, discard_rest},
     wire::kafka::protocol::{Out, read_head},
 };
 use bytes::{Buf, Bytes, BytesMut};
 use std::{
     future::Future,
     io,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -32,6 +32,8 @@ use tokio::{
 const READ_AT_ONCE: u64 = 1 << 20;
 /// Written together.
 const WRITE_BYTES: usize = 256 << 10;
+/// No connection outlasts its front by more.
+const LAST_RESPONSES_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
 
 /// What becomes of a request.
 pub(super) enum Due {
@@ -49,7 +51,7 @@ type PendingResponse = (Due, Reservation);
 pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()> {
     let Client { stream, place, voucher, .. } = client;
     let local = stream.socket().local_addr()?;
-    let (read, write) = stream.into_split();
+    let (mut read, write) = stream.into_split();
     let own = front.shared.cluster.as_ref().map(|cluster| &cluster.own.kafka_advertised);
     let address = match own.map(|own| (&*own.host, own.port)).or(front.shared.config.kafka.advertised_parts())
     {
@@ -59,65 +61,106 @@ pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()
     let (login, caller) = Login::new(&front.shared.security, &voucher);
     // It is taken until the last response is sent.
     let place = Arc::new(place);
-    let session = Session { front, address, place: place.clone(), login, caller };
+    let mut session =
+        Session { front: front.clone(), address, place: place.clone(), login, caller, is_producer: false };
     let (due, outgoing) = channel(limits::KAFKA_REQUESTS_MAX);
     // The writer ends with this task, however that ends.
     let mut writer = tokio::task::JoinSet::new();
     writer.spawn(write_responses(write, outgoing));
-    let outcome = read_requests(read, session, &due).await;
-    drop(due);
-    // Responses that are on their way still go out to a peer that closed only its sending half.
-    let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
-    let _ = tokio::time::timeout(stall_max, writer.join_next()).await;
-    outcome
+    let serve = async {
+        let outcome = read_requests(&mut read, &mut session, due).await;
+        // A producer would send records again that are carried out. Others lose nothing by asking the next
+        // leader at once.
+        if front.is_closed() && !session.is_producer {
+            return outcome;
+        }
+        // Responses that are on their way still go out to a peer that closed only its sending half.
+        let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
+        let _ = tokio::time::timeout(stall_max, writer.join_next()).await;
+        if front.is_closed() {
+            let _ = discard_rest(&mut read).await;
+        }
+        outcome
+    };
+    let last_moment = async {
+        front.closed().await;
+        tokio::time::sleep(LAST_RESPONSES_MAX).await;
+    };
+    tokio::select! {
+        outcome = serve => outcome,
+        () = last_moment => Ok(()),
+    }
 }
 
+/// Ends between two requests when the front is closed: what has begun gets its response.
 async fn read_requests(
-    mut read: impl AsyncRead + Unpin,
-    mut session: Session,
-    due: &Sender<PendingResponse>,
+    read: &mut (impl AsyncRead + Unpin),
+    session: &mut Session,
+    due: Sender<PendingResponse>,
 ) -> io::Result<()> {
-    let room = session.front.room.of_connection();
+    let (front, room) = (session.front.clone(), session.front.room.of_connection());
     let login_end = clock::now() + Duration::from_millis(limits::LOGIN_MAX_MS);
-    let login_end = |session: &Session| (!session.login.is_done()).then_some(login_end);
+    let mut closed = pin!(front.closed());
     // Whoever sends nothing takes no large buffer.
     let mut first = BytesMut::with_capacity(size_of::<i32>());
-    if read_some(&mut read, &mut first, login_end(&session)).await? == 0 {
+    let first_end = (!session.login.is_done()).then_some(login_end);
+    let first_bytes = tokio::select! {
+        () = &mut closed => 0,
+        bytes = read_some(read, &mut first, first_end) => bytes?,
+    };
+    if first_bytes == 0 {
         return Ok(());
     }
     let mut buffer = BytesMut::with_capacity(limits::READ_BYTES);
     buffer.extend_from_slice(&first);
     loop {
-        // Of the request at hand, if it is large: until when it has to be there.
-        let mut taken: Option<(Reservation, Instant)> = None;
-        let frame = loop {
-            if let Some(frame) = take_frame(&mut buffer, session.frame_bytes_max())? {
-                break frame;
-            }
-            // A length that is only claimed takes no room from others.
-            if taken.is_none() && buffer.len() >= limits::READ_BYTES {
-                let held = room.take(length(&buffer).unwrap_or(0) as usize).await?;
-                taken = Some((held, clock::now() + Duration::from_millis(limits::KAFKA_REQUEST_MAX_MS)));
-            }
-            let deadline = taken.as_ref().map(|(_, deadline)| *deadline);
-            let deadline = deadline.or_else(|| login_end(&session));
-            // Its length alone is no reason to allocate; with room for it, it comes to lie where it stays.
-            let most = if taken.is_some() { usize::MAX } else { limits::READ_BYTES };
-            buffer.reserve(missing(&buffer).clamp(limits::READ_BYTES / 4, most));
-            if read_some(&mut read, &mut buffer, deadline).await? == 0 {
-                return Ok(());
-            }
+        let login_end = (!session.login.is_done()).then_some(login_end);
+        let next = tokio::select! {
+            biased;
+            () = &mut closed => None,
+            next = read_frame(read, &mut buffer, &room, session.frame_bytes_max(), login_end) => next?,
         };
-        let held = match taken {
-            Some((held, _)) => held,
-            None => room.take(frame.len()).await?,
-        };
-        let begun = begin(&mut session, frame).await?;
+        let Some((frame, held)) = next else { return Ok(()) };
+        let begun = begin(session, frame).await?;
         let is_last = matches!(begun, Due::Last(_));
         if due.send((begun, held)).await.is_err() || is_last {
             return Ok(());
         }
     }
+}
+
+/// The next request, with the room that it takes. `None`: the peer has sent all it will send.
+async fn read_frame(
+    read: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+    room: &ConnectionBudget,
+    bytes_max: usize,
+    login_end: Option<Instant>,
+) -> io::Result<Option<(Bytes, Reservation)>> {
+    // Of the request, if it is large: until when it has to be there.
+    let mut taken: Option<(Reservation, Instant)> = None;
+    let frame = loop {
+        if let Some(frame) = take_frame(buffer, bytes_max)? {
+            break frame;
+        }
+        // A length that is only claimed takes no room from others.
+        if taken.is_none() && buffer.len() >= limits::READ_BYTES {
+            let held = room.take(length(buffer).unwrap_or(0) as usize).await?;
+            taken = Some((held, clock::now() + Duration::from_millis(limits::KAFKA_REQUEST_MAX_MS)));
+        }
+        let deadline = taken.as_ref().map(|(_, deadline)| *deadline).or(login_end);
+        // Its length alone is no reason to allocate; with room for it, it comes to lie where it stays.
+        let most = if taken.is_some() { usize::MAX } else { limits::READ_BYTES };
+        buffer.reserve(missing(buffer).clamp(limits::READ_BYTES / 4, most));
+        if read_some(read, buffer, deadline).await? == 0 {
+            return Ok(None);
+        }
+    };
+    let held = match taken {
+        Some((held, _)) => held,
+        None => room.take(frame.len()).await?,
+    };
+    Ok(Some((frame, held)))
 }
 
 /// What one read brings, until the deadline, if there is one. Nothing: the peer has sent all it will send.
@@ -214,7 +257,7 @@ async fn write_responses(mut write: impl AsyncWrite + Unpin, mut outgoing: Recei
                 }
                 out = response.await;
             }
-            None if out.is_empty() => return,
+            None if out.is_empty() => return drop(write.shutdown().await),
             None => {}
         }
         if out.len() < WRITE_BYTES && !is_last && !outgoing.is_empty() {

@@ -11,6 +11,7 @@ use super::{
     offset_commits, offsets, produce,
 };
 use crate::{
+    peers::cluster::NoRoute,
     ports::port::Place,
     security::Caller,
     wire::kafka::protocol::{
@@ -32,6 +33,8 @@ pub(super) struct Session {
     pub(super) place: Arc<Place>,
     pub(super) login: Login,
     pub(super) caller: Caller,
+    /// Records have come on it whose producer waits for answers.
+    pub(super) is_producer: bool,
 }
 
 /// Begins a request: what must keep the order of requests is done now, the rest when its response is due. An
@@ -43,6 +46,10 @@ pub(super) async fn begin(session: &mut Session, head: RequestHead, mut body: Re
         let (caller, security) = (&session.caller, &session.front.shared.security);
         security.refuse(caller.name().unwrap_or_default(), caller.origin, "a request without a login");
         return Err(broken(format!("{} before the login", head.api.name())));
+    }
+    // The connection may be older than that finding.
+    if session.front.shared.cluster.as_ref().is_some_and(|cluster| cluster.is_second_founder()) {
+        return Err(io::Error::other(NoRoute::SecondFounder));
     }
     if head.api == ApiKey::Produce && !head.api.served().contains(head.version) {
         // Advertised for clients that look for it; none of them sends it.
@@ -61,6 +68,7 @@ pub(super) async fn begin(session: &mut Session, head: RequestHead, mut body: Re
             if is_refused { Due::Last(response) } else { Due::Now(response) }
         }
         Request::Produce(request) => {
+            session.is_producer |= request.acks != 0;
             let produced = produce::start(&session.front, &session.caller, request).await;
             Due::Later(Box::pin(async move {
                 match produced.response().await {

@@ -363,6 +363,10 @@ async fn rows(
 ) -> PartitionData {
     let (first, next) = slice.bounds();
     let (first, next) = (first as i64, next as i64);
+    // A consumer that is told it has read beyond the end begins anew.
+    if request.fetch_offset > next && front.prove_leadership(stream.table, request.partition).await.is_err() {
+        return failed(request.partition, ErrorCode::NotLeaderOrFollower);
+    }
     if let Some(error) = out_of_range(request, (first, next)) {
         return error;
     }

@@ -22,8 +22,12 @@ use std::{
 use tollgate_engine::call::PartitionId;
 use tollgate_procedures::{
     Registry,
-    builtin::topics::{KeptTopic, NumbersTake, TopicList},
+    builtin::{
+        streams::StreamTime,
+        topics::{KeptTopic, NumbersTake, TopicList},
+    },
 };
+use tollgate_schema::catalog::TableId;
 
 /// The state that every Kafka connection of the node works on.
 pub(crate) struct KafkaFront {
@@ -40,6 +44,8 @@ pub(crate) struct KafkaFront {
     /// Held by those who count on it that no topic is deleted.
     pub(super) topics_stay: tokio::sync::RwLock<()>,
     pub(super) removals: Removals,
+    /// The tenure that it was opened in is over, or is being handed over.
+    is_closed: tokio::sync::watch::Sender<bool>,
 }
 
 /// Of every leader: a committed record is never cut off again, so no client needs to tell leaders apart.
@@ -75,6 +81,7 @@ impl KafkaFront {
             changing: tokio::sync::Mutex::default(),
             topics_stay: tokio::sync::RwLock::default(),
             removals: Removals::default(),
+            is_closed: tokio::sync::watch::Sender::default(),
         };
         front.load_topics().await.context("the topics could not be read")?;
         front.groups.load(&front.shared).await.context("the consumer groups could not be read")?;
@@ -82,6 +89,29 @@ impl KafkaFront {
         let user: Weak<dyn SchemaUser> = Arc::downgrade(&(front.clone() as Arc<dyn SchemaUser>));
         front.shared.schema_changes.tell(user);
         Ok(front)
+    }
+
+    pub(super) fn close(&self) {
+        self.is_closed.send_replace(true);
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        *self.is_closed.borrow()
+    }
+
+    /// Ends when it is closed.
+    pub(super) async fn closed(&self) {
+        let _ = self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await;
+    }
+
+    /// Fails unless this node still leads. The end of a stream is told without the log, and a leader that
+    /// was deposed a moment ago would tell an earlier one than its successor has.
+    pub(super) async fn prove_leadership(&self, stream: TableId, part: i32) -> Result<(), CallError> {
+        if self.shared.cluster.is_some() {
+            let any_read = StreamTime { stream, time_us: i64::MAX };
+            own::call(&self.shared.router, Some(self.home(part)), any_read).await?;
+        }
+        Ok(())
     }
 
     async fn load_topics(&self) -> Result<(), CallError> {

@@ -43,8 +43,9 @@ use crate::{
     ports::{client::Client, port::Farewells},
     status::node::Shared,
 };
+use parking_lot::Mutex;
 use std::{io, sync::Arc};
-use tokio::{net::TcpListener, sync::watch};
+use tokio::net::TcpListener;
 
 /// The port. The leader is the broker of every topic and the coordinator of every group; other nodes pass
 /// their connections on to it, byte for byte. A connection ends when the leader changes, which has its client
@@ -52,49 +53,41 @@ use tokio::{net::TcpListener, sync::watch};
 pub(crate) struct KafkaPort {
     shared: Arc<Shared>,
     /// While this node leads.
-    front: watch::Sender<Option<Arc<KafkaFront>>>,
+    front: Mutex<Option<Arc<KafkaFront>>>,
 }
 
 impl KafkaPort {
     pub(crate) fn new(shared: Arc<Shared>) -> KafkaPort {
-        KafkaPort { shared, front: watch::Sender::default() }
+        KafkaPort { shared, front: Mutex::default() }
     }
 
     /// Reads topics and groups, and keeps them in order until the port is closed.
     pub(crate) async fn open(&self) -> anyhow::Result<()> {
-        self.front.send_replace(Some(KafkaFront::open(self.shared.clone()).await?));
-        tokio::spawn(self.while_open(|front| async move {
-            tokio::join!(
-                front.groups.run(&front.shared),
-                retention::run(&front),
-                schemas::register_all(&front)
-            );
-        }));
+        let front = KafkaFront::open(self.shared.clone()).await?;
+        *self.front.lock() = Some(front.clone());
+        tokio::spawn(async move {
+            let duties = async {
+                tokio::join!(
+                    front.groups.run(&front.shared),
+                    retention::run(&front),
+                    schemas::register_all(&front)
+                )
+            };
+            tokio::select! {
+                _ = duties => {}
+                () = front.closed() => {}
+            }
+        });
         Ok(())
     }
 
+    /// No more requests are read. Producers still get the answers to those that were.
     pub(crate) fn close(&self) {
-        self.front.send_replace(None);
+        self.front.lock().take().iter().for_each(|front| front.close());
     }
 
     pub(crate) fn front(&self) -> Option<Arc<KafkaFront>> {
-        self.front.borrow().clone()
-    }
-
-    /// Does something with the front that there is now, and gives it up when that is closed.
-    fn while_open<W, F>(&self, work: W) -> impl Future<Output = Option<F::Output>> + use<W, F>
-    where
-        W: FnOnce(Arc<KafkaFront>) -> F,
-        F: Future,
-    {
-        let mut fronts = self.front.subscribe();
-        let work = fronts.borrow_and_update().clone().map(work);
-        async move {
-            tokio::select! {
-                outcome = work? => Some(outcome),
-                _ = fronts.changed() => None,
-            }
-        }
+        self.front.lock().clone()
     }
 
     /// Accepts connections until the task is ended.
@@ -104,17 +97,17 @@ impl KafkaPort {
         port.accept(listener, Farewells::default(), move |client| self.clone().route(client)).await;
     }
 
-    async fn route(self: Arc<Self>, mut client: Client) -> io::Result<()> {
+    async fn route(self: Arc<Self>, client: Client) -> io::Result<()> {
         if let Some(cluster) = &self.shared.cluster
-            && let Some((leader, mut upstream)) =
+            && let Some((leader, upstream)) =
                 cluster.way_to_leader(Service::Kafka, &client.voucher).await.map_err(io::Error::other)?
         {
-            return tokio::select! {
-                copied = tokio::io::copy_bidirectional(&mut client.stream, &mut upstream) => copied.map(drop),
-                () = cluster.replaced(leader) => Ok(()),
-            };
+            return cluster.pass_on(client.stream, leader, upstream).await;
         }
-        self.while_open(|front| connection::run(client, front)).await.unwrap_or(Ok(()))
+        match self.front() {
+            Some(front) => connection::run(client, front).await,
+            None => Ok(()),
+        }
     }
 }
 

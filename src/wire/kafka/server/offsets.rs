@@ -95,6 +95,7 @@ async fn find(
 pub(super) async fn bounds(front: &KafkaFront, topic: &Topic, part: i32) -> Result<(i64, i64), CallError> {
     let partition = front.home(part);
     if let Content::Stream(stream) = &topic.content {
+        front.prove_leadership(stream.table, part).await?;
         let nothing = Wanted { stream: stream.table, partition, from: u64::MAX, bytes: 0 };
         let (first, next) = stream_read::read(&front.shared.executors, nothing).await?.bounds();
         return Ok((first as i64, next as i64));

@@ -180,15 +180,13 @@ impl Dispatcher {
     }
 
     async fn submit(&self, executor: usize, batch: Batch, by: RunOn) {
-        let handles: Vec<i64> = match self.shared.router.is_stopping() {
-            true => batch.calls.iter().map(|call| call.handle).collect(),
-            false => Vec::new(),
-        };
-        if let Err(refusal) = self.shared.router.submit(executor, batch, by).await {
+        if self.shared.router.is_stopping() {
             let mut sorted = Sorted::default();
-            handles.into_iter().for_each(|handle| sorted.refuse(handle, &refusal));
-            self.sink.answer(sorted.failures, sorted.failed);
+            batch.calls.iter().for_each(|call| sorted.refuse(call.handle, &Refusal::Stopping));
+            return self.sink.answer(sorted.failures, sorted.failed);
         }
+        // An executor refuses only once it has stopped, and connections are cut before that.
+        let _ = self.shared.router.submit(executor, batch, by).await;
     }
 }
 
