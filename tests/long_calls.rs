@@ -21,11 +21,13 @@ use tollgate_schema::{ring::Ring, value::Value};
 tollgate_schema_macros::schema! {
     pub mod shop {
         "CREATE TABLE visits (id INTEGER NOT NULL, n INTEGER DEFAULT 0 NOT NULL, PRIMARY KEY (id));
-         PARTITION TABLE visits ON COLUMN id;"
+         PARTITION TABLE visits ON COLUMN id;
+         CREATE TABLE photos (id INTEGER NOT NULL, pixels VARBINARY(1048576) NOT NULL);
+         PARTITION TABLE photos ON COLUMN id;"
     }
 }
 
-use shop::{Tables as _, Visits};
+use shop::{Photos, Tables as _, Visits};
 
 const PARTITIONS: u16 = 3;
 
@@ -55,6 +57,18 @@ fn spin_everywhere(tx: &mut MultiTx<'_>) -> Result<i64, Abort> {
     }
 }
 
+/// Writes a visit, and a little more than so many MiB.
+fn flood(tx: &mut Tx<'_>, id: i32, mebibytes: i32) -> Result<i64, Abort> {
+    tx.visits().insert(Visits { id, n: 1 })?;
+    let pixels = &vec![1; 1 << 20];
+    (0..mebibytes).try_for_each(|_| tx.photos().insert(Photos { id, pixels }))?;
+    Ok(0)
+}
+
+fn flood_everywhere(tx: &mut MultiTx<'_>) -> Result<i64, Abort> {
+    (0..16).map(|id| flood(&mut tx.partition_of(id), id, 32)).sum()
+}
+
 /// A node with a procedure that waits for `release` and never looks.
 struct Server {
     node: Option<Node>,
@@ -73,7 +87,8 @@ impl Server {
         let text = format!(
             "data_dir = {:?}\ncreate_data_dir = true\npartitions = {PARTITIONS}\nexecutors = {executors}\n[listen]\n\
              volt = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nkafka = \"127.0.0.1:0\"\n[limits]\ndisk_free_bytes = 0\n\
-             [log]\nsegment_bytes = 1048576\n[procedures]\ntime_limits_ms = {{ Spin = 50, SpinEverywhere = 50 }}\n",
+             [log]\nsegment_bytes = 1048576\n[procedures]\ntime_limit_ms = 600000\n\
+             time_limits_ms = {{ Spin = 50, SpinEverywhere = 50 }}\n",
             directory.path().join("data")
         );
         let release = Arc::new(AtomicBool::new(false));
@@ -90,6 +105,8 @@ impl Server {
             Procedure::single("Nap", ["id"], nap),
             Procedure::single("Spin", ["id", "for_ever"], spin),
             Procedure::multi("SpinEverywhere", [], spin_everywhere),
+            Procedure::single("Flood", ["id", "mebibytes"], flood),
+            Procedure::multi("FloodEverywhere", [], flood_everywhere),
         ];
         let registry = Registry::new().schema("shop", shop::DDL, procedures).expect("the schema is valid");
         let config = Config::parse(&text).expect("a configuration");
@@ -231,6 +248,16 @@ fn a_call_is_ended_at_its_limit_and_undone() {
     ended(&server.call("SpinEverywhere", &[]));
     assert_eq!(server.rows(), 0);
     assert!(server.call("Spin", &[1, 0]).is_success(), "everything goes on");
+    assert_eq!(server.rows(), 1);
+}
+
+#[test]
+fn a_call_that_changes_more_than_the_log_takes_is_refused() {
+    let server = Server::start();
+    for answer in [server.call("Flood", &[1, 512]), server.call("FloodEverywhere", &[])] {
+        assert!(answer.status_text.contains("more than 512 MiB"), "{}", answer.status_text);
+    }
+    assert!(server.call("Flood", &[1, 2]).is_success());
     assert_eq!(server.rows(), 1);
 }
 

@@ -1,6 +1,6 @@
 //! The server as a process: it starts, says that it is well, stops when asked, and starts again on its data.
 
-use crate::support::{Server, Settings, http, wait};
+use crate::support::{Server, Settings, http, kafka_client::KafkaClient, line, wait};
 use std::{fs, os::unix::fs::PermissionsExt};
 use tollgate_schema::value::Value;
 
@@ -16,6 +16,21 @@ fn it_starts_stops_and_starts_again() {
     server.restart();
     server.kill();
     server.restart();
+}
+
+/// A machine that stands still while the node stops costs the last answers, so one attempt has to succeed.
+#[test]
+fn it_answers_the_records_that_it_has_taken_before_it_stops() {
+    let mut server = Server::start();
+    line::load(&server);
+    line::new_card(&mut server.connect(), 1, 0);
+    let are_all_answered = |_| {
+        let before = line::balance(&mut server.connect(), 1);
+        let cents = KafkaClient::connect(&server).recharge_during(|| assert!(server.stop().success()));
+        server.restart();
+        line::balance(&mut server.connect(), 1) == before + cents
+    };
+    assert!((0..3).any(are_all_answered));
 }
 
 /// A snapshot that would take an hour, and spare segments behind it.

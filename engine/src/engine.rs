@@ -404,6 +404,7 @@ impl Engine {
         let outcome = outcome.map(|outcome| outcome.and(refused.map_or(Ok(()), |e| Err(e.into()))));
         let outcome = outcome.unwrap_or_else(|panic| Err(partition::abort_of_panic(&*panic, &self.running)));
         let reply = outcome.and_then(|()| {
+            partition::check_effect_bytes(self.partitions().map(Partition::open_effect_bytes).sum())?;
             let mut reply = Vec::new();
             response::write_success(&mut reply, call.handle, Tables { count, bytes: &tables });
             let home = self.partitions[home].as_mut().expect("all partitions are here");

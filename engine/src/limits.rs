@@ -3,6 +3,10 @@
 /// Effects in one block; the block is cut when it is reached, whatever the log is doing.
 pub const BLOCK_EFFECT_BYTES_MAX: usize = 4 << 20;
 
+/// Effects that a call may leave in the open blocks: half of what a record of the log takes. More would end
+/// the node, and its successor when the call comes again.
+pub const CALL_EFFECT_BYTES_MAX: usize = 512 << 20;
+
 /// Calls that wait for a partition whose long call runs. The next is told to try again.
 pub const LONG_CALL_WAITING_BYTES_MAX: usize = 16 << 20;
 

@@ -337,6 +337,7 @@ impl Partition {
             Ok(outcome) => outcome?,
             Err(panic) => return Err(abort_of_panic(&*panic, running)),
         }
+        check_effect_bytes(self.store.effect_bytes())?;
         refused.map_or(Ok((count, decision)), |error| Err(Abort::Write(error)))
     }
 
@@ -477,6 +478,18 @@ impl Partition {
     pub(crate) fn is_full(&self) -> bool {
         self.open_effect_bytes() >= limits::BLOCK_EFFECT_BYTES_MAX
     }
+}
+
+/// Refuses a call whose changes the log could not take.
+#[inline]
+pub(crate) fn check_effect_bytes(bytes: usize) -> Result<(), Abort> {
+    const MIB: usize = limits::CALL_EFFECT_BYTES_MAX >> 20;
+    if bytes <= limits::CALL_EFFECT_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Abort::user(format!(
+        "the call changes more than {MIB} MiB in all partitions together: do it in parts"
+    )))
 }
 
 /// What a panic of a procedure's code means.

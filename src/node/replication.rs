@@ -44,11 +44,12 @@ struct State {
 
 impl State {
     fn change<T>(&mut self, work: impl FnOnce(&mut Consensus) -> T) -> T {
-        self.consensus.set_time(Now { steady_us: clock::stopwatch_us(), wall_us: clock::wall_us() });
+        self.consensus.set_time(Now { steady_us: clock::stopwatch_us(), wall_us: clock::system_us() });
         // Tasks of a runtime outlive a panic, and must not go on with a state that it left half changed.
         let guard = EndOnPanic;
         let outcome = work(&mut self.consensus);
         self.consensus.poll(&mut self.actions);
+        clock::limit_lead(self.consensus.clock_lead_max_us());
         std::mem::forget(guard);
         outcome
     }

@@ -2,10 +2,36 @@
 
 #![allow(clippy::disallowed_methods, reason = "this is the one place")]
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{
+    sync::atomic::{AtomicI64, Ordering::Relaxed},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
 
-/// Microseconds since 1970-01-01 UTC.
+const NO_LIMIT: i64 = i64::MAX;
+
+/// See [`limit_lead`].
+static LEAD_MAX_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
+
+/// Microseconds since 1970-01-01 UTC. In a cluster it follows no jump ahead that this machine makes alone.
 pub fn wall_us() -> i64 {
+    match LEAD_MAX_US.load(Relaxed) {
+        NO_LIMIT => system_us(),
+        lead_us => system_us().min(stopwatch_us() as i64 + lead_us),
+    }
+}
+
+/// From now on [`wall_us`] is at most so far ahead of [`stopwatch_us`].
+pub(crate) fn limit_lead(lead_max_us: Option<i64>) {
+    let lead_max_us = lead_max_us.unwrap_or(NO_LIMIT);
+    // All threads read it, and a store would take it from their caches.
+    if LEAD_MAX_US.load(Relaxed) != lead_max_us {
+        LEAD_MAX_US.store(lead_max_us, Relaxed);
+    }
+}
+
+/// Microseconds since 1970-01-01 UTC, whatever the system says: for what is compared with the
+/// clocks of other machines.
+pub(crate) fn system_us() -> i64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX)
 }

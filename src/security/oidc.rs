@@ -159,7 +159,7 @@ impl Provider {
 
     async fn verify(&self, token: &str) -> Result<Json, SignOnError> {
         let OidcConfig { issuer, client_id, .. } = &self.config;
-        let expected = Expectation { issuer, audience: client_id, now_s: clock::wall_us() as f64 / 1e6 };
+        let expected = Expectation { issuer, audience: client_id, now_s: clock::system_us() as f64 / 1e6 };
         let mut claims = token::verify(token, &self.discover(KEYS_AGE_MAX).await?.keys, expected);
         if claims == Err(TokenError::Signature) {
             // The provider may have a new key.

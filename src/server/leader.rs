@@ -25,6 +25,7 @@ use tollgate_procedures::schema_change::{GIVEN_AT_START, SchemaChange};
 use tollgate_schema::store::Store;
 
 const UNFIT_SCHEMAS: &str = "the data cannot go on with the server's schemas";
+const LEADER_CHANGED: &str = "nothing was done: the leader has changed";
 
 /// A call that was ended and still runs after that never looks whether it should.
 const LONG_CALL_END_MAX: Duration = Duration::from_secs(1);
@@ -129,7 +130,7 @@ impl LeaderDuties {
             if let Ok(outcome) = tokio::time::timeout(LOOK_EVERY, &mut served).await {
                 return Ok(outcome?);
             }
-            if cluster.is_none() || !watchdog.end_all("nothing was done: the leader has changed") {
+            if cluster.is_none() || !watchdog.end_all(LEADER_CHANGED) {
                 clear_at = clock::now();
             } else if clear_at.elapsed() >= LONG_CALL_END_MAX {
                 replication.change(hand_over_in_turn);
@@ -203,6 +204,8 @@ impl LeaderDuties {
             self.shared.replication.wait_for(|now| !now.is_serving).await;
             tracing::info!("this node no longer leads");
             self.kafka.close();
+            // It would be undone anyway, and the calls behind it are owed an answer.
+            self.shared.watchdog.end_all(LEADER_CHANGED);
             if let Some(exports) = self.exports.lock().take() {
                 // They may be waiting for their target, and the next tenure does not wait for them.
                 tokio::task::spawn_blocking(move || exports.stop(clock::now() + Duration::from_secs(60)));

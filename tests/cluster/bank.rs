@@ -12,6 +12,7 @@ use super::sql;
 use crate::support::{
     Settings,
     cluster::{Cluster, failovers, report},
+    faults::{self, Fault},
     http, wait,
 };
 use serde_json::{Value as Json, json};
@@ -160,6 +161,23 @@ fn calls_are_strictly_serializable_whatever_happens_to_cables() {
         }
         go_on();
         cables.cut(&[]);
+    });
+}
+
+#[test]
+fn calls_are_strictly_serializable_whatever_happens_to_disks_and_clocks() {
+    const FAULTS: [Fault; 4] = [Fault::StalledDisk, Fault::LittleRoom, Fault::FullDisk, Fault::ClockAhead];
+    run_bank(Cluster::start(&faults::settings()), failovers().max(FAULTS.len()), |cluster, round, go_on| {
+        let (leader, fault) = (cluster.leader(), FAULTS[round % FAULTS.len()]);
+        faults::set(&cluster.nodes[leader], fault);
+        cluster.wait_for_successor(leader);
+        go_on();
+        let node = &mut cluster.nodes[leader];
+        if fault == Fault::FullDisk {
+            assert!(!node.end().success() && node.log().contains("No space left"), "{}", node.log());
+            node.restart();
+        }
+        faults::set(node, Fault::None);
     });
 }
 

@@ -5,7 +5,7 @@ use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask, failovers, report, transfer},
     http,
-    kafka_client::{self, KafkaClient, PRODUCE_VERSION},
+    kafka_client::KafkaClient,
     line, programs, wait,
 };
 use rdkafka::{
@@ -14,9 +14,11 @@ use rdkafka::{
     producer::{BaseProducer, BaseRecord, Producer},
 };
 use serde_json::{Value as Json, json};
-use std::{collections::BTreeSet, fs, io::Write, path::PathBuf, time::Duration};
-use tollgate::wire::kafka::protocol::{ApiKey, Response};
-use tollgate_engine::records::Compression;
+use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
+use tollgate::wire::kafka::protocol::{
+    Request, Response,
+    list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
+};
 use tollgate_schema::value::Value;
 
 fn post(node: &Server, path: &str, body: &Json) -> Json {
@@ -198,29 +200,6 @@ fn a_producer_and_a_consumer_group_go_on_across_failovers() {
     assert_eq!(sql(&cluster.nodes[2], "SELECT SUM(balance) FROM cards"), Some(Value::BigInt(cents)));
 }
 
-/// Recharges card 1 by a cent, with many requests under way, until the node ends the connection because of
-/// `event`. Answers how many recharges were acknowledged.
-fn recharge_during(node: &Server, event: impl FnOnce()) -> i64 {
-    const UNDER_WAY: usize = 32;
-    let batch = kafka_client::batch(&["1,1,4".to_string()], Compression::None, None);
-    let request = kafka_client::produce_request(&[("RECHARGE", 0, batch.into())]);
-    let (request, mut client) = (kafka_client::frame(PRODUCE_VERSION, &request), KafkaClient::connect(node));
-    kafka_client::recharge(&mut client, 1, 1);
-    let producer = std::thread::spawn(move || {
-        client.socket.write_all(&request.repeat(UNDER_WAY)).expect("it is connected");
-        let mut acknowledged = 1;
-        while let Ok(Response::Produce(answer)) = client.answer(ApiKey::Produce, PRODUCE_VERSION) {
-            acknowledged += i64::from(!answer.responses[0].partition_responses[0].error.is_error());
-            // The connection may be closed already, with answers that are still to be read.
-            let _ = client.socket.write_all(&request);
-        }
-        acknowledged
-    });
-    event();
-    wait::until(|| producer.is_finished().then_some(())).expect("the connection ends");
-    producer.join().expect("the producer does not panic")
-}
-
 #[test]
 fn a_handover_answers_every_record_that_it_has_taken() {
     let mut cluster = Cluster::start(&Settings::default());
@@ -230,21 +209,74 @@ fn a_handover_answers_every_record_that_it_has_taken() {
     for distance in [0, 1] {
         let leader = cluster.leader();
         let hand_over = || drop(transfer(&cluster.nodes[leader], &((leader + 2) % 3).to_string()));
-        cents += recharge_during(&cluster.nodes[(leader + distance) % 3], hand_over);
+        cents += KafkaClient::connect(&cluster.nodes[(leader + distance) % 3]).recharge_during(hand_over);
     }
-    let balance = sql(&cluster.nodes[0], "SELECT SUM(balance) FROM cards WHERE card_id = 1");
-    assert_eq!(balance, Some(Value::BigInt(cents)));
+    assert_eq!(line::balance(&mut cluster.nodes[0].connect(), 1), cents);
+}
+
+/// A machine that stands still while the node stops costs the last answers, so one attempt has to succeed.
+#[test]
+fn a_follower_that_stops_passes_its_last_answers_on() {
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[0]);
+    let are_all_answered = |_| {
+        let leader = cluster.leader();
+        let before = line::balance(&mut cluster.nodes[leader].connect(), 1);
+        let follower = &mut cluster.nodes[(leader + 1) % 3];
+        let cents = KafkaClient::connect(follower).recharge_during(|| assert!(follower.stop().success()));
+        follower.restart();
+        line::balance(&mut follower.connect(), 1) == before + cents
+    };
+    assert!((0..3).any(are_all_answered));
+}
+
+#[test]
+fn a_leader_without_followers_tells_no_end_of_a_stream() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    let mut client = KafkaClient::connect(&cluster.nodes[leader]);
+    let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
+    let topics = vec![ListOffsetsTopic { name: "CARD_ALERT_EXPORT".to_string(), partitions }];
+    let request = Request::ListOffsets(ListOffsetsRequest { topics, ..Default::default() });
+    let mut is_told = || match client.try_ask(2, &request) {
+        Ok(Response::ListOffsets(answer)) => !answer.topics[0].partitions[0].error.is_error(),
+        _ => false,
+    };
+    assert!(is_told());
+    // They may have elected another one, for all that it knows.
+    (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].pause());
+    assert!(!is_told());
+}
+
+/// Has the leader begin a call without an end, and hand over to the next node. Answers the cluster, and which
+/// node has led.
+fn hand_over_during(procedure: &'static str) -> (Cluster, usize) {
+    let more = "[procedures]\ntime_limit_ms = 3_600_000\n";
+    let mut cluster = Cluster::start(&Settings { more, ..Settings::example("every_type") });
+    let former = cluster.leader();
+    let (node, mut connection) = (&cluster.nodes[former], cluster.nodes[former].connect());
+    std::thread::spawn(move || connection.call(procedure, &[Value::Integer(1)]));
+    wait::until(|| is_running(node, procedure).then_some(())).expect("it runs alone");
+    transfer(node, &((former + 1) % 3).to_string());
+    (cluster, former)
+}
+
+/// Whether it has run for a second.
+fn is_running(node: &Server, procedure: &str) -> bool {
+    http::get(node.http, "/api/v1/health").unwrap().body.contains(procedure)
+}
+
+#[test]
+fn a_node_that_no_longer_leads_ends_its_long_call() {
+    let (cluster, former) = hand_over_during("Linger");
+    let has_ended = wait::until(|| (!is_running(&cluster.nodes[former], "Linger")).then_some(()));
+    has_ended.expect("it ends long before its time limit");
 }
 
 #[test]
 fn a_node_with_a_call_that_cannot_be_ended_lets_another_one_lead() {
-    let mut cluster = Cluster::start(&Settings::example("every_type"));
-    let stuck = cluster.leader();
-    let (node, mut connection) = (&cluster.nodes[stuck], cluster.nodes[stuck].connect());
-    std::thread::spawn(move || connection.call("Hang", &[Value::Integer(1)]));
-    wait::until(|| node.log().contains("has run for a second").then_some(())).expect("it runs alone");
+    let (cluster, stuck) = hand_over_during("Hang");
     let other = &cluster.nodes[(stuck + 1) % 3];
-    transfer(node, &((stuck + 1) % 3).to_string());
     let (term, back) =
         (report(other).term, ["cluster", "transfer", &stuck.to_string(), "--http", &other.http.to_string()]);
     // Whether the command counts that as a transfer does not matter.

@@ -4,7 +4,7 @@ use super::{load, sql, tap, verify, wait_for_decisions};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask, report, transfer},
-    programs, wait,
+    http, programs, wait,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::Value as Json;
@@ -239,7 +239,24 @@ fn a_node_that_has_served_alone_takes_no_calls_beside_an_older_cluster() {
     founder.restart();
     stray.start_unwatched();
     wait_for_words(stray, "belongs to another cluster, which is older");
-    let call = || stray.request(&stray.credentials, "GET", "/api/v1/packs", "").ok();
+    wait_until_calls_are_refused(stray);
+}
+
+#[test]
+fn a_node_with_a_copy_of_the_data_takes_no_calls() {
+    let mut cluster = Cluster::prepare(2, &Settings::default());
+    let [founder, copy] = &mut cluster.nodes[..] else { panic!("there are two") };
+    programs::run(&mut founder.command(&["cluster", "init"]));
+    founder.restart();
+    ask(founder, &["backup", "copy"]);
+    programs::run(founder.command(&["restore", "copy", "--data-dir"]).arg(copy.data_directory()));
+    copy.start_unwatched();
+    wait_until_calls_are_refused(copy);
+    assert_eq!(http::get(founder.http, "/api/v1/packs").unwrap().status, 200);
+}
+
+fn wait_until_calls_are_refused(node: &Server) {
+    let call = || node.request(&node.credentials, "GET", "/api/v1/packs", "").ok();
     let refusal =
         wait::until(|| call().filter(|reply| reply.body.contains("has other data than the cluster")));
     assert_eq!(refusal.expect("it is refused").status, 503);

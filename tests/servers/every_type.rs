@@ -47,6 +47,14 @@ fn hang_alone(tx: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
     }
 }
 
+/// It runs until it is ended, and leaves the processors to others.
+fn linger(tx: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
+    loop {
+        std::hint::black_box(tx.now_us());
+        std::thread::park_timeout(std::time::Duration::from_millis(1));
+    }
+}
+
 fn count_here(tx: &mut Tx<'_>) -> Result<i64, Abort> {
     Ok(tx.every_type().scan().count() as i64)
 }
@@ -65,6 +73,7 @@ fn main() -> std::process::ExitCode {
         Procedure::single("InsertAndAbort", ["id", "reason"], insert_and_abort),
         Procedure::single("InsertAndPanic", ["id"], insert_and_panic),
         Procedure::single("Hang", ["id"], hang_alone),
+        Procedure::single("Linger", ["id"], linger),
         Procedure::directed("CountHere", [], count_here).read_only(),
         Procedure::directed("PlacesHere", [], places_here).read_only(),
         Procedure::multi("CountEverywhere", [], count_everywhere).read_only(),

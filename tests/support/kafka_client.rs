@@ -91,6 +91,28 @@ impl KafkaClient {
         assert!(errors.all(|error| error == ErrorCode::None));
     }
 
+    /// Recharges card 1 by a cent, with many requests under way, until the node ends the connection because
+    /// of `event`. Answers how many recharges were acknowledged.
+    pub(crate) fn recharge_during(mut self, event: impl FnOnce()) -> i64 {
+        const UNDER_WAY: usize = 32;
+        let batch = batch(&["1,1,4".to_string()], Compression::None, None);
+        let request = frame(PRODUCE_VERSION, &produce_request(&[("RECHARGE", 0, batch.into())]));
+        recharge(&mut self, 1, 1);
+        self.socket.write_all(&request.repeat(UNDER_WAY)).expect("it is connected");
+        let producer = std::thread::spawn(move || {
+            let mut acknowledged = 1;
+            while let Ok(Response::Produce(answer)) = self.answer(ApiKey::Produce, PRODUCE_VERSION) {
+                acknowledged += i64::from(!answer.responses[0].partition_responses[0].error.is_error());
+                // The connection may be closed already, with answers that are still to be read.
+                let _ = self.socket.write_all(&request);
+            }
+            acknowledged
+        });
+        event();
+        wait::until(|| producer.is_finished().then_some(())).expect("the connection ends");
+        producer.join().expect("the producer does not panic")
+    }
+
     /// Whether the server closes the connection, whatever it says before that.
     pub(crate) fn is_closed_by_server(&mut self) -> bool {
         loop {

@@ -37,3 +37,10 @@ pub(crate) fn succeed(connection: &mut Connection, procedure: &str, arguments: &
     assert!(answer.is_success(), "{procedure}: {}", answer.status_text);
     answer.into_first_table().rows.into_iter().next().and_then(|row| row.into_iter().next())
 }
+
+/// In cents.
+pub(crate) fn balance(connection: &mut Connection, card: i32) -> i64 {
+    let query = format!("SELECT SUM(balance) FROM cards WHERE card_id = {card}");
+    let balance = succeed(connection, "@AdHoc", &[query.into()]);
+    balance.and_then(|balance| balance.as_integer()).expect("the card is there")
+}

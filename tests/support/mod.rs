@@ -4,12 +4,13 @@
 //! and one of PostgreSQL's ([`postgres_client`]), programs in other languages ([`programs`],
 //! [`programs_kafka`]), the limit of open files ([`files`]), what the published risk service answers
 //! ([`published_assessment`]), [`certificates`], and the one place where a test waits ([`wait`]). An object
-//! store and a collector of traces are [`service`]s.
+//! store and a collector of traces are [`service`]s, and [`faults`] spoils disks and clocks.
 
 pub(crate) mod cables;
 pub(crate) mod certificates;
 pub(crate) mod cluster;
 pub(crate) mod engine;
+pub(crate) mod faults;
 pub(crate) mod files;
 pub(crate) mod http;
 pub(crate) mod kafka_broker;

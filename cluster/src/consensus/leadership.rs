@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Beat, ChangeRefusal, Consensus, Impediment, LogEvent, TICK_MS, Tenure};
+use super::{Beat, ChangeRefusal, Consensus, Impediment, LogEvent, Now, TICK_MS, Tenure};
 
 /// A disk stands still when the log has not answered for so long.
 const DISK_STALL_TICKS: u64 = 500 / TICK_MS;
 /// A tenure ends when entries wait and none is committed for so long: callers are owed an answer.
 const NO_QUORUM_TICKS: u64 = 2_000 / TICK_MS;
 /// Clocks may differ by so much.
-const CLOCK_OFFSET_MAX_US: u64 = 500_000;
+pub(super) const CLOCK_OFFSET_MAX_US: u64 = 500_000;
 /// A beat that was held up looks like a clock that is behind, but not for so long.
 const CLOCK_OFF_TICKS: u64 = 500 / TICK_MS;
 /// A handover that fails holds up calls for an election timeout, so one is tried only so often.
@@ -219,6 +219,16 @@ impl Consensus {
             && voters.len() > 1
             && far.clone().count() == heard_count;
         stays_off || far.clone().any(|us| near(us) > voters.len() / 2)
+    }
+
+    /// By how many microseconds the time of day is ahead of the steady clock at most, as far as another node
+    /// has confirmed. `None`: nobody has, or nobody is needed.
+    ///
+    /// It takes a while to find that a clock has jumped, and with one follower it can't be found. But the
+    /// time of transactions never goes back, so one with a wrong time would make rows expire on all nodes.
+    pub fn clock_lead_max_us(&self) -> Option<i64> {
+        let Now { steady_us, wall_us } = self.agreement.filter(|_| !self.replica.is_sole_voter())?;
+        Some(wall_us - steady_us as i64 + CLOCK_OFFSET_MAX_US as i64)
     }
 
     fn may_lead(&self) -> bool {

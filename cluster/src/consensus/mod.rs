@@ -160,6 +160,8 @@ pub struct Consensus {
     outbox: Outbox,
     name: String,
     now: Now,
+    /// The last moment at which another node had the same time of day.
+    agreement: Option<Now>,
     ticks: u64,
     peers: BTreeMap<u64, Peer>,
     frames: Vec<(u64, Frame)>,
@@ -204,6 +206,7 @@ impl Consensus {
             outbox: Outbox::default(),
             name: config.name,
             now: Now::default(),
+            agreement: None,
             ticks: 0,
             peers: BTreeMap::new(),
             frames: Vec::new(),
@@ -243,6 +246,9 @@ impl Consensus {
                 self.scrub.wanted_index = self.scrub.wanted_index.max(beat.scrub.wanted_index);
                 let is_leader_s = !beat.members.is_empty() && self.replica.leader() == Some(from);
                 peer.hear(beat, self.ticks, self.now.wall_us);
+                if peer.clock_offset_us.unsigned_abs() <= leadership::CLOCK_OFFSET_MAX_US {
+                    self.agreement = Some(self.now);
+                }
                 // It travels with the answer to raft's heartbeat, and the leader wakes once for both.
                 if is_leader_s {
                     self.has_answered_beat = true;

@@ -103,7 +103,7 @@ impl Bucket {
         let mut pauses = PAUSES_BEFORE_RETRIES.into_iter();
         loop {
             let credentials = self.credentials.current()?;
-            let signed = signature::sign(request.clone(), &credentials, &self.region, clock::wall_us());
+            let signed = signature::sign(request.clone(), &credentials, &self.region, clock::system_us());
             let (reason, may_pass) = match self.client.send_blocking(signed) {
                 Ok(response) if (200..300).contains(&response.status) => return Ok(response),
                 Ok(response) if statuses.contains(&response.status) => return Ok(response),

@@ -1,0 +1,47 @@
+/* Loaded into a node by LD_PRELOAD. The first byte of the file `fault` in its working directory says what is wrong
+ * with its machine at this moment; faults.rs has the same list. */
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/statvfs.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+enum { NONE, STALLED_DISK, LITTLE_ROOM, FULL_DISK, CLOCK_AHEAD };
+
+static const char none = NONE;
+static const volatile char *fault = &none;
+
+__attribute__((constructor)) static void map_fault(void) {
+    int file = open("fault", O_RDONLY);
+    fault = mmap(0, 1, PROT_READ, MAP_SHARED, file, 0);
+    if (fault == MAP_FAILED) abort();
+    close(file);
+}
+
+static int sync_file(long call, int file) {
+    while (*fault == STALLED_DISK) usleep(10000);
+    if (*fault != FULL_DISK) return syscall(call, file);
+    errno = ENOSPC;
+    return -1;
+}
+
+int fsync(int file) { return sync_file(SYS_fsync, file); }
+int fdatasync(int file) { return sync_file(SYS_fdatasync, file); }
+
+int statvfs(const char *path, struct statvfs *about) {
+    int (*real)(const char *, struct statvfs *) = dlsym(RTLD_NEXT, "statvfs");
+    int outcome = real(path, about);
+    if (*fault == LITTLE_ROOM) about->f_bavail = 1;
+    return outcome;
+}
+
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    int outcome = syscall(SYS_clock_gettime, clock, time);
+    if (clock == CLOCK_REALTIME && *fault == CLOCK_AHEAD) time->tv_sec += 2 * 24 * 3600;
+    return outcome;
+}
