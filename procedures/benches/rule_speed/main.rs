@@ -54,6 +54,7 @@ fn names<'a>(catalog: &'a Catalog, event: &str, entities: Vec<Entity>, lists: &[
         variables: variables.collect(),
         entities,
         lists: lists.iter().map(|list| list.to_string()).collect(),
+        files: &[],
     }
 }
 

@@ -396,7 +396,18 @@ impl PolicyCompiler<'_> {
                 actions.push((action.to_string(), suggested_outcome(action, action == otherwise)));
             }
         }
-        for (action, meaning) in &self.definition.actions.0 {
+        let (explained, is_told) = (&self.definition.actions.0, !self.decides());
+        for (action, _) in &actions {
+            let is_clear = is_told || explained.iter().any(|(known, _)| known == action);
+            if let Some(word) = misleading_word(action).filter(|_| !is_clear) {
+                let at = self.findings.place_of(action).unwrap_or(self.definition.policy.span().start);
+                let message = format!(
+                    "{action} would count as {word}: say in [actions] what it means, such as \"reject\""
+                );
+                self.findings.mistake(at, message);
+            }
+        }
+        for (action, meaning) in explained {
             let outcome = MEANINGS.into_iter().find(|(name, _)| name == meaning.get_ref());
             let known = actions.iter_mut().find(|(known, _)| known == action);
             match (outcome, known) {
@@ -424,18 +435,36 @@ const USUAL_WORDS: [(Outcome, &[&str]); 4] = [
     (Outcome::Accept, &["APPROVE", "ACCEPT", "PASS", "GRANT", "PAY", "ALLOW", "OK"]),
 ];
 
-fn usual_outcome(action: &str) -> Option<Outcome> {
+/// The usual word in an action's name, and what it means.
+fn usual_word(action: &str) -> Option<(Outcome, &'static str)> {
     let action = action.to_ascii_uppercase();
-    let is_in_it = |(_, words): &&(Outcome, &[&str])| words.iter().any(|word| action.contains(word));
-    USUAL_WORDS.iter().find(is_in_it).map(|(outcome, _)| *outcome)
+    let is_in_it = |word: &&&str| action.contains(**word);
+    USUAL_WORDS.iter().find_map(|(outcome, words)| Some((*outcome, *words.iter().find(is_in_it)?)))
+}
+
+/// The usual word in an action that may well mean something else: `STOP_PAYMENT`, `UNBLOCK`, `NO_FRAUD`. To
+/// accept by mistake costs money, so there the word has to stand alone, or say what comes `_WITH_` it.
+fn misleading_word(action: &str) -> Option<&'static str> {
+    let ((outcome, word), action) = (usual_word(action)?, action.to_ascii_uppercase());
+    let (before, after) = action.split_once(word)?;
+    let is_misleading = if outcome == Outcome::Accept {
+        let rest = ["ED", "D"].iter().find_map(|ending| after.strip_prefix(ending)).unwrap_or(after);
+        !(before.is_empty() && (rest.is_empty() || rest.starts_with("_WITH_")))
+    } else {
+        let mut words = before.split(|letter: char| !letter.is_alphabetic());
+        before.ends_with(char::is_alphabetic)
+            || words.any(|word| ["NO", "NOT", "NON", "DONT"].contains(&word))
+    };
+    is_misleading.then_some(word)
 }
 
 /// The usual word that an action is a typing error away from, if it has none in it.
 pub(super) fn misspelt_word(action: &str) -> Option<&'static str> {
     let words = USUAL_WORDS.iter().flat_map(|(_, words)| words.iter().copied());
-    nearest(action, words).filter(|_| usual_outcome(action).is_none())
+    nearest(action, words).filter(|_| usual_word(action).is_none())
 }
 
 fn suggested_outcome(action: &str, is_otherwise: bool) -> Outcome {
-    usual_outcome(action).unwrap_or(if is_otherwise { Outcome::Accept } else { Outcome::Reject })
+    let unusual = if is_otherwise { Outcome::Accept } else { Outcome::Reject };
+    usual_word(action).map_or(unusual, |(outcome, _)| outcome)
 }

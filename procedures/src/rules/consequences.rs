@@ -4,8 +4,7 @@
 use super::{
     decide::Decided,
     decision_id, hex,
-    language::Observations,
-    language::Read,
+    language::{Observations, Read, span_text},
     ledgers::{LedgerKind, NewEntry},
     lists::{self, Matching},
     own_tables::{Partitions, clip, text_of},
@@ -22,7 +21,7 @@ use tollgate_schema::{
 pub(super) enum Consequence {
     Give { entity: usize, ledger: usize, points: i64, counterpart: Option<usize> },
     List { list: usize, value: usize, lasts_us: i64 },
-    Set { entity: usize, column: usize, value: Value },
+    Set { entity: usize, column: usize, name: String, value: Value },
 }
 
 impl Consequence {
@@ -31,6 +30,14 @@ impl Consequence {
         match self {
             Consequence::Give { entity, .. } | Consequence::Set { entity, .. } => entities[*entity].is_home,
             Consequence::List { .. } => false,
+        }
+    }
+
+    /// Which of the event's values says whom it is about.
+    fn key(&self, entities: &[EntityPath]) -> usize {
+        match self {
+            Consequence::Give { entity, .. } | Consequence::Set { entity, .. } => entities[*entity].value,
+            Consequence::List { value, .. } => *value,
         }
     }
 }
@@ -73,28 +80,69 @@ impl Policy {
         decided: &Decided<'_>,
         hits: &[u16],
     ) -> Result<bool, Abort> {
-        let rules = || hits.iter().map(|hit| &self.rules[usize::from(*hit)]);
-        // Who is allowed past a rule is not punished by it.
-        let is_overridden = |rule: &Rule| {
-            rules().map(|rule| rule.precedence).max() == Some(Precedence::Allow)
-                && rule.precedence == Precedence::Plain
-                && self.is_against(rule)
-        };
-        let writing = rules().filter(|rule| !rule.consequences.is_empty() && !is_overridden(rule));
-        let of_rules = writing.flat_map(|rule| rule.consequences.iter().map(move |one| (Some(rule), one)));
-        let otherwise = self.otherwise_consequences.iter().filter(|_| hits.is_empty()).map(|one| (None, one));
-        let (mut has_changed, mut columns) = (false, Vec::new());
-        for (rule, consequence) in of_rules.chain(otherwise) {
-            // Of the rules that set a column, the first counts.
-            if let Consequence::Set { entity, column, .. } = consequence {
-                if columns.contains(&(entity, column)) {
-                    continue;
-                }
-                columns.push((entity, column));
-            }
+        let mut has_changed = false;
+        for (rule, consequence) in self.consequences_of(hits, decided.decision.judgement.outcome) {
             has_changed |= self.draw(partitions, decided, rule, consequence)?;
         }
         Ok(has_changed)
+    }
+
+    /// What is written if the rules at these positions hit, each with its rule; `None` is `[otherwise]`.
+    fn consequences_of(
+        &self,
+        hits: &[u16],
+        outcome: Outcome,
+    ) -> impl Iterator<Item = (Option<&Rule>, &Consequence)> {
+        let rules = hits.iter().map(|hit| &self.rules[usize::from(*hit)]);
+        // Who is allowed past a rule is not punished by it.
+        let is_allowed = rules.clone().map(|rule| rule.precedence).max() == Some(Precedence::Allow);
+        let writing = rules.filter(move |rule| {
+            let is_overridden =
+                || is_allowed && rule.precedence == Precedence::Plain && self.is_against(rule);
+            !rule.consequences.is_empty() && !is_overridden()
+        });
+        let of_rules = writing.flat_map(|rule| rule.consequences.iter().map(move |one| (Some(rule), one)));
+        let otherwise = self.otherwise_consequences.iter().filter(|_| hits.is_empty()).map(|one| (None, one));
+        let mut columns = Vec::new();
+        of_rules.chain(otherwise).filter(move |(_, consequence)| match **consequence {
+            Consequence::Give { entity, ledger, .. } => {
+                outcome == Outcome::Accept || self.entities[entity].ledgers[ledger].kind != LedgerKind::Reward
+            }
+            Consequence::List { .. } => true,
+            // Of the rules that set a column, the first counts.
+            Consequence::Set { entity, column, .. } => {
+                let is_first = !columns.contains(&(entity, column));
+                columns.push((entity, column));
+                is_first
+            }
+        })
+    }
+
+    /// The same in sentences. How much room a ledger had is not kept with a decision, so they don't say that.
+    pub(super) fn tell_consequences(&self, hits: &[u16], outcome: Outcome, event: &[Value]) -> Vec<String> {
+        let tell = |(rule, consequence): (Option<&Rule>, &Consequence)| {
+            text_of(&event[consequence.key(&self.entities)])?;
+            let what = match consequence {
+                Consequence::Give { entity, ledger, points, .. } => {
+                    let holder = &self.entities[*entity];
+                    let ledger = &holder.ledgers[*ledger];
+                    let (holder, name, lasts) = (&holder.name, &ledger.name, span_text(ledger.lasts_us));
+                    match ledger.kind {
+                        LedgerKind::Tag => format!("tags this {holder} as {name} for {lasts}"),
+                        _ => format!(
+                            "gives this {holder} {points} {name} for {lasts}, as far as its limits allow"
+                        ),
+                    }
+                }
+                Consequence::List { list, value, lasts_us } => {
+                    let (column, list) = (&self.event.names[*value], &self.lists[*list].name);
+                    format!("puts this {column} on the list {list} for {}", span_text(*lasts_us))
+                }
+                Consequence::Set { name, value, .. } => format!("sets {name} to {value}"),
+            };
+            Some(format!("{} {what}.", rule.map_or("[otherwise]", |rule| &rule.name)))
+        };
+        self.consequences_of(hits, outcome).filter_map(tell).collect()
     }
 
     fn draw(
@@ -105,12 +153,7 @@ impl Policy {
         consequence: &Consequence,
     ) -> Result<bool, Abort> {
         let (event, now_us) = (&decided.decision.event, partitions.now_us);
-        let key = match consequence {
-            Consequence::Give { entity, .. } | Consequence::Set { entity, .. } => {
-                &event[self.entities[*entity].value]
-            }
-            Consequence::List { value, .. } => &event[*value],
-        };
+        let key = &event[consequence.key(&self.entities)];
         let Some(holder) = text_of(key) else { return Ok(false) };
         let (name, reason) =
             (rule.map_or("", |rule| &rule.name), rule.and_then(|rule| self.reason(rule, decided)));
@@ -118,10 +161,6 @@ impl Policy {
             Consequence::Give { entity, ledger, points, counterpart } => {
                 let ledger = &self.entities[entity].ledgers[ledger];
                 let counterpart = counterpart.map(|value| text_of(&event[value]).unwrap_or_default());
-                if ledger.kind == LedgerKind::Reward && decided.decision.judgement.outcome != Outcome::Accept
-                {
-                    return Ok(false);
-                }
                 // The same cause makes the same entry, and so makes it once. Events of several customers may
                 // have one id.
                 let cause = format!("{} {name} {}", hex(&decided.id), event[self.home()]);
@@ -150,7 +189,7 @@ impl Policy {
                 let row = TollgateLists { list: &list.name, entry, until, reason, author: None, at: now_us };
                 lists::put_for(partitions, &decided.id, row)
             }
-            Consequence::Set { entity, column, ref value } => {
+            Consequence::Set { entity, column, ref value, .. } => {
                 let table = self.entities[entity].row.expect("it was checked");
                 set_columns(partitions.of(key).store_mut(), table, key, [(column, value)], now_us)
             }

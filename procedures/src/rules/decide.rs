@@ -92,7 +92,7 @@ impl Policy {
     #[inline(never)]
     fn judge_first_hit(&self, event: &[Value], at_us: i64, facts: &StoredFacts<'_>) -> Option<usize> {
         let seen = self.program.observe(event, at_us, facts);
-        let first = self.judge(event, at_us, &seen).hits().next()?;
+        let first = self.judge(event, at_us, &seen, &mut |_| false).hits().next()?;
         Some(self.rule_position(first))
     }
 
@@ -287,12 +287,14 @@ impl Policy {
         let read = tx.read();
         let Some(known) = read.tollgate_decisions().get(&id) else { return Ok(None) };
         let mut known = StoredDecision::read(known.decision())?.into_owned();
-        known.event = known.event_for(&self.event);
+        let values = known.event_for(&self.event);
         let given = self.event.parameters.len();
         let differs = |position: &usize| {
             // A time that nobody gave is that of the first call.
             let is_now = || event.values[*position] == Value::Timestamp(tx.now_us());
-            known.event.get(*position) != event.values.get(*position)
+            values.get(*position) != event.values.get(*position)
+                // The first call may have had it, too, when no column took it yet.
+                && known.had(&self.event, *position)
                 && !(self.event.now_values.contains(position) && is_now())
         };
         if let Some(position) = (0..given).find(differs) {
@@ -302,6 +304,7 @@ impl Policy {
                 "{id_name} {id} was decided before, with another {name}: a new event needs an id of its own"
             )));
         }
+        known.event = values;
         Ok(Some(Box::new(Decided { id, decision: known })))
     }
 

@@ -112,7 +112,7 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
     explained
 }
 
-/// What the rules alone do not show of how the action came about, in sentences.
+/// What the rules alone do not show of how the action came about, and what they wrote, in sentences.
 fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> Vec<String> {
     let (&Case { event, at_us, seen }, judgement) = (case, &decision.judgement);
     let is_hit = |rule: &Rule| judgement.rules.iter().any(|hit| *hit == rule.name);
@@ -150,7 +150,9 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
         (points > *most)
             .then(|| format!("The rules of the group {name} have {points} points, of which {most} count."))
     });
-    policy.rules.iter().filter_map(remark).chain(of_groups).chain(of_score).collect()
+    let positions = (0..).zip(&policy.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
+    let written = policy.tell_consequences(&Vec::from_iter(positions), judgement.outcome, event);
+    policy.rules.iter().filter_map(remark).chain(of_groups).chain(of_score).chain(written).collect()
 }
 
 fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &StoredDecision<'_>) -> Json {

@@ -63,7 +63,10 @@ pub fn read(
 
 fn value_of(raw: &str, reading: Reading, parameter: &Parameter) -> Result<Value, String> {
     let micros = |a_second: i64| {
-        let number = if raw == "null" { return Ok(Value::Null) } else { number::value_of(raw) };
+        // Many systems send numbers in quotes, which other columns take, too.
+        let digits = raw.strip_prefix('"').and_then(|raw| raw.strip_suffix('"'));
+        let digits = digits.filter(|digits| digits.parse::<f64>().is_ok()).unwrap_or(raw);
+        let number = if raw == "null" { return Ok(Value::Null) } else { number::value_of(digits) };
         let micros = match number {
             Some(Value::BigInt(number)) => number.checked_mul(1_000_000 / a_second),
             // A DECIMAL has twelve places.
@@ -214,6 +217,8 @@ mod tests {
             Value::Timestamp(1_772_445_600_250_000),
         ];
         assert_eq!(read_columns(message, &columns).expect("an event"), whole);
+        let quoted = message.replace("1.5", r#""1.5""#).replace("1772445600.25", r#""1772445600.25""#);
+        assert_eq!(read_columns(&quoted, &columns).expect("an event"), whole);
         let least =
             read_columns(r#"{"amount": 1, "device": null, "place": { }}"#, &columns).expect("an event");
         assert_eq!(least[1..], [Value::Null, Value::Null, Value::from(0i8), Value::Null, Value::Null]);
@@ -226,6 +231,7 @@ mod tests {
             assert!(refused.starts_with(expected), "{refused}");
         };
         check("{}", "a.b", "a.b: is missing");
+        check(r#"{"a": ""}"#, "seconds(a)", "a: is no number");
         check(r#"{"a": {"b": null}}"#, "a.b", "a.b: must not be null");
         check(r#"{"a": 1}"#, "a.b", "a.b: a is no object");
         check(r#"{"a": "x", "a": "y"}"#, "a", "a: is given twice");

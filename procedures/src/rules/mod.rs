@@ -57,6 +57,7 @@ pub mod lists;
 pub mod masking;
 pub mod message;
 mod models;
+mod overflow;
 mod own_tables;
 pub(crate) mod paths;
 mod policies;

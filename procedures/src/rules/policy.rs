@@ -24,7 +24,6 @@ use crate::{
 use smallvec::SmallVec;
 use std::{
     borrow::Cow,
-    collections::BTreeMap,
     fmt,
     mem::take,
     sync::atomic::{AtomicU64, Ordering},
@@ -523,7 +522,7 @@ impl Policy {
         buffers: &mut Buffers,
     ) -> (Judgement<'_>, Hits) {
         self.program.observe_into(&mut buffers.seen, event, at_us, facts);
-        let judged = self.judge(event, at_us, &buffers.seen);
+        let judged = self.judge(event, at_us, &buffers.seen, &mut is_muted);
         let (mut hits, mut decided_table) = (Hits::default(), None);
         for condition in judged.hits() {
             let position = self.rule_position(condition);
@@ -543,45 +542,21 @@ impl Policy {
     /// A rule against the event hits if its numbers are too large to be computed: else an enormous amount
     /// would be the way past a limit.
     #[inline(always)]
-    pub(super) fn judge(&self, event: &[Value], at_us: i64, seen: &Observations) -> language::Judgement {
+    pub(super) fn judge(
+        &self,
+        event: &[Value],
+        at_us: i64,
+        seen: &Observations,
+        is_muted: &mut impl FnMut(&Rule) -> bool,
+    ) -> language::Judgement {
         let mut judged = self.program.judge(event, at_us, seen);
         let case = Case { event, at_us, seen };
-        if let Some(hits) = judged.overflow_suspects().map(|all| self.overflow_hits(all, &judged, &case)) {
+        if let Some(hits) =
+            judged.overflow_suspects().map(|all| self.overflow_hits(all, &judged, &case, is_muted))
+        {
             judged.assume(hits);
         }
         judged
-    }
-
-    /// Where the first hit counts, among actions and in a table, a mild one would hide a strict one. So only
-    /// the strictest hit so.
-    #[cold]
-    fn overflow_hits(
-        &self,
-        suspects: impl Iterator<Item = ExpressionId>,
-        judged: &language::Judgement,
-        &Case { event, at_us, seen }: &Case<'_>,
-    ) -> Vec<ExpressionId> {
-        let rule = |condition: ExpressionId| &self.rules[self.rule_position(condition)];
-        let counts =
-            |id: &ExpressionId| self.is_against(rule(*id)) && self.program.overflows(*id, event, at_us, seen);
-        let mut hits: Vec<ExpressionId> = suspects.filter(counts).collect();
-        let outcome = |rule: &Rule| rule.action.as_ref().map(|action| self.outcome(action) as u8);
-        // Of the rules that really hit, only a table's first row counts, and only one action.
-        let mut real: Vec<&Rule> = judged.hits().map(rule).collect();
-        real.dedup_by(|row, first| row.first_of.is_some() && row.first_of == first.first_of);
-        let deciding = real.iter().copied().fold(None, Rule::deciding);
-        let suspects = || hits.iter().copied().map(rule);
-        let strictest = suspects().chain(deciding).filter_map(outcome).max();
-        let mut of_tables = BTreeMap::new();
-        for rule in suspects().chain(real) {
-            let known = of_tables.entry(rule.first_of).or_insert(rule.points);
-            *known = rule.points.max(*known);
-        }
-        hits.retain(|id| match rule(*id) {
-            rule if rule.action.is_some() => outcome(rule) == strictest,
-            rule => rule.first_of.is_none() || of_tables[&rule.first_of] == rule.points,
-        });
-        hits
     }
 
     /// To mute a rule must not make a decision stricter, nor let through what is final.

@@ -133,9 +133,10 @@ impl<'a, 's> Queue<'a, 's> {
         found.into_iter().take_while(|(at_us, _)| *at_us <= last_us).map(|(_, place)| place).collect()
     }
 
-    /// Events of several customers may have one id. The reviewer means the one that he has claimed, or else
-    /// one that is not closed.
-    fn find(&mut self, text: &str, reviewer: &str) -> Result<Place, Abort> {
+    /// Events of several customers may have one id. The reviewer means the one that he has claimed. Else a
+    /// release is about one that is claimed, and a verdict about one that he has closed: sent twice, it must
+    /// not label another customer's event.
+    fn find(&mut self, text: &str, call: &ReviewWork) -> Result<Place, Abort> {
         let mut found = Vec::new();
         for id in parse_id(text).into_iter().chain([self.policy.decision_id_of_text(text)]) {
             for partition in 0..self.partitions.count() {
@@ -144,9 +145,15 @@ impl<'a, 's> Queue<'a, 's> {
                 let row =
                     read.tollgate_reviews().get(&id).filter(|row| row.policy() == self.policy.full_name);
                 found.extend(row.map(|row| {
-                    let is_his =
-                        row.state() == ReviewState::Claimed as i8 && row.reviewer() == Some(reviewer);
-                    ((!is_his, row.state(), row.at()), (id, partition))
+                    let is_in = |state: ReviewState| row.state() == state as i8;
+                    let is_his = row.reviewer() == Some(&call.reviewer);
+                    let is_meant = match call.state {
+                        ReviewState::Open => is_in(ReviewState::Claimed),
+                        ReviewState::Claimed => false,
+                        ReviewState::Closed => is_his,
+                    };
+                    let is_held = is_his && is_in(ReviewState::Claimed);
+                    ((!is_held, !is_meant, row.state(), row.at()), (id, partition))
                 }));
             }
         }
@@ -241,7 +248,7 @@ pub(super) fn work(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork) 
         )));
     }
     let place = match &call.id {
-        Some(id) => Some(queue.find(id, &call.reviewer)?),
+        Some(id) => Some(queue.find(id, &call)?),
         None if call.state != ReviewState::Claimed => return Err(Abort::user("say which review, by its id")),
         None => {
             let own = queue.oldest(ReviewState::Claimed, 0, Some(&call.reviewer), 1).pop();

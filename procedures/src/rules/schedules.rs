@@ -112,6 +112,9 @@ pub(super) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
     if call.is_due {
         let (name, tx) = (&policy.progress_name(), &mut tx.partition(0));
         let turn_us = |key: &String| schedule.turn_us(call.period_us, key);
+        if !call.keys.is_sorted_by_key(turn_us) {
+            return Err(Abort::user(format!("{} got another `every` while it ran", policy.full_name)));
+        }
         // One beyond the period is that of a longer one, which the policy had before.
         let done_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());
         let done_us = done_us.filter(|done_us| *done_us < call.period_us + schedule.every_us);

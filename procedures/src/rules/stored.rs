@@ -92,6 +92,7 @@ impl StoredDecision<'_> {
                 Some(value) => wanted
                     .map_or_else(|| value.clone(), |wanted| convert(value, wanted).unwrap_or(Value::Null)),
                 None if position == table.time => Value::Timestamp(self.at_us),
+                None if table.now_values.contains(&position) => Value::Timestamp(self.decided_us),
                 None => table.defaults[position].clone(),
             }
         };

@@ -304,6 +304,17 @@ fn windows_that_are_longer_than_events_are_kept_are_told() {
     assert_eq!(window("this('month')"), [format!("`owner.things.this('month').size()` {told}")]);
     assert_eq!(window("within('30d')"), Vec::<String>::new());
     assert_eq!(window("recent(5)"), Vec::<String>::new());
+    let mut wallet = pack("wallet");
+    for (_, text) in &mut wallet.files {
+        *text = text.replace(
+            ");\nPARTITION TABLE spends",
+            ") USING TTL 400 DAYS ON COLUMN at;\nPARTITION TABLE spends",
+        );
+        *text = text.replace(r#"device.spends.within("1h")"#, r#"device.spends.within("900d")"#);
+    }
+    let (_, found) = check(&Registry::new(), &wallet).expect("the pack is sound");
+    let is_of_later_rule = |message: &str| message.contains("900d") && message.contains("looks further back");
+    assert!(found.iter().any(|finding| is_of_later_rule(&finding.message)), "{found:?}");
 }
 
 #[test]

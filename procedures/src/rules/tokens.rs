@@ -20,6 +20,7 @@ use tollgate_schema::{
     catalog::Catalog,
     codec::{ParamReader, ParamWriter, RawParam},
     store::TokenColumns,
+    types::Type,
     value::Value,
 };
 
@@ -163,6 +164,7 @@ pub(super) fn keeper<'p>(mut pack: impl Iterator<Item = &'p Policy>, entity: &st
 pub(super) fn tell_schedules(pack: &mut [Policy]) {
     for position in 0..pack.len() {
         let entity = pack[position].entities.first().filter(|_| pack[position].schedule.is_some());
+        let entity = entity.filter(|entity| matches!(entity.key_type, Type::Varchar { .. }));
         if entity.is_some_and(|entity| keeper(pack.iter(), &entity.name).is_some()) {
             pack[position].entities[0].is_token = true;
         }

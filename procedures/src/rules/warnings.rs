@@ -63,8 +63,17 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
                     || Some(places[policy.rules.iter().position(|rule| rule.when.contains(expression))?]);
                 warn(in_file.or_else(in_rule).unwrap_or((file, text, name.span().start)), message);
             };
-            about_windows(catalog, policy, &mut warn_at);
-            about_operands(catalog, policy, policies, warn_at);
+            // A `[let]` is part of the rules of each delay.
+            let mut told = BTreeSet::new();
+            let mut warn_once = |expression: &str, message: String| {
+                if told.insert((expression.to_string(), message.clone())) {
+                    warn_at(expression, message);
+                }
+            };
+            for rules in policy.with_follow_ups() {
+                about_windows(catalog, rules, &mut warn_once);
+                about_operands(catalog, rules, policies, &mut warn_once);
+            }
         }
     }
     found

@@ -79,6 +79,7 @@ impl World {
             variables: variables.collect(),
             entities: vec![account],
             lists: vec!["blocked".to_string()],
+            files: &[],
         })
     }
 }

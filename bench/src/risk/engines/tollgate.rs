@@ -59,6 +59,7 @@ impl Tollgate {
             variables: (0..given).map(|field| variable(field_name(field))).collect(),
             entities: vec![user],
             lists: Vec::new(),
+            files: &[],
         };
         let mut compiler = Compiler::new(names);
         let mut expressions = Vec::new();

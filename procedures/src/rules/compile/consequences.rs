@@ -216,6 +216,7 @@ impl PolicyCompiler<'_> {
             (serde_json::to_string(value).unwrap_or_default(), table.columns[column].column_type);
         let value = json::value_of(&text, column_type)
             .and_then(|value| convert(&value, column_type).map_err(|error| error.to_string()));
-        Ok(Consequence::Set { entity, column, value: value.map_err(|reason| format!("{name}: {reason}"))? })
+        let value = value.map_err(|reason| format!("{name}: {reason}"))?;
+        Ok(Consequence::Set { entity, column, name: name.to_string(), value })
     }
 }

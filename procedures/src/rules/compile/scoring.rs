@@ -39,6 +39,7 @@ impl PolicyCompiler<'_> {
             variables: vec![points],
             entities: Vec::new(),
             lists: Vec::new(),
+            files: &[],
         };
         let mut compiler = Compiler::new(names);
         let value = match compiler.value(text) {

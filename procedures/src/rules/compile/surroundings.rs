@@ -188,6 +188,7 @@ impl<'a> PolicyCompiler<'a> {
             variables,
             entities: entities.iter().map(|entity| entity.entity.clone()).collect(),
             lists: self.definition.lists.0.iter().map(|(name, _)| name.clone()).collect(),
+            files: &self.surroundings.pack.files,
         }
     }
 

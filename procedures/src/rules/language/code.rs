@@ -115,6 +115,7 @@ pub(super) enum Resource {
     Pattern(regex::Regex),
     Network(Network),
     Zone(Zone),
+    Timetable(Box<super::timetable::Timetable>),
 }
 
 /// What is known of a node without evaluating it.

@@ -11,7 +11,8 @@
 //! - [`evaluate`] computes everything else of the event and the observations alone. [`index`] spares it most
 //!   conditions, which are written as [`cases`] for that. A [`precondition`] may spare it all of them.
 //!
-//! [`regions`] finds conditions that are probably not meant as they stand. [`scores`] brings in models.
+//! [`regions`] finds conditions that are probably not meant as they stand. [`scores`] brings in models,
+//! and [`timetable`] the travel times between stations.
 
 mod calendar;
 mod cases;
@@ -41,6 +42,7 @@ mod sliding_sums;
 mod spans;
 mod syntax;
 mod tally;
+mod timetable;
 mod tokens;
 mod totals;
 mod walk;

@@ -16,6 +16,8 @@ pub struct Names<'a> {
     pub entities: Vec<Entity>,
     /// `lists.NAME`
     pub lists: Vec<String>,
+    /// Texts by their names, among which `travel_time` finds its timetable.
+    pub files: &'a [(String, String)],
 }
 
 /// A value of the event.

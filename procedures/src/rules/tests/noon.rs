@@ -23,7 +23,7 @@ use crate::{
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value as Json, json};
-use tollgate_schema::{catalog::PackDef, value::Value};
+use tollgate_schema::{catalog::PackDef, typed::Access as _, value::Value};
 
 const MINUTE_US: i64 = 60_000_000;
 const DAY_US: i64 = 1440 * MINUTE_US;
@@ -365,13 +365,61 @@ fn events_of_two_customers_with_one_id_have_their_own_reviews_labels_and_penalti
             let (id, verdict) = (id.map(str::to_string), verdict.map(str::to_string));
             let work =
                 ReviewWork { policy: spends(), id, state, reviewer: "ann".into(), verdict, note: None };
-            world.0.call_own(&work).unwrap()["reviews"][0]["decision"]["about"]["wallet"].clone()
+            let answer = world.0.call_own(&work);
+            answer.map_or(json!("refused"), |it| it["reviews"][0]["decision"]["about"]["wallet"].clone())
         };
         assert_eq!(work(None, ReviewState::Claimed, None), **wallet);
         assert_eq!(work(Some("x"), ReviewState::Closed, Some("fraud")), **wallet);
+        assert_eq!(work(Some("x"), ReviewState::Closed, Some("fraud")), "refused");
         let labels = world.0.table("spends").column::<Option<String>>("label");
         assert_eq!(labels.iter().filter(|label| label.as_deref() == Some("fraud")).count(), closed + 1);
     }
+}
+
+#[test]
+fn a_back_test_takes_a_new_column_for_the_time_of_arrival() {
+    let mut world = World::new(&wallet_with(&[]));
+    world.spend("w", "1", 1, "d");
+    let last = "challenge       VARCHAR(8 BYTES)";
+    let wider = wallet_with(&[(last, &format!("{last}, arrived TIMESTAMP DEFAULT NOW NOT NULL"))]);
+    assert_eq!(world.backtest(Some(&wider), 0)["differing"], 0);
+}
+
+#[test]
+fn a_suppressed_rule_hides_no_overflow() {
+    let last =
+        "[[rule]]\nname = 'huge'\nwhen = 'cents * cents > 99000 * 99000'\naction = 'REVIEW'\n[otherwise]";
+    let mut world =
+        World::new(&wallet_with(&[("[otherwise]\naction = \"PASS", &format!("{last}\naction = \"PASS"))]));
+    world.suppress("w", &["over_limit"]).unwrap();
+    assert_eq!(
+        [("1", 99_000), ("2", 4_000_000_000)].map(|(id, cents)| world.spend("w", id, cents, "d")),
+        ["PASS", "REVIEW"]
+    );
+}
+
+#[test]
+fn an_explanation_says_what_the_rules_wrote() {
+    let mut world =
+        World::new(&wallet_with(&[("give = { heat = 70 }", "give = { heat = 70 }\ntag = ['watched']")]));
+    let mut remarks = |id: &str, cents: i64| {
+        world.spend("w", id, cents, "d");
+        let policy = world.0.registry().policies().get("wallet", "spends").unwrap().clone();
+        let (id, partition) = (policy.decision_id(id), world.0.partition_of("w"));
+        let kept = policy.decision_in(partition.store(), &id).unwrap().unwrap();
+        rules::explanation::explain(&id, &kept.decision, &policy).remove("remarks").unwrap_or_default()
+    };
+    assert_eq!(
+        remarks("1", 1000),
+        json!(["regular gives this wallet 1 trust for 90d, as far as its limits allow."])
+    );
+    // A refused event earns no reward, though `regular` hits.
+    assert_eq!(["2", "3"].map(|id| remarks(id, 99_000)), [Json::Null, Json::Null]);
+    let written = [
+        "third_block gives this wallet 70 heat for 7d, as far as its limits allow.",
+        "third_block tags this wallet as watched for 1d.",
+    ];
+    assert_eq!(remarks("4", 99_000), json!(written));
 }
 
 #[test]

@@ -125,13 +125,23 @@ fn an_overflow_takes_the_strictest_row_of_a_table() {
 #[test]
 fn a_rule_that_would_not_decide_hides_no_overflow() {
     let one_rule = "[[rule]]\nname = 'r0'\nwhen = '''size > 5'''\naction = 'STOP'";
-    let table = edited(one_rule, "table = [{ name = 't', file = 't.csv' }]", "");
-    let table = with_file(table, "t.csv", "size * size,kind,action\n> 1000,,REFUSE\n,kind,PASS\n,,BLOCK");
+    let table = |last: &str| {
+        let pack = edited(one_rule, "table = [{ name = 't', file = 't.csv' }]", "");
+        with_file(
+            pack,
+            "t.csv",
+            &format!("size * size,kind,action\n> 1000,,REFUSE\n,kind,PASS\n{last},,BLOCK"),
+        )
+    };
     let rule = |(when, action): (&str, &str)| {
         format!("[[rule]]\nname = '{}'\nwhen = '{when}'\naction = '{action}'\n", action.to_lowercase())
     };
-    let rules = [("size * size > 1000", "REFUSE"), ("size > 1", "PASS"), ("size > 0", "BLOCK")].map(rule);
-    for pack in [table, edited(one_rule, &rules.concat(), "")] {
+    let rules = |last| {
+        let rules = [("size * size > 1000", "REFUSE"), ("size > 1", "PASS"), (last, "BLOCK")].map(rule);
+        edited(one_rule, &rules.concat(), "")
+    };
+    // The last rule really hits, or overflows, too.
+    for pack in [table(""), table("> 1000000"), rules("size > 0"), rules("size * size > 1000000")] {
         let mut database = running(&pack);
         assert_eq!(
             [5, 4_000, 4_000_000_000].map(|size| decide(&mut database, size).0),
@@ -496,6 +506,55 @@ fn operands_that_cannot_be_meant_are_told() {
     ] {
         assert_eq!(warnings_of(&[sound]), Vec::<String>::new(), "{sound}");
     }
+}
+
+#[test]
+fn an_action_that_only_sounds_like_a_usual_one_has_to_be_explained() {
+    let is_refused = |action: &str, more: &str| {
+        let mut pack = edited("'STOP'", &format!("'{action}'"), more);
+        pack.files[0].1 = pack.files[0].1.replace("VARCHAR(8)", "VARCHAR(20)");
+        let refusal = check(&Registry::new(), &pack).err();
+        refusal.inspect(|found| assert!(found[0].message.contains("say in [actions]"), "{found:?}")).is_some()
+    };
+    for action in ["NO_PAY", "DISALLOW", "REVOKE", "PASS_LATER", "UNBLOCK", "NOT_FRAUD", "THRESHOLD"] {
+        assert!(is_refused(action, ""), "{action}");
+        assert!(!is_refused(action, &format!("\n[actions]\n{action} = 'reject'")), "{action}");
+    }
+    for action in ["STOP", "approved", "ALLOWED", "PAY_WITH_FEE", "BLOCK_CARD", "SOFT_DECLINE", "STEP_UP"] {
+        assert!(!is_refused(action, ""), "{action}");
+    }
+}
+
+#[test]
+fn nobody_travels_faster_than_the_timetable_of_his_pack() {
+    let too_fast = "owner.things.exists(t, now - t.at < travel_time(t.size, size, 'hops.csv'))";
+    let with = |file: &str, text: &str| with_file(pack_of(&[too_fast]), file, text);
+    let mut database = running(&with("hops.csv", "from,to,time\n1,2,5m\n2,3,5m"));
+    let mut tap = |(minutes, station): (i64, i64)| {
+        database.now_us += minutes * 60_000_000;
+        decide(&mut database, station).0
+    };
+    assert_eq!([(0, 1), (9, 3), (6, 2), (1, 9)].map(&mut tap), ["PASS", "STOP", "PASS", "PASS"]);
+    let told = |pack: PackDef| check(&Registry::new(), &pack).map(drop).unwrap_err().remove(0).message;
+    assert_eq!(told(with("hop.csv", "")), "the pack has no file hops.csv; did you mean hop.csv?");
+    assert_eq!(
+        told(with("hops.csv", "from,to,time\n1,2,-5m")),
+        "hops.csv: line 2: a hop takes from 0s to 30d"
+    );
+}
+
+#[test]
+fn a_repetition_may_bring_a_value_that_its_policy_has_come_to_read() {
+    let pack = edited("time = 'at'", "time = 'at', id = 'kind'", "");
+    let mut database = running(&pack);
+    let first = database.call("things", (1, Value::Null, 9, 9, "x")).expect("a decision");
+    let mut wider = pack.clone();
+    wider.files[0].1 = pack.files[0].1.replacen(") USING", ", channel VARCHAR(8) DEFAULT 'web') USING", 1);
+    let change = crate::schema_change::SchemaChange::by_pack(database.registry(), &wider, database.now_us);
+    database.change(change.expect("a column may be added").0);
+    let again = database.call("things", (1, Value::Null, 9, 9, "x", "shop")).expect("it is the same event");
+    assert_eq!(again.get::<String>("id"), first.get::<String>("id"));
+    assert!(database.call("things", (1, Value::Null, 8, 9, "x", "shop")).is_err());
 }
 
 #[test]

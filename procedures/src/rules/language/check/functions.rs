@@ -9,6 +9,7 @@ use crate::rules::language::{
     functions::{Function, Network, Parameter, SIGNATURES, Signature},
     scalar::Kind,
     syntax::{Form, Name, Span, Syntax},
+    timetable::Timetable,
 };
 
 /// Bytes that a regular expression may take when it is compiled: the smallest of these that is enough counts
@@ -17,6 +18,9 @@ const PATTERN_BYTES: [usize; 3] = [1 << 14, 1 << 17, 1 << 20];
 
 /// Bytes that all regular expressions of a program may take: ten letters can ask for a megabyte.
 pub(super) const PATTERNS_BYTES_MAX: usize = 32 << 20;
+
+/// Each may come to take megabytes.
+const TIMETABLES_MAX: usize = 4;
 
 /// Functions under `math`.
 pub(in crate::rules::language) const MATHEMATICS: [(&str, Function); 8] = [
@@ -143,6 +147,7 @@ impl Checker<'_> {
                     self.node(Node::Resource(zone), Kind::Text, argument.span)?
                 }
                 (None, Parameter::Network) => self.network(argument)?,
+                (None, Parameter::Timetable) => self.timetable(argument)?,
                 (None, _) => self.pattern(argument)?,
             });
         }
@@ -207,6 +212,28 @@ impl Checker<'_> {
             self.error(argument.span, format!("\"{text}\" is no network; write it as in \"10.0.0.0/8\""))
         })?;
         self.resource(Resource::Network(network), argument.span)
+    }
+
+    fn timetable(&mut self, argument: &Syntax<'_>) -> Checked<NodeId> {
+        let (Form::Text(name), span) = (&argument.form, argument.span) else {
+            return Err(self.error(argument.span, "a timetable is the name of a file in quotes"));
+        };
+        if let Some(known) = self.timetables.get(name) {
+            return self.node(Node::Resource(*known), Kind::Text, span);
+        }
+        let Some((_, text)) = self.names.files.iter().find(|(file, _)| file == name) else {
+            let hint = did_you_mean(name, self.names.files.iter().map(|(file, _)| file.as_str()));
+            return Err(self.error(span, format!("the pack has no file {name}{hint}")));
+        };
+        if self.timetables.len() == TIMETABLES_MAX {
+            return Err(self.error(span, format!("a policy has at most {TIMETABLES_MAX} timetables")));
+        }
+        // An error may quote a cell of any length.
+        let timetable =
+            Timetable::read(text).map_err(|why| self.error(span, format!("{name}: {why:.300}")))?;
+        let place = self.add_resource(Resource::Timetable(Box::new(timetable)), span)?;
+        self.timetables.insert(name.clone(), place);
+        self.node(Node::Resource(place), Kind::Text, span)
     }
 
     fn resource(&mut self, resource: Resource, span: Span) -> Checked<NodeId> {
@@ -277,7 +304,7 @@ fn fits(signature: &Signature, given: &[Option<Kind>]) -> bool {
         && signature.parameters.iter().zip(given).all(|(parameter, kind)| match (parameter, kind) {
             (Parameter::Value(wanted), Some(kind)) => wanted == kind,
             (Parameter::Number, Some(kind)) => kind.is_number(),
-            (Parameter::Pattern | Parameter::Network | Parameter::Zone, None) => true,
+            (Parameter::Pattern | Parameter::Network | Parameter::Zone | Parameter::Timetable, None) => true,
             _ => false,
         })
 }

@@ -87,6 +87,8 @@ pub(super) struct Checker<'a> {
     zones: Vec<(String, u16)>,
     /// Regular expressions by their texts, and their places.
     patterns: FxHashMap<String, u16>,
+    /// Timetables by the names of their files, and their places.
+    timetables: FxHashMap<String, u16>,
     /// What compiled regular expressions may still take.
     pattern_bytes_left: usize,
     /// Names that histories give to their rows, the innermost last.
@@ -105,6 +107,7 @@ impl<'a> Checker<'a> {
             definitions: Vec::new(),
             zones: Vec::new(),
             patterns: FxHashMap::default(),
+            timetables: FxHashMap::default(),
             pattern_bytes_left: PATTERNS_BYTES_MAX,
             bound: Vec::new(),
             depth: 0,

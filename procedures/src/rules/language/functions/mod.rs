@@ -27,6 +27,8 @@ pub(super) enum Parameter {
     Network,
     /// A time zone, known beforehand.
     Zone,
+    /// The name of a file with hops between stations, known beforehand.
+    Timetable,
 }
 
 /// One way to call a function.
@@ -83,7 +85,9 @@ macro_rules! functions {
     };
 }
 
-use Parameter::{Network as NETWORK, Number as NUMBER, Pattern as PATTERN, Zone as ZONE};
+use Parameter::{
+    Network as NETWORK, Number as NUMBER, Pattern as PATTERN, Timetable as TIMETABLE, Zone as ZONE,
+};
 
 const TRUTH: Parameter = Parameter::Value(Kind::Truth);
 const INTEGER: Parameter = Parameter::Value(Kind::Integer);
@@ -182,6 +186,10 @@ functions! {
         Distance "distance_km" (NUMBER, NUMBER, NUMBER, NUMBER) -> Float, "distance_km(lat, lon, p.lat, p.lon)";
         Speed "speed_kmh" (NUMBER, NUMBER, TIME, NUMBER, NUMBER, TIME) -> Float,
             "speed_kmh(lat, lon, now, p.lat, p.lon, p.at)";
+        TravelByNames "travel_time" (TEXT, TEXT, TIMETABLE) -> Duration,
+            "travel_time(t.station, station, \"hops.csv\")";
+        TravelByNumbers "travel_time" (INTEGER, INTEGER, TIMETABLE) -> Duration,
+            "travel_time(t.station, station, \"hops.csv\")";
     }
 }
 

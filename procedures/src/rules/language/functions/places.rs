@@ -1,7 +1,7 @@
-//! Places on the earth, by latitude and longitude in degrees.
+//! Places on the earth, by latitude and longitude in degrees; and stations, by a timetable.
 
 use super::{Arguments, Function};
-use crate::rules::language::{evaluate::Outcome, scalar::Scalar};
+use crate::rules::language::{code::Resource, evaluate::Outcome, scalar::Scalar};
 
 /// The mean radius.
 const EARTH_KM: f64 = 6371.0088;
@@ -10,6 +10,14 @@ const MICROS_PER_HOUR: f64 = 3.6e9;
 const MICROS_MIN: u64 = 1_000_000;
 
 pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
+    if let Some(Resource::Timetable(timetable)) = arguments.resource(2) {
+        let station = |position| match function {
+            Function::TravelByNames => arguments.text(position).map(|name| timetable.named(&name)),
+            _ => arguments.integer(position).map(|number| timetable.numbered(number)),
+        };
+        let ends = station(0)?.zip(station(1)?);
+        return Ok(ends.and_then(|(from, to)| timetable.shortest_us(from, to)).map(Scalar::Duration));
+    }
     if function == Function::Distance {
         let [from, to] = [[0, 1], [2, 3]].map(|place| place.map(|position| arguments.float(position)));
         let distance = distance_km([from[0]?, from[1]?], [to[0]?, to[1]?]);

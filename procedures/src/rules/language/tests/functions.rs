@@ -44,6 +44,8 @@ bin("4111 1111 1111 1111") == "411111" && bin("4111111111111111", 8) == "4111111
 in_network("10.1.2.3", "10.0.0.0/8") && !in_network("11.1.2.3", "10.0.0.0/8")
 distance_km(48.2, 16.4, 48.2, 16.4) == 0 && distance_km(48, 16, -34, 151) > 15000
 speed_kmh(48, 16, now, 49, 16, now - duration("1h")) > 100 && speed_kmh(48, 16, now, 49, 16, now) > 100000
+travel_time(1, cents - 2, "hops.csv") == duration("150s")
+travel_time("DE", country, "hops.csv") == duration("1h")
 "#;
 
 #[test]
@@ -83,6 +85,8 @@ fn what_has_no_result_is_unknown() {
         "bin(merchant) == \"x\"",
         "in_network(merchant, \"10.0.0.0/8\")",
         "distance_km(100, 0, 0, 0) > 5",
+        "travel_time(\"1\", \"AT\", \"hops.csv\") > duration(\"1h\")",
+        "travel_time(1, 4, \"hops.csv\") > duration(\"1h\")",
         "math.abs(-9223372036854775807 - 1) > 5",
     ] {
         let event = [("country", Value::from("AT")), ("merchant", Value::from("Shop"))];

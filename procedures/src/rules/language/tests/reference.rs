@@ -43,7 +43,8 @@ struct Example {
 
 impl Example {
     fn new(page: &str) -> Example {
-        let policy = Policy::new(block(page, "sql"), "payments", &["blocked"]);
+        let mut policy = Policy::new(block(page, "sql"), "payments", &["blocked"]);
+        policy.files = vec![("hops.csv".to_string(), block(page, "csv").to_string())];
         let policy = policy.entity("account", Some("accounts"), &[("payments", "payments", "at")]);
         let value = |table: &str, (name, cell): (&&'_ str, &&str)| {
             let table = policy.catalog.table(policy.table(table));

@@ -73,6 +73,7 @@ pub(super) struct Policy {
     variables: Vec<Variable>,
     entities: Vec<Entity>,
     lists: Vec<String>,
+    pub(super) files: Vec<(String, String)>,
 }
 
 impl Policy {
@@ -91,6 +92,7 @@ impl Policy {
             variables,
             entities: Vec::new(),
             lists: lists.iter().map(|l| l.to_string()).collect(),
+            files: vec![("hops.csv".to_string(), "from,to,time\n1,2,90s\n3,2,1m\nAT,DE,1h".to_string())],
         }
     }
 
@@ -118,6 +120,7 @@ impl Policy {
             variables: self.variables.clone(),
             entities: self.entities.clone(),
             lists: self.lists.clone(),
+            files: &self.files,
         })
     }
 
