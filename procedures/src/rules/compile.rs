@@ -397,14 +397,19 @@ impl PolicyCompiler<'_> {
             }
         }
         let (explained, is_told) = (&self.definition.actions.0, !self.decides());
-        for (action, _) in &actions {
+        for (action, outcome) in &actions {
             let is_clear = is_told || explained.iter().any(|(known, _)| known == action);
             if let Some(word) = misleading_word(action).filter(|_| !is_clear) {
                 let at = self.findings.place_of(action).unwrap_or(self.definition.policy.span().start);
+                let meaning = super::explanation::outcome_word(*outcome);
                 let message = format!(
-                    "{action} would count as {word}: say in [actions] what it means, such as \"reject\""
+                    "{action} would mean \"{meaning}\", for the {word} in it: say in [actions] which of \
+                     accept, review, reject and block it means"
                 );
                 self.findings.mistake(at, message);
+            } else if action.trim().is_empty() && !is_told {
+                self.findings
+                    .mistake(self.definition.policy.span().start, "an action is empty: give it a name");
             }
         }
         for (action, meaning) in explained {

@@ -1,7 +1,7 @@
 //! Decision tables: each row of a CSV file is a rule. Columns that say what comes of it have fixed names; in
 //! all others a cell is a condition on what the column is called after: `> 50000`, `!= "card"`, `DE`.
 
-use super::definition::TableDefinition;
+use super::{csv_file, definition::TableDefinition};
 
 /// A row as a rule.
 #[derive(Debug, PartialEq)]
@@ -28,16 +28,9 @@ pub(super) fn rules(
     text: &str,
     is_text: impl Fn(&str) -> bool,
 ) -> Result<Vec<TableRule>, (usize, String)> {
-    // Excel writes semicolons where numbers have commas.
-    let header = text.lines().next().unwrap_or_default();
-    let delimiter = if header.contains(';') && !header.contains(',') { b';' } else { b',' };
-    let mut reader =
-        csv::ReaderBuilder::new().delimiter(delimiter).trim(csv::Trim::All).from_reader(text.as_bytes());
-    // The reader's position is that behind the row before, which may be in the midst of line ends.
-    let start = |position: Option<&csv::Position>| {
-        let rest = position.and_then(|position| text.get(position.byte() as usize..)).unwrap_or(text);
-        text.len() - rest.trim_start_matches(['\r', '\n']).len()
-    };
+    let has_semicolons = csv_file::has_semicolons(text);
+    let mut reader = csv_file::reader_for(text).from_reader(text.as_bytes());
+    let start = |position: Option<&csv::Position>| csv_file::row_start(text, position);
     let place =
         |error: csv::Error| (start(error.position()), format!("it is no CSV file with a header: {error}"));
     let headers = reader.headers().map_err(place)?.clone();
@@ -73,14 +66,14 @@ pub(super) fn rules(
                 "customer" => rule.customer = text(),
                 "advise" => rule.advise = text(),
                 _ if cell.is_empty() => {}
-                subject if delimiter == b';' && !is_text(subject) && may_group_thousands(cell) => {
+                subject if has_semicolons && !is_text(subject) && may_group_thousands(cell) => {
                     return Err((
                         at,
                         format!("'{cell}': a point is a decimal point here, so write thousands without one"),
                     ));
                 }
                 subject => {
-                    if delimiter == b';' && !is_text(subject) && !cell.contains(['"', '\'']) {
+                    if has_semicolons && !is_text(subject) && !cell.contains(['"', '\'']) {
                         let mut words = cell.split(|it: char| !it.is_alphanumeric() && it != '.');
                         let doubtful = words.find(|word| may_group_thousands(word)).map(str::to_string);
                         rule.doubtful_number = rule.doubtful_number.or(doubtful);

@@ -34,6 +34,7 @@ mod compiled_catalog;
 pub(crate) mod conflicts;
 mod consequences;
 mod costs;
+mod csv_file;
 mod decide;
 mod decision_table;
 pub mod decisions;

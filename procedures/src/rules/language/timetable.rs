@@ -3,10 +3,11 @@
 //! Never knows: where the file comes from, and when trains run.
 
 use super::spans;
+use crate::rules::csv_file;
 use rustc_hash::FxHashMap;
 use sha2::{Digest, Sha256};
 use std::{cmp::Reverse, collections::BinaryHeap, fmt, sync::OnceLock};
-use tollgate_schema::timestamp::MICROS_PER_DAY;
+use tollgate_schema::{nearest::did_you_mean, timestamp::MICROS_PER_DAY};
 
 /// They bound the memory of all times, to 8 MB, and the search from one station, for which an event waits.
 const STATIONS_MAX: usize = 1_000;
@@ -42,9 +43,9 @@ impl Timetable {
     /// Reads CSV with the heading `from,to,time`. A hop goes both ways, unless the way back has a line of its
     /// own. An error names the line.
     pub(super) fn read(text: &str) -> Result<Timetable, String> {
-        let mut reader = csv::ReaderBuilder::new().trim(csv::Trim::All).from_reader(text.as_bytes());
-        if !reader.headers().is_ok_and(|heading| *heading == HEADING[..]) {
-            return Err(format!("its first line has to be {}", HEADING.join(",")));
+        let mut reader = csv_file::reader_for(text).flexible(true).from_reader(text.as_bytes());
+        if !reader.headers().is_ok_and(|heading| heading.iter().map(str::to_lowercase).eq(HEADING)) {
+            return Err(format!("its first line has to be {}, with no other column", HEADING.join(",")));
         }
         let mut timetable = Timetable {
             by_name: FxHashMap::default(),
@@ -59,11 +60,17 @@ impl Timetable {
             if count == HOPS_MAX {
                 return Err(format!("it has more than {HOPS_MAX} hops"));
             }
-            let line = record.position().map_or(0, csv::Position::line);
-            let (ends, time_us) = timetable.hop(&record).map_err(|why| format!("line {line}: {why}"))?;
+            if record.iter().all(str::is_empty) {
+                continue;
+            }
+            let line = || text[..csv_file::row_start(text, record.position())].lines().count() + 1;
+            let (ends, time_us) = timetable.hop(&record).map_err(|why| format!("line {}: {why}", line()))?;
             // Several lines may serve two stations.
             let known_us = given.entry(ends).or_insert(time_us);
             *known_us = time_us.min(*known_us);
+        }
+        if given.is_empty() {
+            return Err("it has no hop".to_string());
         }
         for (&[from, to], &time_us) in &given {
             timetable.hops[from].push((to, time_us));
@@ -76,11 +83,15 @@ impl Timetable {
     }
 
     fn hop(&mut self, record: &csv::StringRecord) -> Result<([usize; 2], i64), String> {
-        let time_us = spans::parse(&record[2])?;
+        // Quotes behind a blank are none to the reader.
+        let [from, to, time] = Vec::from_iter(record.iter().map(|cell| cell.trim_matches('"')))[..] else {
+            return Err("a hop has two stations and a time, as in A,B,2m30s".to_string());
+        };
+        let time_us = spans::parse(time)?;
         if !(0..=HOP_US_MAX).contains(&time_us) {
             return Err("a hop takes from 0s to 30d".to_string());
         }
-        Ok(([self.add(&record[0])?, self.add(&record[1])?], time_us))
+        Ok(([self.add(from)?, self.add(to)?], time_us))
     }
 
     fn add(&mut self, name: &str) -> Result<usize, String> {
@@ -110,6 +121,16 @@ impl Timetable {
 
     pub(super) fn numbered(&self, number: i64) -> Option<Station> {
         self.by_number.get(&number).copied()
+    }
+
+    /// Whether any station is called by an integer.
+    pub(super) fn has_numbers(&self) -> bool {
+        !self.by_number.is_empty()
+    }
+
+    /// For a message about a name that is no station's.
+    pub(super) fn hint(&self, name: &str) -> String {
+        did_you_mean(name, self.by_name.keys().map(|known| &**known))
     }
 
     /// In microseconds. `None`: no way leads there.
@@ -156,7 +177,7 @@ mod tests {
         for seed in 0..200 {
             let random = &mut StdRng::seed_from_u64(seed);
             let (mut text, mut given) = ("from,to,time\n".to_string(), [[None; COUNT]; COUNT]);
-            for _ in 0..random.random_range(0..20) {
+            for _ in 0..random.random_range(1..20) {
                 let [from, to] = [(); 2].map(|()| random.random_range(0..COUNT));
                 let seconds = random.random_range(0..50_i64);
                 text += &format!("{from},{to},{seconds}s\n");
@@ -191,7 +212,8 @@ mod tests {
         for (lines, told) in [
             ("a,b,1m\na,c,-1s".to_string(), "line 3: a hop takes from 0s to 30d"),
             ("a,b,soon".to_string(), "line 2: "),
-            ("a,b".to_string(), "line: 2"),
+            ("a,b,1m\r\n\r\n,,\r\na,b".to_string(), "line 5: a hop has two stations and a time"),
+            (String::new(), "it has no hop"),
             (",b,1m".to_string(), "line 2: a station has no name"),
             ("7,07,1m".to_string(), "line 2: the station 7 is written in two ways"),
             (many(STATIONS_MAX, |station| format!("hub,{station},1m\n")), "more than 1000 stations"),
@@ -200,9 +222,15 @@ mod tests {
             let refusal = Timetable::read(&format!("from,to,time\n{lines}")).expect_err(told);
             assert!(refusal.contains(told), "{refusal}");
         }
-        assert_eq!(
-            Timetable::read("a,b,1m").expect_err("a heading"),
-            "its first line has to be from,to,time"
-        );
+        let refusal = Timetable::read("a,b,1m").expect_err("it has no heading");
+        assert!(refusal.starts_with("its first line has to be from,to,time"), "{refusal}");
+    }
+
+    #[test]
+    fn a_file_may_come_from_a_spreadsheet() {
+        let timetable =
+            Timetable::read("\u{feff}From;To;Time\r\n\"a\"; \"b\"; 1s\r\n;;\r\n").expect("it is sound");
+        let [from, to] = ["a", "b"].map(|name| timetable.named(name).expect("a station"));
+        assert_eq!(timetable.shortest_us(from, to), Some(1_000_000));
     }
 }

@@ -520,6 +520,7 @@ fn an_action_that_only_sounds_like_a_usual_one_has_to_be_explained() {
         assert!(is_refused(action, ""), "{action}");
         assert!(!is_refused(action, &format!("\n[actions]\n{action} = 'reject'")), "{action}");
     }
+    assert!(check(&Registry::new(), &edited("'STOP'", "''", "")).is_err(), "an action has a name");
     for action in ["STOP", "approved", "ALLOWED", "PAY_WITH_FEE", "BLOCK_CARD", "SOFT_DECLINE", "STEP_UP"] {
         assert!(!is_refused(action, ""), "{action}");
     }
@@ -536,6 +537,13 @@ fn nobody_travels_faster_than_the_timetable_of_his_pack() {
     };
     assert_eq!([(0, 1), (9, 3), (6, 2), (1, 9)].map(&mut tap), ["PASS", "STOP", "PASS", "PASS"]);
     let told = |pack: PackDef| check(&Registry::new(), &pack).map(drop).unwrap_err().remove(0).message;
+    let of_names = "from,to,time\nHarvard,Porter,2m";
+    assert!(
+        told(with("hops.csv", of_names)).contains("is an integer, and the timetable's stations have names")
+    );
+    let misspelt = pack_of(&["travel_time(kind, 'Harvrd', 'hops.csv') > duration('1m')"]);
+    let misspelt = told(with_file(misspelt, "hops.csv", of_names));
+    assert_eq!(misspelt, "the timetable has no station Harvrd; did you mean Harvard?");
     assert_eq!(told(with("hop.csv", "")), "the pack has no file hops.csv; did you mean hop.csv?");
     assert_eq!(
         told(with("hops.csv", "from,to,time\n1,2,-5m")),

@@ -7,7 +7,7 @@ use crate::rules::language::{
     calendar::Zone,
     code::{Node, NodeId, Resource},
     functions::{Function, Network, Parameter, SIGNATURES, Signature},
-    scalar::Kind,
+    scalar::{Kind, Scalar},
     syntax::{Form, Name, Span, Syntax},
     timetable::Timetable,
 };
@@ -151,6 +151,12 @@ impl Checker<'_> {
                 (None, _) => self.pattern(argument)?,
             });
         }
+        if let ([.., Parameter::Timetable], [Some(from), Some(to), Some(file)]) =
+            (signature.parameters, &nodes[..])
+        {
+            self.check_station(*from, *file, arguments[0].span)?;
+            self.check_station(*to, *file, arguments[1].span)?;
+        }
         let call = Node::Call(signature.function, nodes.into_iter().flatten().collect());
         if signature.function.may_change() {
             return self.asked(call, signature.result, span);
@@ -171,7 +177,10 @@ impl Checker<'_> {
         examples.dedup();
         let given = if given.is_empty() { "nothing".to_owned() } else { given.join(", ") };
         let examples = examples.join(" or ");
-        self.error(span, format!("{} is written {examples}; it was given {given}", function.text))
+        let name = function.text;
+        let more =
+            if name == "travel_time" { ", with two texts or two integers, and a name in quotes" } else { "" };
+        self.error(span, format!("{name} is written {examples}{more}; it was given {given}"))
     }
 
     fn pattern(&mut self, argument: &Syntax<'_>) -> Checked<NodeId> {
@@ -234,6 +243,26 @@ impl Checker<'_> {
         let place = self.add_resource(Resource::Timetable(Box::new(timetable)), span)?;
         self.timetables.insert(name.clone(), place);
         self.node(Node::Resource(place), Kind::Text, span)
+    }
+
+    /// Refuses a station that the timetable can't have, for its rule would never hit.
+    fn check_station(&self, station: NodeId, file: NodeId, span: Span) -> Checked<()> {
+        let code = &self.builder.code;
+        let Node::Resource(place) = code.node(file) else { return Ok(()) };
+        let Resource::Timetable(timetable) = &code.resources[usize::from(*place)] else { return Ok(()) };
+        let refusal = match code.constant(station) {
+            Some(Scalar::Text(name)) if timetable.named(&name).is_none() => {
+                format!("the timetable has no station {name}{}", timetable.hint(&name))
+            }
+            Some(Scalar::Integer(number)) if timetable.numbered(number).is_none() => {
+                format!("the timetable has no station {number}")
+            }
+            None if code.kind(station) == Kind::Integer && !timetable.has_numbers() => {
+                format!("`{}` is an integer, and the timetable's stations have names", self.text(span))
+            }
+            _ => return Ok(()),
+        };
+        Err(self.error(span, refusal))
     }
 
     fn resource(&mut self, resource: Resource, span: Span) -> Checked<NodeId> {

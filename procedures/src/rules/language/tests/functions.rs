@@ -86,7 +86,7 @@ fn what_has_no_result_is_unknown() {
         "in_network(merchant, \"10.0.0.0/8\")",
         "distance_km(100, 0, 0, 0) > 5",
         "travel_time(\"1\", \"AT\", \"hops.csv\") > duration(\"1h\")",
-        "travel_time(1, 4, \"hops.csv\") > duration(\"1h\")",
+        "travel_time(merchant, \"AT\", \"hops.csv\") > duration(\"1h\")",
         "math.abs(-9223372036854775807 - 1) > 5",
     ] {
         let event = [("country", Value::from("AT")), ("merchant", Value::from("Shop"))];
