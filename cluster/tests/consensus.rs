@@ -160,6 +160,20 @@ fn a_node_whose_clock_is_off_leads_nothing() {
 }
 
 #[test]
+fn of_clocks_that_have_never_agreed_the_earlier_one_counts() {
+    const DAY_US: i64 = 86_400_000_000;
+    let mut nodes = Nodes(Vec::new());
+    ["a", "b"].into_iter().for_each(|name| nodes.add(name));
+    nodes.0[1].clock_us = DAY_US;
+    nodes.run(SECOND);
+    assert_eq!(nodes.0[1].consensus.clock_lead_max_us(), Some(500_000));
+    assert_eq!(nodes.0[0].consensus.clock_ahead(), Some(("b".to_owned(), DAY_US)));
+    nodes.0[0].clock_us = DAY_US;
+    nodes.run(SECOND);
+    assert_eq!(nodes.0[1].consensus.clock_lead_max_us(), Some(DAY_US + 500_000));
+}
+
+#[test]
 fn a_node_that_lost_its_disk_has_no_vote_until_it_has_everything() {
     let mut nodes = Nodes::three();
     nodes.0[2].is_cut_off = true;

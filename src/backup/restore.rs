@@ -236,7 +236,7 @@ fn explain(
         let range = |earliest_us| format!("from {} to {}", Moment(earliest_us), Moment(last.taken_us));
         ranges.extend(earliest_us.map(range));
     }
-    anyhow::anyhow!("there is every moment {}", ranges.join(", and "))
+    anyhow::anyhow!("the backups lack that moment; there is every moment {}", ranges.join(", and "))
 }
 
 /// Of a backup that no other goes before; `None`: it is damaged.

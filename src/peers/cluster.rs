@@ -186,16 +186,20 @@ impl Cluster {
     }
 
     /// Passes a client's bytes on and the leader's back, until both have hung up or the leader is lost. When
-    /// this node stops, the leader is told that no more requests come, and answers those that it has.
+    /// this node stops or another one leads, the leader is told that no more requests come, and answers those
+    /// that it has. Else one that was just replaced might pass them on, until it counts as lost.
     pub(crate) async fn pass_on(&self, client: Stream, leader: u64, upstream: Stream) -> io::Result<()> {
         let ((mut from_client, mut to_client), (mut from_leader, mut to_leader)) =
             (client.into_split(), upstream.into_split());
         let stopping =
             async { self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await.is_ok() };
+        let has_successor =
+            |now: &Leadership| now.tenure.is_some() || now.other.is_some_and(|other| other != leader);
         let requests = async {
             tokio::select! {
                 biased;
                 _ = stopping => {}
+                _ = self.replication.wait_for(has_successor) => {}
                 copied = tokio::io::copy(&mut from_client, &mut to_leader) => copied.map(drop)?,
             }
             to_leader.shutdown().await?;
@@ -479,6 +483,23 @@ impl Cluster {
         if self.replication.change(|consensus| consensus.set_warning(subject, text)) {
             text.into_iter().for_each(|text| tracing::error!("{text}"));
         }
+    }
+
+    /// Warns of a node whose clock is ahead. Of two that differ, one finds that of the other; a clock that
+    /// seems to be behind may be a beat that was held up.
+    pub(crate) fn compare_clocks(&self) {
+        let warning = self.replication.read(Consensus::clock_ahead).map(|(name, ahead_us)| {
+            // It is rounded, so that the log does not tell it anew with each beat.
+            let seconds = (ahead_us as f64 / 1e6).round();
+            let units = [(86_400.0, "d"), (3_600.0, "h"), (60.0, "m")];
+            let (length, unit) =
+                units.into_iter().find(|(length, _)| seconds >= *length).unwrap_or((1.0, "s"));
+            let count = seconds / length;
+            format!(
+                "the clock of {name} is ahead of this node's by about {count:.0}{unit}: set the wrong one"
+            )
+        });
+        self.warn("clocks", warning.as_deref());
     }
 
     pub(crate) fn report(&self) -> ClusterReport {

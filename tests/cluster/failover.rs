@@ -90,6 +90,8 @@ fn transactions_follow_a_clock_that_jumps_ahead_only_if_another_node_agrees() {
     let tomorrow_us = now_us() + MICROS_PER_DAY;
     faults::set(leader, Fault::ClockAhead);
     assert!((0..10).all(|_| now_us() < tomorrow_us));
+    let is_warned = || report(follower).nodes[0].view.warnings.concat().contains("is ahead of this node's");
+    wait::until(|| is_warned().then_some(())).expect("the difference is told");
     faults::set(follower, Fault::ClockAhead);
     wait::until(|| (now_us() > tomorrow_us).then_some(())).expect("two clocks are believed");
 }

@@ -12,7 +12,7 @@ const DISK_STALL_TICKS: u64 = 500 / TICK_MS;
 /// A tenure ends when entries wait and none is committed for so long: callers are owed an answer.
 const NO_QUORUM_TICKS: u64 = 2_000 / TICK_MS;
 /// Clocks may differ by so much.
-pub(super) const CLOCK_OFFSET_MAX_US: u64 = 500_000;
+const CLOCK_OFFSET_MAX_US: u64 = 500_000;
 /// A beat that was held up looks like a clock that is behind, but not for so long.
 const CLOCK_OFF_TICKS: u64 = 500 / TICK_MS;
 /// A handover that fails holds up calls for an election timeout, so one is tried only so often.
@@ -222,13 +222,30 @@ impl Consensus {
     }
 
     /// By how many microseconds the time of day is ahead of the steady clock at most, as far as another node
-    /// has confirmed. `None`: nobody has, or nobody is needed.
+    /// has confirmed. `None`: none was heard, or none is needed.
     ///
     /// It takes a while to find that a clock has jumped, and with one follower it can't be found. But the
     /// time of transactions never goes back, so one with a wrong time would make rows expire on all nodes.
     pub fn clock_lead_max_us(&self) -> Option<i64> {
         let Now { steady_us, wall_us } = self.agreement.filter(|_| !self.replica.is_sole_voter())?;
         Some(wall_us - steady_us as i64 + CLOCK_OFFSET_MAX_US as i64)
+    }
+
+    /// Takes note of a beat's time. Of two clocks that have never agreed the earlier one counts, for time can
+    /// catch up, and never goes back.
+    pub(super) fn compare_clock(&mut self, other_us: i64) {
+        if other_us.abs_diff(self.now.wall_us) <= CLOCK_OFFSET_MAX_US {
+            self.agreement = Some(self.now);
+        } else if self.agreement.is_none() {
+            self.agreement = Some(Now { wall_us: other_us.min(self.now.wall_us).max(0), ..self.now });
+        }
+    }
+
+    /// The name of a living node whose clock is too far ahead of this one's, and by how many microseconds.
+    pub fn clock_ahead(&self) -> Option<(String, i64)> {
+        let mut heard = self.peers.values().filter(|peer| peer.is_alive(self.ticks));
+        let peer = heard.find(|peer| peer.clock_offset_us > CLOCK_OFFSET_MAX_US as i64)?;
+        Some((peer.name.clone(), peer.clock_offset_us))
     }
 
     fn may_lead(&self) -> bool {

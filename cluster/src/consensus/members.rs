@@ -18,7 +18,8 @@ pub enum ChangeRefusal {
     NotLeader,
     /// Nobody could take over.
     #[error(
-        "only a voter that is alive, has caught up and is not drained can take over: see `tollgate cluster status`"
+        "only a voter that is alive, has caught up, is not drained and has no trouble with its clock, disk \
+         or memory can take over: see `tollgate cluster status`"
     )]
     NoSuccessor,
     /// The leader does not remove itself.

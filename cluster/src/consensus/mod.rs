@@ -245,10 +245,9 @@ impl Consensus {
                 self.pause = self.pause.max(beat.pause);
                 self.scrub.wanted_index = self.scrub.wanted_index.max(beat.scrub.wanted_index);
                 let is_leader_s = !beat.members.is_empty() && self.replica.leader() == Some(from);
+                let other_us = beat.wall_us;
                 peer.hear(beat, self.ticks, self.now.wall_us);
-                if peer.clock_offset_us.unsigned_abs() <= leadership::CLOCK_OFFSET_MAX_US {
-                    self.agreement = Some(self.now);
-                }
+                self.compare_clock(other_us);
                 // It travels with the answer to raft's heartbeat, and the leader wakes once for both.
                 if is_leader_s {
                     self.has_answered_beat = true;

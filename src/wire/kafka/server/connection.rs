@@ -68,7 +68,11 @@ pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()
     let mut writer = tokio::task::JoinSet::new();
     writer.spawn(write_responses(write, outgoing));
     let serve = async {
-        let outcome = read_requests(&mut read, &mut session, due).await;
+        let outcome = read_requests(&mut read, &mut session, &due).await;
+        if session.is_producer {
+            pause_before_end(&session.front, &due).await;
+        }
+        drop(due);
         // A producer would send records again that are carried out. Others lose nothing by asking the next
         // leader at once.
         if front.is_closed() && !session.is_producer {
@@ -92,11 +96,23 @@ pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()
     }
 }
 
+/// kafka-python throws away the responses that it reads together with the end of their connection.
+async fn pause_before_end(front: &KafkaFront, due: &Sender<PendingResponse>) {
+    let pause = async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        Out::default()
+    };
+    if let Ok(nothing) = front.room.of_connection().take(0).await {
+        // A writer that has no room for it is not at its end.
+        let _ = due.try_send((Due::Later(Box::pin(pause)), nothing));
+    }
+}
+
 /// Ends between two requests when the front is closed: what has begun gets its response.
 async fn read_requests(
     read: &mut (impl AsyncRead + Unpin),
     session: &mut Session,
-    due: Sender<PendingResponse>,
+    due: &Sender<PendingResponse>,
 ) -> io::Result<()> {
     let (front, room) = (session.front.clone(), session.front.room.of_connection());
     let login_end = clock::now() + Duration::from_millis(limits::LOGIN_MAX_MS);
