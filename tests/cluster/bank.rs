@@ -1,7 +1,7 @@
-//! Clients of all nodes write and read while nodes are killed, paused, cut off and asked to hand over. Each
-//! write notes its place, so the order of commits is known, and the history can be checked for strict
-//! serializability: every read is the state after some number of writes, and that order agrees with real
-//! time.
+//! Clients of all nodes write and read while nodes are killed, paused, cut off and asked to hand over, and
+//! while their disks and clocks fail. Each write notes its place, so the order of commits is known, and the
+//! history can be checked for strict serializability: every read is the state after some number of writes,
+//! and that order agrees with real time.
 //!
 //! These are the five workloads by which VoltDB tests itself, in one history. Transfers are transactions over
 //! partitions (*multi*). A replicated table counts them, and each partition's copy is read (*redundant

@@ -1,5 +1,6 @@
 //! When this node runs calls, when it gives way to another, and how a dead leader is replaced without waiting
 //! for a timeout. Durations are counted in ticks, so a process that was paused blames nobody for that time.
+//! Clocks are compared here, too, for a wrong one must not give transactions their time.
 
 use std::collections::VecDeque;
 

@@ -160,7 +160,8 @@ pub struct Consensus {
     outbox: Outbox,
     name: String,
     now: Now,
-    /// The last moment at which another node had the same time of day.
+    /// The last moment at which another node had the same time of day. Before that: the first beat, with the
+    /// earlier of the two times.
     agreement: Option<Now>,
     ticks: u64,
     peers: BTreeMap<u64, Peer>,

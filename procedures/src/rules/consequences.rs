@@ -1,5 +1,5 @@
 //! What rules write when they hit, in the transaction that judges: points, tags, entries of lists, columns of
-//! entities' rows.
+//! entities' rows. Explanations tell of it by the same choice of rules.
 
 use super::{
     decide::Decided,

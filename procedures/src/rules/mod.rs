@@ -2,13 +2,13 @@
 //! of its events. The catalogue keeps it like a table, and each policy with an event is a procedure.
 //!
 //! In reading order:
-//! - [`definition`] is what the files say, [`decision_table`] what a CSV file of rules says;
+//! - [`definition`] is what the files say, [`decision_table`] what a [`csv_file`] of rules says;
 //! - [`compile`] makes a [`policy`] of it, over the tables of a catalogue, and tells each error with its
 //!   place ([`finding`]); [`language`] compiles the expressions, and [`models`] reads trained models;
 //! - [`compiled_catalog`] passes on what is compiled, [`paths`] lets no two packs have the same, and
 //!   [`conflicts`] finds what else would keep rules from working;
 //! - [`decide`] is the procedure: it looks at the store through [`facts`], judges, and keeps a [`stored`]
-//!   decision for as long as [`lifetimes`] says;
+//!   decision for as long as [`lifetimes`] says; [`overflow`] says which rules hit if numbers are too large;
 //! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
 //!   comes of it; [`formats`] does both for the messages of banks, and [`tokens`] hides their numbers;
 //! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, [`histories`] reads
