@@ -389,3 +389,19 @@ fn no_call_runs_on_rows_that_lack_what_is_on_its_way() {
     bench.call("Count", HERE, 0, 1003);
     assert_eq!(bench.settle(), [(3, Status::GracefulFailure, None), (4, Status::Success, Some(1))]);
 }
+
+#[test]
+fn no_call_begins_whose_round_might_not_fit_a_record_of_the_log() {
+    let mut bench = Bench::new();
+    let fitting = (limits::ROUND_EFFECT_BYTES_MAX >> 20) as i64 / MUCH_ROWS + 1;
+    for id in 0..fitting {
+        bench.call("PutMuch", Target::Partition(id as PartitionId % PARTITIONS), id, 1000);
+    }
+    assert_eq!(bench.replies(), []);
+    bench.call("Put", HERE, 0, 1000);
+    assert!(matches!(bench.replies()[..], [(_, status, None)] if status != Status::Success));
+    bench.flush();
+    bench.call("Put", HERE, 0, 1000);
+    let successes = bench.settle().into_iter().filter(|(_, status, _)| *status == Status::Success);
+    assert_eq!(successes.count() as i64, fitting + 1);
+}

@@ -47,6 +47,8 @@ pub struct Engine {
     partitions: Vec<Option<Partition>>,
     /// Log indexes of the rounds that were proposed here and are not committed.
     rounds: VecDeque<u64>,
+    /// Effects in the open blocks. It is right only within [`Engine::run`].
+    round_bytes: usize,
     reply_batcher: ReplyBatcher,
     pub counters: Counters,
     stopwatch: Option<Stopwatch>,
@@ -93,6 +95,7 @@ impl Engine {
             ring,
             partitions,
             rounds: VecDeque::new(),
+            round_bytes: 0,
             reply_batcher: ReplyBatcher::default(),
             counters,
             stopwatch: None,
@@ -154,6 +157,7 @@ impl Engine {
     pub fn run(&mut self, batches: &[Batch], now_us: i64) {
         let mut registry = self.registry.get_owned();
         self.counters.grow(registry.procedures().len());
+        self.round_bytes = self.open_effect_bytes(Target::All);
         let first = registry.clone();
         let calls = || batches.iter().flat_map(|batch| batch.calls.iter().map(move |call| (batch, call)));
         let turns =
@@ -295,9 +299,27 @@ impl Engine {
 
     #[inline]
     fn run_call(&mut self, registered: &Registered, batch: &Batch, call: &Call, now_us: i64) -> CallOutcome {
-        match call.target {
+        if self.round_bytes > limits::ROUND_EFFECT_BYTES_MAX {
+            return refuse(
+                batch,
+                call,
+                "nothing was done: other calls have filled the log; please try again",
+            );
+        }
+        let others_bytes = self.round_bytes - self.open_effect_bytes(call.target);
+        let outcome = match call.target {
             Target::Partition(id) => self.run_single(registered, batch, call, id, now_us),
             Target::All => self.run_multi(registered, batch, call, now_us),
+        };
+        self.round_bytes = others_bytes + self.open_effect_bytes(call.target);
+        outcome
+    }
+
+    #[inline]
+    fn open_effect_bytes(&self, target: Target) -> usize {
+        match target {
+            Target::Partition(id) => self.partition(id).map_or(0, Partition::open_effect_bytes),
+            Target::All => self.partitions().map(Partition::open_effect_bytes).sum(),
         }
     }
 
@@ -404,7 +426,7 @@ impl Engine {
         let outcome = outcome.map(|outcome| outcome.and(refused.map_or(Ok(()), |e| Err(e.into()))));
         let outcome = outcome.unwrap_or_else(|panic| Err(partition::abort_of_panic(&*panic, &self.running)));
         let reply = outcome.and_then(|()| {
-            partition::check_effect_bytes(self.partitions().map(Partition::open_effect_bytes).sum())?;
+            partition::check_effect_bytes(self.open_effect_bytes(Target::All))?;
             let mut reply = Vec::new();
             response::write_success(&mut reply, call.handle, Tables { count, bytes: &tables });
             let home = self.partitions[home].as_mut().expect("all partitions are here");

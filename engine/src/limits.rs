@@ -7,6 +7,10 @@ pub const BLOCK_EFFECT_BYTES_MAX: usize = 4 << 20;
 /// the node, and its successor when the call comes again.
 pub const CALL_EFFECT_BYTES_MAX: usize = 512 << 20;
 
+/// Effects in all open blocks, beyond which no call begins until they are cut. With those of one more call
+/// they still fit a record of the log.
+pub const ROUND_EFFECT_BYTES_MAX: usize = 256 << 20;
+
 /// Calls that wait for a partition whose long call runs. The next is told to try again.
 pub const LONG_CALL_WAITING_BYTES_MAX: usize = 16 << 20;
 

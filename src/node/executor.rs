@@ -462,6 +462,8 @@ impl Executor {
     /// The partitions of a long call are back. What it changed in several becomes one round of the log
     /// before they go home.
     fn take_back(&mut self, mut guest: Engine) -> Result<(), Fatal> {
+        // The blocks of several long calls might not fit one record of the log.
+        self.flush(false);
         self.engine.counters.add(&guest.counters);
         let executors = self.context.executors.clone();
         let (own, others): (Vec<_>, Vec<_>) =
