@@ -324,6 +324,13 @@ pub struct PackDef {
     pub files: Vec<(String, String)>,
 }
 
+impl PackDef {
+    /// The text of the file of that name.
+    pub fn text(&self, file: &str) -> Option<&str> {
+        self.files.iter().find(|(name, _)| name == file).map(|(_, text)| text.as_str())
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionClause {
     pub table: TableId,

@@ -22,8 +22,7 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
     let names: BTreeSet<&String> = before.files.iter().chain(&after.files).map(|(name, _)| name).collect();
     let mut found = Vec::new();
     for file in names.into_iter().filter(|name| !name.ends_with(TEST_SUFFIX) && !is_attachment(name)) {
-        let texts = [before, after]
-            .map(|pack| pack.files.iter().find(|(name, _)| name == file).map_or("", |(_, text)| text));
+        let texts = [before, after].map(|pack| pack.text(file).unwrap_or_default());
         let [mut before, mut after] = match texts.map(toml::from_str::<toml::Table>) {
             [Ok(before), Ok(after)] if file.ends_with(".toml") => [before, after].map(|table| {
                 let mut keys = BTreeMap::new();

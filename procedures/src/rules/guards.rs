@@ -186,7 +186,7 @@ pub fn of(pack: &PackDef) -> ByRule<Guard> {
 }
 
 pub(super) fn text(pack: &PackDef) -> Option<&str> {
-    pack.files.iter().find(|(name, _)| name == FILE).map(|(_, text)| text.as_str())
+    pack.text(FILE)
 }
 
 pub(super) fn read(text: Option<&str>) -> ByRule<Guard> {

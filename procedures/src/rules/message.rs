@@ -64,8 +64,7 @@ pub fn read(
 fn value_of(raw: &str, reading: Reading, parameter: &Parameter) -> Result<Value, String> {
     let micros = |a_second: i64| {
         // Many systems send numbers in quotes, which other columns take, too.
-        let digits = raw.strip_prefix('"').and_then(|raw| raw.strip_suffix('"'));
-        let digits = digits.filter(|digits| digits.parse::<f64>().is_ok()).unwrap_or(raw);
+        let digits = raw.strip_prefix('"').and_then(|raw| raw.strip_suffix('"')).unwrap_or(raw);
         let number = if raw == "null" { return Ok(Value::Null) } else { number::value_of(digits) };
         let micros = match number {
             Some(Value::BigInt(number)) => number.checked_mul(1_000_000 / a_second),

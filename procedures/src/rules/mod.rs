@@ -170,7 +170,7 @@ pub(crate) fn declaration_keys(pack: &PackDef) -> impl Iterator<Item = String> {
 }
 
 fn schema_of(pack: &PackDef) -> &str {
-    pack.files.iter().find(|(name, _)| name == SCHEMA_FILE).map_or("", |(_, text)| text)
+    pack.text(SCHEMA_FILE).unwrap_or_default()
 }
 
 /// What brings a pack into a catalogue: its own tables, then the pack, without test cases.

@@ -21,36 +21,62 @@ impl Policy {
         is_muted: &mut dyn FnMut(&Rule) -> bool,
     ) -> Vec<ExpressionId> {
         let rule = |condition: ExpressionId| &self.rules[self.rule_position(condition)];
-        let counts =
-            |id: &ExpressionId| self.is_against(rule(*id)) && self.program.overflows(*id, event, at_us, seen);
-        let outcome = |rule: &Rule| rule.action.as_ref().map(|action| self.outcome(action) as u8);
-        // Of the rules that really hit, only a table's first row counts, and only one action.
-        let mut real: Vec<&Rule> = judged.hits().map(rule).collect();
-        real.dedup_by(|row, first| row.first_of.is_some() && row.first_of == first.first_of);
-        let mut is_heard = |rule: &&Rule| !(is_muted(rule) && self.may_mute(rule));
-        let deciding = real.iter().copied().filter(&mut is_heard).fold(None, Rule::deciding);
-        let is_before = |one: &Rule, other: &Rule| one.condition.position() < other.condition.position();
-        let is_behind_first_row = |row: &Rule| {
-            row.first_of.is_some()
-                && real.iter().any(|hit| hit.first_of == row.first_of && is_before(hit, row))
-        };
-        let mut hits = Vec::from_iter(suspects.filter(|id| counts(id) && !is_behind_first_row(rule(*id))));
-        let suspects = || hits.iter().copied().map(rule);
-        // One that could not decide must not displace one that would.
-        let would_decide = |rule: &&Rule| {
-            deciding.is_none_or(|real| (real.precedence, false) < (rule.precedence, is_before(rule, real)))
-        };
-        let strictest =
-            suspects().filter(would_decide).filter(is_heard).chain(deciding).filter_map(outcome).max();
-        let mut of_tables = BTreeMap::new();
-        for rule in suspects().chain(real) {
-            let known = of_tables.entry(rule.first_of).or_insert(rule.points);
-            *known = rule.points.max(*known);
-        }
-        hits.retain(|id| match rule(*id) {
-            rule if rule.action.is_some() => outcome(rule) >= strictest,
-            rule => rule.first_of.is_none() || of_tables[&rule.first_of] == rule.points,
+        // Of a table's rows that really hit, only the first one counts.
+        let mut hits: Vec<&Rule> = judged.hits().map(rule).collect();
+        hits.dedup_by(|row, first| are_of_one_table(row, first));
+        let mut overflows: Vec<&Rule> = suspects
+            .map(rule)
+            .filter(|rule| {
+                self.is_against(rule) && self.program.overflows(rule.condition, event, at_us, seen)
+            })
+            .filter(|row| !hits.iter().any(|hit| are_of_one_table(hit, row) && is_before(hit, row)))
+            .collect();
+        let strictest = self.strictest_action(&hits, &overflows, is_muted);
+        let most_points = most_points_of_tables(hits.iter().chain(&overflows).copied());
+        overflows.retain(|rule| match rule.first_of {
+            _ if rule.action.is_some() => self.strictness(rule) >= strictest,
+            Some(table) => most_points[&table] == rule.points,
+            None => true,
         });
-        hits
+        overflows.into_iter().map(|rule| rule.condition).collect()
     }
+
+    /// Of the hit that decides, and of the overflows that would decide in its place. One that could not
+    /// decide must not displace one that would.
+    fn strictest_action(
+        &self,
+        hits: &[&Rule],
+        overflows: &[&Rule],
+        is_muted: &mut dyn FnMut(&Rule) -> bool,
+    ) -> Option<u8> {
+        let mut counts = |rule: &&Rule| !(is_muted(rule) && self.may_mute(rule));
+        let deciding = hits.iter().copied().filter(&mut counts).fold(None, Rule::deciding);
+        let would_decide = |rule: &&Rule| {
+            deciding.is_none_or(|hit| (hit.precedence, false) < (rule.precedence, is_before(rule, hit)))
+        };
+        let rivals = overflows.iter().copied().filter(would_decide).filter(counts);
+        rivals.chain(deciding).filter_map(|rule| self.strictness(rule)).max()
+    }
+
+    /// `None`: the rule has no action.
+    fn strictness(&self, rule: &Rule) -> Option<u8> {
+        rule.action.as_ref().map(|action| self.outcome(action) as u8)
+    }
+}
+
+/// Whether both are rows of a table in which the first hit counts.
+fn are_of_one_table(one: &Rule, other: &Rule) -> bool {
+    one.first_of.is_some() && one.first_of == other.first_of
+}
+
+fn is_before(one: &Rule, other: &Rule) -> bool {
+    one.condition.position() < other.condition.position()
+}
+
+fn most_points_of_tables<'a>(rules: impl Iterator<Item = &'a Rule>) -> BTreeMap<usize, i64> {
+    let mut most = BTreeMap::new();
+    for (table, points) in rules.filter_map(|rule| Some((rule.first_of?, rule.points))) {
+        most.entry(table).and_modify(|known| *known = points.max(*known)).or_insert(points);
+    }
+    most
 }

@@ -111,15 +111,15 @@ pub(super) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
     let schedule = policy.own_schedule()?;
     if call.is_due {
         let (name, tx) = (&policy.progress_name(), &mut tx.partition(0));
-        let turn_us = |key: &String| schedule.turn_us(call.period_us, key);
-        if !call.keys.is_sorted_by_key(turn_us) {
+        let turns_us = Vec::from_iter(call.keys.iter().map(|key| schedule.turn_us(call.period_us, key)));
+        if !turns_us.is_sorted() {
             return Err(Abort::user(format!("{} got another `every` while it ran", policy.full_name)));
         }
         // One beyond the period is that of a longer one, which the policy had before.
         let done_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());
         let done_us = done_us.filter(|done_us| *done_us < call.period_us + schedule.every_us);
-        call.keys.retain(|key| Some(turn_us(key)) > done_us);
-        if let Some(last_us) = call.keys.last().map(turn_us) {
+        call.keys.drain(..turns_us.partition_point(|turn_us| Some(*turn_us) <= done_us));
+        if let Some(&last_us) = turns_us.last().filter(|_| !call.keys.is_empty()) {
             tx.tollgate_runs().upsert(TollgateRuns { policy: name, period_start: last_us })?;
         }
     }

@@ -6,7 +6,7 @@ use super::{
     compile, decision_table,
     definition::PolicyDefinition,
     finding::{Finding, Findings},
-    language::{Gap, Regions, TextComparison, span_text},
+    language::{Gap, Regions, TextComparison, find_file, span_text},
     masking,
     policy::{Fill, Policy, Told},
 };
@@ -86,10 +86,9 @@ fn places<'a>(
     definition: &PolicyDefinition,
 ) -> Vec<Place<'a>> {
     let rows = definition.tables.iter().flat_map(|table| {
-        let file = pack.files.iter().find(|(name, _)| name == table.file.get_ref());
-        let (file, text) = file.expect("the pack was compiled");
+        let (file, text) = find_file(&pack.files, table.file.get_ref()).expect("the pack was compiled");
         let rows = decision_table::rules(table, text, |_| true).expect("the pack was compiled");
-        rows.into_iter().map(move |row| (file.as_str(), text.as_str(), row.at))
+        rows.into_iter().map(move |row| (file, text, row.at))
     });
     let rules = definition.rules.iter().filter(|rule| rule.after.is_none());
     let rules = rules.map(|rule| (file, text, rule.name.span().start));

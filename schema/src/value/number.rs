@@ -41,7 +41,8 @@ pub fn integer_of(text: &str) -> Option<i64> {
     plain(text)?.parse().ok()
 }
 
-/// `12.5e3` as `12500`, zeros at the end of a fraction left out; `None` if its exponent is of no use.
+/// `12.5e3` as `12500`, zeros at the end of a fraction left out; `None` if it has anything but digits
+/// around its point, or none, or if its exponent is of no use.
 pub fn plain(text: &str) -> Option<String> {
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, exponent.parse::<i32>().ok()?),
@@ -52,6 +53,10 @@ pub fn plain(text: &str) -> Option<String> {
     }
     let (sign, digits) = mantissa.strip_prefix('-').map_or(("", mantissa), |digits| ("-", digits));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let mut written = whole.bytes().chain(fraction.bytes()).peekable();
+    if written.peek().is_none() || !written.all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
     // Zeros on both sides give the point room to move.
     let room = "0".repeat(exponent.unsigned_abs() as usize);
     let all = [&room, whole, fraction, &room].concat();
@@ -79,6 +84,7 @@ mod tests {
         check("12.5e3", Some(12_500));
         check("100E-2", Some(1));
         check("0.5", None);
+        ["", "-", ".", "e5", "0-1"].into_iter().for_each(|text| check(text, None));
         check("9223372036854775808", None);
         check("1e400", None);
         check("1e99999999999", None);

@@ -4,14 +4,14 @@
 use super::{
     super::{
         definition::ModelDefinition,
-        language::Compiler,
+        language::{Compiler, find_file},
         models::{self, Model},
     },
     PolicyCompiler, definitions_of,
 };
 use rustc_hash::FxHashMap;
 use std::{cell::RefCell, sync::Arc};
-use tollgate_schema::{catalog::PackDef, nearest::did_you_mean};
+use tollgate_schema::catalog::PackDef;
 
 /// The models of a policy, which all score each event, and the model files of a pack.
 const MODELS_MAX: usize = 16;
@@ -28,10 +28,7 @@ pub(super) struct ModelCache(RefCell<FxHashMap<String, Result<Arc<Model>, String
 
 impl ModelCache {
     fn get(&self, pack: &PackDef, file: &str) -> Result<Arc<Model>, String> {
-        let Some((_, text)) = pack.files.iter().find(|(name, _)| name == file) else {
-            let hint = did_you_mean(file, pack.files.iter().map(|(name, _)| name.as_str()));
-            return Err(format!("the pack has no file {file}{hint}"));
-        };
+        let (_, text) = find_file(&pack.files, file)?;
         let mut known = self.0.borrow_mut();
         if known.len() == MODELS_MAX && !known.contains_key(file) {
             return Err(format!("a pack has at most {MODELS_MAX} files of models"));

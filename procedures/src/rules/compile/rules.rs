@@ -5,13 +5,13 @@ use super::{
         decision_table,
         definition::{RuleDefinition, TableDefinition},
         finding::Findings,
-        language::{Compiler, ExpressionId},
+        language::{Compiler, ExpressionId, find_file},
         policy::{GROUPS_MAX, Precedence, Rule},
     },
     PolicyCompiler,
 };
 use std::collections::BTreeSet;
-use tollgate_schema::nearest::{did_you_mean, nearest};
+use tollgate_schema::nearest::nearest;
 use toml::Spanned;
 
 /// Rules of one policy.
@@ -152,11 +152,9 @@ impl PolicyCompiler<'_> {
         table: &TableDefinition,
         rules: &mut Vec<Rule>,
     ) {
-        let files = &self.surroundings.pack.files;
-        let Some((file, text)) = files.iter().find(|(name, _)| name == table.file.get_ref()) else {
-            let hint = did_you_mean(table.file.get_ref(), files.iter().map(|(name, _)| name.as_str()));
-            let message = format!("the pack has no file {}{hint}", table.file.get_ref());
-            return self.findings.error(table.file.span().start, message);
+        let (file, text) = match find_file(&self.surroundings.pack.files, table.file.get_ref()) {
+            Ok(found) => found,
+            Err(message) => return self.findings.error(table.file.span().start, message),
         };
         let is_first = match table.hits.as_ref().map(|hits| (hits.get_ref().as_str(), hits.span().start)) {
             None | Some(("first", _)) => true,

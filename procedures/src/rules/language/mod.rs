@@ -54,7 +54,7 @@ pub(super) use calendar::Zone;
 pub use compiler::{Compiler, ExpressionId};
 pub use error::ExpressionError;
 pub use facts::Facts;
-pub use names::{Entity, EventHistory, LedgerName, Names, Variable};
+pub use names::{Entity, EventHistory, LedgerName, Names, Variable, find_file};
 pub use observations::{Observations, ObservationsError};
 pub use operands::{Operand, TextComparison};
 pub use program::{Judgement, Missing, Part, Program, Truth};

@@ -2,6 +2,7 @@
 
 use tollgate_schema::{
     catalog::{Catalog, TableId},
+    nearest::did_you_mean,
     types::Type,
 };
 
@@ -18,6 +19,14 @@ pub struct Names<'a> {
     pub lists: Vec<String>,
     /// Texts by their names, among which `travel_time` finds its timetable.
     pub files: &'a [(String, String)],
+}
+
+/// The name and the text of one of a pack's files. An error says what may have been meant.
+pub fn find_file<'a>(files: &'a [(String, String)], wanted: &str) -> Result<(&'a str, &'a str), String> {
+    let mut all = files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+    let names = all.clone().map(|(name, _)| name);
+    all.find(|(name, _)| *name == wanted)
+        .ok_or_else(|| format!("the pack has no file {wanted}{}", did_you_mean(wanted, names)))
 }
 
 /// A value of the event.

@@ -7,6 +7,7 @@ use crate::rules::language::{
     calendar::Zone,
     code::{Node, NodeId, Resource},
     functions::{Function, Network, Parameter, SIGNATURES, Signature},
+    names::find_file,
     scalar::{Kind, Scalar},
     syntax::{Form, Name, Span, Syntax},
     timetable::Timetable,
@@ -136,7 +137,7 @@ impl Checker<'_> {
         let kinds = nodes.iter().map(|node| node.map(|node| self.builder.code.kind(node)));
         let kinds: Vec<Option<Kind>> = kinds.collect();
         let Some(signature) = named().find(|signature| fits(signature, &kinds)) else {
-            return Err(self.misused(function, named().map(|signature| signature.example), &nodes, span));
+            return Err(self.misused(function, &nodes, span));
         };
         for ((node, parameter), argument) in nodes.iter_mut().zip(signature.parameters).zip(arguments) {
             *node = Some(match (*node, parameter) {
@@ -164,23 +165,15 @@ impl Checker<'_> {
         self.node(call, signature.result, span)
     }
 
-    fn misused<'s>(
-        &self,
-        function: Name<'_>,
-        examples: impl Iterator<Item = &'s str>,
-        nodes: &[Option<NodeId>],
-        span: Span,
-    ) -> super::ExpressionError {
+    fn misused(&self, function: Name<'_>, nodes: &[Option<NodeId>], span: Span) -> super::ExpressionError {
         let given = nodes.iter().flatten().map(|node| self.builder.code.kind(*node).described());
         let given: Vec<&str> = given.collect();
-        let mut examples: Vec<&str> = examples.collect();
-        examples.dedup();
         let given = if given.is_empty() { "nothing".to_owned() } else { given.join(", ") };
-        let examples = examples.join(" or ");
         let name = function.text;
-        let more =
-            if name == "travel_time" { ", with two texts or two integers, and a name in quotes" } else { "" };
-        self.error(span, format!("{name} is written {examples}{more}; it was given {given}"))
+        let named = SIGNATURES.iter().filter(|signature| signature.name == name);
+        let mut examples: Vec<&str> = named.map(|signature| signature.example).collect();
+        examples.dedup();
+        self.error(span, format!("{name} is written {}; it was given {given}", examples.join(" or ")))
     }
 
     fn pattern(&mut self, argument: &Syntax<'_>) -> Checked<NodeId> {
@@ -230,10 +223,7 @@ impl Checker<'_> {
         if let Some(known) = self.timetables.get(name) {
             return self.node(Node::Resource(*known), Kind::Text, span);
         }
-        let Some((_, text)) = self.names.files.iter().find(|(file, _)| file == name) else {
-            let hint = did_you_mean(name, self.names.files.iter().map(|(file, _)| file.as_str()));
-            return Err(self.error(span, format!("the pack has no file {name}{hint}")));
-        };
+        let (_, text) = find_file(self.names.files, name).map_err(|why| self.error(span, why))?;
         if self.timetables.len() == TIMETABLES_MAX {
             return Err(self.error(span, format!("a policy has at most {TIMETABLES_MAX} timetables")));
         }

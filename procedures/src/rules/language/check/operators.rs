@@ -179,6 +179,11 @@ impl Checker<'_> {
         let hint = match (left.0, right.0) {
             (Kind::Time, Kind::Text) => format!("; write timestamp({second})"),
             (Kind::Duration, Kind::Text) => format!("; write duration({second})"),
+            (Kind::Text, Kind::Time) => format!("; write timestamp({first})"),
+            (Kind::Text, Kind::Duration) => format!("; write duration({first})"),
+            (Kind::Duration, number) | (number, Kind::Duration) if number.is_number() => {
+                "; write the number with its unit, as in duration(\"90s\")".to_owned()
+            }
             (Kind::Text, number) if number.is_number() => format!("; write \"{second}\" for the text"),
             (number, Kind::Truth) if number.is_number() => {
                 format!("; compare it with {}", u8::from(second == "true"))
@@ -208,8 +213,13 @@ impl Checker<'_> {
                 (first, second, Kind::Duration)
             }
             (kind, _, other) => {
+                let scales = matches!(operator, Operator::Multiply | Operator::Divide);
+                let hint = match [(kind, left.1), (other, right.1)].iter().find(|it| it.0 == Kind::Duration) {
+                    Some((_, at)) if scales => format!("; compute with ({}).getSeconds()", self.text(*at)),
+                    _ => String::new(),
+                };
                 let message = format!(
-                    "`{}` is {} and `{}` is {}: there is no {} of them",
+                    "`{}` is {} and `{}` is {}: there is no {} of them{hint}",
                     self.text(left.1),
                     kind.described(),
                     self.text(right.1),

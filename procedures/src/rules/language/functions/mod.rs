@@ -187,9 +187,9 @@ functions! {
         Speed "speed_kmh" (NUMBER, NUMBER, TIME, NUMBER, NUMBER, TIME) -> Float,
             "speed_kmh(lat, lon, now, p.lat, p.lon, p.at)";
         TravelByNames "travel_time" (TEXT, TEXT, TIMETABLE) -> Duration,
-            "travel_time(t.station, station, \"hops.csv\")";
+            "travel_time(\"Harvard\", station, \"hops.csv\")";
         TravelByNumbers "travel_time" (INTEGER, INTEGER, TIMETABLE) -> Duration,
-            "travel_time(t.station, station, \"hops.csv\")";
+            "travel_time(7, station, \"hops.csv\")";
     }
 }
 

@@ -43,6 +43,9 @@ fn types_that_do_not_go_together() {
     check("amount > 5 && ^country", "given(country)");
     check("^country == null", "!given(country)");
     check("^account.opened_at > \"2024-01-01\"", "timestamp(\"2024-01-01\")");
+    check("^\"2024-01-01\" < account.opened_at", "timestamp(\"2024-01-01\")");
+    check("^now - account.opened_at > 90", "as in duration(\"90s\")");
+    check("^duration(\"1h\") * 0.8 > 1", "compute with (duration(\"1h\")).getSeconds()");
     check("^country + 5 == country", "no + of them");
     check("^-country == country", "not a number");
 }
