@@ -166,11 +166,11 @@ fn of_clocks_that_have_never_agreed_the_earlier_one_counts() {
     ["a", "b"].into_iter().for_each(|name| nodes.add(name));
     nodes.0[1].clock_us = DAY_US;
     nodes.run(SECOND);
-    assert_eq!(nodes.0[1].consensus.clock_lead_max_us(), Some(500_000));
+    assert_eq!(nodes.0[1].consensus.wall_offset_max_us(), Some(500_000));
     assert_eq!(nodes.0[0].consensus.clock_ahead(), Some(("b".to_owned(), DAY_US)));
     nodes.0[0].clock_us = DAY_US;
     nodes.run(SECOND);
-    assert_eq!(nodes.0[1].consensus.clock_lead_max_us(), Some(DAY_US + 500_000));
+    assert_eq!(nodes.0[1].consensus.wall_offset_max_us(), Some(DAY_US + 500_000));
 }
 
 #[test]

@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} keeps electing leaders."
           description: "`tollgate cluster explain` has the reasons: usually the network, a disk or a clock."
+      - alert: TollgateClusterWarning
+        expr: tollgate_cluster_warnings > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has a warning about its cluster."
+          description: "`tollgate cluster status` shows it: a clock that is ahead, for example. Two clocks that are wrong alike are believed."
       - alert: TollgateWritesRefused
         expr: tollgate_writes_refused == 1
         for: 30s

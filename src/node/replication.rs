@@ -49,7 +49,7 @@ impl State {
         let guard = EndOnPanic;
         let outcome = work(&mut self.consensus);
         self.consensus.poll(&mut self.actions);
-        clock::limit_lead(self.consensus.clock_lead_max_us());
+        clock::limit_offset(self.consensus.wall_offset_max_us());
         std::mem::forget(guard);
         outcome
     }

@@ -9,23 +9,23 @@ use std::{
 
 const NO_LIMIT: i64 = i64::MAX;
 
-/// See [`limit_lead`].
-static LEAD_MAX_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
+/// See [`limit_offset`].
+static OFFSET_MAX_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
 
 /// Microseconds since 1970-01-01 UTC. In a cluster it follows no jump ahead that this machine makes alone.
 pub fn wall_us() -> i64 {
-    match LEAD_MAX_US.load(Relaxed) {
+    match OFFSET_MAX_US.load(Relaxed) {
         NO_LIMIT => system_us(),
-        lead_us => system_us().min(stopwatch_us() as i64 + lead_us),
+        offset_us => system_us().min(stopwatch_us() as i64 + offset_us),
     }
 }
 
 /// From now on [`wall_us`] is at most so far ahead of [`stopwatch_us`].
-pub(crate) fn limit_lead(lead_max_us: Option<i64>) {
-    let lead_max_us = lead_max_us.unwrap_or(NO_LIMIT);
+pub(crate) fn limit_offset(offset_max_us: Option<i64>) {
+    let offset_max_us = offset_max_us.unwrap_or(NO_LIMIT);
     // All threads read it, and a store would take it from their caches.
-    if LEAD_MAX_US.load(Relaxed) != lead_max_us {
-        LEAD_MAX_US.store(lead_max_us, Relaxed);
+    if OFFSET_MAX_US.load(Relaxed) != offset_max_us {
+        OFFSET_MAX_US.store(offset_max_us, Relaxed);
     }
 }
 

@@ -487,7 +487,7 @@ impl Cluster {
 
     /// Warns of a node whose clock is ahead. Of two that differ, one finds that of the other; a clock that
     /// seems to be behind may be a beat that was held up.
-    pub(crate) fn compare_clocks(&self) {
+    pub(crate) fn warn_of_clocks(&self) {
         let warning = self.replication.read(Consensus::clock_ahead).map(|(name, ahead_us)| {
             // It is rounded, so that the log does not tell it anew with each beat.
             let seconds = (ahead_us as f64 / 1e6).round();

@@ -613,7 +613,7 @@ async fn keep_up(shared: Arc<Shared>, duties: Arc<LeaderDuties>) {
         every.tick().await;
         check_usage(&shared);
         leader::follow_pause(&shared);
-        shared.cluster.iter().for_each(|cluster| cluster.compare_clocks());
+        shared.cluster.iter().for_each(|cluster| cluster.warn_of_clocks());
         duties.follow_files().await;
     }
 }

@@ -3,9 +3,12 @@
 use super::{load, sql, tap, verify, wait_for_decisions};
 use crate::support::{
     Server, Settings,
-    cluster::{Cluster, ask, failovers, report},
+    cluster::{Cluster, ask, failovers, report, transfer},
     faults::{self, Fault},
     http,
+    kafka_client::KafkaClient,
+    line,
+    postgres_client::PostgresClient,
     programs::{self, Java},
     wait,
 };
@@ -92,6 +95,7 @@ fn transactions_follow_a_clock_that_jumps_ahead_only_if_another_node_agrees() {
     assert!((0..10).all(|_| now_us() < tomorrow_us));
     let is_warned = || report(follower).nodes[0].view.warnings.concat().contains("is ahead of this node's");
     wait::until(|| is_warned().then_some(())).expect("the difference is told");
+    assert!(http::get(follower.http, "/metrics").unwrap().body.contains("\ntollgate_cluster_warnings 1\n"));
     faults::set(follower, Fault::ClockAhead);
     wait::until(|| (now_us() > tomorrow_us).then_some(())).expect("two clocks are believed");
 }
@@ -119,4 +123,83 @@ fn java_s_client_finds_the_other_nodes_and_outlives_all_of_them() {
         panic!()
     };
     assert_eq!(last, format!("{rows} done, failures: []"));
+}
+
+#[test]
+fn a_handover_answers_every_record_that_it_has_taken() {
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[0]);
+    let mut cents = 100_000;
+    // At the leader, and through a follower.
+    for distance in [0, 1] {
+        let leader = cluster.leader();
+        let hand_over = || drop(transfer(&cluster.nodes[leader], &((leader + 2) % 3).to_string()));
+        cents += KafkaClient::connect(&cluster.nodes[(leader + distance) % 3]).recharge_during(hand_over);
+    }
+    assert_eq!(line::balance(&mut cluster.nodes[0].connect(), 1), cents);
+}
+
+/// A machine that stands still while the node stops costs the last answers, so one attempt has to succeed.
+#[test]
+fn a_follower_that_stops_passes_its_last_answers_on() {
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[0]);
+    let are_all_answered = |_| {
+        let leader = cluster.leader();
+        let before = line::balance(&mut cluster.nodes[leader].connect(), 1);
+        let follower = &mut cluster.nodes[(leader + 1) % 3];
+        let cents = KafkaClient::connect(follower).recharge_during(|| assert!(follower.stop().success()));
+        follower.restart();
+        line::balance(&mut follower.connect(), 1) == before + cents
+    };
+    assert!((0..3).any(are_all_answered));
+}
+
+#[test]
+fn a_postgres_session_is_told_why_it_ends_with_its_leader() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    let mut sessions =
+        [0, 1].map(|distance| PostgresClient::connect(cluster.nodes[(leader + distance) % 3].postgres));
+    transfer(&cluster.nodes[leader], &((leader + 2) % 3).to_string());
+    let answers = [sessions[0].ask("SELECT COUNT(*) FROM cards"), sessions[1].replies().concat()];
+    assert!(answers.iter().all(|answer| answer.starts_with("E 57P01")), "{answers:?}");
+}
+
+/// Has the leader begin a call without an end, and hand over to the next node. Answers the cluster, and which
+/// node has led.
+fn hand_over_during(procedure: &'static str) -> (Cluster, usize) {
+    let more = "[procedures]\ntime_limit_ms = 3_600_000\n";
+    let mut cluster = Cluster::start(&Settings { more, ..Settings::example("every_type") });
+    let former = cluster.leader();
+    let (node, mut connection) = (&cluster.nodes[former], cluster.nodes[former].connect());
+    std::thread::spawn(move || connection.call(procedure, &[Value::Integer(1)]));
+    wait::until(|| is_running(node, procedure).then_some(())).expect("it runs alone");
+    transfer(node, &((former + 1) % 3).to_string());
+    (cluster, former)
+}
+
+/// Whether it has run for a second.
+fn is_running(node: &Server, procedure: &str) -> bool {
+    http::get(node.http, "/api/v1/health").unwrap().body.contains(procedure)
+}
+
+#[test]
+fn a_node_that_no_longer_leads_ends_its_long_call() {
+    let (cluster, former) = hand_over_during("Linger");
+    let has_ended = wait::until(|| (!is_running(&cluster.nodes[former], "Linger")).then_some(()));
+    has_ended.expect("it ends long before its time limit");
+}
+
+#[test]
+fn a_node_with_a_call_that_cannot_be_ended_lets_another_one_lead() {
+    let (cluster, stuck) = hand_over_during("Hang");
+    let other = &cluster.nodes[(stuck + 1) % 3];
+    let (term, back) =
+        (report(other).term, ["cluster", "transfer", &stuck.to_string(), "--http", &other.http.to_string()]);
+    // Whether the command counts that as a transfer does not matter.
+    let has_led = || other.command(&back).output().ok().filter(|_| report(other).term > term);
+    wait::until(has_led).expect("it is elected again");
+    let count = || other.connect().call("CountEverywhere", &[]).ok().filter(|answer| answer.is_success());
+    assert!(wait::until(count).is_some(), "{:#?}", report(other));
 }

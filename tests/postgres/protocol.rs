@@ -124,6 +124,19 @@ fn a_query_ends_when_it_is_cancelled_or_out_of_time() {
 }
 
 #[test]
+fn a_server_that_stops_says_so() {
+    let (mut server, mut idle) = start();
+    let mut busy = PostgresClient::connect(server.postgres);
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert!(server.stop().success()));
+        let mut answers = std::iter::repeat_with(|| busy.ask("UPDATE accounts SET name = 'A' WHERE id = 1"));
+        let refusal = answers.find(|answer| !answer.starts_with("C UPDATE 1")).expect("there is no end");
+        assert_like(&refusal, "E 57P01…");
+    });
+    assert_like(&idle.replies().concat(), "E 57P01: the server is stopping…");
+}
+
+#[test]
 fn what_is_no_message_or_too_much_is_refused() {
     let (server, mut client) = start();
     for (bytes, pattern) in [

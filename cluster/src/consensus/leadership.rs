@@ -227,18 +227,19 @@ impl Consensus {
     ///
     /// It takes a while to find that a clock has jumped, and with one follower it can't be found. But the
     /// time of transactions never goes back, so one with a wrong time would make rows expire on all nodes.
-    pub fn clock_lead_max_us(&self) -> Option<i64> {
+    pub fn wall_offset_max_us(&self) -> Option<i64> {
         let Now { steady_us, wall_us } = self.agreement.filter(|_| !self.replica.is_sole_voter())?;
         Some(wall_us - steady_us as i64 + CLOCK_OFFSET_MAX_US as i64)
     }
 
-    /// Takes note of a beat's time. Of two clocks that have never agreed the earlier one counts, for time can
-    /// catch up, and never goes back.
-    pub(super) fn compare_clock(&mut self, other_us: i64) {
-        if other_us.abs_diff(self.now.wall_us) <= CLOCK_OFFSET_MAX_US {
+    /// Takes note of how far a beat's time was ahead. Of two clocks that have never agreed the earlier one
+    /// counts, for time can catch up, and never goes back.
+    pub(super) fn note_clock_offset(&mut self, offset_us: i64) {
+        if offset_us.unsigned_abs() <= CLOCK_OFFSET_MAX_US {
             self.agreement = Some(self.now);
         } else if self.agreement.is_none() {
-            self.agreement = Some(Now { wall_us: other_us.min(self.now.wall_us).max(0), ..self.now });
+            let wall_us = self.now.wall_us.saturating_add(offset_us.min(0)).max(0);
+            self.agreement = Some(Now { wall_us, ..self.now });
         }
     }
 

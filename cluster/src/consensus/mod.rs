@@ -246,9 +246,9 @@ impl Consensus {
                 self.pause = self.pause.max(beat.pause);
                 self.scrub.wanted_index = self.scrub.wanted_index.max(beat.scrub.wanted_index);
                 let is_leader_s = !beat.members.is_empty() && self.replica.leader() == Some(from);
-                let other_us = beat.wall_us;
                 peer.hear(beat, self.ticks, self.now.wall_us);
-                self.compare_clock(other_us);
+                let offset_us = peer.clock_offset_us;
+                self.note_clock_offset(offset_us);
                 // It travels with the answer to raft's heartbeat, and the leader wakes once for both.
                 if is_leader_s {
                     self.has_answered_beat = true;

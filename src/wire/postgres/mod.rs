@@ -40,7 +40,7 @@ use reply::Replies;
 use session::Session;
 use sessions::Sessions;
 use std::{io, sync::Arc, time::Duration};
-use tokio::{io::AsyncWriteExt, net::TcpListener};
+use tokio::{io::AsyncWriteExt, net::TcpListener, sync::watch};
 
 /// Accepts connections until the task is ended.
 pub(crate) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
@@ -48,8 +48,10 @@ pub(crate) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     no_place.error(&Error::fatal(code::TOO_MANY_CONNECTIONS, "too many connections (limits.connections)"));
     let farewells = Farewells { no_place: no_place.0.into(), ..Farewells::default() };
     let (port, sessions) = (shared.ports.postgres.clone(), Arc::new(Sessions::default()));
-    port.accept(listener, farewells, move |client| connection(client, shared.clone(), sessions.clone()))
-        .await;
+    // The sender goes with this task, which tells all sessions.
+    let (_sender, service) = watch::channel(());
+    let serve = move |client| connection(client, shared.clone(), sessions.clone(), service.clone());
+    port.accept(listener, farewells, serve).await;
 }
 
 async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io::Result<T> {
@@ -57,7 +59,12 @@ async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io::Result<T> 
     outcome.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the login did not come in time"))?
 }
 
-async fn connection(client: Client, shared: Arc<Shared>, sessions: Arc<Sessions>) -> io::Result<()> {
+async fn connection(
+    client: Client,
+    shared: Arc<Shared>,
+    sessions: Arc<Sessions>,
+    mut service: watch::Receiver<()>,
+) -> io::Result<()> {
     let (client, opening, packet) = in_time(login::open(client, shared.ports.tls.is_some())).await?;
     // All sessions are at the leader, and so a request to cancel finds its own from any node.
     if let Some(cluster) = &shared.cluster {
@@ -88,7 +95,9 @@ async fn connection(client: Client, shared: Arc<Shared>, sessions: Arc<Sessions>
     match in_time(login::log_in(&mut link, &shared.security, &startup, &client.voucher)).await? {
         Ok(caller) => {
             client.place.logged_in();
-            Session::new(shared, sessions, link, client.place, caller, &startup).run(&startup).await
+            let stop = async move { while service.changed().await.is_ok() {} };
+            let session = Session::new(shared, sessions, link, client.place, caller, &startup);
+            session.run(&startup, client.is_relayed, stop).await
         }
         Err(refusal) => {
             client.place.refuse(Reason::Login, &refusal.message);

@@ -159,6 +159,8 @@ fn cluster(out: &mut Exposition, report: &ClusterReport) {
         .value(report.caught_up());
     out.gauge("tollgate_cluster_compared_index", "Log index at which a majority last had this node's rows.")
         .value(report.compared_index);
+    let warnings = report.nodes.first().map_or(0, |own| own.view.warnings.len());
+    out.gauge("tollgate_cluster_warnings", "Warnings of this node in `cluster status`.").value(warnings);
 }
 
 fn streams(out: &mut Exposition, storage: &StorageStatus) {

@@ -7,7 +7,7 @@ use super::{
         command::Sql,
         error::{Code, Error, Result, code},
     },
-    Session,
+    STOPPING, Session,
 };
 use crate::{
     calls::CallError,
@@ -39,6 +39,9 @@ impl Session {
 
     /// A session cannot follow its leader to another node.
     async fn check_leading(&self) -> Result<()> {
+        if self.shared.router.is_stopping() {
+            return Err(Error::fatal(code::SHUTDOWN, STOPPING));
+        }
         let Some(cluster) = &self.shared.cluster else { return Ok(()) };
         let message = match cluster.route().await {
             Ok(Route::Here(_)) => return Ok(()),
@@ -46,6 +49,18 @@ impl Session {
             Err(no_route) => no_route.to_string(),
         };
         Err(Error::fatal(code::SHUTDOWN, message))
+    }
+
+    /// A statement that a stop or a handover has overtaken ends its session as the next one would.
+    async fn unless_refused<T>(&self, outcome: std::result::Result<T, Refusal>, sql: &Sql) -> Result<T> {
+        let error = match outcome {
+            Ok(answer) => return Ok(answer),
+            Err(refusal) => error_of(&refusal, sql),
+        };
+        if error.code == code::INSUFFICIENT_RESOURCES && self.check_leading().await.is_err() {
+            return Err(Error::fatal(code::SHUTDOWN, error.message));
+        }
+        Err(error)
     }
 
     fn request(&self, sql: &Sql, Arguments { values, types }: Arguments) -> (Request, Arc<PgCatalog>) {
@@ -75,7 +90,7 @@ impl Session {
         self.check_leading().await?;
         let (request, catalog) = self.request(sql, Arguments { values: Vec::new(), types });
         let described = sql::describe(&self.shared, &self.caller, request).await;
-        let mut description = described.map_err(|refusal| error_of(&refusal, sql))?;
+        let mut description = self.unless_refused(described, sql).await?;
         description.columns.iter_mut().for_each(|columns| catalog.spell_out(columns, &mut []));
         Ok(description)
     }
@@ -96,7 +111,7 @@ impl Session {
                 running.await
             }
         };
-        let mut answers = outcome.map_err(|refusal| error_of(&refusal, sql))?;
+        let mut answers = self.unless_refused(outcome, sql).await?;
         for answer in &mut answers {
             if let Answer::Rows { rows, .. } = answer {
                 catalog.spell_out(&mut rows.columns, &mut rows.rows);

@@ -24,12 +24,14 @@ use crate::{
 use engine::Arguments;
 use rows::Cursor;
 use rustc_hash::FxHashMap;
-use std::{io, sync::Arc};
+use std::{io, pin::pin, sync::Arc};
 use tollgate_procedures::rights::Permission;
 use tollgate_sql::{Column, Datum, SqlType};
 
 /// What the user and the database are called where the client names none.
 const DEFAULT_NAME: &str = "tollgate";
+
+const STOPPING: &str = "the server is stopping: connect again";
 
 pub(super) struct Session {
     shared: Arc<Shared>,
@@ -151,14 +153,21 @@ impl Session {
         }
     }
 
-    pub(super) async fn run(mut self, startup: &Startup) -> io::Result<()> {
+    /// `is_relayed`: another node passes the client on. `stop` ends when this one stops.
+    pub(super) async fn run(
+        mut self,
+        startup: &Startup,
+        is_relayed: bool,
+        stop: impl Future<Output = ()>,
+    ) -> io::Result<()> {
         if let Err(error) = login::take_settings(startup, &mut self.settings) {
             self.link.close(error).await;
             return Ok(());
         }
         self.link.replies.cancel_key(self.registration.key);
         self.ready().await?;
-        while let Some((kind, body)) = self.link.receive(limits::POSTGRES_MESSAGE_BYTES_MAX).await? {
+        let mut stop = pin!(stop);
+        while let Some((kind, body)) = self.next_message(is_relayed, &mut stop).await? {
             let _under_way = self.place.under_way();
             let outcome = match Message::read(kind, &body) {
                 Ok(Message::Terminate) => break,
@@ -188,6 +197,26 @@ impl Session {
             self.link.flush_if_full().await?;
         }
         Ok(())
+    }
+
+    /// `None`: the session is over, and a client that has not ended it knows why.
+    async fn next_message(
+        &mut self,
+        is_relayed: bool,
+        stop: impl Future<Output = ()>,
+    ) -> io::Result<Option<(u8, Vec<u8>)>> {
+        let why = tokio::select! {
+            biased;
+            () = stop => STOPPING,
+            received = self.link.receive(limits::POSTGRES_MESSAGE_BYTES_MAX) => match received? {
+                // That node sends no more, and still passes answers on.
+                None if is_relayed => "this node is stopping, or another one leads now: connect again",
+                message => return Ok(message),
+            },
+        };
+        let error = self.with_batch(Error::new(code::SHUTDOWN, why));
+        self.link.close(error).await;
+        Ok(None)
     }
 
     /// A client takes its batch for one transaction, so it has to hear that a part of it stays.
