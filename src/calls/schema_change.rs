@@ -329,7 +329,7 @@ impl SchemaChanges {
             let (former, now) = (CompiledCatalog::from(before.clone()).policies(), self.router.registry());
             former.change_warnings(now.policies()).iter().for_each(|warning| tracing::warn!("{warning}"));
         }
-        ddl::moved_columns(&before, &catalog).for_each(|warning| tracing::warn!("{warning}"));
+        ddl::change_warnings(&before, &catalog).for_each(|warning| tracing::warn!("{warning}"));
         let is_declared = |name: &str| registry.declared().find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_declared(&table.name)) {
             let (kind, name) = (table.kind_word(), &table.name);

@@ -201,7 +201,7 @@ impl Order {
                     "those rules would keep {column} in clear, which is a token now. Deploy them with that token"
                 )));
             }
-            warnings.extend(ddl::moved_columns(registry.catalog(), change.after()));
+            warnings.extend(ddl::change_warnings(registry.catalog(), change.after()));
             warnings.extend(registry.policies().change_warnings(&policies));
             warnings.extend(has_older_files.then(|| NEWER_FILES.to_string()));
             if !other_keys.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens()) {

@@ -9,12 +9,15 @@ use super::{
     hex,
     histories::{EntityHistory, PastEvent},
     language::{Observations, Part, Truth},
-    policy::{Case, Fill, NO_SCORE, Policy, Rule, Told},
+    policy::{Case, Fill, Level, NO_SCORE, Policy, Rule, Told},
     stored::{Circumstances, DecisionId, StoredDecision},
 };
 use crate::transaction::Outcome;
 use serde_json::{Map, Value as Json, json, value::RawValue};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
     ddl,
@@ -144,6 +147,14 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
     let of_score = level
         .zip(deciding)
         .map(|(level, rule)| format!("The score says {}, but {} has precedence.", level.action, rule.name));
+    let without_score = policy.scoring.as_ref().filter(|_| judgement.score == Some(NO_SCORE));
+    let of_known = without_score.filter(|_| judgement.action != policy.otherwise).and_then(|scoring| {
+        let score = scoring.score(hits.iter().copied());
+        let Level { level, action, .. } = scoring.level(score.into());
+        (*action == judgement.action && deciding.is_none()).then(|| {
+            format!("The rules that hit have a score of {score} by themselves, which is {level}: {action}.")
+        })
+    });
     let groups = policy.scoring.iter().flat_map(|scoring| scoring.groups.iter().enumerate());
     let of_groups = groups.filter_map(|(group, (name, most))| {
         let points: i64 = hits.iter().filter(|rule| rule.group == Some(group)).map(|rule| rule.points).sum();
@@ -152,7 +163,21 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
     });
     let positions = (0..).zip(&policy.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
     let written = policy.tell_consequences(&Vec::from_iter(positions), judgement.outcome, event);
-    policy.rules.iter().filter_map(remark).chain(of_groups).chain(of_score).chain(written).collect()
+    let of_rules = definitions(policy, case, &hits).chain(policy.rules.iter().filter_map(remark));
+    of_rules.chain(of_groups).chain(of_score).chain(of_known).chain(written).collect()
+}
+
+/// A part of a condition that is only the name of a `[let]` does not show its limit.
+fn definitions(policy: &Policy, case: &Case<'_>, hits: &[&Rule]) -> impl Iterator<Item = String> {
+    let parts = hits
+        .iter()
+        .flat_map(|rule| policy.program.explain(rule.condition, case.event, case.at_us, case.seen));
+    let names: BTreeSet<String> = parts
+        .filter(|part| part.holds == Truth::Yes)
+        .map(|part| part.text.trim_matches(['!', '(', ')', ' ']).to_string())
+        .collect();
+    let named = policy.lets.iter().filter(move |(name, _)| names.contains(name));
+    named.map(|(name, text)| format!("{name} stands for {}.", text.trim()))
 }
 
 fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &StoredDecision<'_>) -> Json {

@@ -61,6 +61,9 @@ pub fn read(
     Ok(())
 }
 
+/// The years 1 to 9999. Beyond them lie microseconds that are taken for seconds or milliseconds.
+const YEARS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
+
 fn value_of(raw: &str, reading: Reading, parameter: &Parameter) -> Result<Value, String> {
     let micros = |a_second: i64| {
         // Many systems send numbers in quotes, which other columns take, too.
@@ -73,7 +76,8 @@ fn value_of(raw: &str, reading: Reading, parameter: &Parameter) -> Result<Value,
             Some(Value::Float(number)) => Some((number * 1e6 / a_second as f64) as i64),
             _ => return Err("is no number".to_string()),
         };
-        micros.filter(|micros| *micros != i64::MIN).map(Value::Timestamp).ok_or("is out of range".to_string())
+        let time = micros.filter(|micros| YEARS_US.contains(micros)).map(Value::Timestamp);
+        time.ok_or_else(|| "lies outside the years 1 to 9999: is it of another unit?".to_string())
     };
     match reading {
         Reading::Value => json::value_of(raw, parameter.column_type),
@@ -231,6 +235,9 @@ mod tests {
         };
         check("{}", "a.b", "a.b: is missing");
         check(r#"{"a": ""}"#, "seconds(a)", "a: is no number");
+        for far in ["1e30", "-9e13", "1798600000000000"] {
+            check(&format!(r#"{{"a": {far}}}"#), "milliseconds(a)", "a: lies outside the years");
+        }
         check(r#"{"a": {"b": null}}"#, "a.b", "a.b: must not be null");
         check(r#"{"a": 1}"#, "a.b", "a.b: a is no object");
         check(r#"{"a": "x", "a": "y"}"#, "a", "a: is given twice");

@@ -1,5 +1,5 @@
 //! Which rules count as hit when their numbers are too large to be computed. The decision must be as strict
-//! as any one of them would have made it.
+//! as any one of them would have made it. And which count as unknown, when they can't be computed otherwise.
 //!
 //! Never knows: where the numbers came from.
 
@@ -29,7 +29,7 @@ impl Policy {
             .filter(|rule| {
                 self.is_against(rule) && self.program.overflows(rule.condition, event, at_us, seen)
             })
-            .filter(|row| !hits.iter().any(|hit| are_of_one_table(hit, row) && is_before(hit, row)))
+            .filter(|row| !hits.iter().any(|hit| row.is_row_behind(hit)))
             .collect();
         let strictest = self.strictest_action(&hits, &overflows, is_muted);
         let most_points = most_points_of_tables(hits.iter().chain(&overflows).copied());
@@ -39,6 +39,19 @@ impl Policy {
             None => true,
         });
         overflows.into_iter().map(|rule| rule.condition).collect()
+    }
+
+    /// How many rules can't be judged, but for the rows of a table behind its first hit: whatever they lack
+    /// would change nothing.
+    pub(super) fn unknown_that_count(&self, judged: &language::Judgement) -> usize {
+        let rule = |condition: ExpressionId| &self.rules[self.rule_position(condition)];
+        let mut hits = judged.hits().map(rule).peekable();
+        let mut last_hit = None;
+        let counts = |row: &&Rule| {
+            last_hit = std::iter::from_fn(|| hits.next_if(|hit| is_before(hit, row))).last().or(last_hit);
+            !last_hit.is_some_and(|hit| row.is_row_behind(hit))
+        };
+        judged.unknown().map(rule).filter(counts).count()
     }
 
     /// Of the hit that decides, and of the overflows that would decide in its place. One that could not
@@ -61,6 +74,13 @@ impl Policy {
     /// `None`: the rule has no action.
     fn strictness(&self, rule: &Rule) -> Option<u8> {
         rule.action.as_ref().map(|action| self.outcome(action) as u8)
+    }
+}
+
+impl Rule {
+    /// Whether it can't count once the other one has hit.
+    pub(super) fn is_row_behind(&self, other: &Rule) -> bool {
+        are_of_one_table(other, self) && is_before(other, self)
     }
 }
 

@@ -536,7 +536,9 @@ impl Policy {
                 decided_table = first_of.or(decided_table);
             }
         }
-        (self.conclude(event, at_us, &hits.counted, judged.unknown(), buffers), hits)
+        let unknown =
+            if decided_table.is_some() { self.unknown_that_count(&judged) } else { judged.unknown().len() };
+        (self.conclude(event, at_us, &hits.counted, unknown, buffers), hits)
     }
 
     /// A rule against the event hits if its numbers are too large to be computed: else an enormous amount
@@ -619,11 +621,14 @@ impl Policy {
     }
 
     /// Names the first few values that rules could not be judged without.
-    fn what_is_missing(&self, case: &Case<'_>) -> String {
+    fn what_is_missing(&self, case: &Case<'_>, hits: &[u16]) -> String {
         const NAMED_MAX: usize = 5;
         let Case { event, at_us, seen } = *case;
-        let conditions = self.rules.iter().map(|rule| rule.condition);
-        let unknown = conditions.filter(|id| self.program.holds(*id, event, at_us, seen) == Truth::Unknown);
+        let counts =
+            |rule: &&Rule| !hits.iter().any(|hit| rule.is_row_behind(&self.rules[usize::from(*hit)]));
+        let is_unknown =
+            |rule: &&Rule| self.program.holds(rule.condition, event, at_us, seen) == Truth::Unknown;
+        let unknown = self.rules.iter().filter(is_unknown).filter(counts).map(|rule| rule.condition);
         let mut missing = Texts::default();
         missing.fill(unknown, |id, out| *out += &self.program.lacks(id, event, at_us, seen).what);
         let mut missing: Vec<&str> = missing.iter().collect();
@@ -669,7 +674,7 @@ impl Policy {
                 (score, level, action) = (Some(known), Some(Cow::from(&reached.level)), &reached.action);
             } else {
                 (score, level) = (Some(NO_SCORE), Some(NO_LEVEL.into()));
-                reasons.push(&self.what_is_missing(case));
+                reasons.push(&self.what_is_missing(case, hits));
                 // Nobody gets past the rules that hit by leaving out what others need.
                 if self.outcome(&reached.action) as u8 > self.outcome(action) as u8 {
                     action = &reached.action;
@@ -718,7 +723,7 @@ impl Policy {
 }
 
 impl Scoring {
-    fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
+    pub(super) fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
         let (mut points, mut groups) = (0, [0; GROUPS_MAX]);
         for rule in hits {
             match rule.group {

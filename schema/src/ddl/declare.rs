@@ -128,9 +128,28 @@ pub fn declare_beside(
     Ok(builder.finish())
 }
 
+/// What a change of tables does that its author may not have meant, in sentences.
+pub fn change_warnings(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
+    moved_columns(before, after).chain(shorter_ttls(before, after))
+}
+
+/// Nothing brings back the rows that a typing error in a TTL deletes.
+fn shorter_ttls(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
+    after.tables.iter().filter(|table| !table.is_internal()).filter_map(|table| {
+        let (earlier, ttl) = (before.table(before.find(&table.name)?), table.ttl.as_ref()?);
+        let is_shorter = earlier.ttl.as_ref().is_none_or(|earlier| ttl.period_us < earlier.period_us);
+        is_shorter.then(|| {
+            format!(
+                "{} keeps its rows for a shorter time now (USING TTL): older ones are deleted for good",
+                table.name
+            )
+        })
+    })
+}
+
 /// A warning for each table in which a declaration has put another column at some column's position. Nothing
 /// else would tell of it, for a caller's values still fit if the types are alike.
-pub fn moved_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
+fn moved_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
     after.tables.iter().filter(|table| !table.is_internal() && !table.is_view()).filter_map(|table| {
         let earlier = before.table(before.find(&table.name)?);
         let mut pairs = earlier.visible().iter().zip(table.visible()).zip(1..);
@@ -253,6 +272,16 @@ mod tests {
         assert!(moved.starts_with("column 3 of T is now D, and was C:"), "{moved}");
         assert_eq!(moved_columns(&declared, &data).count(), 0, "a column at the end moves none");
         assert!(after.table(2).is_dropped() && after.find("V") == Some(4) && after.find("U") == Some(3));
+    }
+
+    #[test]
+    fn a_ttl_that_deletes_more_rows_is_warned_of() {
+        let [none, long, short] = ["", "USING TTL 30 DAYS ON COLUMN at", "USING TTL 3 DAYS ON COLUMN at"]
+            .map(|ttl| {
+                catalog(&format!("CREATE TABLE t (at TIMESTAMP NOT NULL) {ttl}; CREATE INDEX i ON t (at);"))
+            });
+        let changes = [(&none, &long), (&long, &short), (&long, &long), (&short, &long), (&long, &none)];
+        assert_eq!(changes.map(|(before, after)| change_warnings(before, after).count()), [1, 1, 0, 0, 0]);
     }
 
     #[test]

@@ -25,7 +25,7 @@ mod tests;
 mod tokens;
 
 pub use compare::difference;
-pub use declare::{Declarations, declarations, declare, declare_beside, moved_columns};
+pub use declare::{Declarations, change_warnings, declarations, declare, declare_beside};
 pub use error::{DdlError, DdlWarning, Position};
 pub use migration::{Migration, migration};
 pub use render::{pack_text, public_statements, render, table_clauses, table_text};

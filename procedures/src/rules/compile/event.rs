@@ -4,7 +4,7 @@
 use super::{
     super::{
         definition::{EventDefinition, InputDefinition, Members, PublishDefinition, Short},
-        input::{Input, InputBounds},
+        input::{Input, InputBounds, Reading},
         policy::{EventTable, Fill, Told},
         stored,
     },
@@ -258,7 +258,18 @@ impl PolicyCompiler<'_> {
                 continue;
             };
             match Input::parse(&definition.get_ref().0.from) {
-                Ok(input) => inputs.push(input),
+                Ok(input) => {
+                    let is_time = matches!(input.reading, Reading::Seconds | Reading::Milliseconds);
+                    if is_time && parameter.column_type != Type::Timestamp {
+                        let (name, member) = (&parameter.name, input.member());
+                        let message = format!(
+                            "this is a time since 1970, and {name} is no TIMESTAMP: for a number \
+                             write \"{member}\""
+                        );
+                        self.findings.mistake(definition.span().start, message);
+                    }
+                    inputs.push(input);
+                }
                 Err(message) => self.findings.error(definition.span().start, message),
             }
         }

@@ -75,6 +75,26 @@ impl<'a> Scope<'a> {
         if self.code.facet(id).levels > 0 { Absence::Row } else { Absence::Event }
     }
 
+    #[inline(always)]
+    fn sides<T>(
+        &self,
+        value: impl Fn(&Self, NodeId) -> Outcome<T>,
+        left: NodeId,
+        right: NodeId,
+    ) -> Outcome<(T, T)> {
+        Ok((value(self, left).map_err(|absence| self.absence_beside(absence, [right]))?, value(self, right)?))
+    }
+
+    /// What a row lacks must not hide what the event lacks: `p.device == device` is as unknown as
+    /// `device == p.device`.
+    #[cold]
+    fn absence_beside(&self, absence: Absence, others: impl IntoIterator<Item = NodeId>) -> Absence {
+        if absence != Absence::Row {
+            return absence;
+        }
+        others.into_iter().filter_map(|other| self.scalar(other).err()).fold(absence, Absence::max)
+    }
+
     /// Why arithmetic on two values has none.
     #[cold]
     fn failure(&self, id: NodeId, operator: Operator, is_right_zero: bool) -> Absence {
@@ -98,7 +118,8 @@ impl<'a> Scope<'a> {
     pub(super) fn truth(&self, id: NodeId) -> Outcome<bool> {
         match self.code.node(id) {
             Node::CompareIntegers(operator, left, right) => {
-                Ok(operator.holds(self.integer(*left)?.cmp(&self.integer(*right)?)))
+                let (left, right) = self.sides(Scope::integer, *left, *right)?;
+                Ok(operator.holds(left.cmp(&right)))
             }
             Node::Truth(truth) => Ok(*truth),
             Node::Observed(question) => match self.observed(*question) {
@@ -151,11 +172,11 @@ impl<'a> Scope<'a> {
 
     fn compare(&self, operator: Operator, left: NodeId, right: NodeId) -> Outcome<bool> {
         let ordering = match (self.code.kind(left), self.code.kind(right)) {
-            (Kind::Decimal, Kind::Decimal) => self.decimal(left)?.cmp(&self.decimal(right)?),
-            (Kind::Text | Kind::Binary, _) => self.bytes(left)?.cmp(&self.bytes(right)?),
-            _ => self.scalar(left)?.compare(&self.scalar(right)?),
+            (Kind::Decimal, Kind::Decimal) => self.sides(Scope::decimal, left, right).map(|(a, b)| a.cmp(&b)),
+            (Kind::Text | Kind::Binary, _) => self.sides(Scope::bytes, left, right).map(|(a, b)| a.cmp(&b)),
+            _ => self.sides(Scope::scalar, left, right).map(|(a, b)| a.compare(&b)),
         };
-        Ok(operator.holds(ordering))
+        Ok(operator.holds(ordering?))
     }
 
     /// An integer, or the microseconds of a time or a duration.
@@ -192,7 +213,7 @@ impl<'a> Scope<'a> {
                 fixed_integer(self.row(*level), *offset, *width).ok_or(Absence::Row)
             }
             Node::Arithmetic(operator, left, right) => {
-                let (left, right) = (self.integer(*left)?, self.integer(*right)?);
+                let (left, right) = self.sides(Scope::integer, *left, *right)?;
                 let result = match operator {
                     Operator::Add => left.checked_add(right),
                     Operator::Subtract => left.checked_sub(right),
@@ -224,7 +245,7 @@ impl<'a> Scope<'a> {
             },
             Node::Converted(of) => self.integer(*of).map(Decimal::from_integer),
             Node::Arithmetic(operator, left, right) => {
-                let (left, right) = (self.decimal(*left)?, self.decimal(*right)?);
+                let (left, right) = self.sides(Scope::decimal, *left, *right)?;
                 let result = match operator {
                     Operator::Add => left.checked_add(right),
                     Operator::Subtract => left.checked_sub(right),
@@ -254,7 +275,7 @@ impl<'a> Scope<'a> {
                 _ => return Err(self.absence(id)),
             },
             Node::Arithmetic(operator, left, right) => {
-                let (left, right) = (self.float(*left)?, self.float(*right)?);
+                let (left, right) = self.sides(Scope::float, *left, *right)?;
                 let result = match operator {
                     Operator::Add => left + right,
                     Operator::Subtract => left - right,
@@ -282,7 +303,7 @@ impl<'a> Scope<'a> {
         match self.code.node(id) {
             Node::Text(text) => Ok(Cow::Borrowed(text)),
             Node::Arithmetic(_, left, right) => {
-                let (left, right) = (self.text(*left)?, self.text(*right)?);
+                let (left, right) = self.sides(Scope::text, *left, *right)?;
                 if is_too_long(left.len(), right.len()) { Err(self.absence(id)) } else { Ok(left + right) }
             }
             Node::Choice(condition, this, that) => self.text(self.chosen(*condition, *this, *that)?),
@@ -311,7 +332,7 @@ impl<'a> Scope<'a> {
                 Cow::Owned(text) => Cow::Owned(text.into_bytes()),
             }),
             (Node::Arithmetic(_, left, right), _) => {
-                let (left, right) = (self.bytes(*left)?, self.bytes(*right)?);
+                let (left, right) = self.sides(Scope::bytes, *left, *right)?;
                 if is_too_long(left.len(), right.len()) {
                     Err(self.absence(id))
                 } else {
@@ -399,7 +420,14 @@ impl<'a> Scope<'a> {
             }
             Node::Listed { list, value } => self.is_listed(*list, *value).map(Scalar::Truth),
             Node::Call(function, arguments) => {
-                let value = function.call(self, arguments)?;
+                // To look at those of rows again would double the work for each call that stands in another.
+                let of_event = arguments.iter().copied().filter(|argument| {
+                    self.code.facet(id).levels > 0
+                        && self.code.facet(*argument).levels == 0
+                        && !matches!(self.code.node(*argument), Node::Resource(_))
+                });
+                let value =
+                    function.call(self, arguments).map_err(|why| self.absence_beside(why, of_event))?;
                 value.ok_or_else(|| self.absence(id))
             }
             Node::Score(model) => self.code.models[*model as usize].score(self).ok_or(Absence::Event),

@@ -43,15 +43,16 @@ impl Judgement {
         }
     }
 
-    /// How many conditions can't be judged.
-    pub fn unknown(&self) -> usize {
-        self.0.unknown.len()
+    /// The conditions that can't be judged.
+    #[inline]
+    pub fn unknown(&self) -> impl ExactSizeIterator<Item = ExpressionId> {
+        self.0.unknown.iter().copied().map(ExpressionId)
     }
 
     /// Those that can't be judged, if some of them may [overflow](Program::overflows).
     #[inline]
     pub fn overflow_suspects(&self) -> Option<impl Iterator<Item = ExpressionId>> {
-        self.0.has_overflow.then(|| self.0.unknown.iter().copied().map(ExpressionId))
+        self.0.has_overflow.then(|| self.unknown())
     }
 
     /// From now on these conditions hold, which could not be judged.

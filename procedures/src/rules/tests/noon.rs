@@ -414,8 +414,10 @@ fn an_explanation_says_what_the_rules_wrote() {
         json!(["regular gives this wallet 1 trust for 90d, as far as its limits allow."])
     );
     // A refused event earns no reward, though `regular` hits.
-    assert_eq!(["2", "3"].map(|id| remarks(id, 99_000)), [Json::Null, Json::Null]);
+    let limit = "is_over_limit stands for cents > (wallet.heat > 0 ? 10000 : 50000 + 10000 * wallet.trust).";
+    assert_eq!(["2", "3"].map(|id| remarks(id, 99_000)), [json!([limit]), json!([limit])]);
     let written = [
+        limit,
         "third_block gives this wallet 70 heat for 7d, as far as its limits allow.",
         "third_block tags this wallet as watched for 1d.",
     ];

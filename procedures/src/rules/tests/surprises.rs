@@ -578,3 +578,58 @@ fn a_conflict_is_told_where_its_value_stands() {
     let procedure = "procedure = 'ValidateEntry'";
     assert_eq!(line_of("event =", &format!("{procedure}\nevent =")).as_deref(), Some(procedure));
 }
+
+#[test]
+fn what_an_event_lacks_is_unknown_though_earlier_ones_lack_it_too() {
+    let conditions = [
+        "t.size == size",
+        "size == t.size",
+        "t.size + size > 0",
+        "t.price < price",
+        "t.kind == kind",
+        "t.kind.startsWith(kind)",
+    ];
+    for condition in conditions {
+        let is_new = format!("owner.things.size() > 0 && !owner.things.exists(t, {condition})");
+        let mut database = running(&pack_of(&[&is_new, &format!("!owner.things.all(t, {condition})")]));
+        let mut action = |values: [Value; 3]| {
+            let answer = database.call("things", [&[1_i64.into(), Value::Null], &values[..]].concat());
+            answer.expect("a decision").get::<String>("action")
+        };
+        let (none, all) = ([const { Value::Null }; 3], [1_i64.into(), 1_i64.into(), "a".into()]);
+        assert_eq!([none.clone(), none, all].map(&mut action), ["PASS", "PASS", "STOP"], "{condition}");
+    }
+}
+
+#[test]
+fn a_score_needs_nothing_of_the_rows_behind_a_first_hit_and_says_what_it_knows_without() {
+    let mut pack = tables(TABLE, "size,kind,points\n< 100,,60\n,XX,5\n> 100,,70\n");
+    pack.files[1].1 = pack.files[1].1.replace("action = 'STOP'", "points = 1")
+        + "[score]\ncoverage = 100\n[[level]]\nfrom = 50\nlevel = 'HIGH'\naction = 'STOP'\n\
+           [[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'PASS'\n";
+    let mut database = running(&pack);
+    let policy = database.registry().policies().get("things", "things").expect("it runs").clone();
+    let mut explained = |size: i64| {
+        let answer = database.call("things", (1, Value::Null, size, 1, Value::Null)).expect("a decision");
+        let id = parse_id(&answer.get::<String>("id")).expect("an id");
+        let kept = policy.decision_in(database.partition_of(1).store(), &id).expect("whole").expect("kept");
+        let explained = explanation::explain(&id, &kept.decision, &policy);
+        json!([explained["score"], explained["coverage"], explained.get("remarks")])
+    };
+    assert_eq!(explained(1), json!([60, 100, null]));
+    let remark = "The rules that hit have a score of 71 by themselves, which is HIGH: STOP.";
+    assert_eq!(explained(200), json!([-1, 75, [remark]]));
+}
+
+#[test]
+fn an_explanation_shows_the_limit_behind_a_name() {
+    let mut database = running(&edited("size > 5", "large", "[let]\nlarge = 'size > 5'\n"));
+    assert_eq!(decide(&mut database, 6).1, json!(["large stands for size > 5."]));
+}
+
+#[test]
+fn seconds_since_1970_are_for_a_timestamp() {
+    let body = "[http]\npath = '/things'\nbody = { owner_id = 'owner', size = 'seconds(length)' }\n";
+    let found = check(&Registry::new(), &edited("size > 5", "size > 5", body)).map(drop).expect_err("no");
+    assert!(found[0].message.ends_with("size is no TIMESTAMP: for a number write \"length\""), "{found:?}");
+}
