@@ -471,6 +471,8 @@ impl Executor {
         let ids: Vec<PartitionId> = others.iter().map(|partition| partition.id).collect();
         self.welcome(own)?;
         if ids.is_empty() {
+            // Else a large block would have the calls refused that waited behind it.
+            self.flush(false);
             return Ok(());
         }
         self.engine.take_in(others);

@@ -15,7 +15,9 @@ use parking_lot::{Mutex, MutexGuard};
 use std::{sync::Arc, time::Instant};
 use tokio::sync::{mpsc, watch};
 use tollgate_cluster::{
-    consensus::{Actions, Consensus, Frame, Now, ProofRequest, ReplicatedLog, SnapshotOffer, Tenure},
+    consensus::{
+        Actions, Consensus, Frame, LogEvent, Now, ProofRequest, ReplicatedLog, SnapshotOffer, Tenure,
+    },
     log::LogBatch,
     replica::Position,
 };
@@ -33,6 +35,8 @@ struct Inner {
     network: Arc<dyn Network>,
     offers: mpsc::UnboundedSender<SnapshotOffer>,
     leadership: watch::Sender<Leadership>,
+    /// The number of the last proof of leadership that has come.
+    proof: watch::Sender<u64>,
 }
 
 struct State {
@@ -96,6 +100,7 @@ impl Replication {
             network,
             offers,
             leadership: watch::Sender::new(nobody),
+            proof: watch::Sender::new(0),
         }))
     }
 
@@ -153,6 +158,11 @@ impl Replication {
                 groups: std::mem::take(&mut actions.appends),
             }));
         }
+        for event in &actions.events {
+            if let LogEvent::Proof(number) = event {
+                self.0.proof.send_replace(*number);
+            }
+        }
         let news_for = (!actions.events.is_empty()).then(|| {
             let events = self.0.backlog.add(std::mem::take(&mut actions.events));
             executors.mailboxes().iter().for_each(|mailbox| mailbox.answers.push(News::Log(events.clone())));
@@ -188,6 +198,22 @@ impl Replication {
     /// Waits until that holds.
     pub(crate) async fn wait_for(&self, holds: impl FnMut(&Leadership) -> bool) -> Leadership {
         *self.0.leadership.subscribe().wait_for(holds).await.expect("the sender is here")
+    }
+
+    /// Asks a majority whether this node still leads. One that stood still does not know by itself, and what
+    /// it has in memory may be out of date.
+    pub(crate) async fn still_leads(&self) -> bool {
+        let Some(tenure) = self.leadership().tenure else { return false };
+        let wanted = match self.change(|consensus| consensus.prove(tenure)) {
+            Some(ProofRequest::Number(wanted)) => wanted,
+            other => return other.is_some(),
+        };
+        let mut proofs = self.0.proof.subscribe();
+        tokio::select! {
+            biased;
+            _ = self.wait_for(|now| now.tenure != Some(tenure)) => false,
+            proof = proofs.wait_for(|number| *number >= wanted) => proof.is_ok(),
+        }
     }
 
     /// Clients' calls run here, or no longer do, if that tenure still lasts.

@@ -163,6 +163,11 @@ impl Cluster {
         }
     }
 
+    /// For an answer that no call has given: see [`Replication::still_leads`].
+    pub(crate) async fn still_leads(&self) -> bool {
+        self.replication.still_leads().await
+    }
+
     /// This node's own rows, if it does not lead and they are no older than that.
     pub(crate) fn copy(&self, age_max: Duration) -> Option<LocalCopy> {
         let CopyAge { index, age_us } = self.replication.read(|now| now.copy_age(clock::stopwatch_us()))?;

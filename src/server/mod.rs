@@ -602,7 +602,7 @@ async fn last_answers(shared: &Shared) {
     }
     let _ = shared.executors.wait_for(Engine::is_settled).await;
     tokio::time::sleep(WRITING).await;
-    while shared.ports.kafka.open() > 0 {
+    while shared.ports.kafka.open() + shared.ports.postgres.open() > 0 {
         tokio::time::sleep(WRITING).await;
     }
 }

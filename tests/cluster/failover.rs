@@ -166,6 +166,26 @@ fn a_postgres_session_is_told_why_it_ends_with_its_leader() {
     assert!(answers.iter().all(|answer| answer.starts_with("E 57P01")), "{answers:?}");
 }
 
+#[test]
+fn a_leader_without_followers_answers_nothing_from_its_memory() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    let node = &cluster.nodes[leader];
+    let mut session = PostgresClient::connect(node.postgres);
+    // They may have elected another one and changed everything, for all that it knows.
+    (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].pause());
+    let post = |path, body| http::post(node.http, path, "application/json", body);
+    std::thread::scope(|scope| {
+        let replies = [
+            scope.spawn(|| http::get(node.http, "/api/v1/packs")),
+            scope.spawn(|| post("/api/v1/procedures/NEW.select", "{}")),
+            scope.spawn(|| post("/api/v1/sql", r#"{"sql": "SELECT * FROM later"}"#)),
+        ];
+        assert!(session.ask("SELECT * FROM later").starts_with("E 57P01"));
+        assert_eq!(replies.map(|reply| reply.join().unwrap().unwrap().status), [503; 3]);
+    });
+}
+
 /// Has the leader begin a call without an end, and hand over to the next node. Answers the cluster, and which
 /// node has led.
 fn hand_over_during(procedure: &'static str) -> (Cluster, usize) {

@@ -56,6 +56,12 @@ fn is_about_this_node(request: &Request) -> bool {
         || path == "/api/v1/session" && request.method() == Method::GET
 }
 
+/// Whether the packs or the schema may be all that its answer comes from. Only a call goes by way of the log,
+/// and so finds out whether this node still leads.
+fn may_read_memory(request: &Request) -> bool {
+    request.method() == Method::GET || matches!(request.uri().path(), "/api/v1/sql" | "/mcp")
+}
+
 /// Whether doing it twice is the same as doing it once. Only procedures, policies and points that are given
 /// by hand know idempotency keys.
 fn may_be_repeated(request: &Parts, registry: &Registry) -> bool {
@@ -141,7 +147,15 @@ impl Relay {
                         .iter()
                         .any(|long| request.uri().path().starts_with(long));
                     let _admission = (!is_long).then_some(admission);
-                    return Ok(Some(here.answer(request, voucher).await));
+                    if may_read_memory(&request) && !self.cluster.still_leads().await {
+                        continue;
+                    }
+                    let response = here.answer(request, voucher).await;
+                    // A successor may have made what is not found here, and nobody would try again.
+                    if response.status() == StatusCode::NOT_FOUND && !self.cluster.still_leads().await {
+                        return Err(NoRoute::NoLeader);
+                    }
+                    return Ok(Some(response));
                 }
             };
             let Some(mut sender) = self.connection_to(leader, since).await? else { continue };

@@ -1,13 +1,18 @@
 //! A client's connection as whole messages in and replies out. It never knows: what they mean.
 
 use super::{error::Error, message, reply::Replies};
-use crate::{limits, tls::Stream};
+use crate::{limits, ports::client::discard_rest, tls::Stream};
 use std::{io, time::Duration};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, BufReader},
+    time::{sleep, timeout},
+};
 
 /// Replies are written when so many wait. Between two writes the net thread serves others, so this is also
 /// how much of a long answer is encoded in one go.
 const REPLY_BYTES: usize = 32 << 10;
+
+const LAST_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct Link {
     stream: BufReader<Stream>,
@@ -43,7 +48,7 @@ impl Link {
             self.stream.write_all(&self.replies.0).await?;
             self.stream.flush().await
         };
-        let written = tokio::time::timeout(Duration::from_millis(limits::REPLY_STALL_MAX_MS), write).await;
+        let written = timeout(Duration::from_millis(limits::REPLY_STALL_MAX_MS), write).await;
         self.replies.0.clear();
         self.replies.0.shrink_to(2 * REPLY_BYTES);
         written.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the client does not read its answer"))?
@@ -65,7 +70,17 @@ impl Link {
         }
     }
 
-    /// The same for a client that has broken the protocol, which its port counts.
+    /// The same in the midst of a session, with a pause before the end. To close a socket with unread bytes
+    /// costs the replies that are on their way, and psycopg hides an error that comes together with the end.
+    pub(super) async fn end(&mut self, error: Error) {
+        self.replies.error(&Error { is_fatal: true, ..error });
+        if self.flush().await.is_ok() {
+            let _ = tokio::join!(sleep(LAST_PAUSE), timeout(LAST_PAUSE, discard_rest(&mut self.stream)));
+            let _ = self.stream.shutdown().await;
+        }
+    }
+
+    /// As [`Link::close`], for a client that has broken the protocol, which its port counts.
     pub(super) async fn refuse(&mut self, error: Error) -> io::Error {
         let ending = io::Error::new(io::ErrorKind::InvalidData, error.to_string());
         self.close(error).await;

@@ -57,10 +57,13 @@ impl Session {
             Ok(answer) => return Ok(answer),
             Err(refusal) => error_of(&refusal, sql),
         };
-        if error.code == code::INSUFFICIENT_RESOURCES && self.check_leading().await.is_err() {
-            return Err(Error::fatal(code::SHUTDOWN, error.message));
-        }
-        Err(error)
+        let is_overtaken = match (error.code, &self.shared.cluster) {
+            (code::INSUFFICIENT_RESOURCES, _) => self.check_leading().await.is_err(),
+            // A successor may have made them.
+            (code::UNKNOWN_TABLE | code::UNKNOWN_COLUMN, Some(cluster)) => !cluster.still_leads().await,
+            _ => false,
+        };
+        Err(if is_overtaken { Error::fatal(code::SHUTDOWN, error.message) } else { error })
     }
 
     fn request(&self, sql: &Sql, Arguments { values, types }: Arguments) -> (Request, Arc<PgCatalog>) {

@@ -32,6 +32,7 @@ use tollgate_sql::{Column, Datum, SqlType};
 const DEFAULT_NAME: &str = "tollgate";
 
 const STOPPING: &str = "the server is stopping: connect again";
+const RELAY_ENDED: &str = "this node is stopping, or another one leads now: connect again";
 
 pub(super) struct Session {
     shared: Arc<Shared>,
@@ -181,7 +182,7 @@ impl Session {
                 Err(Failure::Connection(error)) => return Err(error),
                 Err(Failure::Refusal(error)) if error.is_fatal => {
                     let error = self.with_batch(error);
-                    self.link.close(error).await;
+                    self.link.end(error).await;
                     break;
                 }
                 Err(Failure::Refusal(error)) => {
@@ -208,14 +209,15 @@ impl Session {
         let why = tokio::select! {
             biased;
             () = stop => STOPPING,
-            received = self.link.receive(limits::POSTGRES_MESSAGE_BYTES_MAX) => match received? {
+            received = self.link.receive(limits::POSTGRES_MESSAGE_BYTES_MAX) => match received {
                 // That node sends no more, and still passes answers on.
-                None if is_relayed => "this node is stopping, or another one leads now: connect again",
-                message => return Ok(message),
+                Ok(None) if is_relayed => RELAY_ENDED,
+                Err(error) if is_relayed && error.kind() == io::ErrorKind::UnexpectedEof => RELAY_ENDED,
+                received => return received,
             },
         };
         let error = self.with_batch(Error::new(code::SHUTDOWN, why));
-        self.link.close(error).await;
+        self.link.end(error).await;
         Ok(None)
     }
 
