@@ -22,7 +22,7 @@ const ARGUMENTS: [&str; 11] = [
     "--kafka-port",
     "0",
     "--rate",
-    "100",
+    "25",
 ];
 
 /// Whatever went in came out, and was counted once.

@@ -13,6 +13,8 @@ use tollgate::tools::client::{Pipeline, Reply};
 use tollgate_schema::value::Value;
 
 const WINDOW: u32 = 32;
+/// So many go at once. Rows have to be on their way at any moment, and all of them are read back in the end.
+const BURST: i32 = 4;
 
 pub(super) struct Load {
     made: Arc<AtomicU64>,
@@ -45,8 +47,7 @@ impl Load {
                 if called.is_err() {
                     break;
                 }
-                if n % WINDOW as i32 == 0 {
-                    // What the server takes at full speed would take long to be read back.
+                if n % BURST == 0 {
                     wait::pause(Duration::from_millis(15));
                 }
             }

@@ -42,7 +42,7 @@ fn pyarrow() -> Option<Command> {
         programs::skip("pyarrow is not installed");
         return None;
     }
-    let mut command = Command::new(directory.join("bin/python"));
+    let mut command = programs::python_of(&directory);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/lake/pyarrow_files.py"));
     Some(command)
 }

@@ -7,7 +7,7 @@ use crate::support::{
     programs::{self, Java},
 };
 use expect_test::expect_file;
-use std::{path::PathBuf, process::Command};
+use std::path::PathBuf;
 
 fn url(server: &Server) -> String {
     format!("postgresql://ann@{}/tollgate", server.postgres)
@@ -73,7 +73,7 @@ fn pgjdbc_tells_all_of_its_metadata() {
 #[test]
 fn psycopg_sqlalchemy_pandas_and_adbc_read_and_reflect() {
     let Some(directory) = installed("pyarrow") else { return };
-    let (mut python, (server, _)) = (Command::new(directory.join("bin/python")), start());
+    let (mut python, (server, _)) = (programs::python_of(&directory), start());
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres/clients.py"));
     assert_eq!(programs::run(python.arg(url(&server))), "done\n");
 }

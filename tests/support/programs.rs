@@ -33,9 +33,16 @@ pub(crate) fn python() -> Option<Command> {
         skip("VoltDB's Python client is not installed");
         return None;
     }
-    let mut command = Command::new(directory.join("bin/python"));
-    command.env("PYTHONDONTWRITEBYTECODE", "1").env("PYTHONUNBUFFERED", "1");
-    Some(command)
+    Some(python_of(&directory))
+}
+
+/// The Python of an environment. A module is compiled when it is first imported, and kept for the next test,
+/// outside the sources: to compile a client takes longer than most of its scenarios.
+pub(crate) fn python_of(environment: &Path) -> Command {
+    let mut command = Command::new(environment.join("bin/python"));
+    command.env_remove("PYTHONDONTWRITEBYTECODE").env("PYTHONPYCACHEPREFIX", tools().join("bytecode"));
+    command.env("PYTHONUNBUFFERED", "1");
+    command
 }
 
 /// A script of tests/console, which looks at the console in Chromium, or `None` after [`skip`].

@@ -1,7 +1,7 @@
 //! Callers of the Kafka endpoint in other languages, each with an unmodified client of a named version.
 //! `cargo xtask tools` installs the clients; the programs stand in tests/kafka.
 
-use super::programs::{Java, skip, tools};
+use super::programs::{Java, python_of, skip, tools};
 use std::{
     path::{Path, PathBuf},
     process::Command,
@@ -35,9 +35,7 @@ fn installed(path: &str) -> Option<PathBuf> {
 
 /// A Python program with its client: the arguments are the server's address, a scenario, and what that needs.
 pub(crate) fn python(client: &str, program: &str) -> Option<Command> {
-    let directory = installed(&format!("kafka-python/{client}/installed"))?.with_file_name("bin");
-    let mut command = Command::new(directory.join("python"));
-    command.env("PYTHONDONTWRITEBYTECODE", "1").env("PYTHONUNBUFFERED", "1");
+    let mut command = python_of(&installed(&format!("kafka-python/{client}/installed"))?.with_file_name(""));
     command.arg(source("python").join(program));
     Some(command)
 }

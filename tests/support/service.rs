@@ -5,7 +5,7 @@ use std::{
     io::{BufRead, BufReader},
     net::{Ipv4Addr, SocketAddr},
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
 };
 
 /// It ends with its input, so also when the test is killed.
@@ -24,7 +24,7 @@ impl Service {
             programs::skip("moto and opentelemetry-proto are not installed");
             return None;
         }
-        let mut command = Command::new(directory.join("bin/python"));
+        let mut command = programs::python_of(&directory);
         command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/services").join(program));
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Python starts");

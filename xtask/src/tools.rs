@@ -39,13 +39,12 @@ const PROGRAMS: [Program; 10] = [
 const PYTHON_CLIENT: &str = "voltdbclient";
 
 /// What `tests/services` is made of: an S3 server, and OTLP's definitions. moto's extra `server` would bring
-/// all of AWS, where flask is enough. Few of their modules are ever loaded, so none is compiled beforehand.
-const SERVICES: [&str; 5] = ["--no-compile", "moto[s3]", "flask", "flask-cors", "opentelemetry-proto"];
+/// all of AWS, where flask is enough.
+const SERVICES: [&str; 4] = ["moto[s3]", "flask", "flask-cors", "opentelemetry-proto"];
 
 /// pyarrow checks the Parquet and the Arrow that `tests/lake` has written; the others are the clients of
 /// `tests/postgres`, of which ADBC needs it, too.
-const PYARROW: [&str; 7] = [
-    "--no-compile",
+const PYARROW: [&str; 6] = [
     "pyarrow==27.0.0",
     "adbc-driver-postgresql==1.13.0",
     "pandas==3.1.2",
@@ -72,14 +71,13 @@ pub(crate) fn install_beside(steps: &mut Steps<'_>, work: impl FnOnce(&mut Steps
 }
 
 fn download(steps: &mut Steps<'_>) {
-    steps.step("VoltDB's Python client", |workspace, _| {
-        install_python(&workspace.tools().join("python"), &[PYTHON_CLIENT])
-    });
+    steps
+        .step("VoltDB's Python client", |workspace, _| install_python(workspace, "python", &[PYTHON_CLIENT]));
     steps.step("an S3 server and a collector of traces", |workspace, _| {
-        install_python(&workspace.tools().join("services"), &SERVICES)
+        install_python(workspace, "services", &SERVICES)
     });
     steps.step("pyarrow, pandas and PostgreSQL's drivers", |workspace, _| {
-        install_python(&workspace.tools().join("pyarrow"), &PYARROW)
+        install_python(workspace, "pyarrow", &PYARROW)
     });
     for version in JAVA_CLIENT_VERSIONS {
         steps.step(&format!("VoltDB's Java client {version}"), |workspace, _| {
@@ -138,15 +136,33 @@ pub(crate) fn apt_get(arguments: &[&str]) -> Result<()> {
     succeed(command.args(&words[1..]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive"))
 }
 
-/// An environment of Python's with these packages from PyPI; options of pip may be among them.
-pub(crate) fn install_python(directory: &Path, packages: &[&str]) -> Result<()> {
-    once(directory, &packages.join(" "), || {
-        succeed(Command::new("python3").args(["-m", "venv"]).arg(directory))?;
-        let mut pip = Command::new(directory.join("bin/python"));
+/// An environment of Python's with these packages from PyPI, in a directory among the tools.
+pub(crate) fn install_python(workspace: &Workspace, directory: &str, packages: &[&str]) -> Result<()> {
+    let directory = workspace.tools().join(directory);
+    once(&directory, &packages.join(" "), || {
+        succeed(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(&directory))?;
         // Most modules are never imported, and the others are compiled when they are.
-        pip.args(["-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check"]);
-        succeed(pip.args(packages))
+        succeed(
+            pip(workspace)?.arg("--python").arg(&directory).args(["install", "--no-compile"]).args(packages),
+        )
     })
+}
+
+/// One pip fills all environments, for to install it takes longer than most of what it installs.
+pub(crate) fn pip(workspace: &Workspace) -> Result<Command> {
+    /// The first with `--python`.
+    const VERSION: &str = "pip>=22.3";
+    let directory = workspace.tools().join("pip");
+    let pip = || {
+        let mut pip = Command::new(directory.join("bin/python"));
+        pip.args(["-m", "pip", "--quiet", "--disable-pip-version-check"]);
+        pip
+    };
+    once(&directory, VERSION, || {
+        succeed(Command::new("python3").args(["-m", "venv"]).arg(&directory))?;
+        succeed(pip().args(["install", VERSION]))
+    })?;
+    Ok(pip())
 }
 
 fn install_java_client(workspace: &Workspace, version: &str) -> Result<()> {

@@ -44,7 +44,7 @@ pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 3] = ["2.3.0", "3.9.0", "4.4.0"];
 pub(crate) fn install(steps: &mut Steps<'_>) {
     for (name, packages) in PYTHON_CLIENTS {
         steps.step(&format!("Kafka client {name} for Python"), |workspace, _| {
-            install_python(&workspace.tools().join("kafka-python").join(name), packages)
+            install_python(workspace, &format!("kafka-python/{name}"), packages)
         });
     }
     steps.step("Kafka client KafkaJS", |workspace, _| {

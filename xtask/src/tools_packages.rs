@@ -3,7 +3,7 @@
 
 use crate::{
     steps::{Steps, Workspace, succeed},
-    tools::{Program, answers, apt_get, once},
+    tools::{Program, answers, apt_get, once, pip},
 };
 use anyhow::Result;
 use std::{fs, path::Path, process::Command};
@@ -72,13 +72,15 @@ fn install_helm(workspace: &Workspace) -> Result<()> {
 /// The wheel stays packed: it has thousands of schemas, and `tests/packages/decode.py` reads five.
 fn install_schemas(workspace: &Workspace) -> Result<()> {
     let directory = workspace.tools().join("kubernetes");
-    let pip = |action: &str| {
-        let mut pip = Command::new(workspace.tools().join("python/bin/python"));
-        pip.args(["-m", "pip", action, "--quiet", "--disable-pip-version-check"]);
-        pip
-    };
     once(&directory, &format!("{KUBERNETES_SCHEMAS} {SCHEMA_READERS:?}"), || {
-        succeed(pip("install").args(["--no-compile", "--target"]).arg(&directory).args(SCHEMA_READERS))?;
-        succeed(pip("download").args(["--no-deps", "--dest"]).arg(&directory).arg(KUBERNETES_SCHEMAS))
+        succeed(
+            pip(workspace)?
+                .args(["install", "--no-compile", "--target"])
+                .arg(&directory)
+                .args(SCHEMA_READERS),
+        )?;
+        succeed(
+            pip(workspace)?.args(["download", "--no-deps", "--dest"]).arg(&directory).arg(KUBERNETES_SCHEMAS),
+        )
     })
 }

@@ -18,7 +18,7 @@ pub(super) const RECORD_ALIGN: u64 = 8;
 pub(super) const PAYLOAD_BYTES_MAX: usize = 1 << 30;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"TOLLGLOG";
-const RECORD_MAGIC: [u8; 4] = *b"TGLR";
+pub(super) const RECORD_MAGIC: [u8; 4] = *b"TGLR";
 
 // The archived types of version 1. Frozen: a change is a new version beside them.
 

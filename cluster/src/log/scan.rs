@@ -111,8 +111,9 @@ fn scan_segment(
 /// whether anything at all stands there.
 fn check_tail(segment: &SegmentFile, end: u64, missing: u64) -> Result<bool, LogError> {
     let bytes = &segment.bytes;
-    let mut offset = end;
-    while (offset as usize) < bytes.len() {
+    let tail = bytes.get(end as usize..).unwrap_or_default();
+    let offsets = memchr::memmem::find_iter(tail, &format::RECORD_MAGIC).map(|found| end + found as u64);
+    for offset in offsets.filter(|offset| offset.is_multiple_of(RECORD_ALIGN)) {
         if let Some(record) = format::decode_record(segment.header.number, bytes, offset)
             && record.place.synced >= missing
         {
@@ -122,7 +123,6 @@ fn check_tail(segment: &SegmentFile, end: u64, missing: u64) -> Result<bool, Log
             );
             return Err(LogError::corrupt(&segment.path, end, reason));
         }
-        offset += RECORD_ALIGN;
     }
-    Ok(bytes.get(end as usize..).is_some_and(|rest| rest.starts_with(b"TGLR")))
+    Ok(tail.starts_with(&format::RECORD_MAGIC))
 }
