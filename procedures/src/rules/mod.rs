@@ -8,7 +8,7 @@
 //! - [`compiled_catalog`] passes on what is compiled, [`paths`] lets no two packs have the same, and
 //!   [`conflicts`] finds what else would keep rules from working;
 //! - [`decide`] is the procedure: it looks at the store through [`facts`], judges, and keeps a [`stored`]
-//!   decision for as long as [`lifetimes`] says; [`overflow`] says which rules hit if numbers are too large;
+//!   decision for as long as [`lifetimes`] says; [`overflow`] says how rules count that can't be computed;
 //! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
 //!   comes of it; [`formats`] does both for the messages of banks, and [`tokens`] hides their numbers;
 //! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, [`histories`] reads

@@ -71,7 +71,7 @@ impl Link {
     }
 
     /// The same in the midst of a session, with a pause before the end. To close a socket with unread bytes
-    /// costs the replies that are on their way, and psycopg hides an error that comes together with the end.
+    /// costs the replies that are on their way.
     pub(super) async fn end(&mut self, error: Error) {
         self.replies.error(&Error { is_fatal: true, ..error });
         if self.flush().await.is_ok() {
