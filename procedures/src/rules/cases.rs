@@ -4,7 +4,7 @@
 use super::{
     CompiledCatalog, Policy, PolicyName,
     compile::TEST_SUFFIX,
-    labels::{EventLabel, Label},
+    labels::{EventLabel, Label, LabelReport},
     language::span_us,
     message::{self, MessageError},
     schedules::ScheduleStep,
@@ -169,8 +169,9 @@ fn prepare(database: &mut Database, policy: &Policy, event: &Event, at_us: i64) 
         let labels =
             labels.iter().map(|(id, label)| EventLabel { id: id.clone(), label: Some(label.clone()) });
         let call = Label { policy: policy.into(), column: Some(column.clone()), labels: labels.collect() };
-        if let Some(unknown) = database.call_own(&call)?.first() {
-            return Err(Abort::user(format!("there is no event {unknown} to label")));
+        let LabelReport { unknown, ambiguous } = database.call_own(&call)?;
+        if let Some(id) = unknown.first().or(ambiguous.first()) {
+            return Err(Abort::user(format!("there is no event {id} to label, or more than one")));
         }
     }
     for name in &event.run {

@@ -8,6 +8,7 @@ use super::{
     facts::StoredFacts,
     language::Facts,
     lifetimes::NEVER_US,
+    message::YEARS_US,
     own_tables::Partitions,
     policy::{Fill, Judgement, Policy, Positions, Told},
     stored::{Circumstances, DecisionId, StoredDecision},
@@ -35,7 +36,7 @@ use tollgate_schema::{
 };
 
 /// When events may happen: from 0001-01-01 on. Far beyond that, a time and a duration would overflow.
-const TIMES_US: Range<i64> = -62_135_596_800_000_000..NEVER_US;
+const TIMES_US: Range<i64> = YEARS_US.start..NEVER_US;
 
 /// An event as it came.
 struct Event {
@@ -126,7 +127,7 @@ impl Policy {
         answer: impl FnOnce(&Decided<'_>, &mut String),
     ) -> Result<(), Abort> {
         let event = self.read_event(parameters, tx.now_us(), take(&mut buffers.event))?;
-        if let Some(known) = self.repeated(tx, &event)? {
+        if let Some(known) = self.repeated(tx, &event, parameters)? {
             answer(&known, &mut buffers.text);
             return Ok(());
         }
@@ -165,7 +166,7 @@ impl Policy {
             return Err(ParameterError::value(name, home, "must not be NULL".to_string()).into());
         };
         let home = usize::from(home);
-        if let Some(known) = self.repeated(&mut tx.partition(home), &event)? {
+        if let Some(known) = self.repeated(&mut tx.partition(home), &event, parameters)? {
             answer(&known, &mut buffers.text);
             return Ok(());
         }
@@ -274,14 +275,20 @@ impl Policy {
 
     /// The decision about the same event, if it came before.
     #[inline]
-    fn repeated(&self, tx: &mut Tx<'_>, event: &Event) -> Result<Option<Box<Decided<'static>>>, Abort> {
-        event.id.map_or(Ok(None), |id| self.decided_before(tx, event, id))
+    fn repeated(
+        &self,
+        tx: &mut Tx<'_>,
+        event: &Event,
+        parameters: &[u8],
+    ) -> Result<Option<Box<Decided<'static>>>, Abort> {
+        event.id.map_or(Ok(None), |id| self.decided_before(tx, event, parameters, id))
     }
 
     fn decided_before(
         &self,
         tx: &mut Tx<'_>,
         event: &Event,
+        parameters: &[u8],
         id: DecisionId,
     ) -> Result<Option<Box<Decided<'static>>>, Abort> {
         let read = tx.read();
@@ -296,6 +303,8 @@ impl Policy {
                 // The first call may have had it, too, when no column took it yet.
                 && known.had(&self.event, *position)
                 && !(self.event.now_values.contains(position) && is_now())
+                // The column may have had another default then.
+                && !(known.ruleset != self.ruleset && self.has_got_default(parameters, *position))
         };
         if let Some(position) = (0..given).find(differs) {
             let (name, id) = (&self.event.names[position], self.event.id.expect("it is identified"));
@@ -306,6 +315,13 @@ impl Policy {
         }
         known.event = values;
         Ok(Some(Box::new(Decided { id, decision: known })))
+    }
+
+    /// Whether a call, whose parameters have been read once, has left that position to its `DEFAULT`.
+    fn has_got_default(&self, parameters: &[u8], position: usize) -> bool {
+        let is_null = |raw| value_of(&raw, self.event.parameters[position].column_type) == Ok(Value::Null);
+        let raw = ParamReader::new(parameters).ok().and_then(|mut reader| reader.nth(position)?.ok());
+        raw.is_none_or(is_null) && !self.event.defaults[position].is_null()
     }
 
     #[inline(always)]

@@ -163,12 +163,25 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
     });
     let positions = (0..).zip(&policy.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
     let written = policy.tell_consequences(&Vec::from_iter(positions), judgement.outcome, event);
-    let of_rules = definitions(policy, case, &hits).chain(policy.rules.iter().filter_map(remark));
-    of_rules.chain(of_groups).chain(of_score).chain(of_known).chain(written).collect()
+    let of_rules = meanings_of_names(policy, case, &hits).chain(policy.rules.iter().filter_map(remark));
+    of_rules
+        .chain(of_groups)
+        .chain(of_score)
+        .chain(of_known)
+        .chain(written)
+        .chain(later_rules(policy))
+        .collect()
+}
+
+/// A ledger's entry may name this decision, although no rule of the decision has given it.
+fn later_rules(policy: &Policy) -> Option<String> {
+    let rules = policy.follow_ups.iter().flat_map(|later| &later.rules.rules);
+    let names = Vec::from_iter(rules.map(|rule| rule.name.as_str())).join(", ");
+    policy.has_follow_ups().then(|| format!("Rules that run after the decision are not shown here: {names}."))
 }
 
 /// A part of a condition that is only the name of a `[let]` does not show its limit.
-fn definitions(policy: &Policy, case: &Case<'_>, hits: &[&Rule]) -> impl Iterator<Item = String> {
+fn meanings_of_names(policy: &Policy, case: &Case<'_>, hits: &[&Rule]) -> impl Iterator<Item = String> {
     let parts = hits
         .iter()
         .flat_map(|rule| policy.program.explain(rule.condition, case.event, case.at_us, case.seen));

@@ -15,6 +15,7 @@ use crate::{
     procedure::{Code, Kind, Procedure},
     transaction::MultiTx,
 };
+use smallvec::SmallVec;
 use std::sync::Arc;
 use tollgate_schema::{
     catalog::{Organisation, TableDef, TableKind},
@@ -36,9 +37,29 @@ message! {
     }
 }
 
+message! {
+    /// The ids whose events got no label.
+    struct LabelReport {
+        unknown: Vec<String>,
+        /// Events of several customers have each of these.
+        ambiguous: Vec<String>,
+    }
+}
+
+/// Why an ambiguous id gets no label, and what to do, to be read behind the id.
+pub const AMBIGUOUS: &str = "events of several customers have this id, so none is labelled: set the \
+                             column of the one that is meant by an UPDATE";
+
+/// What came of a label.
+enum LabelOutcome {
+    Written,
+    Unknown,
+    Ambiguous,
+}
+
 own_call! {
-    /// Labels events. Answers the ids that are not known.
-    Label("@Label") -> Vec<String> {
+    /// Labels events.
+    Label("@Label") -> LabelReport {
         policy: PolicyName,
         /// `None`: the policy's `label`.
         column: Option<String>,
@@ -46,19 +67,21 @@ own_call! {
     }
 }
 
-pub(super) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> Result<Vec<String>, Abort> {
+pub(super) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> Result<LabelReport, Abort> {
     let policy = policies.find(&call.policy)?;
     let column = policy.label_column(call.column.as_deref())?;
-    let (partitions, mut unknown) = (&mut Partitions::all(tx, policy), Vec::new());
+    let partitions = &mut Partitions::all(tx, policy);
+    let mut report = LabelReport { unknown: Vec::new(), ambiguous: Vec::new() };
     for EventLabel { id, label } in call.labels {
         match policy.label(partitions, &policy.decision_id_of_text(&id), column, label.as_deref()) {
-            Ok(true) => {}
-            Ok(false) => unknown.push(id),
+            Ok(LabelOutcome::Written) => {}
+            Ok(LabelOutcome::Unknown) => report.unknown.push(id),
+            Ok(LabelOutcome::Ambiguous) => report.ambiguous.push(id),
             Err(Abort::Row(reason)) => return Err(Abort::user(format!("the label of {id}: {reason}"))),
             Err(other) => return Err(other),
         }
     }
-    Ok(unknown)
+    Ok(report)
 }
 
 impl Policy {
@@ -92,9 +115,13 @@ impl Policy {
             let event = text(0, &policy.event.names[id])?.unwrap_or_default();
             let value = text(1, "label")?;
             let partitions = &mut Partitions::all(tx, &policy);
-            let is_known =
-                policy.label(partitions, &policy.decision_id_of_text(&event), label, value.as_deref())?;
-            results.scalar("modified_tuples", i64::from(is_known));
+            let id = policy.decision_id_of_text(&event);
+            let rows = match policy.label(partitions, &id, label, value.as_deref())? {
+                LabelOutcome::Written => 1i64,
+                LabelOutcome::Unknown => 0,
+                LabelOutcome::Ambiguous => return Err(Abort::user(format!("{event}: {AMBIGUOUS}"))),
+            };
+            results.scalar("modified_tuples", rows);
             Ok(())
         };
         let procedure = Procedure::new(&name, parameters, Kind::Multi, Code::Multi(Box::new(code)));
@@ -133,22 +160,28 @@ impl Policy {
         }))
     }
 
-    /// Whether the event is known, and so has the label now.
-    pub(super) fn label(
+    /// An event of another customer may have that id, too. To call both a fraud would refuse an honest one's
+    /// payments and take his rewards for good. A label is taken back from all of them.
+    fn label(
         &self,
         partitions: &mut Partitions<'_, '_>,
         id: &DecisionId,
         column: usize,
         label: Option<&str>,
-    ) -> Result<bool, Abort> {
-        let mut is_known = false;
-        for partition in 0..partitions.count() {
-            is_known |= self.label_in(partitions, partition, id, column, label)?;
+    ) -> Result<LabelOutcome, Abort> {
+        let has_it = |partition: &usize| self.own_tables.has_decision(partitions.store(*partition), id);
+        let homes: SmallVec<[usize; 2]> = (0..partitions.count()).filter(has_it).collect();
+        if homes.len() > 1 && label.is_some() {
+            return Ok(LabelOutcome::Ambiguous);
         }
-        Ok(is_known)
+        let mut is_known = false;
+        for home in homes {
+            is_known |= self.label_in(partitions, home, id, column, label)?;
+        }
+        Ok(if is_known { LabelOutcome::Written } else { LabelOutcome::Unknown })
     }
 
-    /// The same in one partition: an event of another customer may have that id, too.
+    /// Whether the event is known in that partition, and so has the label now.
     pub(super) fn label_in(
         &self,
         partitions: &mut Partitions<'_, '_>,

@@ -255,7 +255,12 @@ impl Ledger {
         };
         let room_today = self.most_a_day.map_or(room, |most| {
             let today = beyond(now_us - MICROS_PER_DAY).filter(|entry| entry.at() > now_us - MICROS_PER_DAY);
-            most - today.map(|entry| entry.points()).sum::<i64>()
+            // A reward that was revoked must not be earned again; a penalty that was forgiven must not spare
+            // the next offence.
+            let takes_room = |entry: &TollgateLedgersRef<'_>| {
+                self.kind == LedgerKind::Reward || entry.revoked_at().is_none_or(|at_us| now_us < at_us)
+            };
+            most - today.filter(takes_room).map(|entry| entry.points()).sum::<i64>()
         });
         new.points = new.points.min(room).min(room_today);
         if is_farmed || new.points <= 0 || tx.read().tollgate_ledgers().find(&new.id).is_some() {
@@ -457,10 +462,11 @@ pub(super) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) 
             author: call.author.as_deref(),
             ..NewEntry::default()
         };
-        match ledger.give(tx, entry)? {
-            true => Ok(()),
-            false => Err(Abort::user(format!("{holder} has as much of {} as it allows", ledger.full_name))),
+        if ledger.give(tx, entry)? {
+            return Ok(());
         }
+        let or_today = if ledger.most_a_day.is_some() { ", in all or by `most_a_day`" } else { "" };
+        Err(Abort::user(format!("{holder} has as much of {} as it allows{or_today}", ledger.full_name)))
     })
 }
 

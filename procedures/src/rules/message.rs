@@ -62,7 +62,7 @@ pub fn read(
 }
 
 /// The years 1 to 9999. Beyond them lie microseconds that are taken for seconds or milliseconds.
-const YEARS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
+pub(super) const YEARS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
 
 fn value_of(raw: &str, reading: Reading, parameter: &Parameter) -> Result<Value, String> {
     let micros = |a_second: i64| {

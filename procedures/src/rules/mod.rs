@@ -8,7 +8,7 @@
 //! - [`compiled_catalog`] passes on what is compiled, [`paths`] lets no two packs have the same, and
 //!   [`conflicts`] finds what else would keep rules from working;
 //! - [`decide`] is the procedure: it looks at the store through [`facts`], judges, and keeps a [`stored`]
-//!   decision for as long as [`lifetimes`] says; [`overflow`] says how rules count that can't be computed;
+//!   decision for as long as [`lifetimes`] says; [`uncomputable`] says how rules without a result count;
 //! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
 //!   comes of it; [`formats`] does both for the messages of banks, and [`tokens`] hides their numbers;
 //! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, [`histories`] reads
@@ -58,7 +58,6 @@ pub mod lists;
 pub mod masking;
 pub mod message;
 mod models;
-mod overflow;
 mod own_tables;
 pub(crate) mod paths;
 mod policies;
@@ -71,6 +70,7 @@ pub mod suppression;
 pub mod texts;
 pub mod timers;
 pub mod tokens;
+mod uncomputable;
 mod warnings;
 
 pub use compile::{CompiledPack, NAME_RULE, TEST_SUFFIX, compile, is_name, length_us, model_files, ruleset};

@@ -74,6 +74,10 @@ impl OwnTables {
         })?)
     }
 
+    pub(super) fn has_decision(&self, store: &Store, id: &DecisionId) -> bool {
+        IndexKey::of(id).find(store, self.number(TollgateDecisions::ID)).is_some()
+    }
+
     pub(super) fn decision(
         &self,
         store: &Store,

@@ -536,8 +536,10 @@ impl Policy {
                 decided_table = first_of.or(decided_table);
             }
         }
-        let unknown =
-            if decided_table.is_some() { self.unknown_that_count(&judged) } else { judged.unknown().len() };
+        let unknown = match judged.unknown().len() {
+            1.. if decided_table.is_some() => self.unknown_that_count(&judged),
+            all => all,
+        };
         (self.conclude(event, at_us, &hits.counted, unknown, buffers), hits)
     }
 

@@ -236,6 +236,27 @@ fn rules_that_are_probably_not_meant_are_told() {
 }
 
 #[test]
+fn a_text_that_reads_like_several_codes_is_told() {
+    let is_told = |text| warnings_of(&[&format!("kind == '{text}'")]).concat().contains("that very text");
+    assert_eq!(["DE,AT", "DE | AT", "DE or AT", "not DE"].map(is_told), [true; 4]);
+    assert_eq!(["DE", "Doe, Jo", "not yet"].map(is_told), [false; 3]);
+}
+
+#[test]
+fn a_set_that_seems_to_copy_a_value_is_told() {
+    let is_told = |value: &str| {
+        let mut pack = pack_of(&["size > 5"]);
+        pack.files[0].1 += "CREATE TABLE owners (owner_id BIGINT NOT NULL PRIMARY KEY, note VARCHAR(8));
+            PARTITION TABLE owners ON COLUMN owner_id;";
+        pack.files[1].1 = pack.files[1].1.replace("'owner_id'", "{ column = 'owner_id', row = 'owners' }");
+        pack.files[1].1 += &format!("set = {{ 'owner.note' = '{value}' }}");
+        let (_, found) = check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
+        found.iter().any(|finding| finding.message.contains("constants only"))
+    };
+    assert_eq!(["kind", "{size}", "large"].map(is_told), [true, true, false]);
+}
+
+#[test]
 fn an_action_that_is_nearly_a_usual_word_is_told() {
     let warnings = |action: &str, more: &str| {
         let mut pack = pack_of(&["size > 5"]);

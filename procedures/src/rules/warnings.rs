@@ -203,7 +203,13 @@ fn about_operands(
     }
 }
 
-/// What people write into a cell for "any" or for "or", a formula, and what Excel makes of that.
+/// What people write into a cell for "any", "or" or "not", a formula, and what Excel makes of that.
 fn is_no_plain_cell(text: &str) -> bool {
-    matches!(text, "*" | "-" | "#NAME?") || text.starts_with('=') || text.contains("||")
+    let is_code = |part: &str| {
+        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
+    };
+    let parts = Vec::from_iter(text.split([',', '|']).flat_map(|part| part.split(" or ")).map(str::trim));
+    let is_of_codes =
+        parts.len() > 1 && parts.into_iter().all(is_code) || text.strip_prefix("not ").is_some_and(is_code);
+    matches!(text, "*" | "-" | "#NAME?") || text.starts_with('=') || text.contains("||") || is_of_codes
 }

@@ -154,9 +154,15 @@ fn moved_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = Stri
         let earlier = before.table(before.find(&table.name)?);
         let mut pairs = earlier.visible().iter().zip(table.visible()).zip(1..);
         let ((old, new), number) = pairs.find(|((old, new), _)| old.name != new.name)?;
+        let (name, new, old) = (&table.name, &new.name, &old.name);
+        // Whoever has only changed a name in the declaration believes that the values went with it.
+        let of_values = match earlier.column(new) {
+            None => format!(". {new} is a new column, and {old} keeps its values"),
+            Some(_) => String::new(),
+        };
         Some(format!(
-            "column {number} of {} is now {}, and was {}: whoever gives values without column names has to change",
-            table.name, new.name, old.name
+            "column {number} of {name} is now {new}, and was {old}: whoever gives values without column names has \
+             to change{of_values}"
         ))
     })
 }
@@ -270,6 +276,7 @@ mod tests {
         assert_eq!(table.indexes.len(), 1);
         let [moved] = &Vec::from_iter(moved_columns(&data, &after))[..] else { panic!("one table") };
         assert!(moved.starts_with("column 3 of T is now D, and was C:"), "{moved}");
+        assert!(moved.ends_with("D is a new column, and C keeps its values"), "{moved}");
         assert_eq!(moved_columns(&declared, &data).count(), 0, "a column at the end moves none");
         assert!(after.table(2).is_dropped() && after.find("V") == Some(4) && after.find("U") == Some(3));
     }

@@ -89,7 +89,7 @@ impl Label {
             (None, Some(_)) => Columns::First,
             (None, None) => Columns::IdAndLabel,
         };
-        let mut warnings = BTreeSet::new();
+        let (mut warnings, mut ambiguous) = (BTreeSet::new(), 0);
         in_pieces(&self.file, &columns, |lines| {
             let labels = lines.iter().map(|line| {
                 json!([line[0], self.label.as_ref().or(line.get(1)).filter(|label| !label.is_empty())])
@@ -100,6 +100,7 @@ impl Label {
             )?;
             labelled += answer["labelled"].as_u64().unwrap_or(0);
             unknown.extend_from_slice(items(&answer["unknown"]));
+            ambiguous += items(&answer["ambiguous"]).len();
             warnings.extend(items(&answer["warnings"]).iter().map(cell));
             Ok(())
         })?;
@@ -112,6 +113,7 @@ impl Label {
                     cell(&json!(unknown[..count.min(NAMED_MAX)]))
                 ),
             })?;
+        ensure!(ambiguous == 0, "{ambiguous} of the file's ids labelled nothing, as the warnings say");
         ensure!(
             labelled > 0 || unknown.is_empty(),
             "none of the file's ids is known: check the policy, and name the column of ids with --ids"

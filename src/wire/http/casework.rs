@@ -21,7 +21,7 @@ use tollgate_procedures::{
     rights::Permission,
     rules::{
         PolicyName,
-        labels::{EventLabel, Label},
+        labels::{AMBIGUOUS, EventLabel, Label},
         ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
         links::LinksFind,
         masking,
@@ -189,19 +189,23 @@ async fn label(
     Path(policy): Path<PolicyName>,
     JsonBody(all): JsonBody<Labels>,
 ) -> Result<Response, ApiError> {
-    let mut unknown = Vec::new();
+    let (mut unknown, mut ambiguous) = (Vec::new(), Vec::new());
     for labels in all.labels.chunks(LABELS_AT_ONCE) {
         let labels = labels.iter().cloned().map(|(id, label)| EventLabel { id, label }).collect();
         let call = Label { policy: policy.clone(), column: all.column.clone(), labels };
-        unknown.extend(own::call(&shared.router, None, call).await?);
+        let report = own::call(&shared.router, None, call).await?;
+        unknown.extend(report.unknown);
+        ambiguous.extend(report.ambiguous);
         // A call that writes nothing waits for no log, and sockets have to be read meanwhile.
         tokio::task::yield_now().await;
     }
     let registry = shared.router.registry();
     let policy = registry.policies().find(&policy).ok().filter(|_| all.column.is_none());
     let labels: BTreeSet<&str> = all.labels.iter().filter_map(|(_, label)| label.as_deref()).collect();
-    let warnings: Json = labels.iter().filter_map(|label| policy?.label_warning(label)).collect();
-    ok(&json!({ "labelled": all.labels.len() - unknown.len(), "unknown": unknown, "warnings": warnings }))
+    let of_labels = labels.iter().filter_map(|label| policy?.label_warning(label));
+    let warnings: Json = of_labels.chain(ambiguous.iter().map(|id| format!("{id}: {AMBIGUOUS}"))).collect();
+    let labelled = all.labels.len() - unknown.len() - ambiguous.len();
+    ok(&json!({ "labelled": labelled, "unknown": unknown, "ambiguous": ambiguous, "warnings": warnings }))
 }
 
 #[derive(Deserialize)]

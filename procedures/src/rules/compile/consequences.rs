@@ -103,7 +103,7 @@ impl PolicyCompiler<'_> {
         let definitions: FxHashMap<_, _> = self.own_rules().map(|rule| (rule.name.get_ref(), rule)).collect();
         for rule in rules {
             let Some(definition) = definitions.get(&rule.name) else { continue };
-            let mut all = self.sets(entities, &definition.set);
+            let mut all = self.sets(event, entities, &definition.set);
             for (name, points) in &definition.give.0 {
                 all.push((points.span().start, self.give(event, entities, name, Some(*points.get_ref()))));
             }
@@ -116,7 +116,8 @@ impl PolicyCompiler<'_> {
             rule.consequences = self.accept(all);
         }
         let otherwise = self.definition.otherwise.as_ref().filter(|_| self.delay_us.is_none());
-        self.accept(otherwise.map_or_else(Vec::new, |otherwise| self.sets(entities, &otherwise.set)))
+        let sets = otherwise.map_or_else(Vec::new, |otherwise| self.sets(event, entities, &otherwise.set));
+        self.accept(sets)
     }
 
     /// Tells the errors, and returns the rest.
@@ -179,7 +180,19 @@ impl PolicyCompiler<'_> {
         Ok(Consequence::List { list, value, lasts_us: length_us(lasts)? })
     }
 
-    fn sets(&self, entities: &[EntityPath], set: &Members<Spanned<toml::Value>>) -> Vec<Placed<Consequence>> {
+    fn sets(
+        &mut self,
+        event: &EventColumns,
+        entities: &[EntityPath],
+        set: &Members<Spanned<toml::Value>>,
+    ) -> Vec<Placed<Consequence>> {
+        let names_a_value = |text: &&str| event.value(text.trim_matches(['{', '}'])).is_some();
+        for (name, value) in &set.0 {
+            if let Some(text) = value.get_ref().as_str().filter(names_a_value) {
+                let message = format!("{name} gets the very text {text:?}: `set` takes constants only");
+                self.findings.warning(value.span().start, message);
+            }
+        }
         set.0
             .iter()
             .map(|(name, value)| (value.span().start, self.set(entities, name, value.get_ref())))
@@ -216,7 +229,7 @@ impl PolicyCompiler<'_> {
             (serde_json::to_string(value).unwrap_or_default(), table.columns[column].column_type);
         let value = json::value_of(&text, column_type)
             .and_then(|value| convert(&value, column_type).map_err(|error| error.to_string()));
-        let value = value.map_err(|reason| format!("{name}: {reason}"))?;
+        let value = value.map_err(|reason| format!("{name}: {reason} (`set` takes constants only)"))?;
         Ok(Consequence::Set { entity, column, name: name.to_string(), value })
     }
 }

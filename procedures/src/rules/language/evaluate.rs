@@ -82,17 +82,31 @@ impl<'a> Scope<'a> {
         left: NodeId,
         right: NodeId,
     ) -> Outcome<(T, T)> {
-        Ok((value(self, left).map_err(|absence| self.absence_beside(absence, [right]))?, value(self, right)?))
+        Ok((value(self, left).map_err(|absence| self.absence_beside(absence, right))?, value(self, right)?))
     }
 
     /// What a row lacks must not hide what the event lacks: `p.device == device` is as unknown as
     /// `device == p.device`.
     #[cold]
-    fn absence_beside(&self, absence: Absence, others: impl IntoIterator<Item = NodeId>) -> Absence {
-        if absence != Absence::Row {
-            return absence;
+    fn absence_beside(&self, absence: Absence, other: NodeId) -> Absence {
+        if absence == Absence::Row { self.scalar(other).err().unwrap_or(absence) } else { absence }
+    }
+
+    /// The same within a node for which a row has no value. Only its parts that are the event's alone are
+    /// computed: to do those of rows again would double the work for each call that stands in another.
+    #[cold]
+    fn absence_within(&self, id: NodeId) -> Absence {
+        let of_parts = |parts: &[NodeId]| {
+            parts.iter().map(|part| self.absence_within(*part)).fold(Absence::Row, Absence::max)
+        };
+        match self.code.node(id) {
+            Node::Resource(_) => Absence::Row,
+            _ if self.code.facet(id).levels == 0 => self.absence_beside(Absence::Row, id),
+            Node::Call(_, arguments) => of_parts(arguments),
+            Node::Arithmetic(_, left, right) => of_parts(&[*left, *right]),
+            Node::Converted(of) | Node::Negative(of) => self.absence_within(*of),
+            _ => Absence::Row,
         }
-        others.into_iter().filter_map(|other| self.scalar(other).err()).fold(absence, Absence::max)
     }
 
     /// Why arithmetic on two values has none.
@@ -420,14 +434,10 @@ impl<'a> Scope<'a> {
             }
             Node::Listed { list, value } => self.is_listed(*list, *value).map(Scalar::Truth),
             Node::Call(function, arguments) => {
-                // To look at those of rows again would double the work for each call that stands in another.
-                let of_event = arguments.iter().copied().filter(|argument| {
-                    self.code.facet(id).levels > 0
-                        && self.code.facet(*argument).levels == 0
-                        && !matches!(self.code.node(*argument), Node::Resource(_))
-                });
-                let value =
-                    function.call(self, arguments).map_err(|why| self.absence_beside(why, of_event))?;
+                let value = function.call(self, arguments).map_err(|why| match why {
+                    Absence::Row => self.absence_within(id),
+                    other => other,
+                })?;
                 value.ok_or_else(|| self.absence(id))
             }
             Node::Score(model) => self.code.models[*model as usize].score(self).ok_or(Absence::Event),

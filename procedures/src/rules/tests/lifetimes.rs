@@ -28,7 +28,7 @@ fn with_event(action: &str, age_us: i64) -> Database {
     database.call("things", (1, at, 6, 1, "first", due)).expect("a decision");
     let policy = PolicyName { pack: "things".to_string(), policy: "things".to_string() };
     let labels = vec![EventLabel { id: "first".to_string(), label: Some("fraud".to_string()) }];
-    assert_eq!(database.call_own(&Label { policy, column: None, labels }).ok(), Some(Vec::new()));
+    assert!(database.call_own(&Label { policy, column: None, labels }).expect("a label").unknown.is_empty());
     database
 }
 

@@ -360,6 +360,10 @@ fn events_of_two_customers_with_one_id_have_their_own_reviews_labels_and_penalti
     let statement =
         world.0.call_own(&LedgerStatement { holding: Holding { ledger: "crowd".into(), ..heat("d") } });
     assert!(wallets.len() > 1 && statement.unwrap()["balance"] == wallets.len());
+    // The id alone does not say whose fraud it was, so these label nothing.
+    let labels = vec![EventLabel { id: "x".to_string(), label: Some("fraud".to_string()) }];
+    assert_eq!(world.0.call_own(&Label { policy: spends(), column: None, labels }).unwrap().ambiguous, ["x"]);
+    assert!(world.0.call("Spend.label", ("x", "fraud")).is_err());
     for (closed, wallet) in wallets.iter().enumerate() {
         let mut work = |id: Option<&str>, state, verdict: Option<&str>| {
             let (id, verdict) = (id.map(str::to_string), verdict.map(str::to_string));
@@ -374,6 +378,39 @@ fn events_of_two_customers_with_one_id_have_their_own_reviews_labels_and_penalti
         let labels = world.0.table("spends").column::<Option<String>>("label");
         assert_eq!(labels.iter().filter(|label| label.as_deref() == Some("fraud")).count(), closed + 1);
     }
+    world.0.call("Spend.label", ("x", Value::Null)).unwrap();
+    assert!(world.0.table("spends").column::<Option<String>>("label").iter().all(Option::is_none));
+}
+
+#[test]
+fn a_repetition_gets_its_answer_although_a_default_has_changed() {
+    let with_default = |payee: &str| {
+        let column = "payee_id        VARCHAR(64 BYTES)";
+        wallet_with(&[(column, &format!("{column} DEFAULT '{payee}'"))])
+    };
+    let mut world = World::new(&with_default("a"));
+    let first = world.spend("w", "1", 1, "d");
+    world.deploy(&with_default("b"));
+    assert_eq!(world.spend("w", "1", 1, "d"), first);
+    assert!(world.0.call("Spend", ("w", "1", 1, "b", "d")).is_err(), "it names another payee");
+    let without_device = ("w", "1", 1, Value::Null, Value::Null);
+    assert!(world.0.call("Spend", without_device).is_err(), "no default stands for the device");
+    assert_eq!(world.0.table("spends").rows.len(), 1);
+}
+
+#[test]
+fn points_that_were_forgiven_leave_room_in_the_day() {
+    let mut world = World::new(&wallet_with(&[("decays = true", "most_a_day = 40")]));
+    let give = |world: &mut World| {
+        let (holding, points) = (heat("w"), 40);
+        let call =
+            LedgerGive { holding, points, lasts_us: None, reason: None, author: None, idempotency_key: None };
+        world.0.call_own(&call).map(drop).map_err(|refusal| refusal.to_string())
+    };
+    assert_eq!(give(&mut world), Ok(()));
+    assert!(give(&mut world).unwrap_err().contains("most_a_day"));
+    world.dispute("w", EntryState::Revoked).unwrap();
+    assert_eq!(give(&mut world), Ok(()));
 }
 
 #[test]
@@ -409,17 +446,19 @@ fn an_explanation_says_what_the_rules_wrote() {
         let kept = policy.decision_in(partition.store(), &id).unwrap().unwrap();
         rules::explanation::explain(&id, &kept.decision, &policy).remove("remarks").unwrap_or_default()
     };
+    let later = "Rules that run after the decision are not shown here: crowded_device, gave_up.";
     assert_eq!(
         remarks("1", 1000),
-        json!(["regular gives this wallet 1 trust for 90d, as far as its limits allow."])
+        json!(["regular gives this wallet 1 trust for 90d, as far as its limits allow.", later])
     );
     // A refused event earns no reward, though `regular` hits.
     let limit = "is_over_limit stands for cents > (wallet.heat > 0 ? 10000 : 50000 + 10000 * wallet.trust).";
-    assert_eq!(["2", "3"].map(|id| remarks(id, 99_000)), [json!([limit]), json!([limit])]);
+    assert_eq!(["2", "3"].map(|id| remarks(id, 99_000)), [json!([limit, later]), json!([limit, later])]);
     let written = [
         limit,
         "third_block gives this wallet 70 heat for 7d, as far as its limits allow.",
         "third_block tags this wallet as watched for 1d.",
+        later,
     ];
     assert_eq!(remarks("4", 99_000), json!(written));
 }

@@ -120,7 +120,8 @@ fn a_label_finds_its_event_by_any_key_or_index_and_its_id_in_any_spelling() {
         assert_eq!([id, "11"].map(|id| decide(id).get::<String>("action")), ["PASS"; 2]);
         let policy = PolicyName { pack: "p".to_string(), policy: "p".to_string() };
         let labels = vec![EventLabel { id: id.to_string(), label: Some("fraud".to_string()) }];
-        assert_eq!(database.call_own(&Label { policy, column: None, labels }), Ok(Vec::new()), "{rest}");
+        let report = database.call_own(&Label { policy, column: None, labels });
+        assert_eq!(report.map(|report| report.unknown), Ok(Vec::new()), "{rest}");
         let answer = database.call("p", (1, Value::Timestamp(6), "22")).expect("a decision");
         assert_eq!(answer.get::<String>("action"), "STOP", "{rest}");
         assert_eq!(database.table("e").column::<Option<String>>("label").iter().flatten().count(), 1);

@@ -111,6 +111,11 @@ fn rows_without_a_value_meet_no_condition_and_add_nothing() {
     check("account.payments.exists(p, p.country == country || p.cents == 10)", Truth::Yes);
     check("account.payments.filter(p, p.country == country).size() == 0", Truth::Unknown);
     check("account.payments.within(\"1s\").exists(p, p.country == country)", Truth::No);
+    for condition in ["p.country.startsWith(p.country + country)", "p.country.endsWith(country)"] {
+        let text = format!("account.payments.exists(p, {condition})");
+        assert_eq!(truth(&text, &[], &payments[2..]), Truth::Unknown, "{text}");
+        assert_eq!(truth(&text, &[("country", "AT".into())], &payments[2..]), Truth::No, "{text}");
+    }
     assert_eq!(value("account.payments.last().country", &[], &payments[..2]), Ok("DE".into()));
     assert!(value("account.payments.last().country", &[], &payments).is_err());
 }
