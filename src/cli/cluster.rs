@@ -240,11 +240,17 @@ fn follow(node: &ServerAddress, missing: impl Fn(&ClusterReport) -> Option<Strin
 }
 
 fn add(node: &ServerAddress, name: &str) -> Result<String> {
-    let known = report(node)?.nodes.into_iter().filter(|node| node.view.is_alive).map(|node| node.view.name);
-    let known: Vec<String> = known.collect();
-    match known.iter().any(|known| known == name) {
-        true => eprintln!("{name} gets a copy of all data, and a vote when it has caught up"),
-        false => eprintln!("waiting for a node called {name}; so far these are heard: {}", known.join(", ")),
+    let heard =
+        Vec::from_iter(report(node)?.nodes.into_iter().map(|node| node.view).filter(|it| it.is_alive));
+    match heard.iter().filter(|node| node.name == name).min_by_key(|node| node.role == Role::Outsider) {
+        Some(known) if known.role == Role::Outsider => {
+            eprintln!("{name} was removed: waiting until it is stopped, and started with an empty directory")
+        }
+        Some(_) => eprintln!("{name} gets a copy of all data, and a vote when it has caught up"),
+        None => {
+            let names = Vec::from_iter(heard.iter().map(|node| node.name.as_str())).join(", ");
+            eprintln!("waiting for a node called {name}; so far these are heard: {names}");
+        }
     }
     follow(node, |report| {
         let end = grouped(report.leader().map_or(0, |leader| leader.view.committed_index));

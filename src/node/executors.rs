@@ -174,7 +174,10 @@ impl Executors {
     }
 
     /// Waits until that has held of each engine.
-    pub async fn wait_for(&self, holds: fn(&Engine) -> bool) -> Result<(), ExecutorStopped> {
+    pub async fn wait_for(
+        &self,
+        holds: impl Fn(&Engine) -> bool + Copy + Send + 'static,
+    ) -> Result<(), ExecutorStopped> {
         for executor in 0..self.count() {
             while !self.look(executor, None, holds).await? {
                 tokio::time::sleep(Duration::from_millis(1)).await;

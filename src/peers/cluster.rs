@@ -6,6 +6,7 @@ use super::{
     profile::{self, Profile},
     relay::{self, Arrival, Service},
     report::{ClusterReport, NodeReport},
+    rivalry::{Rival, Rivalry, Standing},
     roster::Roster,
 };
 use crate::{
@@ -62,7 +63,7 @@ pub struct Cluster {
     admission: RwLock<()>,
     is_drained: watch::Sender<bool>,
     is_stopping: watch::Sender<bool>,
-    /// It is the only member, and a seed belongs to an older cluster: it should have joined that.
+    /// It is the only member, and a seed has data that goes before its own: it should have joined that.
     pub(super) is_second_founder: AtomicBool,
 }
 
@@ -81,6 +82,8 @@ pub(crate) enum NoRoute {
         "not applied: this node knows no leader, perhaps it is cut off from the majority; please try again"
     )]
     NoLeader,
+    #[error("not applied: this node no longer leads, and its schema may be out of date; please try again")]
+    LeadsNoMore,
     #[error("not applied: the leader can't be reached from this node ({0}); please try again")]
     Unreachable(String),
     #[error("not applied: this node is shutting down; please try another")]
@@ -138,7 +141,32 @@ impl Cluster {
                 .collect(),
             others: members.into_iter().skip(1).map(|(_, profile)| profile).collect(),
         };
-        Greeting::new(purpose, self.id.get().map(introduction))
+        Greeting::new(purpose, self.id.get().map(introduction)).with_standing(self.standing())
+    }
+
+    /// `None`: the seed is of this node's cluster, or is this node.
+    pub(super) fn rivalry_with(&self, seed: &Greeting) -> Option<Rivalry> {
+        let rival = match (&seed.sender, &seed.standing) {
+            (Some(sender), _) if Some(&sender.cluster) == self.id.get() => return None,
+            (None, Some(other)) if other.name == self.own.name => return None,
+            (_, Some(other)) => Rival::Alone(other),
+            (Some(sender), None) => Rival::Member { cluster_start_ms: sender.cluster_start_ms },
+            (None, None) => return None,
+        };
+        Some(Rivalry::between(self.standing().as_ref(), rival))
+    }
+
+    /// `None`: it is not the only member of its database.
+    fn standing(&self) -> Option<Standing> {
+        let nodes = self.replication.read(Consensus::view).members;
+        let (own, others) = nodes.split_first()?;
+        (own.role.is_member() && !others.iter().any(|other| other.role.is_member())).then(|| Standing {
+            start_ms: self.start_ms,
+            is_founded: self.id.get().is_some(),
+            gives_way: self.is_second_founder(),
+            committed_index: own.committed_index,
+            name: self.own.name.clone(),
+        })
     }
 
     /// Where a call goes now. While there is no leader it waits, for as long as an election may take.
@@ -163,16 +191,18 @@ impl Cluster {
         }
     }
 
-    /// For an answer that no call has given: see [`Replication::still_leads`].
-    pub(crate) async fn still_leads(&self) -> bool {
-        self.replication.still_leads().await
+    /// Comes before an answer that no call has given: see [`Replication::still_leads`].
+    pub(crate) async fn prove_leadership(&self) -> Result<(), NoRoute> {
+        self.replication.still_leads().await.then_some(()).ok_or(NoRoute::LeadsNoMore)
     }
 
-    /// This node's own rows, if it does not lead and they are no older than that.
+    /// This node's own rows, if it does not lead and they are no older than that. One that was removed has
+    /// none to give: it would never hear that a user is disabled.
     pub(crate) fn copy(&self, age_max: Duration) -> Option<LocalCopy> {
         let CopyAge { index, age_us } = self.replication.read(|now| now.copy_age(clock::stopwatch_us()))?;
         let copy = LocalCopy { index, age: Duration::from_micros(age_us) };
-        (copy.age <= age_max && self.replication.leadership().tenure.is_none()).then_some(copy)
+        let is_member = || self.replication.read(Consensus::view).members[0].role.is_member();
+        (copy.age <= age_max && self.replication.leadership().tenure.is_none() && is_member()).then_some(copy)
     }
 
     /// The leader and a connection to it, for a client that is passed on whole. `None`: this node leads.

@@ -51,6 +51,10 @@ pub(crate) fn found(config: &Config) -> Result<()> {
             "the seed {seed} serves alone and has data, and this node has none: found the cluster there, or it would \
              begin empty"
         ),
+        (Err(SeedAnswers { rival: Some(seed), .. }), true) => bail!(
+            "the seed {seed} serves alone, too, and may have decisions that this node lacks. Keep the one whose data \
+             counts, as a rule the one that takes calls: stop the other, and empty its directory"
+        ),
         (Err(_), _) => {}
     }
     // TOML's numbers have a sign.
@@ -116,6 +120,8 @@ struct SeedAnswers {
     text: String,
     /// One that serves by itself. A node that waits for a cluster answers nobody.
     alone: Option<String>,
+    /// The same, if it is known to be another node than this one.
+    rival: Option<String>,
     /// Nobody but an operator knows which of them counts.
     has_several_clusters: bool,
 }
@@ -125,19 +131,28 @@ fn ask_seeds(config: &Config) -> Result<Result<Introduction, SeedAnswers>> {
     let connector = Connector::new(&config.cluster.tls)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (mut answers, mut first) = (SeedAnswers::default(), None::<Introduction>);
+    let (mut founded, mut unfounded) = (Vec::new(), Vec::new());
     for seed in &config.cluster.seeds {
         match runtime.block_on(connector.connect(seed, &Greeting::new(Purpose::Nothing, None))) {
-            Ok((_, Greeting { sender: Some(introduction), .. })) => {
+            Ok((_, Greeting { sender: Some(introduction), standing, .. })) => {
+                founded.extend(standing);
                 let cluster = introduction.cluster;
                 answers.text += &format!("; {seed} belongs to the cluster {cluster:016x}");
                 answers.has_several_clusters |= first.get_or_insert(introduction).cluster != cluster;
             }
-            Ok(_) => {
+            Ok((_, Greeting { standing, .. })) => {
+                if standing.as_ref().is_some_and(|other| other.name != config.cluster.name) {
+                    answers.rival = Some(seed.clone());
+                }
                 answers.text += &format!("; {seed} belongs to none");
                 answers.alone = Some(seed.clone());
+                unfounded.extend(standing);
             }
             Err(error) => answers.text += &format!("; {seed}: {error}"),
         }
     }
+    // A founder that gives way would take calls again once it had a second member.
+    answers.has_several_clusters |=
+        founded.iter().any(|founder| unfounded.iter().any(|other| other.goes_before(founder)));
     Ok(first.filter(|_| !answers.has_several_clusters).ok_or(answers))
 }

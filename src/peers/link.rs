@@ -1,7 +1,7 @@
 //! A connection between two nodes: TLS if it is configured, messages with their length before them, and the
 //! greeting by which each end says who it is (docs/FORMAT.md, "Between nodes").
 
-use super::profile::Profile;
+use super::{profile::Profile, rivalry::Standing};
 use crate::{
     config::PeerTlsConfig,
     limits,
@@ -39,6 +39,9 @@ pub(super) struct Greeting {
     pub(super) purpose: Purpose,
     /// `None`: the node belongs to no cluster.
     pub(super) sender: Option<Introduction>,
+    /// `None`: it does not serve alone, or is of an earlier version.
+    #[serde(default)]
+    pub(super) standing: Option<Standing>,
 }
 
 /// A node of a cluster, and the others that it knows.
@@ -65,7 +68,11 @@ pub(super) enum Purpose {
 
 impl Greeting {
     pub(super) fn new(purpose: Purpose, sender: Option<Introduction>) -> Greeting {
-        Greeting { protocol: PROTOCOL, purpose, sender }
+        Greeting { protocol: PROTOCOL, purpose, sender, standing: None }
+    }
+
+    pub(super) fn with_standing(self, standing: Option<Standing>) -> Greeting {
+        Greeting { standing, ..self }
     }
 }
 

@@ -8,6 +8,7 @@ use super::{
     link::{Greeting, Link, Purpose},
     outlet::{Outlet, Outlets},
     relay::{self, Arrival},
+    rivalry::Rivalry,
     roster::Roster,
     transfer::{Download, Transfers},
 };
@@ -309,44 +310,32 @@ impl Transport {
 
     /// The seeds say where the others are now. They are asked each second while a node is missing.
     async fn greet_seeds(self: Arc<Self>) {
+        let mut rivalries = BTreeMap::new();
         for second in 0_u64.. {
             let nodes = self.cluster.replication.read(Consensus::view).members;
             if second.is_multiple_of(30) || nodes.len() == 1 || nodes.iter().any(|node| !node.is_alive) {
-                self.greet_each_seed().await;
+                self.greet_each_seed(&mut rivalries).await;
             }
             sleep(Duration::from_secs(1)).await;
         }
     }
 
-    async fn greet_each_seed(self: &Arc<Self>) {
-        let (mut warning, mut older) = (None, None);
+    /// `rivalries`: by seed, as the last round has left them.
+    async fn greet_each_seed(self: &Arc<Self>, rivalries: &mut BTreeMap<String, Rivalry>) {
         for seed in &self.config.cluster.seeds {
             let answer = self.cluster.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
-            let Ok((_, greeting)) = answer else { continue };
-            if let Some(other) = &greeting.sender
-                && Some(&other.cluster) != self.cluster.id.get()
-            {
-                // A copy of a cluster's data is as old as that. It counts once somebody has founded it anew.
-                let (start_ms, is_founded) = (self.cluster.start_ms, self.cluster.id.get().is_some());
-                let is_older =
-                    other.cluster_start_ms < start_ms || other.cluster_start_ms == start_ms && !is_founded;
-                older = older.or(is_older.then_some(seed));
-                warning = Some(format!(
-                    "the seed {seed} belongs to another cluster, with other data: only a node with an empty directory joins"
-                ));
+            // Else this node would take the calls whenever the other copy is restarted.
+            let mut rivalry = rivalries.remove(seed).filter(|last| *last == Rivalry::BehindCopy);
+            if let Ok((_, greeting)) = answer {
+                rivalry = self.cluster.rivalry_with(&greeting);
+                self.recognise(greeting);
             }
-            self.recognise(greeting);
+            rivalries.extend(rivalry.map(|rivalry| (seed.clone(), rivalry)));
         }
-        let nodes = self.cluster.replication.read(Consensus::view).members;
-        let older = older.filter(|_| nodes.iter().filter(|node| node.role.is_member()).count() == 1);
-        self.cluster.is_second_founder.store(older.is_some(), Ordering::Relaxed);
-        let advice = older.map(|seed| {
-            format!(
-                "the seed {seed} belongs to another cluster, which is older: stop this node, and start it with an \
-                 empty directory to join that one. If this node has the data that counts, correct cluster.seeds"
-            )
-        });
-        self.cluster.warn("seeds", advice.or(warning).as_deref());
+        let gravest = rivalries.iter().max_by_key(|(_, rivalry)| **rivalry);
+        let gives_way = gravest.is_some_and(|(_, rivalry)| *rivalry != Rivalry::Ahead);
+        self.cluster.is_second_founder.store(gives_way, Ordering::Relaxed);
+        self.cluster.warn("seeds", gravest.map(|(seed, rivalry)| rivalry.warning(seed)).as_deref());
     }
 
     async fn keep_up(self: Arc<Self>) {

@@ -33,7 +33,10 @@ use crate::{
         Config, Password, UserConfig,
         replicated::{ReplicatedConfig, UserRoles},
     },
-    node::{executors::Executors, replication::Replication},
+    node::{
+        executors::{ExecutorStopped, Executors, LocalCopy},
+        replication::Replication,
+    },
     os::clock,
     peers::cluster::Cluster,
     ports::reach,
@@ -251,6 +254,17 @@ impl Security {
     pub(crate) async fn refresh(&self) {
         let _turn = self.changing.lock().await;
         self.read_changes().await;
+    }
+
+    /// The same, once the rows here are as far as that copy.
+    pub(crate) async fn refresh_from(&self, copy: LocalCopy) -> Result<(), ExecutorStopped> {
+        self.executors
+            .wait_for(move |engine| {
+                engine.partition(0).is_none_or(|first| first.applied_index() >= copy.index)
+            })
+            .await?;
+        self.refresh().await;
+        Ok(())
     }
 
     async fn read_changes(&self) {

@@ -109,6 +109,24 @@ enum Group {
     Write(Vec<Write>),
 }
 
+impl Group {
+    fn reads_no_rows(&self, shared: &Shared) -> bool {
+        let reads_none = |read::Plans { indexed, .. }: &read::Plans| {
+            indexed.explanation().is_some() || indexed.reach(shared.router.ring()) == Reach::None
+        };
+        matches!(self, Group::Read(queries) if queries.iter().all(reads_none))
+    }
+}
+
+/// For what the schema in memory answers alone: a refusal of the planner, or a query of the catalogue. A
+/// successor may have changed the schema, and only what reads or writes rows finds that out by itself.
+async fn prove_leadership(shared: &Shared) -> Result<(), Reason> {
+    match &shared.cluster {
+        Some(cluster) => cluster.prove_leadership().await.map_err(|why| Reason::Unavailable(why.to_string())),
+        None => Ok(()),
+    }
+}
+
 /// Runs a text, and answers for each of its statements. None of them is done unless the caller may do all.
 pub(crate) async fn run(
     shared: &Arc<Shared>,
@@ -147,7 +165,13 @@ async fn attempt(
         let (request, catalog, shared, masks_personal) = planning;
         groups(&request, &catalog, &shared, masks_personal)
     });
-    let groups = planned.await??;
+    let groups = planned.await?;
+    let reads_no_rows = |groups: &Vec<Group>| groups.iter().all(|group| group.reads_no_rows(shared));
+    let is_from_memory = groups.as_ref().map_or(true, |groups| groups.as_ref().is_some_and(reads_no_rows));
+    if is_from_memory && request.copy.is_none() {
+        prove_leadership(shared).await?;
+    }
+    let groups = groups?;
     let only_reads = |groups: &Vec<Group>| groups.iter().all(|group| matches!(group, Group::Read(_)));
     if request.is_read_only && !groups.as_ref().is_some_and(only_reads) {
         return Err(SqlError::new(
@@ -217,7 +241,11 @@ pub(crate) async fn describe(
             explanations: queries.iter().flatten().filter_map(|query| query.explanation().cloned()).collect(),
         })
     });
-    Ok(described.await??)
+    let described = described.await?;
+    if described.is_err() {
+        prove_leadership(shared).await?;
+    }
+    Ok(described?)
 }
 
 /// Plans a text, and puts neighbours of a kind together. `None`: it is DDL.

@@ -171,7 +171,8 @@ fn a_leader_without_followers_answers_nothing_from_its_memory() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
     let node = &cluster.nodes[leader];
-    let mut session = PostgresClient::connect(node.postgres);
+    let sessions = [(); 2].map(|()| PostgresClient::connect(node.postgres));
+    let mut connection = node.connect();
     // They may have elected another one and changed everything, for all that it knows.
     (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].pause());
     let post = |path, body| http::post(node.http, path, "application/json", body);
@@ -181,7 +182,12 @@ fn a_leader_without_followers_answers_nothing_from_its_memory() {
             scope.spawn(|| post("/api/v1/procedures/NEW.select", "{}")),
             scope.spawn(|| post("/api/v1/sql", r#"{"sql": "SELECT * FROM later"}"#)),
         ];
-        assert!(session.ask("SELECT * FROM later").starts_with("E 57P01"));
+        for (mut session, table) in sessions.into_iter().zip(["later", "pg_catalog.pg_class"]) {
+            scope.spawn(move || {
+                assert!(session.ask(&format!("SELECT * FROM {table}")).starts_with("E 57P01"))
+            });
+        }
+        assert_eq!(connection.call("NEW.select", &[]).unwrap().status, Status::ServerUnavailable);
         assert_eq!(replies.map(|reply| reply.join().unwrap().unwrap().status), [503; 3]);
     });
 }

@@ -52,6 +52,32 @@ fn a_follower_answers_from_its_own_rows_while_they_are_young_enough() {
     assert_eq!(rows_of(0) + rows_of(1), 4);
 }
 
+#[test]
+fn a_node_that_has_just_joined_gives_no_rows_without_a_login() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    let user = r#"{"password": "long enough to be one", "roles": ["admin"]}"#;
+    let made = http::post(cluster.nodes[leader].http, "/api/v1/users/ann", "application/json", user).unwrap();
+    assert!(made.status < 300, "{}", made.body);
+    let node = &mut cluster.nodes[(leader + 1) % 3];
+    let (headers, body) =
+        ("Content-Type: application/json\r\nMax-Age-Ms: 3600000", r#"{"sql": "SELECT * FROM cards"}"#);
+    // The users are looked for five times a second, so one join may well hide the gap.
+    for _ in 0..4 {
+        node.kill();
+        std::fs::remove_dir_all(node.data_directory()).unwrap();
+        node.start_unwatched();
+        let knows_users = || http::get(node.http, "/api/v1/cluster").is_ok_and(|reply| reply.status == 401);
+        let ask = || {
+            let is_over = knows_users();
+            let reply = http::post_with(node.http, "/api/v1/sql", headers, body);
+            assert!(!reply.is_ok_and(|reply| reply.status == 200), "it has asked for no login");
+            is_over.then_some(())
+        };
+        wait::until(ask).expect("it gets the users");
+    }
+}
+
 /// By host id, the sum of a column over the rows of `@Statistics` that have that name in them.
 fn sums(node: &Server, selector: &str, name: &str, column: &str) -> BTreeMap<i64, i64> {
     let table =

@@ -255,6 +255,43 @@ fn a_node_with_a_copy_of_the_data_takes_no_calls() {
     assert_eq!(http::get(founder.http, "/api/v1/packs").unwrap().status, 200);
 }
 
+#[test]
+fn of_two_nodes_that_were_restored_from_one_backup_only_one_takes_calls() {
+    for are_founded in [false, true] {
+        let mut cluster = Cluster::prepare(3, &Settings::default());
+        let (source, copies) = cluster.nodes.split_first_mut().expect("there are three");
+        programs::run(&mut source.command(&["cluster", "init"]));
+        source.restart();
+        ask(source, &["backup", "copy"]);
+        source.kill();
+        for copy in copies.iter() {
+            programs::run(source.command(&["restore", "copy", "--data-dir"]).arg(copy.data_directory()));
+            are_founded.then(|| programs::run(&mut copy.command(&["cluster", "init"])));
+        }
+        // The first one has the longer log then, although its name comes last.
+        copies[1].restart();
+        super::load(&copies[1]);
+        copies[0].start_unwatched();
+        wait_until_calls_are_refused(&copies[0]);
+        wait_for_words(&copies[1], "with other data");
+        assert_eq!(http::get(copies[1].http, "/api/v1/packs").unwrap().status, 200);
+        assert!(are_founded || refusal(&copies[0], &["cluster", "init"]).contains("serves alone, too"));
+        wait_for_words(&copies[0], "serves from a copy of the same data");
+    }
+}
+
+#[test]
+fn no_node_is_removed_when_another_has_just_fallen_silent() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    cluster.nodes[(leader + 1) % 3].pause();
+    let removal = format!(r#"{{"node": "{}"}}"#, (leader + 2) % 3);
+    let reply =
+        http::post(cluster.nodes[leader].http, "/api/v1/cluster/remove", "application/json", &removal);
+    let refusal = reply.unwrap().body;
+    assert!(refusal.contains("no majority"), "{refusal}");
+}
+
 fn wait_until_calls_are_refused(node: &Server) {
     let call = || node.request(&node.credentials, "GET", "/api/v1/packs", "").ok();
     let refusal =

@@ -39,6 +39,7 @@ pub use copy::CopyAge;
 pub use frame::{Beat, Digest, Frame, FrameError, Impediment, Pause};
 pub use leadership::LeaderChange;
 pub use members::{ChangeRefusal, check_removal};
+pub use peer::SILENT_TICKS;
 pub use scrub::{Scrub, ScrubDebtor};
 pub use view::{ClusterView, MemberView, Role};
 

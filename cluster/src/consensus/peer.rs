@@ -3,7 +3,7 @@
 use super::frame::Beat;
 
 /// A member that has sent no beat for so many ticks is silent: a little less than an election takes.
-const SILENT_TICKS: u64 = 20;
+pub const SILENT_TICKS: u64 = 20;
 
 /// Another node of the cluster, or one that asks to join.
 #[derive(Debug, Clone, Default)]

@@ -15,8 +15,8 @@ use axum::{
     routing::{get, post},
 };
 use serde::Deserialize;
-use std::sync::Arc;
-use tollgate_cluster::consensus::ChangeRefusal;
+use std::{sync::Arc, time::Duration};
+use tollgate_cluster::consensus::{ChangeRefusal, SILENT_TICKS, TICK_MS};
 
 type Answer = Result<Json<ClusterReport>, ApiError>;
 
@@ -58,6 +58,8 @@ async fn transfer(shared: State<Arc<Shared>>, body: Body) -> Answer {
 async fn remove(shared: State<Arc<Shared>>, body: Body) -> Answer {
     let member = named_member(&*cluster(&shared)?, body).await?;
     let member = member.ok_or_else(|| ApiError::parameter("node", "name the node that is to leave"))?;
+    // A node that has just fallen silent still counts as alive, and no removal can be undone without it.
+    tokio::time::sleep(Duration::from_millis((SILENT_TICKS + 2) * TICK_MS)).await;
     shared.replication.change(|consensus| consensus.remove(member))?;
     show(shared).await
 }

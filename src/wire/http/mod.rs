@@ -86,7 +86,7 @@ pub(crate) async fn serve(
     front: Arc<Front>,
     kafka: Arc<KafkaPort>,
 ) {
-    let relay = |cluster| relay::Relay::new(cluster, shared.router.shared_registry());
+    let relay = |cluster| relay::Relay::new(cluster, shared.clone());
     let service = connection::Service {
         pages: Pages::new(&shared.config),
         relay: shared.cluster.clone().map(relay),

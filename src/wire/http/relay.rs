@@ -5,12 +5,14 @@
 use super::{body, error::ApiError, handlers::Handlers, max_age};
 use crate::{
     calls::router::Refusal,
+    node::executors::LocalCopy,
     os::clock,
     peers::{
         cluster::{Cluster, LEADER_LOST, NoRoute, Route},
         relay::Service,
     },
     ports::client::Voucher,
+    status::node::Shared,
 };
 use axum::{
     body::Body,
@@ -27,8 +29,9 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use tokio::sync::OnceCell;
 use tollgate_engine::failure::{Failure, FailureKind};
-use tollgate_procedures::{Registry, SharedRegistry};
+use tollgate_procedures::Registry;
 
 /// A connection is not used again after it was idle for so long: the leader may be about to close it.
 const IDLE_MAX: Duration = Duration::from_secs(1);
@@ -42,7 +45,9 @@ const VOUCHER: &str = "tollgate-voucher";
 /// The connections to the leader.
 pub(super) struct Relay {
     cluster: Arc<Cluster>,
-    registry: Arc<SharedRegistry>,
+    shared: Arc<Shared>,
+    /// The users have been read from a copy that was level with a leader.
+    knows_users: OnceCell<()>,
     /// With their member, and since when they are idle; the youngest last.
     idle: Mutex<Vec<(u64, Instant, SendRequest<Body>)>>,
 }
@@ -56,10 +61,10 @@ fn is_about_this_node(request: &Request) -> bool {
         || path == "/api/v1/session" && request.method() == Method::GET
 }
 
-/// Whether the packs or the schema may be all that its answer comes from. Only a call goes by way of the log,
-/// and so finds out whether this node still leads.
+/// Whether the packs or the schema may be all that its answer comes from. A call goes by way of the log,
+/// and so finds out whether this node still leads; SQL sees to that itself.
 fn may_read_memory(request: &Request) -> bool {
-    request.method() == Method::GET || matches!(request.uri().path(), "/api/v1/sql" | "/mcp")
+    request.method() == Method::GET || request.uri().path() == "/mcp"
 }
 
 /// Whether doing it twice is the same as doing it once. Only procedures, policies and points that are given
@@ -74,8 +79,16 @@ fn may_be_repeated(request: &Parts, registry: &Registry) -> bool {
 }
 
 impl Relay {
-    pub(super) fn new(cluster: Arc<Cluster>, registry: Arc<SharedRegistry>) -> Arc<Relay> {
-        Arc::new(Relay { cluster, registry, idle: Mutex::default() })
+    pub(super) fn new(cluster: Arc<Cluster>, shared: Arc<Shared>) -> Arc<Relay> {
+        Arc::new(Relay { cluster, shared, knows_users: OnceCell::new(), idle: Mutex::default() })
+    }
+
+    /// This node's rows, if they may answer a read. The users are among them, and are only looked for now and
+    /// then: a node that has just joined would take the cluster for one without any, and ask for no login.
+    async fn copy(&self, age_max: Duration) -> Option<LocalCopy> {
+        let copy = self.cluster.copy(age_max)?;
+        self.knows_users.get_or_try_init(|| self.shared.security.refresh_from(copy)).await.ok()?;
+        Some(copy)
     }
 
     /// Has the leader answer, which may be this node.
@@ -85,7 +98,10 @@ impl Relay {
         voucher: &Voucher,
         here: &Handlers,
     ) -> Result<Response, ApiError> {
-        let copy = max_age::of_read(&request).and_then(|age_max| self.cluster.copy(age_max));
+        let copy = match max_age::of_read(&request) {
+            Some(age_max) => self.copy(age_max).await,
+            None => None,
+        };
         if let Some(copy) = copy {
             request.extensions_mut().insert(copy);
         }
@@ -118,7 +134,10 @@ impl Relay {
                     return Err(unknown());
                 }
                 Ok(Some(response)) => return Ok(response),
-                Ok(None) if may_be_repeated(parts, &self.registry.get()) && since.elapsed() < REPEAT_MAX => {
+                Ok(None)
+                    if may_be_repeated(parts, &self.shared.router.registry())
+                        && since.elapsed() < REPEAT_MAX =>
+                {
                     may_be_done = true
                 }
                 Err(NoRoute::Stopping) if !may_be_done => return Err(Refusal::Stopping.into()),
@@ -147,13 +166,14 @@ impl Relay {
                         .iter()
                         .any(|long| request.uri().path().starts_with(long));
                     let _admission = (!is_long).then_some(admission);
-                    if may_read_memory(&request) && !self.cluster.still_leads().await {
+                    let is_proven = may_read_memory(&request);
+                    if is_proven && self.cluster.prove_leadership().await.is_err() {
                         continue;
                     }
                     let response = here.answer(request, voucher).await;
                     // A successor may have made what is not found here, and nobody would try again.
-                    if response.status() == StatusCode::NOT_FOUND && !self.cluster.still_leads().await {
-                        return Err(NoRoute::NoLeader);
+                    if response.status() == StatusCode::NOT_FOUND && !is_proven {
+                        self.cluster.prove_leadership().await?;
                     }
                     return Ok(Some(response));
                 }

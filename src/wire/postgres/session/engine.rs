@@ -57,12 +57,7 @@ impl Session {
             Ok(answer) => return Ok(answer),
             Err(refusal) => error_of(&refusal, sql),
         };
-        let is_overtaken = match (error.code, &self.shared.cluster) {
-            (code::INSUFFICIENT_RESOURCES, _) => self.check_leading().await.is_err(),
-            // A successor may have made them.
-            (code::UNKNOWN_TABLE | code::UNKNOWN_COLUMN, Some(cluster)) => !cluster.still_leads().await,
-            _ => false,
-        };
+        let is_overtaken = error.code == code::INSUFFICIENT_RESOURCES && self.check_leading().await.is_err();
         Err(if is_overtaken { Error::fatal(code::SHUTDOWN, error.message) } else { error })
     }
 

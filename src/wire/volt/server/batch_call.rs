@@ -52,7 +52,7 @@ pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
     let router = &sink.shared.router;
     let id = match dispatch::admit(router, caller, call.name) {
         Ok((id, _)) => id,
-        Err(error) => return refuse(error),
+        Err(error) => return sink.refuse(vec![(call.handle, error)]),
     };
     let rows = match parameter_sets(call.params) {
         Ok(rows) => rows,

@@ -5,6 +5,7 @@ use super::{failure, writer::ConnectionSink};
 use crate::{
     os::clock,
     status::{connections::ConnectionFacts, node::Shared},
+    wire::volt::system::SystemError,
 };
 use std::sync::Arc;
 use tollgate_engine::{
@@ -12,12 +13,27 @@ use tollgate_engine::{
     failure::FailedCall,
 };
 use tollgate_procedures::registry::ProcedureId;
+use tollgate_schema::codec::status::Status;
 
 /// Takes the replies of one connection's calls from the executors.
 pub(super) struct CallSink {
     pub(super) shared: Arc<Shared>,
     pub(super) connection: Arc<ConnectionSink>,
     pub(super) facts: Arc<ConnectionFacts>,
+}
+
+impl CallSink {
+    /// Answers calls that were turned away before they reached an executor. In a cluster a majority is asked
+    /// first: a successor may have made the procedure that is unknown here, and nobody would try again.
+    pub(super) fn refuse(&self, refusals: Vec<(i64, SystemError)>) {
+        let Some(cluster) = self.shared.cluster.clone() else { return self.connection.fail(refusals) };
+        let connection = self.connection.clone();
+        tokio::spawn(async move {
+            let Err(why) = cluster.prove_leadership().await else { return connection.fail(refusals) };
+            let error = || SystemError { status: Status::ServerUnavailable, text: why.to_string() };
+            connection.fail(refusals.into_iter().map(|(handle, _)| (handle, error())));
+        });
+    }
 }
 
 impl ReplySink for CallSink {

@@ -3,7 +3,6 @@
 use super::{
     batch_call,
     call_sink::CallSink,
-    failure,
     parameters::{self, Adapted},
     system::{Front, SystemCalls},
     writer::ConnectionSink,
@@ -79,7 +78,7 @@ impl Dispatcher {
                 Err(error) => match error.handle {
                     Some(handle) => {
                         let (status, text) = (Status::UnexpectedFailure, error.to_string());
-                        sorted.fail(handle, &SystemError { status, text });
+                        sorted.unreadable.push((handle, SystemError { status, text }));
                     }
                     None => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
                 },
@@ -94,8 +93,11 @@ impl Dispatcher {
         if !sorted.called.is_empty() {
             self.call_sink.facts.initiated.read(received_us, sorted.called);
         }
-        if !sorted.failures.is_empty() {
-            self.sink.answer(sorted.failures, sorted.failed);
+        if !sorted.unreadable.is_empty() {
+            self.sink.fail(sorted.unreadable);
+        }
+        if !sorted.refusals.is_empty() {
+            self.call_sink.refuse(sorted.refusals);
         }
         for executor in 0..self.by_executor.len() {
             let calls = std::mem::take(&mut self.by_executor[executor]);
@@ -139,7 +141,7 @@ impl Dispatcher {
             Some(last) if last.0 == call.name && !router.is_refusing() => last,
             _ => match admit(router, &self.caller, call.name) {
                 Ok((id, procedure)) => last.insert((call.name, id, procedure)),
-                Err(error) => return sorted.fail(call.handle, &error),
+                Err(error) => return sorted.refusals.push((call.handle, error)),
             },
         };
         let id = *id;
@@ -162,7 +164,7 @@ impl Dispatcher {
         match target {
             Err(refusal) => {
                 self.call_sink.facts.initiated.turned_away(id);
-                sorted.refuse(call.handle, &refusal);
+                sorted.refusals.push((call.handle, (&refusal).into()));
             }
             Ok(target) => {
                 sorted.called(id);
@@ -181,9 +183,7 @@ impl Dispatcher {
 
     async fn submit(&self, executor: usize, batch: Batch, by: RunOn) {
         if self.shared.router.is_stopping() {
-            let mut sorted = Sorted::default();
-            batch.calls.iter().for_each(|call| sorted.refuse(call.handle, &Refusal::Stopping));
-            return self.sink.answer(sorted.failures, sorted.failed);
+            return self.sink.fail(batch.calls.iter().map(|call| (call.handle, (&Refusal::Stopping).into())));
         }
         // An executor refuses only once it has stopped, and connections are cut before that.
         let _ = self.shared.router.submit(executor, batch, by).await;
@@ -206,9 +206,10 @@ pub(crate) fn admit(
 #[derive(Default)]
 struct Sorted {
     calls: u32,
-    /// Response frames of calls that failed at the door.
-    failures: Vec<u8>,
-    failed: u32,
+    /// Calls that can't be read, each with its handle.
+    unreadable: Vec<(i64, SystemError)>,
+    /// The same of those that the schema or the state of this node turns away.
+    refusals: Vec<(i64, SystemError)>,
     /// Bodies of calls of system procedures.
     system: Vec<Range<u32>>,
     /// Bodies of batch calls.
@@ -222,21 +223,11 @@ struct Sorted {
 }
 
 impl Sorted {
-    fn fail(&mut self, handle: i64, error: &SystemError) {
-        failure::write(&mut self.failures, handle, error);
-        self.failed += 1;
-    }
-
     fn called(&mut self, procedure: ProcedureId) {
         match self.called.iter_mut().rev().find(|(known, _)| *known == procedure) {
             Some((_, count)) => *count += 1,
             None => self.called.push((procedure, 1)),
         }
-    }
-
-    #[cold]
-    fn refuse(&mut self, handle: i64, refusal: &Refusal) {
-        self.fail(handle, &refusal.into());
     }
 }
 

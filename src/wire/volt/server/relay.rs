@@ -2,7 +2,7 @@
 //! one connection for each client. None is ever sent twice. If the leader is lost, the calls that it had are
 //! answered with RESPONSE_UNKNOWN; those that come later wait for its successor.
 
-use super::{dispatch::Dispatcher, failure, system, writer::ConnectionSink};
+use super::{dispatch::Dispatcher, system, writer::ConnectionSink};
 use crate::{
     limits,
     node::mailbox::RunOn,
@@ -133,9 +133,7 @@ fn split(mut bytes: &[u8]) -> (BytesMut, CallFrames) {
 }
 
 fn fail(sink: &ConnectionSink, handles: Vec<i64>, status: Status, text: &str) {
-    let (error, mut frames) = (SystemError { status, text: text.to_string() }, Vec::new());
-    handles.iter().for_each(|&handle| failure::write(&mut frames, handle, &error));
-    sink.answer(frames, handles.len() as u32);
+    sink.fail(handles.into_iter().map(|handle| (handle, SystemError { status, text: text.to_string() })));
 }
 
 async fn log_in(stream: &mut Stream) -> io::Result<()> {

@@ -1,11 +1,13 @@
 //! The writing half of a connection: replies come from executors, leave in as few writes as possible.
 
+use super::failure;
 use crate::{
     limits,
     os::clock,
     sql::Cancellation,
     status::{connections::ConnectionFacts, node::Shared},
     tls::WriteHalf,
+    wire::volt::system::SystemError,
 };
 use crossbeam::queue::ArrayQueue;
 use std::{
@@ -120,6 +122,16 @@ impl ConnectionSink {
         self.facts.replies_made.fetch_add(u64::from(calls), Ordering::Relaxed);
         // The writer is gone when the connection is: then nobody waits for the reply.
         let _ = self.replies.send(Outgoing { frames, calls, last: false });
+    }
+
+    /// Tells each call, by its handle, why it was not done.
+    pub(super) fn fail(&self, failures: impl IntoIterator<Item = (i64, SystemError)>) {
+        let (mut frames, mut calls) = (Vec::new(), 0);
+        for (handle, error) in failures {
+            failure::write(&mut frames, handle, &error);
+            calls += 1;
+        }
+        self.answer(frames, calls);
     }
 
     /// Replies that leave now.
