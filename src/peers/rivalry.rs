@@ -77,13 +77,13 @@ impl Rivalry {
     pub(super) fn warning(self, seed: &str) -> String {
         match self {
             Rivalry::Ahead => format!(
-                "the seed {seed} belongs to another cluster, with other data: only a node with an empty \
-                 directory joins"
+                "the seed {seed} serves alone or belongs to another cluster, with other data: only a node \
+                 with an empty directory joins"
             ),
             Rivalry::BehindCopy => format!(
-                "the seed {seed} serves from a copy of the same data, and goes on. This node may have \
-                 decisions that it lacks: back this one up, stop it, and start it with an empty directory to \
-                 join that one"
+                "the seed {seed} serves from a copy of the same data, and goes before this node. This one \
+                 may have decisions that no other has: back it up, stop it, and start it with an empty \
+                 directory to join the node that takes calls"
             ),
             Rivalry::BehindOlder => format!(
                 "the seed {seed} belongs to another cluster, which is older: stop this node, and start it \
