@@ -268,7 +268,7 @@ fn of_two_nodes_that_were_restored_from_one_backup_only_one_takes_calls() {
             programs::run(source.command(&["restore", "copy", "--data-dir"]).arg(copy.data_directory()));
             are_founded.then(|| programs::run(&mut copy.command(&["cluster", "init"])));
         }
-        // The first one has the longer log then, although its name comes last.
+        // The one that starts first has the longer log then, although its name comes last.
         copies[1].restart();
         super::load(&copies[1]);
         copies[0].start_unwatched();

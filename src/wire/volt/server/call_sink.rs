@@ -1,5 +1,5 @@
 //! Where the replies to a connection's calls of procedures go: to its writer, counted on the way for each
-//! procedure.
+//! procedure. So do the refusals of calls that never reach an executor.
 
 use super::{failure, writer::ConnectionSink};
 use crate::{
