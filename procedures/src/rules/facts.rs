@@ -42,24 +42,6 @@ impl<'a> StoredFacts<'a> {
         if entity.is_home { &[] } else { self.all }
     }
 
-    /// The rows of a history up to a time, if the event names their entity and they lie together.
-    #[inline(always)]
-    fn rows_together(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'a>> {
-        let path = &self.policy.entities[entity];
-        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
-        if !self.stores(path).is_empty() || index.is_some() || is_scattered {
-            return None;
-        }
-        let rows = match &self.event[path.value] {
-            Value::Varchar(text) => with_key(|key| {
-                key::push_text(Some(text.as_bytes()), key);
-                self.home.history_bytes(table, key)
-            }),
-            value => self.home.history(table, value.as_integer()?),
-        };
-        Some(rows.up_to(until_us))
-    }
-
     /// Whether a list has an entry that matches the text. `key`: an empty buffer.
     fn has_entry(&self, list: &ListUse, text: &str, key: &mut Vec<u8>) -> bool {
         let Some(lists) = self.policy.lists_table else { return false };
@@ -160,17 +142,20 @@ impl Facts for StoredFacts<'_> {
     }
 
     #[inline(always)]
-    fn visit_history_without_strings<'a>(
-        &'a self,
-        entity: usize,
-        history: usize,
-        until_us: i64,
-        visit: impl FnMut(RowRef<'a>) -> bool,
-    ) {
-        match self.rows_together(entity, history, until_us) {
-            Some(rows) => rows.visit_without_strings(visit),
-            None => self.visit_history(entity, history, until_us, visit),
+    fn rows_together(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'_>> {
+        let path = &self.policy.entities[entity];
+        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
+        if !self.stores(path).is_empty() || index.is_some() || is_scattered {
+            return None;
         }
+        let rows = match &self.event[path.value] {
+            Value::Varchar(text) => with_key(|key| {
+                key::push_text(Some(text.as_bytes()), key);
+                self.home.history_bytes(table, key)
+            }),
+            value => self.home.history(table, value.as_integer()?),
+        };
+        Some(rows.up_to(until_us))
     }
 
     #[inline]

@@ -20,8 +20,12 @@ impl InputBounds {
     }
 
     /// An error says what the value must be. NULL is no number, and passes.
-    #[inline]
-    pub(super) fn check(self, value: &Value) -> Result<(), String> {
+    #[inline(always)]
+    pub(super) fn check(&self, value: &Value) -> Result<(), String> {
+        if self.above.is_none() && self.below.is_none() { Ok(()) } else { self.compare(value) }
+    }
+
+    fn compare(&self, value: &Value) -> Result<(), String> {
         let beside = |bound: &i64| match value {
             Value::Null => None,
             Value::BigInt(number) => Some(number.cmp(bound)),

@@ -9,7 +9,12 @@ use super::{
     own_tables::with_text_of,
     policy::Rule,
 };
-use crate::{abort::Abort, builtin::tables::TollgateLedgers, own_call::own_call, transaction::MultiTx};
+use crate::{
+    abort::Abort,
+    builtin::tables::{TollgateLedgers, TollgateLedgersRef},
+    own_call::own_call,
+    transaction::MultiTx,
+};
 use serde_json::{Value as Json, json};
 use tollgate_schema::{nearest::did_you_mean, store::Store, typed::Access, value::Value};
 
@@ -107,24 +112,39 @@ impl Policy {
     /// Says of a rule that hits whether it is demoted, or suppressed for whom the event is about. The ledger
     /// is read at the first hit: most events have none.
     pub(super) fn muting(&self, home: &Store, event: &[Value], now_us: i64) -> impl FnMut(&Rule) -> bool {
-        let table = self.own_tables.number(TollgateLedgers::ID);
-        let read = move || {
-            if home.count(table) == 0 {
-                return Vec::new();
-            }
-            let of_holder = |holder: &str| {
-                if !ledgers::may_have_entries(home, table, &self.suppressions, holder) {
-                    return Vec::new();
-                }
-                let entries = ledgers::entries(home, table, &self.suppressions, holder, now_us);
-                entries.filter(|entry| ledgers::counts(entry, now_us)).collect()
-            };
-            with_text_of(&event[self.home()], of_holder).unwrap_or_else(|| of_holder(""))
-        };
         let mut entries = None;
         move |rule| {
-            let mut suppressed = entries.get_or_insert_with(read).iter().map(|entry| entry.rule_name());
-            rule.is_demoted() || suppressed.any(|name| name.is_none_or(|name| name == rule.name))
+            let entries =
+                entries.get_or_insert_with(|| self.suppressions_of(home, &event[self.home()], now_us));
+            rule.is_demoted() || !entries.is_empty() && suppresses(entries, rule)
         }
     }
+
+    /// Those of a holder that are in force.
+    #[inline(never)]
+    fn suppressions_of<'s>(
+        &self,
+        home: &'s Store,
+        holder: &Value,
+        now_us: i64,
+    ) -> Vec<TollgateLedgersRef<'s>> {
+        let table = self.own_tables.number(TollgateLedgers::ID);
+        if home.count(table) == 0 {
+            return Vec::new();
+        }
+        let of_holder = |holder: &str| {
+            if !ledgers::may_have_entries(home, table, &self.suppressions, holder) {
+                return Vec::new();
+            }
+            let entries = ledgers::entries(home, table, &self.suppressions, holder, now_us);
+            entries.filter(|entry| ledgers::counts(entry, now_us)).collect()
+        };
+        with_text_of(holder, of_holder).unwrap_or_else(|| of_holder(""))
+    }
+}
+
+/// An entry without a rule's name is for all rules.
+#[inline(never)]
+fn suppresses(entries: &[TollgateLedgersRef<'_>], rule: &Rule) -> bool {
+    entries.iter().any(|entry| entry.rule_name().is_none_or(|name| name == rule.name))
 }

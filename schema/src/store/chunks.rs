@@ -10,7 +10,7 @@ use std::{ops::Range, sync::Arc};
 use super::{
     cow::{CowPages, DIRECTORY_PAGES, page_bytes},
     pages::PageVisitor,
-    prefetch::{LINE, pages_ahead, prefetch_line},
+    prefetch::{LINE, pages_ahead, prefetch_line, prefetch_lines},
     tails::Tails,
 };
 use crate::{
@@ -149,15 +149,20 @@ impl ChunkPages {
     #[inline(always)]
     fn bytes(&self, id: ChunkId) -> &[u8] {
         let class = &self.classes[id.class()];
-        let at = id.place() * class.size;
-        &class.pages.page(id.page())[at..at + class.size]
+        &class.pages.page(id.page())[id.place().wrapping_mul(class.size)..][..class.size]
     }
 
     #[inline(always)]
     pub(crate) fn chunk(&self, id: ChunkId) -> Chunk<'_> {
-        let bytes = self.bytes(id);
-        let older = ChunkId(u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
-        Chunk { older, rows: &bytes[HEADER..HEADER + usize::from(bytes[4]) * self.row_width] }
+        self.chunk_in(self.bytes(id))
+    }
+
+    #[inline(always)]
+    fn chunk_in<'a>(&self, bytes: &'a [u8]) -> Chunk<'a> {
+        let (header, room) = bytes.split_first_chunk::<HEADER>().expect("a chunk has a header");
+        let header = u64::from_le_bytes(*header);
+        let rows = &room[..usize::from((header >> 32) as u8).wrapping_mul(self.row_width)];
+        Chunk { older: ChunkId(header as u32), rows }
     }
 
     #[inline]
@@ -352,31 +357,28 @@ impl ChunkPages {
         prefetch_line(self.bytes(id).as_ptr());
     }
 
-    /// Asks for so many of the newest rows of a chunk whose header is here, and for the place of the next.
-    /// Answers the chunk before it, and how many rows are still wanted.
-    #[inline]
-    pub(crate) fn prefetch_newest(&self, id: ChunkId, wanted: usize) -> (ChunkId, usize) {
-        let Chunk { older, rows } = self.chunk(id);
-        let count = wanted.min(usize::from(self.bytes(id)[4]));
+    /// Asks for so many of the newest rows of a chunk whose header is here, for the place of the next, and
+    /// for the header of the chunk before it. Answers that chunk and how many rows it is wanted for, if any.
+    #[inline(always)]
+    pub(crate) fn prefetch_newest(&self, id: ChunkId, wanted: usize) -> Option<(ChunkId, usize)> {
+        let bytes = self.bytes(id);
+        let (Chunk { older, rows }, count) = (self.chunk_in(bytes), usize::from(bytes[4]));
         let end = rows.as_ptr_range().end;
-        prefetch_line(end.wrapping_add(self.row_width - 1));
-        let first = end.wrapping_sub(count * self.row_width);
-        for line in 0..=count * self.row_width / LINE {
-            prefetch_line(first.wrapping_add(line.wrapping_mul(LINE)));
-        }
-        prefetch_line(end);
-        (older, wanted - count)
+        let first = end.wrapping_sub(wanted.min(count).wrapping_mul(self.row_width));
+        prefetch_lines(first..end.wrapping_add(self.row_width));
+        (wanted > count && older != NO_CHUNK).then(|| {
+            self.prefetch_header(older);
+            (older, wanted - count)
+        })
     }
 
-    /// Asks for a chunk's header and its rows, before the header says where the last row is.
-    #[inline]
-    pub(crate) fn prefetch(&self, id: ChunkId) {
+    /// As [`ChunkPages::chunk`], but it asks for the rows before the header says where the last one is.
+    #[inline(always)]
+    pub(crate) fn whole_chunk(&self, id: ChunkId) -> Chunk<'_> {
         let bytes = self.bytes(id);
-        for line in 0..bytes.len().div_ceil(LINE).min(PREFETCH_LINES_MAX) {
-            prefetch_line(&raw const bytes[line * LINE]);
-        }
-        // A chunk may begin in the middle of a line and end on one more.
-        prefetch_line(&raw const bytes[bytes.len() - 1]);
+        prefetch_lines(bytes[..bytes.len().min(PREFETCH_LINES_MAX * LINE)].as_ptr_range());
+        prefetch_line(bytes.as_ptr_range().end.wrapping_sub(1));
+        self.chunk_in(bytes)
     }
 }
 

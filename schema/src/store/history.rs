@@ -117,18 +117,22 @@ impl<'a> History<'a> {
     }
 
     /// The same with empty tails: to find a row's strings takes longer than all else.
-    #[inline]
+    #[inline(always)]
     pub fn visit_without_strings(self, mut visit: impl FnMut(RowRef<'a>) -> bool) {
         let width = self.pages.fixed_width();
-        self.visit_stored(|stored| visit(RowRef { fixed: &stored[..width], tail: &[] }));
+        self.visit_stored(
+            #[inline(always)]
+            |stored| visit(RowRef { fixed: &stored[..width], tail: &[] }),
+        );
     }
 
     #[inline(always)]
     fn visit_stored(self, mut visit: impl FnMut(&'a [u8]) -> bool) {
         let History { pages, mut rows, mut older, .. } = self;
-        let (width, mut visited_bytes) = (pages.row_width(), 0);
+        let width = pages.row_width();
+        let mut few_bytes = FEW_ROWS * width;
         loop {
-            visited_bytes += rows.len();
+            few_bytes = few_bytes.saturating_sub(rows.len());
             while let Some(at) = rows.len().checked_sub(width) {
                 if !visit(&rows[at..]) {
                     return;
@@ -138,10 +142,7 @@ impl<'a> History<'a> {
             if older == NO_CHUNK {
                 return;
             }
-            if visited_bytes >= FEW_ROWS * width {
-                pages.prefetch(older);
-            }
-            Chunk { older, rows } = pages.chunk(older);
+            Chunk { older, rows } = if few_bytes > 0 { pages.chunk(older) } else { pages.whole_chunk(older) };
         }
     }
 
@@ -285,8 +286,12 @@ impl HistoryRows {
     #[inline(always)]
     fn head(&self, probe: Probe<'_>) -> ChunkId {
         let pages = &self.chunks.pages;
-        let is_it = |head| probe.is(|| pages.row(&pages.chunk(ChunkId(head)).rows[..pages.row_width()]));
-        self.heads.find(probe.tag, is_it).map_or(NO_CHUNK, ChunkId)
+        let oldest = |head| &pages.chunk(ChunkId(head)).rows[..pages.row_width()];
+        let head = match probe.is_integer() {
+            true => self.heads.find(probe.tag, |head| probe.is(|| RowRef { fixed: oldest(head), tail: &[] })),
+            false => self.heads.find(probe.tag, |head| probe.is(|| pages.row(oldest(head)))),
+        };
+        head.map_or(NO_CHUNK, ChunkId)
     }
 
     /// The head of the row's key, and the key's tag.

@@ -121,6 +121,12 @@ fn probe_integer(offset: usize, width: usize, value: i64) -> Probe<'static> {
 }
 
 impl Probe<'_> {
+    /// Then it does not look at a row's strings, which take longer to find than the row.
+    #[inline(always)]
+    pub(crate) fn is_integer(&self) -> bool {
+        !matches!(self.test, Test::Bytes { .. })
+    }
+
     /// Whether the row that `row` gives, and whose key has this tag, has this key.
     #[inline(always)]
     pub(crate) fn is<'r>(&self, row: impl FnOnce() -> RowRef<'r>) -> bool {

@@ -1,8 +1,10 @@
 //! Asking the processor for memory before it is needed. Never changes what a program does.
 
+use std::ops::Range;
+
 use super::{
     RowId, Store,
-    chunks::{ChunkId, NO_CHUNK},
+    chunks::ChunkId,
     found_rows::FoundRows,
     history::HistoryRows,
     id_table::{IdTable, NEAR, bytes_tag, integer_tag},
@@ -104,12 +106,15 @@ impl<'a> RowPrefetch<'a> {
         rows.iter().for_each(|(table, id, _)| table.rows.pages.prefetch(*id));
         let with_strings = rows.iter().filter(|(.., extent)| extent.has_strings);
         with_strings.for_each(|(table, id, _)| prefetch_bytes(table.rows.pages.row(*id).tail));
+        histories.iter().for_each(|(history, id, _)| history.chunk_pages().prefetch_header(ChunkId(*id)));
         while !histories.is_empty() {
-            histories.iter().for_each(|(history, id, _)| history.chunk_pages().prefetch_header(ChunkId(*id)));
-            histories.retain_mut(|(history, id, wanted)| {
-                (ChunkId(*id), *wanted) = history.chunk_pages().prefetch_newest(ChunkId(*id), *wanted);
-                *wanted > 0 && ChunkId(*id) != NO_CHUNK
-            });
+            histories.retain_mut(
+                #[inline(always)]
+                |(history, id, wanted)| {
+                    let older = history.chunk_pages().prefetch_newest(ChunkId(*id), *wanted);
+                    older.map(|older| (ChunkId(*id), *wanted) = older).is_some()
+                },
+            );
         }
     }
 }
@@ -186,6 +191,16 @@ pub fn prefetch_bytes(bytes: &[u8]) {
     bytes.chunks(LINE).take(STRING_LINES_MAX).for_each(|line| prefetch_line(line.as_ptr()));
     // They may begin in the middle of a line and end on one more.
     bytes.last().into_iter().for_each(|last| prefetch_line(&raw const *last));
+}
+
+/// Asks for each line that has some of the bytes between two addresses.
+#[inline(always)]
+pub(super) fn prefetch_lines(Range { start, end }: Range<*const u8>) {
+    let mut line = start.map_addr(|address| address & !(LINE - 1));
+    while line < end {
+        prefetch_line(line);
+        line = line.wrapping_add(LINE);
+    }
 }
 
 /// Gives one page after the other, and asks for the next one meanwhile: pages lie

@@ -214,10 +214,11 @@ impl<'a> Scope<'a> {
 
     #[inline(always)]
     pub(super) fn observed_integer(&self, question: u16) -> Outcome<i64> {
-        match self.observed(question) {
-            Observed::Integer(number) => Ok(*number),
-            other => Err(other.absence()),
+        if let Some(Observed::Integer(number)) = self.observed.get(usize::from(question)) {
+            return Ok(*number);
         }
+        std::hint::cold_path();
+        Err(self.observed(question).absence())
     }
 
     fn computed_integer(&self, id: NodeId) -> Outcome<i64> {

@@ -1,6 +1,10 @@
 //! What expressions look at beside the event. Implemented over a store's rows, and by tests over lists.
 
-use tollgate_schema::{row::RowRef, store::Timeline, value::Value};
+use tollgate_schema::{
+    row::RowRef,
+    store::{History, Timeline},
+    value::Value,
+};
 
 /// The entities of one event, their histories, and the lists. All of it stays the same while it is looked at.
 pub trait Facts {
@@ -26,8 +30,13 @@ pub trait Facts {
         visit: impl FnMut(RowRef<'a>) -> bool,
     );
 
-    /// The same for one who looks at no string: the rows' tails may be empty.
-    #[inline]
+    /// The same rows, if a store has them side by side.
+    fn rows_together(&self, _entity: usize, _history: usize, _until_us: i64) -> Option<History<'_>> {
+        None
+    }
+
+    /// As [`Facts::visit_history`], for one who looks at no string: the rows' tails may be empty.
+    #[inline(always)]
     fn visit_history_without_strings<'a>(
         &'a self,
         entity: usize,
@@ -35,7 +44,10 @@ pub trait Facts {
         until_us: i64,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        self.visit_history(entity, history, until_us, visit);
+        match self.rows_together(entity, history, until_us) {
+            Some(rows) => rows.visit_without_strings(visit),
+            None => self.visit_history(entity, history, until_us, visit),
+        }
     }
 
     /// Where a store has exactly the rows that [`Facts::visit_history`] shows, so that it can keep running

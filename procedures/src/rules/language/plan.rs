@@ -57,7 +57,7 @@ impl Plan {
         (code, Plan { steps })
     }
 
-    /// `answers`: one for each question, all of them missing.
+    /// `answers`: one for each question. Whatever they hold is overwritten.
     pub(super) fn observe(
         &self,
         code: &Code,

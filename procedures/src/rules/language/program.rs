@@ -162,7 +162,6 @@ impl Program {
 
     /// The same into observations of an earlier event, whose memory is used again.
     pub fn observe_into(&self, seen: &mut Observations, event: &[Value], at_us: i64, facts: &impl Facts) {
-        seen.values.clear();
         seen.values.resize_with(self.code.questions.len(), Observed::default);
         self.plan.observe(&self.code, event, at_us, facts, &mut seen.values);
     }

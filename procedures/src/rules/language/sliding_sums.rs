@@ -2,6 +2,9 @@
 //! their columns adds up to. Such windows lie one within the other, so one count and one sum, noted at each
 //! window's beginning, answer all of them, and no row has to be kept. Never knows: where the rows are.
 
+use std::cell::Cell;
+
+use arrayvec::ArrayVec;
 use tollgate_schema::row::RowRef;
 
 use super::{
@@ -35,8 +38,29 @@ struct Answer {
     computation: Computation,
 }
 
-/// The count and the sum of each window.
-type Notes = [(i64, i128); WINDOWS_MAX];
+/// How many rows there are, and what they add up to.
+type Totals = (i64, i128);
+
+/// The totals of the windows that a walk has left.
+struct Notes<'a> {
+    beginnings_us: &'a [i64],
+    at_us: i64,
+    totals: ArrayVec<Totals, WINDOWS_MAX>,
+}
+
+impl Notes<'_> {
+    /// Leaves the windows that a row of that time is too old for, and answers where the next one begins.
+    #[inline(always)]
+    fn leave_windows(&mut self, time_us: i64, totals: Totals) -> Option<i64> {
+        loop {
+            let after_us = self.at_us.saturating_add(*self.beginnings_us.get(self.totals.len())?);
+            if time_us > after_us {
+                return Some(after_us);
+            }
+            self.totals.push(totals);
+        }
+    }
+}
 
 /// The rows of a history that are not later than an event.
 pub(super) struct PastRows<'a, F> {
@@ -78,27 +102,27 @@ impl SlidingSums {
         first: usize,
         answers: &mut [Observed],
     ) -> Option<usize> {
-        let (mut notes, mut is_regular) = ([(0, 0); WINDOWS_MAX], true);
-        let count = match self.summand {
-            None => self.note(past, |_| 0, &mut notes),
-            Some((offset, 8)) => self.note(past, move |row| row.integer(offset, 8).into(), &mut notes),
+        let mut notes =
+            Notes { beginnings_us: &self.beginnings_us, at_us: past.at_us, totals: ArrayVec::new() };
+        let is_regular = Cell::new(true);
+        let all = match self.summand {
+            None => past.add_up(|_| 0, &mut notes),
+            Some((offset, 8)) => past.add_up(move |row| row.integer(offset, 8).into(), &mut notes),
             Some((offset, DECIMAL_WIDTH)) => {
                 let summand = |row: RowRef<'_>| {
                     let number = decimal_at(&row, offset);
-                    is_regular &= number.unsigned_abs() <= SUMMAND_MAX;
+                    is_regular.set(is_regular.get() & (number.unsigned_abs() <= SUMMAND_MAX));
                     number
                 };
-                self.note(past, summand, &mut notes)
+                past.add_up(summand, &mut notes)
             }
-            Some((offset, width)) => {
-                self.note(past, move |row| row.integer(offset, width).into(), &mut notes)
-            }
+            Some((offset, width)) => past.add_up(move |row| row.integer(offset, width).into(), &mut notes),
         };
-        if !is_regular {
+        if !is_regular.get() {
             return None;
         }
         for Answer { question, window, computation } in &self.answers {
-            let (count, sum) = notes[*window];
+            let (count, sum) = *notes.totals.get(*window).unwrap_or(&all);
             let answer = &mut answers[question - first];
             match *computation {
                 Computation::Size => *answer = Observed::Integer(count),
@@ -114,37 +138,59 @@ impl SlidingSums {
                 _ => *answer = Observed::Truth(count > 0),
             }
         }
-        Some(count as usize)
+        Some(all.0 as usize)
     }
+}
 
-    /// Walks as far as the longest window goes, and answers its count.
+impl<'a, F: Facts> PastRows<'a, F> {
+    /// Walks as far as the longest window goes, and answers the totals of all that it has seen.
+    #[inline(never)]
+    fn add_up(self, summand: impl Fn(RowRef<'a>) -> i128, notes: &mut Notes<'_>) -> Totals {
+        let PastRows { facts, entity, history, time_offset, at_us } = self;
+        let start = Cursor { time_offset, after_us: i64::MAX, totals: (0, 0) };
+        // Each way has a cursor of its own: one that the slower way may borrow can't stay in registers.
+        if let Some(rows) = facts.rows_together(entity, history, at_us) {
+            let mut cursor = start;
+            rows.visit_without_strings(
+                #[inline(always)]
+                |row| cursor.take(row, &summand, notes),
+            );
+            return cursor.totals;
+        }
+        let mut cursor = start;
+        facts.visit_history(entity, history, at_us, |row| cursor.take(row, &summand, notes));
+        cursor.totals
+    }
+}
+
+/// How far a walk has come.
+#[derive(Clone, Copy)]
+struct Cursor {
+    time_offset: usize,
+    /// Where the window begins that it is in.
+    after_us: i64,
+    totals: Totals,
+}
+
+impl Cursor {
+    /// False if the row is too old for all windows.
     #[inline(always)]
-    fn note<'a>(
-        &self,
-        PastRows { facts, entity, history, time_offset, at_us }: PastRows<'a, impl Facts>,
-        mut summand: impl FnMut(RowRef<'a>) -> i128,
-        notes: &mut Notes,
-    ) -> i64 {
-        let mut beginnings_us = self.beginnings_us.iter().map(|span_us| at_us.saturating_add(*span_us));
-        let Some(mut after_us) = beginnings_us.next() else { return 0 };
-        let (mut window, mut count, mut sum) = (0, 0_i64, 0_i128);
-        facts.visit_history_without_strings(
-            entity,
-            history,
-            at_us,
-            #[inline(always)]
-            |row| {
-                while row.integer(time_offset, 8) <= after_us {
-                    let Some(next_us) = beginnings_us.next() else { return false };
-                    notes[window] = (count, sum);
-                    (window, after_us) = (window + 1, next_us);
-                }
-                (count, sum) = (count.wrapping_add(1), sum.wrapping_add(summand(row)));
-                true
-            },
-        );
-        notes[window..self.beginnings_us.len()].fill((count, sum));
-        count
+    fn take<'a>(
+        &mut self,
+        row: RowRef<'a>,
+        summand: impl Fn(RowRef<'a>) -> i128,
+        notes: &mut Notes<'_>,
+    ) -> bool {
+        let time_us = row.integer(self.time_offset, 8);
+        if time_us <= self.after_us {
+            // The loop over rows is to have the registers, not the one over windows.
+            std::hint::cold_path();
+            let Some(after_us) = notes.leave_windows(time_us, self.totals) else { return false };
+            self.after_us = after_us;
+        }
+        let (count, sum) = self.totals;
+        self.totals = (count.wrapping_add(1), sum.wrapping_add(summand(row)));
+        true
     }
 }
 

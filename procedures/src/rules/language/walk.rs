@@ -120,12 +120,21 @@ impl Walk {
         answers: &mut [Observed],
     ) -> usize {
         if !facts.is_known(self.entity) {
+            self.answer_nothing(first, answers);
             return 0;
         }
         let Walk { entity, history, time_offset, .. } = *self;
         let past = PastRows { facts, entity, history, time_offset, at_us: scope.at_us };
         let rows = self.sliding_sums.as_ref().and_then(|sums| sums.observe(past, first, answers));
         rows.unwrap_or_else(|| self.observe_in_batches(scope, facts, first, answers))
+    }
+
+    /// Answers that nothing is known.
+    fn answer_nothing(&self, first: usize, answers: &mut [Observed]) {
+        let grouped = self.groups.iter().flat_map(|group| &group.answers).map(|answer| answer.question);
+        for question in grouped.chain(self.others.iter().map(|(question, _)| *question)) {
+            answers[question - first] = Observed::Missing;
+        }
     }
 
     #[inline(never)]
@@ -140,11 +149,12 @@ impl Walk {
         let mut selected = Selected::new(self.windows.len());
         let mut others = Vec::new();
         for (question, aggregate) in &self.others {
-            // One that can't begin has no value.
-            if let Ok(tally) = Tally::new(&scope.code.aggregates[*aggregate], scope) {
-                ranges.all = ranges.all.widened(tally.range());
-                others.push((*question, tally, true));
-            }
+            let Ok(tally) = Tally::new(&scope.code.aggregates[*aggregate], scope) else {
+                answers[question - first] = Observed::Missing;
+                continue;
+            };
+            ranges.all = ranges.all.widened(tally.range());
+            others.push((*question, tally, true));
         }
 
         let mut rows = Rows::default();

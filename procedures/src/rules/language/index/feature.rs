@@ -88,7 +88,7 @@ pub(super) struct Change {
 }
 
 /// Words of a cache line.
-const LINE_WORDS: usize = 8;
+pub(super) const LINE_WORDS: usize = 8;
 /// More changes than this are not followed: there is a set of its own instead.
 const CHANGES_MAX: usize = 32;
 /// Each segment has a set of its own if all of them together take no more words than this: 128 KiB.

@@ -16,7 +16,7 @@ use super::{
     evaluate::{Absence, Outcome, Scope},
     walk::set_bits,
 };
-use feature::Feature;
+use feature::{Feature, LINE_WORDS};
 
 /// Conditions by their places among the program's expressions, in ascending order. Few of many hold.
 type Conditions = SmallVec<[u32; 24]>;
@@ -29,6 +29,12 @@ fn words_for(cases: usize) -> usize {
         3..=6 => 6,
         words => words.next_multiple_of(16),
     }
+}
+
+/// The cases that two lanes have in common.
+#[inline(always)]
+fn both<const WORDS: usize>(one: [u64; WORDS], other: &[u64; WORDS]) -> [u64; WORDS] {
+    std::array::from_fn(|word| one[word] & other[word])
 }
 
 /// The sets of so many features are found before the first of them is read.
@@ -140,6 +146,7 @@ impl Index {
             for feature in features {
                 match verdicts.known(feature.segment(scope)) {
                     Some(segment) => match feature.own_set(segment, possible.len()) {
+                        Some([set]) if WORDS <= LINE_WORDS => possible[0] = both(possible[0], set),
                         Some(set) => sets.push(set),
                         None => feature.restrict_by_changes(segment, possible.as_flattened_mut()),
                     },
@@ -147,10 +154,7 @@ impl Index {
                 }
             }
             for (lane, cases) in possible.iter_mut().enumerate() {
-                let both = |cases: [u64; WORDS], set: &&[[u64; WORDS]]| {
-                    std::array::from_fn(|word| cases[word] & set[lane][word])
-                };
-                *cases = sets.iter().fold(*cases, both);
+                *cases = sets.iter().fold(*cases, |cases, set| both(cases, &set[lane]));
             }
         }
         let possible = possible.as_flattened_mut();
