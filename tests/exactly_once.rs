@@ -1,7 +1,7 @@
 //! Batches of Kafka producers as partitions see them, beside a naive list of all that ever came: which batch
 //! is carried out, which is told its first answer again, which is refused. Partitions without threads, the
 //! log in the test's own hands. A batch has a part in each partition, and each may refuse its part or never
-//! see it.
+//! see it. A batch for a procedure of all partitions comes whole, and counts as all of its parts.
 
 use crate::support::engine::{self, ManualLog};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
@@ -16,7 +16,7 @@ use tollgate_engine::{
     ingest_batch::{Head, IngestCall, IngestRecord, IngestWriter},
 };
 use tollgate_procedures::{
-    Abort, Procedure, Registry, Tx,
+    Abort, MultiTx, Procedure, Registry, Tx,
     builtin::{logs::Appended, producers::Admission},
     own_call::answer_of,
     registry::ProcedureId,
@@ -41,6 +41,9 @@ fn registry() -> Registry {
         dynamic::insert(tx.store_mut(), table, &[Value::BigInt(id), Value::BigInt(now_us)], now_us)?;
         if fails != 0 { Err(Abort::user("it was to fail")) } else { Ok(id) }
     }
+    fn put_anywhere(tx: &mut MultiTx<'_>, id: i64, fails: i8) -> Result<i64, Abort> {
+        put(&mut tx.partition_of(id), id, fails)
+    }
     fn rows(tx: &mut Tx<'_>, _: i64) -> Result<i64, Abort> {
         Ok(tx.store().count(tx.tables()[0]) as i64)
     }
@@ -49,6 +52,7 @@ fn registry() -> Registry {
     }
     let procedures = vec![
         Procedure::single("Put", ["id", "fails"], put),
+        Procedure::multi("PutAnywhere", ["id", "fails"], put_anywhere),
         Procedure::single("Rows", ["id"], rows).read_only(),
         Procedure::single("Ids", ["id"], ids).read_only(),
     ];
@@ -83,27 +87,21 @@ impl Bench {
     }
 
     /// Runs a call, waits until it is committed, and gives its response frame.
-    fn call(&mut self, procedure: &str, partition: PartitionId, form: Form, bytes: Vec<u8>) -> Vec<u8> {
+    fn call(&mut self, procedure: &str, target: Target, form: Form, bytes: Vec<u8>) -> Vec<u8> {
         let procedure = self.registry.find(procedure).expect("registered");
-        self.try_call(procedure, partition, form, bytes).unwrap_or_else(|failure| panic!("{failure:?}"))
+        self.try_call(procedure, target, form, bytes).unwrap_or_else(|failure| panic!("{failure:?}"))
     }
 
     fn try_call(
         &mut self,
         procedure: ProcedureId,
-        partition: PartitionId,
+        target: Target,
         form: Form,
         bytes: Vec<u8>,
     ) -> Result<Vec<u8>, Failure> {
         let replies = Arc::new(Replies::default());
-        let call = Call {
-            handle: 1,
-            procedure,
-            target: Target::Partition(partition),
-            parameters: 0..bytes.len() as u32,
-            form,
-            identity: None,
-        };
+        let call =
+            Call { handle: 1, procedure, target, parameters: 0..bytes.len() as u32, form, identity: None };
         let sink = replies.clone();
         self.now_us += 1;
         let batch = Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call] };
@@ -119,7 +117,7 @@ impl Bench {
             let mut set = ParamWriter::new(&mut bytes);
             set.put_i64(0);
             set.finish();
-            let frame = self.call(procedure, partition, Form::Parameters, bytes);
+            let frame = self.call(procedure, Target::Partition(partition), Form::Parameters, bytes);
             let response = Response::of_frame(&frame).expect("a response");
             let table = response.tables.iter().next().expect("a table").expect("a table");
             match table.to_values().expect("rows")[0][0] {
@@ -134,12 +132,16 @@ impl Bench {
 
     /// Gives a partition its part of a batch.
     fn feed(&mut self, partition: PartitionId, sent: &Sent) -> Vec<i64> {
-        let frame = self.call("Put", partition, Form::Ingest, Bench::part_of(partition, sent));
+        self.ingest("Put", Target::Partition(partition), sent)
+    }
+
+    fn ingest(&mut self, procedure: &str, target: Target, sent: &Sent) -> Vec<i64> {
+        let frame = self.call(procedure, target, Form::Ingest, Bench::part_of(target, sent));
         let Appended { admission, base_offset, first_offset } = answer_of(frame).expect("an answer");
         vec![admission as i64, base_offset, first_offset]
     }
 
-    fn part_of(partition: PartitionId, sent: &Sent) -> Vec<u8> {
+    fn part_of(target: Target, sent: &Sent) -> Vec<u8> {
         let mut feed = IngestWriter::new(&Head {
             topic: TOPIC,
             part: sent.part,
@@ -147,12 +149,12 @@ impl Bench {
             epoch: sent.epoch,
             sequence: sent.sequence,
             count: sent.records.len() as i32,
-            gives_offsets: partition == sent.home(),
+            home: sent.home(),
             dead_letters: None,
             topic_name: "topic",
         });
         for (offset_delta, record) in (0..).zip(&sent.records) {
-            if record.partition != partition {
+            if ![Target::All, Target::Partition(record.partition)].contains(&target) {
                 continue;
             }
             let mut bytes = Vec::new();
@@ -161,6 +163,7 @@ impl Bench {
             set.finish();
             let call = IngestCall::Parameters(&bytes);
             feed.push(&IngestRecord {
+                partition: record.partition,
                 offset_delta,
                 timestamp_ms: 1,
                 call,
@@ -203,14 +206,14 @@ const OUT_OF_ORDER: i64 = Admission::OutOfOrder as i64;
 const FENCED: i64 = Admission::Fenced as i64;
 
 /// All batches of one producer that a partition took, of its newest epoch.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Taken {
     epoch: i16,
     /// First number, records, offset.
     batches: Vec<(i32, usize, i64)>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Oracle {
     taken: BTreeMap<(PartitionId, i32, i64), Taken>,
     ends: BTreeMap<i32, i64>,
@@ -257,6 +260,18 @@ impl Oracle {
         }
         vec![NEW, offset, 0]
     }
+
+    /// The same for a whole batch: nothing happens if any partition refuses its part.
+    fn feed_all(&mut self, sent: &Sent) -> Vec<i64> {
+        let mut after = self.clone();
+        let answers: Vec<Vec<i64>> = (0..PARTITIONS).map(|partition| after.feed(partition, sent)).collect();
+        let is_answered = |refusal: &i64| answers.iter().any(|answer| answer[0] == *refusal);
+        if let Some(refusal) = [FENCED, OUT_OF_ORDER].into_iter().find(is_answered) {
+            return vec![refusal, -1, 0];
+        }
+        *self = after;
+        answers[usize::from(sent.home())].clone()
+    }
 }
 
 /// Makes records whose ids never come again.
@@ -290,13 +305,15 @@ fn a_batch_for_a_procedure_that_was_replaced_is_not_buried() {
     let records = ids.records(&mut random);
     let sent = Sent { part: 0, producer: 5, epoch: 0, sequence: 0, records };
     for _ in 0..2 {
-        let refused = bench.try_call(former, 0, Form::Ingest, Bench::part_of(0, &sent));
+        let first = Target::Partition(0);
+        let refused = bench.try_call(former, first, Form::Ingest, Bench::part_of(first, &sent));
         assert_eq!(refused.expect_err("it is refused").kind, FailureKind::Unavailable);
     }
     assert_eq!(bench.feed(0, &sent), [NEW, 0, 0], "it was not known yet");
 }
 
-/// Whatever comes, in whatever order: new batches, old ones, gaps, older and newer epochs.
+/// Whatever comes, in whatever order: new batches, old ones, gaps, older and newer epochs; in parts, and
+/// whole, as after a deployment that makes a policy need all partitions.
 #[test]
 fn each_partition_does_what_a_list_of_all_batches_says() {
     for seed in 0..6 {
@@ -314,15 +331,22 @@ fn each_partition_does_what_a_list_of_all_batches_says() {
                 }
                 _ => next_batch(&mut random, &mut ids, &sent),
             };
+            let is_whole = random.random_ratio(1, 3);
+            if is_whole {
+                let (answer, expected) =
+                    (bench.ingest("PutAnywhere", Target::All, &batch), oracle.feed_all(&batch));
+                assert_eq!(answer, expected, "seed {seed}, step {step}: {batch:?}");
+            }
             for partition in 0..PARTITIONS {
-                // This one refuses it, or never sees it.
-                if random.random_ratio(1, 8) {
-                    continue;
+                // Otherwise this one refuses it, or never sees it.
+                if !is_whole && random.random_ratio(7, 8) {
+                    let (answer, expected) = (bench.feed(partition, &batch), oracle.feed(partition, &batch));
+                    assert_eq!(
+                        answer, expected,
+                        "seed {seed}, step {step}, partition {partition}: {batch:?}"
+                    );
+                    *answers.entry(answer[0]).or_default() += 1;
                 }
-                let expected = oracle.feed(partition, &batch);
-                let answer = bench.feed(partition, &batch);
-                assert_eq!(answer, expected, "seed {seed}, step {step}, partition {partition}: {batch:?}");
-                *answers.entry(answer[0]).or_default() += 1;
                 let done = oracle.carried_out.get(&partition).copied().unwrap_or_default();
                 if batch.producer >= 0 {
                     assert_eq!(bench.carried_out(partition), done, "seed {seed}, step {step}: {batch:?}");

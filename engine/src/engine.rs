@@ -5,6 +5,8 @@
 //! Runs on: whatever thread holds the executor. It never knows: sockets, files, clocks (time is an
 //! argument).
 
+mod all_partitions;
+
 use super::{
     call::{Arrival, Batch, Call, Form, PartitionId, Target},
     counters::{Counters, Sample},
@@ -12,7 +14,7 @@ use super::{
     failure::{Failure, FailureKind},
     long_calls::{LongCalls, ShortProcedures},
     partition::{
-        self, CallOutcome, Fatal, Observer, Partition, PartitionState, Publish, PublishSlice,
+        CallOutcome, Fatal, Observer, Partition, PartitionState, Publish, PublishSlice,
         commit::PartitionEvent,
     },
     prefetch::{Prefetcher, UpcomingCall},
@@ -21,23 +23,13 @@ use super::{
     running::Running,
 };
 use crate::limits;
-use std::{
-    collections::VecDeque,
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
-};
+use std::{collections::VecDeque, sync::Arc};
 use tollgate_cluster::{
     consensus::{LogEvent, ProofRequest, ReplicatedLog, Tenure},
     replica::{CommittedEntry, EntryKind},
 };
-use tollgate_procedures::{
-    Abort, MultiTx, Registry, Results, SharedRegistry, procedure::Code, registry::Registered,
-};
-use tollgate_schema::{
-    codec::response::{self, Tables},
-    ring::Ring,
-    store::{Scope, SlicePlace, Store, WriteError},
-};
+use tollgate_procedures::{Registry, SharedRegistry, registry::Registered};
+use tollgate_schema::{ring::Ring, store::SlicePlace};
 
 /// The partitions that one executor owns, with what they have to send.
 pub struct Engine {
@@ -306,6 +298,10 @@ impl Engine {
                 "nothing was done: other calls have filled the log; please try again",
             );
         }
+        // The topic names the next procedure in a moment; carried out now, the records were dead letters.
+        if call.form == Form::Ingest && registered.is_former() {
+            return refuse(batch, call, "the topic's procedure is being replaced; please try again");
+        }
         let others_bytes = self.round_bytes - self.open_effect_bytes(call.target);
         let outcome = match call.target {
             Target::Partition(id) => self.run_single(registered, batch, call, id, now_us),
@@ -366,120 +362,12 @@ impl Engine {
         }
         match call.form {
             Form::Parameters => partition.run(registered, batch, call, now_us, &self.running),
-            // The topic names the next procedure in a moment; carried out now, the records were dead letters.
-            Form::Ingest if registered.is_former() => {
-                refuse(batch, call, "the topic's procedure is being replaced; please try again")
-            }
             Form::Ingest => {
                 let counters = &mut self.counters;
                 let mut count = |ran| counters.count(call.procedure, ran);
                 let mut observer = Observer { running: &self.running, count: &mut count };
                 partition.run_ingest_batch(registered, batch, call, now_us, &mut observer)
             }
-        }
-    }
-
-    /// Runs a call over all partitions: what it changes becomes one block in each, all in one round,
-    /// so it is there entirely or not at all.
-    fn run_multi(&mut self, registered: &Registered, batch: &Batch, call: &Call, now_us: i64) -> CallOutcome {
-        let Code::Multi(code) = &registered.procedure.code else {
-            unreachable!("the front end sends only procedures of all partitions here")
-        };
-        let tenure = self.tenure();
-        if tenure.is_none() || self.partitions.iter().any(|p| p.as_ref().is_none_or(|p| p.tenure() != tenure))
-        {
-            return refuse(batch, call, NOT_LEADER);
-        }
-        let home = self.session_partition(registered, batch, call);
-        // Earlier releases kept all such replies in the first partition.
-        for partition in std::iter::once(home).chain((home != 0).then_some(0)) {
-            let partition = self.partitions[partition].as_mut().expect("all partitions are here");
-            if let Some(ran) = partition.repeat(registered, batch, call) {
-                return ran;
-            }
-        }
-        let partitions: Vec<&mut Partition> = self.partitions.iter_mut().flatten().collect();
-        let (mut stores, mut marks) = (Vec::new(), Vec::new());
-        // All partitions take the same time, so that whatever follows in any of them is later.
-        let timestamp_us =
-            partitions.iter().fold(now_us, |time_us, partition| partition.earliest_us(time_us));
-        for partition in partitions {
-            partition.next_timestamp_us(timestamp_us);
-            let store: &mut Store = partition.store_mut();
-            marks.push(store.mark());
-            store.guard(Scope::All);
-            store.guard_tokens(registered.token_columns.as_ref());
-            stores.push(store);
-        }
-        let parameters = batch.parameters(call);
-        let mut tables = Vec::new();
-        let mut results = Results::new(&mut tables);
-        let number = self.running.begin(None, registered.id);
-        let tx = MultiTx::new(stores, &self.ring, &registered.tables, timestamp_us, timestamp_us as u64);
-        let mut tx = tx.interrupted_by(&self.running.interrupt, number);
-        let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
-        self.running.over();
-        let count = results.tables();
-        drop(tx);
-        let unguard = |first: Option<WriteError>, p: &mut Partition| first.or(p.store_mut().unguard());
-        let refused = self.partitions.iter_mut().flatten().fold(None, unguard);
-        let outcome = outcome.map(|outcome| outcome.and(refused.map_or(Ok(()), |e| Err(e.into()))));
-        let outcome = outcome.unwrap_or_else(|panic| Err(partition::abort_of_panic(&*panic, &self.running)));
-        let reply = outcome.and_then(|()| {
-            partition::check_effect_bytes(self.open_effect_bytes(Target::All))?;
-            let mut reply = Vec::new();
-            response::write_success(&mut reply, call.handle, Tables { count, bytes: &tables });
-            let home = self.partitions[home].as_mut().expect("all partitions are here");
-            home.keep_session(registered, batch, call, &reply, timestamp_us)?;
-            Ok(reply)
-        });
-        self.finish_multi(&marks, reply, batch, call)
-    }
-
-    /// Where the reply to a call over all partitions is kept. A policy's is in the partition of its event: it
-    /// may run there alone when the call comes again, after a deployment or the end of a shadow.
-    fn session_partition(&self, registered: &Registered, batch: &Batch, call: &Call) -> usize {
-        let policy = registered.procedure.policy.as_ref().filter(|_| batch.identity(call).is_some());
-        policy
-            .and_then(|policy| policy.partition_of(&self.ring, batch.parameters(call)))
-            .map_or(0, usize::from)
-    }
-
-    /// `reply`: a frame, or why everything back to `marks` is to be undone.
-    fn finish_multi(
-        &mut self,
-        marks: &[tollgate_schema::store::Mark],
-        reply: Result<Vec<u8>, Abort>,
-        batch: &Batch,
-        call: &Call,
-    ) -> CallOutcome {
-        let committed = reply.is_ok();
-        // An error may name a table that goes with the transaction.
-        let home = self.partitions[0].as_ref().expect("all partitions are here");
-        let catalog = home.store().catalog().clone();
-        for (partition, &mark) in self.partitions.iter_mut().flatten().zip(marks) {
-            if !committed {
-                partition.store_mut().rollback_to(mark);
-            } else if partition.store().mark() != mark {
-                partition.joined();
-            }
-        }
-        if reply.as_ref().is_err_and(|abort| partition::begins_again(abort, &self.running)) {
-            return CallOutcome::Interrupted;
-        }
-        // The reply depends on all partitions. Its home's block is made even if it is empty, and goes into
-        // the same round as theirs, behind all that they had before: when it is committed, so is everything
-        // the reply saw.
-        let home = self.partitions[0].as_mut().expect("all partitions are here");
-        home.joined();
-        let replies = home.open_replies();
-        match reply {
-            Ok(reply) => {
-                replies.bytes.extend_from_slice(&reply);
-                replies.close_frame(&batch.sink, batch.received_us);
-                CallOutcome::Committed(Default::default())
-            }
-            Err(abort) => partition::fail(replies, batch, call, Failure::of(abort, &catalog)),
         }
     }
 

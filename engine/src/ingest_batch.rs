@@ -1,20 +1,24 @@
-//! An ingest batch: those records of one batch of a topic that are carried out in one partition, each a call
-//! of a procedure, all of them one transaction together with what is known of their producer. Between the
-//! front end that read the batch and the partition that runs it; never stored.
+//! An ingest batch: those records of one batch of a topic that are carried out in one partition, or all of
+//! them if their procedure needs all partitions. Each is a call, and all of them are one transaction together
+//! with what is known of their producer. Between the front end that read the batch and the engine that runs
+//! it; never stored.
 //!
 //! | bytes | what |
 //! |---|---|
 //! | 8, 4 | the topic's number, its partition that the batch came to |
 //! | 8, 2, 4 | producer id (-1: it numbers nothing), epoch, sequence of the batch's first record |
 //! | 4 | records of the whole batch |
-//! | 1 | 1: this is the partition that gives the batch its offsets |
+//! | 2 | the partition that gives the batch its offsets |
 //! | 8 | number of the topic that takes dead letters; -1: none does |
 //! | 2, n | length of the topic's name, the name |
 //! | rest | the records |
 //!
-//! Each record: 4 bytes offset in the batch, 8 bytes time in milliseconds, 1 byte (0: a call; 1: it could not
-//! be read), then with their lengths (4 bytes) in front the parameter set or the reason, the key, the value
-//! (length -1: null), and the headers as Kafka has them. Numbers are little-endian.
+//! Each record: 2 bytes partition, 4 bytes offset in the batch, 8 bytes time in milliseconds, 1 byte (0: a
+//! call; 1: it could not be read), then with their lengths (4 bytes) in front the parameter set or the
+//! reason, the key, the value (length -1: null), and the headers as Kafka has them. Numbers are
+//! little-endian.
+
+use crate::call::PartitionId;
 
 /// What stands before the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +29,8 @@ pub struct Head<'a> {
     pub epoch: i16,
     pub sequence: i32,
     pub count: i32,
-    pub gives_offsets: bool,
+    /// The partition that gives the batch its offsets.
+    pub home: PartitionId,
     pub dead_letters: Option<i64>,
     pub topic_name: &'a str,
 }
@@ -33,6 +38,8 @@ pub struct Head<'a> {
 /// A record of an ingest batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IngestRecord<'a> {
+    /// Where its row belongs. That partition knows whether it was carried out, and has its dead letter.
+    pub partition: PartitionId,
     /// Its place in the whole batch.
     pub offset_delta: i32,
     pub timestamp_ms: i64,
@@ -67,7 +74,7 @@ impl IngestWriter {
         bytes.extend_from_slice(&head.epoch.to_le_bytes());
         bytes.extend_from_slice(&head.sequence.to_le_bytes());
         bytes.extend_from_slice(&head.count.to_le_bytes());
-        bytes.push(u8::from(head.gives_offsets));
+        bytes.extend_from_slice(&head.home.to_le_bytes());
         bytes.extend_from_slice(&head.dead_letters.unwrap_or(-1).to_le_bytes());
         bytes.extend_from_slice(&(head.topic_name.len() as u16).to_le_bytes());
         bytes.extend_from_slice(head.topic_name.as_bytes());
@@ -77,6 +84,7 @@ impl IngestWriter {
     pub fn push(&mut self, record: &IngestRecord<'_>) {
         self.records += 1;
         let out = &mut self.bytes;
+        out.extend_from_slice(&record.partition.to_le_bytes());
         out.extend_from_slice(&record.offset_delta.to_le_bytes());
         out.extend_from_slice(&record.timestamp_ms.to_le_bytes());
         match record.call {
@@ -117,7 +125,7 @@ impl<'a> IngestReader<'a> {
             epoch: i16::from_le_bytes(reader.number()),
             sequence: i32::from_le_bytes(reader.number()),
             count: i32::from_le_bytes(reader.number()),
-            gives_offsets: u8::from_le_bytes(reader.number()) == 1,
+            home: PartitionId::from_le_bytes(reader.number()),
             dead_letters: Some(i64::from_le_bytes(reader.number())).filter(|&topic| topic >= 0),
             topic_name: "",
         };
@@ -167,6 +175,7 @@ impl<'a> Iterator for IngestReader<'a> {
         if self.rest.is_empty() {
             return None;
         }
+        let partition = PartitionId::from_le_bytes(self.number());
         let offset_delta = i32::from_le_bytes(self.number());
         let timestamp_ms = i64::from_le_bytes(self.number());
         let [kind] = self.number();
@@ -174,7 +183,7 @@ impl<'a> Iterator for IngestReader<'a> {
         let call = if kind == 0 { IngestCall::Parameters(said) } else { IngestCall::Unreadable(text(said)) };
         let (key, value) = (self.nullable(), self.nullable());
         let headers = self.nullable().expect("headers are there, if only none");
-        Some(IngestRecord { offset_delta, timestamp_ms, call, key, value, headers })
+        Some(IngestRecord { partition, offset_delta, timestamp_ms, call, key, value, headers })
     }
 }
 
@@ -191,7 +200,7 @@ mod tests {
             epoch: -1,
             sequence: -1,
             count: 9,
-            gives_offsets: true,
+            home: 258,
             dead_letters: None,
             topic_name: "RECHARGE",
         };
@@ -202,6 +211,7 @@ mod tests {
         put(&mut headers, Some(b"1"));
         let records = [
             IngestRecord {
+                partition: 0,
                 offset_delta: 1,
                 timestamp_ms: 5,
                 call: IngestCall::Parameters(b"set"),
@@ -210,6 +220,7 @@ mod tests {
                 headers: &headers,
             },
             IngestRecord {
+                partition: 259,
                 offset_delta: 8,
                 timestamp_ms: -1,
                 call: IngestCall::Unreadable("no number"),

@@ -82,17 +82,17 @@ impl<'a> Calls<'a> {
         self.bytes.reserve(bytes);
     }
 
-    /// Adds an ingest batch of records for a procedure in one partition.
+    /// Adds an ingest batch of records for a procedure.
     pub(crate) fn add_ingest_batch(
         &mut self,
         procedure: ProcedureId,
-        partition: PartitionId,
+        target: Target,
         batch: &[u8],
     ) -> Result<Place<Appended>, Refusal> {
         let procedure = self.router.admit_id(procedure)?;
         let start = self.bytes.len();
         self.bytes.extend_from_slice(batch);
-        Ok(self.put(procedure, Target::Partition(partition), Form::Ingest, start))
+        Ok(self.put(procedure, target, Form::Ingest, start))
     }
 
     fn put<A>(&mut self, procedure: ProcedureId, target: Target, form: Form, start: usize) -> Place<A> {

@@ -1,7 +1,7 @@
 //! Payments that come as records of a topic: blocked or passed by their account's risk level, told on a topic
 //! of decisions, and the same payments whichever port they come to.
 
-use super::folder;
+use super::{folder, succeed_to_deploy};
 use crate::support::{Server, Settings, http, line, stream, wait};
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,
@@ -27,12 +27,17 @@ fn seconds(server: &Server) -> f64 {
 }
 
 fn produce(server: &Server, records: &[Json]) {
+    produce_to(server, "transaction_topic", records);
+}
+
+/// The records keep their order.
+fn produce_to(server: &Server, topic: &str, records: &[Json]) {
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", server.kafka.to_string());
+    config.set("bootstrap.servers", server.kafka.to_string()).set("enable.idempotence", "true");
     let producer: BaseProducer = config.create().expect("a producer");
     for record in records {
         let value = record.to_string();
-        let record = BaseRecord::<(), str>::to("transaction_topic").payload(&value);
+        let record = BaseRecord::<(), str>::to(topic).partition(0).payload(&value);
         producer.send(record).map_err(|(error, _)| error).expect("there is room");
     }
     producer.flush(wait::PATIENCE).expect("all records are acknowledged");
@@ -153,4 +158,71 @@ fn a_payment_over_http_and_again_over_kafka_is_one() {
     server.restart();
     assert_eq!(post(&server, &payments[0]), first);
     assert_eq!(post(&server, &payments[1]), second);
+}
+
+const VISITS: &str = "
+    CREATE TABLE visits (who INTEGER NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(9), device_id VARCHAR(9), action VARCHAR(8));
+    PARTITION TABLE visits ON COLUMN who;
+    CREATE INDEX of_who ON visits (who, at);
+    CREATE INDEX of_device ON visits (device_id, at);";
+
+const VISIT: &str = r#"
+    policy = "visit"
+    procedure = "Visit"
+    event = { table = "visits", time = "at", id = "id", history = "visits" }
+    entities = { guest = "who", device = { column = "device_id", read = "strict" } }
+    kafka = { topic = "visits", record = { who = "who", id = "id", device_id = "device_id" } }
+    lists = { shared = "device_id" }
+    otherwise = { action = "ACCEPT" }
+
+    [[rule]]
+    name = "listed"
+    when = "device_id in lists.shared"
+    action = "BLOCK"
+"#;
+
+const SECOND_VISIT: &str = r#"
+    [[rule]]
+    name = "second"
+    when = 'device.visits.within("1h").size() > 0'
+    action = "REVIEW"
+    list = { shared = "1h" }
+"#;
+
+/// Guests of all partitions use one device. Each record sees what those before it in its batch have written.
+#[test]
+fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
+    let mut server = Server::start();
+    let deploy = |server: &Server, policy: &str| {
+        succeed_to_deploy(server, "visits", &[("schema.sql", VISITS), ("visit.toml", policy)], None);
+    };
+    let visit = |who: i32, device: &str| json!({ "who": who, "id": format!("v{who}"), "device_id": device });
+    let count = |server: &Server, condition: &str| {
+        let count = [Value::from(format!("SELECT COUNT(*) FROM visits WHERE {condition}").as_str())];
+        line::succeed(&mut server.connect(), "@AdHoc", &count).and_then(|count| count.as_integer())
+    };
+    deploy(&server, VISIT);
+    produce_to(&server, "visits", &[visit(100, "d0"), visit(101, "d0")]);
+    deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
+    let wrong = [json!({ "who": "nobody" }), visit(100, "another")];
+    let records = (0..20).map(|who| visit(who, "d1")).chain(wrong).chain([visit(0, "d1"), visit(102, "d0")]);
+    produce_to(&server, "visits", &Vec::from_iter(records));
+    server.kill();
+    server.restart();
+
+    assert_eq!(count(&server, "action = 'ACCEPT' AND who IN (0, 100, 101)"), Some(3));
+    assert_eq!(count(&server, "action = 'REVIEW' AND who IN (1, 102)"), Some(2));
+    assert_eq!(count(&server, "action = 'BLOCK'"), Some(18));
+    assert_eq!(count(&server, "who >= 0"), Some(23));
+    let dead = read(&server, "visits.errors", 2);
+    let has = |text: &str| {
+        let mut headers = dead.iter().flat_map(|letter| letter.headers().expect("headers").iter());
+        headers.any(|header| header.value.is_some_and(|value| String::from_utf8_lossy(value).contains(text)))
+    };
+    assert!(has("who") && has("another device_id"), "{dead:?}");
+
+    deploy(&server, VISIT);
+    produce_to(&server, "visits", &[visit(103, "d1"), visit(104, "d0"), visit(105, "d2"), visit(106, "d2")]);
+    assert_eq!(count(&server, "who > 102 AND action = 'BLOCK'"), Some(2));
+    assert_eq!(count(&server, "who > 102 AND action = 'ACCEPT'"), Some(2));
 }

@@ -20,6 +20,7 @@ use tollgate_procedures::{
     registry::Registered,
 };
 use tollgate_schema::{
+    catalog::Catalog,
     codec::response,
     store::{Mark, WriteError},
 };
@@ -31,9 +32,36 @@ const DEAD_BATCH_BYTES: usize = 32 << 10;
 const REASON_BYTES_MAX: usize = 2 << 10;
 
 /// A record that is not carried out, and why.
-struct DeadLetter<'a> {
-    record: IngestRecord<'a>,
-    reason: String,
+pub(crate) struct DeadLetter<'a> {
+    pub(crate) record: IngestRecord<'a>,
+    pub(crate) reason: String,
+}
+
+impl<'a> DeadLetter<'a> {
+    /// Of a record whose call was given up, and what became of that call.
+    pub(crate) fn of(mut record: IngestRecord<'a>, abort: Abort, catalog: &Catalog) -> (Self, CallOutcome) {
+        // The record has a number that must not be stored, and it may be anywhere.
+        if matches!(abort, Abort::Write(WriteError::NoToken { .. })) {
+            (record.key, record.value, record.headers) = (None, None, &[]);
+        }
+        let failure = Failure::of(abort, catalog);
+        (DeadLetter { record, reason: failure.voltdb_text() }, CallOutcome::of(&failure))
+    }
+}
+
+/// Appends the response frame to an ingest batch.
+pub(crate) fn write_reply(out: &mut Vec<u8>, call: &Call, (admission, base_offset): (Admission, i64)) {
+    let start = response::begin_success(out);
+    let mut results = Results::new(out);
+    results.message(&Appended { admission, base_offset, first_offset: 0 });
+    let tables = results.tables();
+    response::end_success(out, start, call.handle, tables);
+}
+
+/// `None`: the producer numbers nothing.
+fn claim_of(head: &Head<'_>) -> Option<Claim> {
+    let Head { topic, part, producer, epoch, sequence, count, .. } = *head;
+    (producer >= 0).then_some(Claim { topic, part, producer, epoch, sequence, count })
 }
 
 /// Who sees the records of an ingest batch run.
@@ -57,12 +85,8 @@ impl Partition {
         let mark = self.store.mark();
         let outcome = self.carry_out(registered, &head, records, now_us, observer);
         match outcome {
-            Ok((admission, base_offset)) => {
-                let start = response::begin_success(&mut self.open.replies.bytes);
-                let mut results = Results::new(&mut self.open.replies.bytes);
-                results.message(&Appended { admission, base_offset, first_offset: 0 });
-                let tables = results.tables();
-                response::end_success(&mut self.open.replies.bytes, start, call.handle, tables);
+            Ok(answer) => {
+                write_reply(&mut self.open.replies.bytes, call, answer);
                 self.open.replies.close_frame(&batch.sink, batch.received_us);
                 self.wrote_since(mark);
                 CallOutcome::Committed(Default::default())
@@ -93,31 +117,43 @@ impl Partition {
         now_us: i64,
         observer: &mut Observer<'_>,
     ) -> Result<(Admission, i64), Abort> {
-        let Head { topic, part, producer, epoch, sequence, .. } = *head;
-        let claim = Claim { topic, part, producer, epoch, sequence, count: head.count };
-        let claim = Some(claim).filter(|claim| claim.producer >= 0);
-        let own_us = self.next_timestamp_us(now_us);
-        let tx = Tx::new(&mut self.store, &FIRST_TABLES, own_us, 0);
-        let known = claim.as_ref().map(|claim| producers::admit(&tx, claim));
-        if let Some(known) = known.filter(|(admission, _)| *admission != Admission::New) {
+        let known = self.admit(head, now_us);
+        if known.0 != Admission::New {
             return Ok(known);
         }
         let dead = self.run_records(registered, records, now_us, observer)?;
+        Ok((Admission::New, self.close_share(head, &dead, now_us)?))
+    }
+
+    /// What is to be done with this partition's share of a batch; one that came before has its offset.
+    pub(crate) fn admit(&mut self, head: &Head<'_>, now_us: i64) -> (Admission, i64) {
         let own_us = self.next_timestamp_us(now_us);
-        let place = self.id;
+        let tx = Tx::new(&mut self.store, &FIRST_TABLES, own_us, 0);
+        claim_of(head).map_or((Admission::New, NO_OFFSET), |claim| producers::admit(&tx, &claim))
+    }
+
+    /// Notes that this partition's share of a batch is carried out, but for those dead letters. Answers the
+    /// batch's offset if this is its home.
+    pub(crate) fn close_share(
+        &mut self,
+        head: &Head<'_>,
+        dead: &[DeadLetter<'_>],
+        now_us: i64,
+    ) -> Result<i64, Abort> {
+        let (own_us, log) = (self.next_timestamp_us(now_us), (head.topic, head.part));
         let mut tx = Tx::new(&mut self.store, &FIRST_TABLES, own_us, 0);
         let mut base_offset = NO_OFFSET;
-        if head.gives_offsets {
-            base_offset = logs::advance(&mut tx, (topic, part), head.count, 0)?;
-            logs::keep_none(&mut tx, (topic, part))?;
+        if head.home == self.id {
+            base_offset = logs::advance(&mut tx, log, head.count, 0)?;
+            logs::keep_none(&mut tx, log)?;
         }
-        if let Some(claim) = &claim {
-            producers::keep(&mut tx, claim, base_offset)?;
+        if let Some(claim) = claim_of(head) {
+            producers::keep(&mut tx, &claim, base_offset)?;
         }
         if let Some(dead_letters) = head.dead_letters {
-            bury(&mut tx, head, (dead_letters, i32::from(place)), &dead)?;
+            bury(&mut tx, head, (dead_letters, i32::from(self.id)), dead)?;
         }
-        Ok((Admission::New, base_offset))
+        Ok(base_offset)
     }
 
     fn run_records<'a>(
@@ -134,37 +170,31 @@ impl Partition {
             IngestCall::Unreadable(_) => UpcomingCall::in_partition(registered, id, &[]),
         });
         let mut prefetcher = Prefetcher::new(turns);
-        for mut record in records {
+        for record in records {
             prefetcher.advance(&self.store);
-            let reason = match record.call {
-                IngestCall::Unreadable(reason) => reason.to_string(),
-                IngestCall::Parameters(parameters) => {
-                    let timestamp_us = self.next_timestamp_us(now_us);
-                    let (mark, replies_end) = (self.store.mark(), self.open.replies.bytes.len());
-                    let outcome = self.execute(registered, parameters, timestamp_us, observer.running);
-                    // A producer is not told the results of its records.
-                    self.open.replies.bytes.truncate(replies_end);
-                    match outcome {
-                        Ok((_, decision)) => {
-                            (observer.count)(CallOutcome::Committed(decision));
-                            continue;
-                        }
-                        // All of them begin again.
-                        Err(abort) if begins_again(&abort, observer.running) => return Err(abort),
-                        Err(abort) => {
-                            // The record has a number that must not be stored, and it may be anywhere.
-                            if matches!(abort, Abort::Write(WriteError::NoToken { .. })) {
-                                (record.key, record.value, record.headers) = (None, None, &[]);
-                            }
-                            let failure = Failure::of(abort, self.store.catalog());
-                            self.store.rollback_to(mark);
-                            (observer.count)(CallOutcome::of(&failure));
-                            failure.voltdb_text()
-                        }
-                    }
+            let parameters = match record.call {
+                IngestCall::Parameters(parameters) => parameters,
+                IngestCall::Unreadable(reason) => {
+                    dead.push(DeadLetter { record, reason: reason.to_string() });
+                    continue;
                 }
             };
-            dead.push(DeadLetter { record, reason });
+            let timestamp_us = self.next_timestamp_us(now_us);
+            let (mark, replies_end) = (self.store.mark(), self.open.replies.bytes.len());
+            let outcome = self.execute(registered, parameters, timestamp_us, observer.running);
+            // A producer is not told the results of its records.
+            self.open.replies.bytes.truncate(replies_end);
+            match outcome {
+                Ok((_, decision)) => (observer.count)(CallOutcome::Committed(decision)),
+                // All of them begin again.
+                Err(abort) if begins_again(&abort, observer.running) => return Err(abort),
+                Err(abort) => {
+                    let (letter, outcome) = DeadLetter::of(record, abort, self.store.catalog());
+                    self.store.rollback_to(mark);
+                    (observer.count)(outcome);
+                    dead.push(letter);
+                }
+            }
         }
         Ok(dead)
     }

@@ -39,11 +39,6 @@ impl PolicyCompiler<'_> {
         if let Some(stream) = definition.publish.as_ref().zip(policy.publish.as_ref()) {
             self.check_stream(policy, types, stream);
         }
-        if let Some(kafka) = definition.kafka.as_ref().filter(|_| !policy.is_local) {
-            let message = "records of a topic are judged in one partition, and these rules need all: they read \
-                           or write for another entity, or put something on a list. Let such rules run `after = \"0s\"`";
-            self.findings.mistake(kafka.topic.span().start, message);
-        }
     }
 
     /// Rules would not find what they ask for: by a key of another kind, or in a partition that they lack.

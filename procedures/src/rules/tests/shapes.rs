@@ -165,9 +165,6 @@ fn what_would_fail_an_event_or_miss_a_row_is_refused() {
     let mut setting = pack_over(&narrow_row, "", "row = 'r'", "k > 1");
     setting.files[0].1 =
         setting.files[0].1.replace("action = 'STOP'", "action = 'STOP', set = { 'u.tier' = 1 }");
-    let mut listing = with_lines(plain(EVENTS), "kafka = { topic = 't' }\nlists = { l = 'k' }");
-    listing.files[0].1 =
-        listing.files[0].1.replace("action = 'STOP'", "action = 'STOP', list = { l = '1d' }");
     let texts = EVENTS.replace("BIGINT", "VARCHAR(8)").replace(" e ", " f ").replace("e_of", "f_of");
     let holders = pack_over(&format!("{EVENTS} {texts}"), "", "", "u.heat > 1");
     let ledger = "penalties = { heat = { of = 'u', lasts = '1d' } }";
@@ -187,7 +184,6 @@ fn what_would_fail_an_event_or_miss_a_row_is_refused() {
             "E.LABEL is NOT NULL",
         ),
         (setting, "`set` could not make a row of R"),
-        (listing, "records of a topic are judged in one partition"),
         (
             second(plain(&with_columns("booked TIMESTAMP NOT NULL")), &[("'at'", "'booked'")]),
             "the rows of E by their AT",

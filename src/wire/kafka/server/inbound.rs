@@ -19,6 +19,7 @@ use tollgate_engine::{
     records::Batch,
 };
 use tollgate_procedures::{
+    Kind,
     builtin::logs::Appended,
     rules::{Policy, formats::Format, tokens},
 };
@@ -48,6 +49,36 @@ pub(super) enum Added {
 /// The parameter set of an event, and where it belongs.
 type Event = (PartitionId, Vec<u8>);
 
+/// A batch's records by where they run: an ingest batch for each partition, or one for all together.
+struct IngestBatches<'a> {
+    head: Head<'a>,
+    /// `None`: nothing has to go there so far.
+    writers: Vec<(Target, Option<IngestWriter>)>,
+}
+
+impl<'a> IngestBatches<'a> {
+    fn new(head: Head<'a>, kind: Kind, partitions: u16) -> IngestBatches<'a> {
+        let of_partition = |partition| {
+            // Each partition must see each batch of a producer that numbers them, or it could not tell a gap.
+            let is_needed = head.producer >= 0 || partition == head.home;
+            (Target::Partition(partition), is_needed.then(|| IngestWriter::new(&head)))
+        };
+        let writers = match kind {
+            Kind::Multi => vec![(Target::All, Some(IngestWriter::new(&head)))],
+            _ => (0..partitions).map(of_partition).collect(),
+        };
+        IngestBatches { head, writers }
+    }
+
+    fn push(&mut self, record: &IngestRecord<'_>) {
+        let writer = match &mut self.writers[..] {
+            [(Target::All, writer)] => writer,
+            writers => &mut writers[usize::from(record.partition)].1,
+        };
+        writer.get_or_insert_with(|| IngestWriter::new(&self.head)).push(record);
+    }
+}
+
 /// What is kept as it came is what consumers get: the records must be there, as many as the batch says. A
 /// compacted topic takes only records with a key; those without one are named, so that a producer can send
 /// the others again.
@@ -70,55 +101,46 @@ pub(super) fn check_records(batch: &Batch, compacts: bool) -> Result<(), Refused
 impl Inbound<'_> {
     /// Makes calls of the batch's records.
     pub(super) fn add_to(&self, calls: &mut Calls<'_>) -> Result<Added, Refused> {
-        let partitions = self.front.shared.config.partitions;
         let home = self.front.home(self.part);
-        let mut batches: Vec<Option<IngestWriter>> = (0..partitions).map(|_| None).collect();
-        let is_numbered = self.batch.head.producer_id >= 0;
-        for partition in 0..partitions {
-            // Each partition must see each batch of a producer that numbers them, or it could not tell a gap.
-            if is_numbered || partition == home {
-                batches[usize::from(partition)] = Some(self.ingest_batch(partition == home));
-            }
-        }
+        let kind = self.front.shared.router.registry().get(self.procedure.procedure).procedure.kind;
+        let mut batches = IngestBatches::new(self.head(home), kind, self.front.shared.config.partitions);
         let unknown_schemas = self.sort(&mut batches, home)?;
         if !unknown_schemas.is_empty() {
             return Ok(Added::UnknownSchemas(unknown_schemas));
         }
-        calls.reserve(batches.iter().flatten().map(|batch| batch.bytes.len()).sum());
+        calls.reserve(
+            batches.writers.iter().flat_map(|(_, batch)| batch).map(|batch| batch.bytes.len()).sum(),
+        );
         let (mut places, mut offset_from) = (Vec::new(), 0);
-        for (partition, batch) in (0..).zip(batches) {
+        for (target, batch) in batches.writers {
             let Some(batch) = batch else { continue };
-            if partition == home {
+            if target == Target::Partition(home) {
                 offset_from = places.len();
             }
-            places.push(calls.add_ingest_batch(self.procedure.procedure, partition, &batch.bytes)?);
+            places.push(calls.add_ingest_batch(self.procedure.procedure, target, &batch.bytes)?);
         }
         Ok(Added::Calls { places, offset_from })
     }
 
-    fn ingest_batch(&self, gives_offsets: bool) -> IngestWriter {
+    fn head(&self, home: PartitionId) -> Head<'_> {
         let head = &self.batch.head;
         let takes_dead = self.procedure.on_error != OnError::Skip;
-        IngestWriter::new(&Head {
+        Head {
             topic: self.topic.number(),
             part: self.part,
             producer: head.producer_id,
             epoch: head.producer_epoch,
             sequence: head.base_sequence,
             count: head.record_count,
-            gives_offsets,
+            home,
             dead_letters: takes_dead.then_some(self.procedure.dead_letters),
             topic_name: &self.topic.name,
-        })
+        }
     }
 
     /// Puts each record into the batch of its partition; those that can't be read into `home`'s. Schemas that
     /// are not known and were not asked for: without them the batches are of no use.
-    fn sort(
-        &self,
-        batches: &mut [Option<IngestWriter>],
-        home: PartitionId,
-    ) -> Result<BTreeSet<u32>, Refused> {
+    fn sort(&self, batches: &mut IngestBatches<'_>, home: PartitionId) -> Result<BTreeSet<u32>, Refused> {
         let mut refused: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
         let decoder = self.procedure.decoder();
@@ -138,9 +160,6 @@ impl Inbound<'_> {
             let (key, value) = if has_tokens { (None, None) } else { (record.key, record.value) };
             let offset_delta = record.offset_delta;
             let timestamp_ms = self.batch.head.time_ms(record.timestamp_delta_ms);
-            let mut push = |partition: PartitionId, record: IngestRecord<'_>| {
-                batches[usize::from(partition)].get_or_insert_with(|| self.ingest_batch(false)).push(&record);
-            };
             let read = match &policy {
                 None => decoder.decode(record.key, record.value, &mut set),
                 Some(policy) => match self.events(policy, &decoder, record.key, record.value) {
@@ -148,10 +167,15 @@ impl Inbound<'_> {
                         for (partition, set) in events {
                             let (call, json) = (IngestCall::Parameters(&set), policy.event_json(&set));
                             let (key, value, headers) = (None, Some(&json[..]), &[]);
-                            push(
+                            batches.push(&IngestRecord {
                                 partition,
-                                IngestRecord { offset_delta, timestamp_ms, call, key, value, headers },
-                            );
+                                offset_delta,
+                                timestamp_ms,
+                                call,
+                                key,
+                                value,
+                                headers,
+                            });
                         }
                         continue;
                     }
@@ -178,7 +202,8 @@ impl Inbound<'_> {
                     (home, IngestCall::Unreadable(reason))
                 }
             };
-            push(partition, IngestRecord { offset_delta, timestamp_ms, call, key, value, headers: &headers });
+            let headers = &headers;
+            batches.push(&IngestRecord { partition, offset_delta, timestamp_ms, call, key, value, headers });
         }
         if !unknown_schemas.is_empty() || refused.is_empty() {
             return Ok(unknown_schemas);
@@ -234,7 +259,12 @@ impl Inbound<'_> {
         let target = self.front.shared.router.target(self.procedure.procedure, set, None);
         match target.map_err(|refusal| refusal.to_string())? {
             Target::Partition(partition) => Ok(partition),
-            Target::All => unreachable!("such procedures are not for topics"),
+            // An event without a key is refused by the policy, in the partition of unreadable records.
+            Target::All => {
+                let (policy, ring) = (self.procedure.policy.as_ref(), self.front.shared.router.ring());
+                let partition = policy.and_then(|policy| policy.partition_of(ring, set));
+                Ok(partition.unwrap_or_else(|| self.front.home(self.part)))
+            }
         }
     }
 }

@@ -259,13 +259,6 @@ impl Topics {
             let known = self.known.read();
             known.declared.get(&def.name).is_some_and(|made_of| made_of.iter().any(|(known, _)| known == def))
         };
-        for def in registry.catalog().topics.iter().cloned().chain(configured.iter().map(def_of)) {
-            let is_out_of_order =
-                self.named(&def.name).is_some_and(|now| matches!(now.content, Content::MissingProcedure(_)));
-            if let Some(reason) = too_wide(registry, &def).filter(|_| !is_out_of_order) {
-                return Err(TopicError { topic: def.name, reason });
-            }
-        }
         for DeclaredTopic { topic, .. } in self.declared(registry, configured, partitions, &is_there)? {
             let runs_now =
                 self.named(&topic.name).is_some_and(|now| matches!(now.content, Content::Procedure(_)));
@@ -299,11 +292,7 @@ impl Topics {
                 return Err(failed("there is a topic of that name".to_string()));
             }
             let missing = missing_procedure(registry, &def, may_lack_procedure(&def));
-            let missing = missing.filter(|_| config.is_none()).or_else(|| {
-                too_wide(registry, &def)
-                    .map(|reason| format!("topic {} takes no records: {reason}", def.name))
-            });
-            let (content, mut count) = match missing {
+            let (content, mut count) = match missing.filter(|_| config.is_none()) {
                 Some(reason) => (Content::MissingProcedure(reason), partitions.into()),
                 None => self.content_of(registry, &def, partitions).map_err(failed)?,
             };
@@ -395,16 +384,6 @@ fn missing_procedure(registry: &Registry, def: &TopicDef, may_be_unknown: bool) 
     Some(format!("topic {} takes no records: {reason}", def.name))
 }
 
-/// Why a topic's policy can't judge its records. A change that brings this about is refused, but a start is
-/// not: rules that are in force may need all partitions only since this release.
-fn too_wide(registry: &Registry, def: &TopicDef) -> Option<String> {
-    let TopicSource::Procedure(name) = &def.source else { return None };
-    let policy = registry.get(registry.find(name)?).procedure.policy.as_ref()?;
-    (!policy.is_local).then(|| {
-        format!("a record is judged in one partition, and the rules of {name}, or their shadow, need all")
-    })
-}
-
 /// Whether two topics would be taken for one: by their names, or by the numbers that their logs have.
 fn is_same(name: &str, id: &TopicId, other_name: &str, other_id: &TopicId) -> bool {
     name.eq_ignore_ascii_case(other_name) || number_of(id) == number_of(other_id)
@@ -451,10 +430,10 @@ impl Topics {
                     format!("there is no procedure {name} to execute{}", registry.did_you_mean(name))
                 })?;
                 let registered = &registry.get(procedure).procedure;
-                if !matches!(registered.kind, Kind::Single { .. } | Kind::Anywhere) {
+                let policy = registered.policy.as_ref();
+                if policy.is_none() && !matches!(registered.kind, Kind::Single { .. } | Kind::Anywhere) {
                     return Err(format!("{name} does not run in the partition of one of its parameters"));
                 }
-                let policy = registered.policy.as_ref();
                 let decoder = match policy.filter(|policy| policy.kafka.is_some()) {
                     Some(policy) => Decoder::of_policy(policy.clone()),
                     None => Decoder::new(&registered.parameters, &options).map_err(wrong)?,
@@ -573,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_whose_rules_need_all_partitions_takes_no_records_and_the_server_starts() {
+    fn a_topic_takes_records_for_rules_that_need_all_partitions() {
         let schema = "CREATE TABLE e (k BIGINT NOT NULL, d BIGINT, at TIMESTAMP NOT NULL);
             PARTITION TABLE e ON COLUMN k; CREATE INDEX of_k ON e (k, at); CREATE INDEX of_d ON e (d, at);";
         let policy = "policy = 'p'\nevent = { table = 'e', time = 'at' }\nentities = { u = 'k', v = 'd' }
@@ -586,11 +565,9 @@ mod tests {
         let of_file = [TopicConfig { name: "own".into(), procedure: Some("p".into()), ..Default::default() }];
         let topics = declared_by(&registry, &of_file, 2).expect("the server starts");
         for name in ["wide", "own"] {
-            assert!(matches!(topics.named(name).unwrap().content, Content::MissingProcedure(_)));
+            assert!(matches!(topics.named(name).unwrap().content, Content::Procedure(_)));
         }
-        assert!(topics.check(&registry, &of_file, 2).is_ok(), "other changes go on");
-        let refusal = declared("").unwrap().check(&registry, &[], 2).unwrap_err();
-        assert!(refusal.reason.contains("need all"), "{refusal}");
+        assert!(declared("").unwrap().check(&registry, &[], 2).is_ok(), "they can be deployed");
     }
 
     #[test]
