@@ -154,6 +154,7 @@ pub struct MultiTx<'a> {
     tables: &'a [TableId],
     now_us: i64,
     seed: u64,
+    pub(crate) decision: Decision,
     interrupt: &'a Interrupt,
     number: u64,
 }
@@ -167,12 +168,18 @@ impl<'a> MultiTx<'a> {
         seed: u64,
     ) -> MultiTx<'a> {
         assert!(!stores.is_empty(), "a node has at least one partition");
-        MultiTx { stores, ring, tables, now_us, seed, interrupt: &NEVER, number: u64::MAX }
+        let decision = Decision::default();
+        MultiTx { stores, ring, tables, now_us, seed, decision, interrupt: &NEVER, number: u64::MAX }
     }
 
     /// As [`Tx::interrupted_by`].
     pub fn interrupted_by(self, interrupt: &'a Interrupt, number: u64) -> MultiTx<'a> {
         MultiTx { interrupt, number, ..self }
+    }
+
+    /// What a policy has decided in it.
+    pub fn decision(&self) -> Decision {
+        self.decision
     }
 
     pub fn partitions(&self) -> usize {

@@ -52,6 +52,11 @@ impl<'a> Calls<'a> {
         self.count == 0
     }
 
+    /// Whether one of them runs over all partitions.
+    pub(crate) fn need_all(&self) -> bool {
+        self.by_executor.iter().flatten().any(|call| call.target == Target::All)
+    }
+
     /// Adds a call. `partition`: where it runs, unless its key says that, or it runs everywhere.
     pub(crate) fn add<C: OwnCall>(
         &mut self,

@@ -305,12 +305,7 @@ impl Order {
         };
         shared.schema_changes.by_plan(plan).await?;
         let after = shared.router.registry();
-        let is_slower = |was: &Policy| {
-            was.is_local && after.policies().get(&was.pack, &was.name).is_some_and(|now| !now.is_local)
-        };
-        let warnings = before.policies().iter().filter(|was| is_slower(was)).map(|was| {
-            format!("{} now judges one event at a time: its shadow reads other partitions", was.full_name)
-        });
+        let warnings = before.policies().slower_in(after.policies());
         Ok(Receipt { ruleset, is_proposal: false, warnings: warnings.collect() })
     }
 }

@@ -1,7 +1,7 @@
 //! Payments that come as records of a topic: blocked or passed by their account's risk level, told on a topic
 //! of decisions, and the same payments whichever port they come to.
 
-use super::{folder, succeed_to_deploy};
+use super::{deploy, folder};
 use crate::support::{Server, Settings, http, line, stream, wait};
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,
@@ -194,7 +194,9 @@ const SECOND_VISIT: &str = r#"
 fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
     let mut server = Server::start();
     let deploy = |server: &Server, policy: &str| {
-        succeed_to_deploy(server, "visits", &[("schema.sql", VISITS), ("visit.toml", policy)], None);
+        let reply = deploy(server, "visits", &[("schema.sql", VISITS), ("visit.toml", policy)], None);
+        assert_eq!(reply.status, 200, "{}", reply.body);
+        reply.body
     };
     let visit = |who: i32, device: &str| json!({ "who": who, "id": format!("v{who}"), "device_id": device });
     let count = |server: &Server, condition: &str| {
@@ -203,10 +205,14 @@ fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
     };
     deploy(&server, VISIT);
     produce_to(&server, "visits", &[visit(100, "d0"), visit(101, "d0")]);
-    deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
+    let receipt = deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
+    assert!(receipt.contains("now judges one event at a time"), "{receipt}");
     let wrong = [json!({ "who": "nobody" }), visit(100, "another")];
     let records = (0..20).map(|who| visit(who, "d1")).chain(wrong).chain([visit(0, "d1"), visit(102, "d0")]);
     produce_to(&server, "visits", &Vec::from_iter(records));
+    let metrics = || http::get(server.http, "/metrics").expect("an answer").body;
+    let is_counted = || metrics().contains("tollgate_decisions_total{outcome=\"fraud\"} 18\n");
+    assert!(wait::until(|| is_counted().then_some(())).is_some(), "{}", metrics());
     server.kill();
     server.restart();
 
@@ -225,4 +231,13 @@ fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
     produce_to(&server, "visits", &[visit(103, "d1"), visit(104, "d0"), visit(105, "d2"), visit(106, "d2")]);
     assert_eq!(count(&server, "who > 102 AND action = 'BLOCK'"), Some(2));
     assert_eq!(count(&server, "who > 102 AND action = 'ACCEPT'"), Some(2));
+
+    // No list has the empty text, so no explanation may say that it was put there.
+    deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
+    produce_to(&server, "visits", &[visit(107, ""), visit(108, "")]);
+    let explanation =
+        |id: &str| http::get(server.http, &format!("/api/v1/decisions/{id}")).expect("an answer").body;
+    let (listed, empty) = (explanation("v1"), explanation("v108"));
+    assert!(listed.contains("second puts this device_id on the list shared"), "{listed}");
+    assert!(empty.contains("REVIEW: second.") && !empty.contains("on the list"), "{empty}");
 }

@@ -14,6 +14,7 @@ use crate::{
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use tollgate_procedures::{
     Abort, MultiTx, Results, builtin::producers::Admission, procedure::Code, registry::Registered,
+    transaction::Decision,
 };
 use tollgate_schema::{
     codec::response::{self, Tables},
@@ -37,7 +38,7 @@ impl Engine {
         if call.form == Form::Ingest {
             let answer = self.ingest(registered, batch.parameters(call), now_us);
             let written = answer.map(|answer| ingest::write_reply(&mut reply, call, answer));
-            return self.finish_multi(&marks, written.map(|()| reply), batch, call);
+            return self.finish_multi(&marks, written.map(|()| (reply, Decision::default())), batch, call);
         }
         let home = self.session_partition(registered, batch, call);
         // Earlier releases kept all such replies in the first partition.
@@ -47,11 +48,11 @@ impl Engine {
             }
         }
         let (timestamp_us, mut tables) = (self.next_timestamp_us(now_us), Vec::new());
-        let count = self.execute(registered, batch.parameters(call), timestamp_us, &mut tables);
-        let reply = count.and_then(|count| {
+        let outcome = self.execute(registered, batch.parameters(call), timestamp_us, &mut tables);
+        let reply = outcome.and_then(|(count, decision)| {
             response::write_success(&mut reply, call.handle, Tables { count, bytes: &tables });
             self.here(home).keep_session(registered, batch, call, &reply, timestamp_us)?;
-            Ok(reply)
+            Ok((reply, decision))
         });
         self.finish_multi(&marks, reply, batch, call)
     }
@@ -80,15 +81,15 @@ impl Engine {
         timestamp_us
     }
 
-    /// Runs a procedure's code, and answers how many result tables it has appended to `tables`. After an
-    /// error its writes are still there, to be undone.
+    /// Runs a procedure's code, and answers how many result tables it has appended to `tables` and what it
+    /// has decided. After an error its writes are still there, to be undone.
     fn execute(
         &mut self,
         registered: &Registered,
         parameters: &[u8],
         timestamp_us: i64,
         tables: &mut Vec<u8>,
-    ) -> Result<u16, Abort> {
+    ) -> Result<(u16, Decision), Abort> {
         let Code::Multi(code) = &registered.procedure.code else {
             unreachable!("the front end sends only procedures of all partitions here")
         };
@@ -105,13 +106,14 @@ impl Engine {
         let mut tx = tx.interrupted_by(&self.running.interrupt, number);
         let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
         self.running.over();
+        let decision = tx.decision();
         drop(tx);
         let unguard = |first: Option<WriteError>, p: &mut Partition| first.or(p.store_mut().unguard());
         let refused = self.partitions.iter_mut().flatten().fold(None, unguard);
         outcome.unwrap_or_else(|panic| Err(partition::abort_of_panic(&*panic, &self.running)))?;
         refused.map_or(Ok(()), Err)?;
         partition::check_effect_bytes(self.open_effect_bytes(Target::All))?;
-        Ok(results.tables())
+        Ok((results.tables(), decision))
     }
 
     /// Carries out the records of an ingest batch in their order, and answers what its home would.
@@ -161,7 +163,7 @@ impl Engine {
         let (marks, timestamp_us) = (self.marks(), self.next_timestamp_us(now_us));
         // A producer is not told the results of its records.
         let (letter, outcome) = match self.execute(registered, parameters, timestamp_us, &mut Vec::new()) {
-            Ok(_) => (None, CallOutcome::Committed(Default::default())),
+            Ok((_, decision)) => (None, CallOutcome::Committed(decision)),
             Err(abort) if partition::begins_again(&abort, &self.running) => return Err(abort),
             Err(abort) => {
                 let (letter, outcome) = DeadLetter::of(record, abort, self.here(0).store().catalog());
@@ -180,11 +182,11 @@ impl Engine {
         policy.and_then(|policy| policy.partition_of(&self.ring, batch.parameters(call))).unwrap_or(0)
     }
 
-    /// `reply`: a frame, or why everything back to `marks` is to be undone.
+    /// `reply`: a frame and what was decided, or why everything back to `marks` is to be undone.
     fn finish_multi(
         &mut self,
         marks: &[Mark],
-        reply: Result<Vec<u8>, Abort>,
+        reply: Result<(Vec<u8>, Decision), Abort>,
         batch: &Batch,
         call: &Call,
     ) -> CallOutcome {
@@ -208,10 +210,10 @@ impl Engine {
         home.joined();
         let replies = home.open_replies();
         match reply {
-            Ok(reply) => {
+            Ok((reply, decision)) => {
                 replies.bytes.extend_from_slice(&reply);
                 replies.close_frame(&batch.sink, batch.received_us);
-                CallOutcome::Committed(Default::default())
+                CallOutcome::Committed(decision)
             }
             Err(abort) => partition::fail(replies, batch, call, Failure::of(abort, &catalog)),
         }

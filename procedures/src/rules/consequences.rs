@@ -6,7 +6,7 @@ use super::{
     decision_id, hex,
     language::{Observations, Read, span_text},
     ledgers::{LedgerKind, NewEntry},
-    lists::{self, Matching},
+    lists,
     own_tables::{Partitions, clip, text_of},
     policy::{EntityPath, Policy, Precedence, Rule},
 };
@@ -121,7 +121,7 @@ impl Policy {
     /// The same in sentences. How much room a ledger had is not kept with a decision, so they don't say that.
     pub(super) fn tell_consequences(&self, hits: &[u16], outcome: Outcome, event: &[Value]) -> Vec<String> {
         let tell = |(rule, consequence): (Option<&Rule>, &Consequence)| {
-            text_of(&event[consequence.key(&self.entities)])?;
+            let key = text_of(&event[consequence.key(&self.entities)])?;
             let what = match consequence {
                 Consequence::Give { entity, ledger, points, .. } => {
                     let holder = &self.entities[*entity];
@@ -135,8 +135,9 @@ impl Policy {
                     }
                 }
                 Consequence::List { list, value, lasts_us } => {
-                    let (column, list) = (&self.event.names[*value], &self.lists[*list].name);
-                    format!("puts this {column} on the list {list} for {}", span_text(*lasts_us))
+                    let (column, list) = (&self.event.names[*value], &self.lists[*list]);
+                    list.matching.entry_of_event(&key)?;
+                    format!("puts this {column} on the list {} for {}", list.name, span_text(*lasts_us))
                 }
                 Consequence::Set { name, value, .. } => format!("sets {name} to {value}"),
             };
@@ -179,11 +180,7 @@ impl Policy {
             }
             Consequence::List { list, lasts_us, .. } => {
                 let list = &self.lists[list];
-                // A caller who gives 0.0.0.0/0 for his address must not put everybody on the list.
-                if list.matching == Matching::Network && holder.contains('/') {
-                    return Ok(false);
-                }
-                let Ok(entry) = &list.matching.entry(clip(&holder)) else { return Ok(false) };
+                let Some(entry) = &list.matching.entry_of_event(&holder) else { return Ok(false) };
                 let (until, reason) =
                     (Some(now_us + lasts_us), Some(clip(reason.as_deref().unwrap_or(name))));
                 let row = TollgateLists { list: &list.name, entry, until, reason, author: None, at: now_us };

@@ -140,13 +140,7 @@ impl Policy {
             &hits,
             &mut buffers.text,
         )?;
-        let judgement = &decided.decision.judgement;
-        tx.decided(Decision {
-            outcome: judgement.outcome,
-            // From percent.
-            score: judgement.score.map_or(0, |score| score.max(0) as u16 * 10),
-            hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
-        });
+        tx.decided(decided.for_counters(&hits));
         answer(&decided, &mut buffers.text);
         buffers.reclaim(&mut decided);
         Ok(())
@@ -177,6 +171,7 @@ impl Policy {
             Decided { id, decision: self.assess(stores[home], &stores, event, now_us, &mut hits, buffers) };
         drop(stores);
         self.keep(&mut Partitions::all(tx, self), &decided, &hits, &mut buffers.text)?;
+        tx.decision = decided.for_counters(&hits);
         answer(&decided, &mut buffers.text);
         buffers.reclaim(&mut decided);
         Ok(())
@@ -550,6 +545,20 @@ pub fn parse_id(text: &str) -> Option<DecisionId> {
 pub(super) struct Decided<'a> {
     pub(super) id: DecisionId,
     pub(super) decision: StoredDecision<'a>,
+}
+
+impl Decided<'_> {
+    /// `hits`: the positions of the rules that count.
+    #[inline(always)]
+    fn for_counters(&self, hits: &[u16]) -> Decision {
+        let judgement = &self.decision.judgement;
+        Decision {
+            outcome: judgement.outcome,
+            // From percent.
+            score: judgement.score.map_or(0, |score| score.max(0) as u16 * 10),
+            hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
+        }
+    }
 }
 
 /// The id of the decision about an event of that table, by the event's own id.

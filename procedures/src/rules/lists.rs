@@ -4,7 +4,7 @@
 
 use super::{
     hex,
-    own_tables::{Partitions, with_text_of},
+    own_tables::{Partitions, clip, with_text_of},
     parse_id,
     policy::ListUse,
     stored::DecisionId,
@@ -71,7 +71,14 @@ impl Matching {
         }
     }
 
-    /// The same for a list of values that may be numbers of that type: `0042` is 42.
+    /// The entry that a rule makes of an event's value, if any. A caller who gives 0.0.0.0/0 for his address
+    /// must not put everybody on the list.
+    pub(super) fn entry_of_event(self, value: &str) -> Option<String> {
+        let is_network = self == Matching::Network && value.contains('/');
+        self.entry(clip(value)).ok().filter(|entry| !is_network && entry != MADE)
+    }
+
+    /// As [`Matching::entry`], for a list of values that may be numbers of that type: `0042` is 42.
     pub(super) fn typed_entry(self, text: &str, number_type: Option<Type>) -> Result<String, String> {
         let Some(number_type) = number_type.filter(|_| self == Matching::Exact) else {
             return self.entry(text);

@@ -74,7 +74,8 @@ impl Policies {
 
     /// What whoever replaces these policies by others may expect, and will not get.
     pub fn change_warnings(&self, after: &Policies) -> Vec<String> {
-        let of_state = self.lost_timers(after).chain(self.changed_ledgers(after));
+        let of_state =
+            self.lost_timers(after).chain(self.changed_ledgers(after)).chain(self.slower_in(after));
         let of_tokens = self.tokens_lacking_in(after).into_iter().chain(after.tokens_lacking_in(self)).map(|column| {
             format!(
                 "{column} changes between a token and the number in clear: windows, ledgers and lists do not find \
@@ -97,6 +98,16 @@ impl Policies {
             events.flat_map(of_event).collect()
         };
         &columns(self, true) & &columns(others, false)
+    }
+
+    /// A warning for each policy that has needed one partition so far, and needs all from now on.
+    pub fn slower_in(&self, after: &Policies) -> impl Iterator<Item = String> {
+        let is_slower =
+            |was: &Policy| was.is_local && after.get(&was.pack, &was.name).is_some_and(|now| !now.is_local);
+        self.iter().filter(move |was| is_slower(was)).map(|was| {
+            let name = &was.full_name;
+            format!("{name} now judges one event at a time: a rule reads or writes in other partitions")
+        })
     }
 
     /// A warning for each delay that events may be waiting for, and that no rule has any more.

@@ -135,7 +135,9 @@ pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: Pro
         }
         topics.push((data.name, parts));
     }
-    Produced { topics, answers: calls.submit(RunOn::NetThread).await, is_answered: request.acks != 0 }
+    // A whole batch that is judged in one go takes too long for the thread that keeps callers' deadlines.
+    let by = if calls.need_all() { RunOn::Owner } else { RunOn::NetThread };
+    Produced { topics, answers: calls.submit(by).await, is_answered: request.acks != 0 }
 }
 
 /// Adds the calls that one partition's records become.
