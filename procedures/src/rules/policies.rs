@@ -106,7 +106,7 @@ impl Policies {
             |was: &Policy| was.is_local && after.get(&was.pack, &was.name).is_some_and(|now| !now.is_local);
         self.iter().filter(move |was| is_slower(was)).map(|was| {
             let name = &was.full_name;
-            format!("{name} now judges one event at a time: a rule reads or writes in other partitions")
+            format!("{name} now judges one event at a time: its rules, or their shadow, need all partitions")
         })
     }
 

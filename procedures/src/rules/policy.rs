@@ -580,7 +580,7 @@ impl Policy {
     }
 
     /// Which of the event's values says what partition it belongs to.
-    pub(super) fn home(&self) -> usize {
+    pub fn home(&self) -> usize {
         self.event.home
     }
 

@@ -212,15 +212,19 @@ impl Inbound<'_> {
         Err(Refused { records: refused, ..Refused::new(ErrorCode::InvalidRecord, text) })
     }
 
-    /// The topic's policy, if a record is not simply its one event: it is a bank's message, or has numbers
+    /// The topic's policy as it is now.
+    fn policy(&self) -> Option<Arc<Policy>> {
+        let current =
+            self.front.shared.router.registry().get(self.procedure.procedure).procedure.policy.clone();
+        // A procedure that a deployment has just replaced has none, and its batch is refused.
+        current.or_else(|| self.procedure.policy.clone())
+    }
+
+    /// The same, if a record is not simply its one event: it is a bank's message, or has numbers
     /// that become tokens.
     fn translating_policy(&self) -> Result<Option<Arc<Policy>>, Refused> {
         let router = &self.front.shared.router;
-        let current = router.registry().get(self.procedure.procedure).procedure.policy.clone();
-        // A procedure that a deployment has just replaced has none, and its records become dead letters.
-        let Some(policy) = current.or_else(|| self.procedure.policy.clone()) else {
-            return Ok(None);
-        };
+        let Some(policy) = self.policy() else { return Ok(None) };
         if policy.has_tokens() && router.token_key().is_none() {
             return Err(Refused::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
         }
@@ -256,15 +260,17 @@ impl Inbound<'_> {
 
     /// Where a parameter set's row belongs.
     fn partition_of(&self, set: &[u8]) -> Result<PartitionId, String> {
-        let target = self.front.shared.router.target(self.procedure.procedure, set, None);
-        match target.map_err(|refusal| refusal.to_string())? {
-            Target::Partition(partition) => Ok(partition),
-            // An event without a key is refused by the policy, in the partition of unreadable records.
-            Target::All => {
-                let (policy, ring) = (self.procedure.policy.as_ref(), self.front.shared.router.ring());
-                let partition = policy.and_then(|policy| policy.partition_of(ring, set));
-                Ok(partition.unwrap_or_else(|| self.front.home(self.part)))
-            }
+        let router = &self.front.shared.router;
+        let target = router.target(self.procedure.procedure, set, None);
+        if let Target::Partition(partition) = target.map_err(|refusal| refusal.to_string())? {
+            return Ok(partition);
         }
+        let policy = self.policy().expect("only a policy's topic needs all partitions");
+        policy.partition_of(router.ring(), set).ok_or_else(|| {
+            format!(
+                "{} is NULL or of another type: it decides the partition",
+                policy.event.names[policy.home()]
+            )
+        })
     }
 }
