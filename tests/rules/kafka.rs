@@ -1,5 +1,6 @@
 //! Payments that come as records of a topic: blocked or passed by their account's risk level, told on a topic
-//! of decisions, and the same payments whichever port they come to.
+//! of decisions, and the same payments whichever port they come to. Also records whose rules need all
+//! partitions.
 
 use super::{deploy, folder};
 use crate::support::{Server, Settings, http, line, stream, wait};
@@ -27,17 +28,18 @@ fn seconds(server: &Server) -> f64 {
 }
 
 fn produce(server: &Server, records: &[Json]) {
-    produce_to(server, "transaction_topic", records);
+    produce_to(server, "transaction_topic", records, false);
 }
 
-/// The records keep their order.
-fn produce_to(server: &Server, topic: &str, records: &[Json]) {
+/// `in_order`: by an idempotent producer into one partition; else by a plain one into any.
+fn produce_to(server: &Server, topic: &str, records: &[Json], in_order: bool) {
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", server.kafka.to_string()).set("enable.idempotence", "true");
+    config.set("bootstrap.servers", server.kafka.to_string()).set("enable.idempotence", in_order.to_string());
     let producer: BaseProducer = config.create().expect("a producer");
     for record in records {
         let value = record.to_string();
-        let record = BaseRecord::<(), str>::to(topic).partition(0).payload(&value);
+        let mut record = BaseRecord::<(), str>::to(topic).payload(&value);
+        record.partition = in_order.then_some(0);
         producer.send(record).map_err(|(error, _)| error).expect("there is room");
     }
     producer.flush(wait::PATIENCE).expect("all records are acknowledged");
@@ -198,18 +200,19 @@ fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
         assert_eq!(reply.status, 200, "{}", reply.body);
         reply.body
     };
+    let produce_visits = |server: &Server, records: &[Json]| produce_to(server, "visits", records, true);
     let visit = |who: i32, device: &str| json!({ "who": who, "id": format!("v{who}"), "device_id": device });
     let count = |server: &Server, condition: &str| {
         let count = [Value::from(format!("SELECT COUNT(*) FROM visits WHERE {condition}").as_str())];
         line::succeed(&mut server.connect(), "@AdHoc", &count).and_then(|count| count.as_integer())
     };
     deploy(&server, VISIT);
-    produce_to(&server, "visits", &[visit(100, "d0"), visit(101, "d0")]);
+    produce_visits(&server, &[visit(100, "d0"), visit(101, "d0")]);
     let receipt = deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
     assert!(receipt.contains("now judges one event at a time"), "{receipt}");
     let wrong = [json!({ "who": "nobody" }), visit(100, "another")];
     let records = (0..20).map(|who| visit(who, "d1")).chain(wrong).chain([visit(0, "d1"), visit(102, "d0")]);
-    produce_to(&server, "visits", &Vec::from_iter(records));
+    produce_visits(&server, &Vec::from_iter(records));
     let metrics = || http::get(server.http, "/metrics").expect("an answer").body;
     let is_counted = || metrics().contains("tollgate_decisions_total{outcome=\"fraud\"} 18\n");
     assert!(wait::until(|| is_counted().then_some(())).is_some(), "{}", metrics());
@@ -228,13 +231,13 @@ fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
     assert!(has("who") && has("another device_id"), "{dead:?}");
 
     deploy(&server, VISIT);
-    produce_to(&server, "visits", &[visit(103, "d1"), visit(104, "d0"), visit(105, "d2"), visit(106, "d2")]);
+    produce_visits(&server, &[visit(103, "d1"), visit(104, "d0"), visit(105, "d2"), visit(106, "d2")]);
     assert_eq!(count(&server, "who > 102 AND action = 'BLOCK'"), Some(2));
     assert_eq!(count(&server, "who > 102 AND action = 'ACCEPT'"), Some(2));
 
     // No list has the empty text, so no explanation may say that it was put there.
     deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
-    produce_to(&server, "visits", &[visit(107, ""), visit(108, "")]);
+    produce_visits(&server, &[visit(107, ""), visit(108, "")]);
     let explanation =
         |id: &str| http::get(server.http, &format!("/api/v1/decisions/{id}")).expect("an answer").body;
     let (listed, empty) = (explanation("v1"), explanation("v108"));
