@@ -281,7 +281,7 @@ class QueuePage {
       const content = [
         h("b", nameOf(review)),
         h("span.number", shift.queue.money && money(review.money)),
-        h("span.quiet", decision?.reasons[0] ?? decision?.rules.join(", ")),
+        h("span.quiet", decision?.reasons.join("; ") || decision?.rules.join(", ")),
         h("span.number", { class: isSoon ? "soon" : "quiet" }, dueIn(review)),
         who,
       ];

@@ -118,6 +118,10 @@ pub const KAFKA_REQUEST_MAX_MS: u64 = 30_000;
 /// not compressed.
 pub const KAFKA_PLAIN_BYTES_MAX: usize = 16 << 20;
 
+/// Records that the net thread reads before other sockets and callers' deadlines have their turn. It leaves
+/// a request with more of them to the executors' own threads.
+pub const KAFKA_RECORDS_A_TURN: u32 = 256;
+
 /// Requests of one Kafka connection that wait for their response. Then its socket is not read any more.
 pub const KAFKA_REQUESTS_MAX: usize = 64;
 

@@ -8,7 +8,7 @@ use super::{
     CallError,
     router::{CallRouter, Refusal},
 };
-use crate::{node::mailbox::RunOn, os::clock};
+use crate::{limits, node::mailbox::RunOn, os::clock};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{marker::PhantomData, sync::Arc, time::Duration};
@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tollgate_engine::{
     call::{Arrival, Batch, Call, Form, PartitionId, ReplySink, Target},
     failure::{FailedCall, Failure, FailureKind},
+    ingest_batch::IngestWriter,
 };
 use tollgate_procedures::{
     Kind,
@@ -31,6 +32,8 @@ pub(crate) struct Calls<'a> {
     bytes: Vec<u8>,
     by_executor: Vec<Vec<Call>>,
     count: usize,
+    /// Of all ingest batches together.
+    records: u32,
     in_need: bool,
 }
 
@@ -40,7 +43,7 @@ pub(crate) struct Place<A>(usize, PhantomData<fn() -> A>);
 impl<'a> Calls<'a> {
     pub(crate) fn new(router: &'a CallRouter) -> Calls<'a> {
         let by_executor = (0..router.executors()).map(|_| Vec::new()).collect();
-        Calls { router, bytes: Vec::new(), by_executor, count: 0, in_need: false }
+        Calls { router, bytes: Vec::new(), by_executor, count: 0, records: 0, in_need: false }
     }
 
     /// These are made even while writes are refused: what they write is little and lets go of much.
@@ -52,9 +55,11 @@ impl<'a> Calls<'a> {
         self.count == 0
     }
 
-    /// Whether one of them runs over all partitions.
-    pub(crate) fn need_all(&self) -> bool {
-        self.by_executor.iter().flatten().any(|call| call.target == Target::All)
+    /// Who is to run them. Many records, or any over all partitions, take too long for the thread that keeps
+    /// callers' deadlines.
+    pub(crate) fn thread_for_records(&self) -> RunOn {
+        let need_all = self.by_executor.iter().flatten().any(|call| call.target == Target::All);
+        if need_all || self.records > limits::KAFKA_RECORDS_A_TURN { RunOn::Owner } else { RunOn::NetThread }
     }
 
     /// Adds a call. `partition`: where it runs, unless its key says that, or it runs everywhere.
@@ -92,11 +97,12 @@ impl<'a> Calls<'a> {
         &mut self,
         procedure: ProcedureId,
         target: Target,
-        batch: &[u8],
+        batch: &IngestWriter,
     ) -> Result<Place<Appended>, Refusal> {
         let procedure = self.router.admit_id(procedure)?;
         let start = self.bytes.len();
-        self.bytes.extend_from_slice(batch);
+        self.bytes.extend_from_slice(&batch.bytes);
+        self.records = self.records.saturating_add(batch.records);
         Ok(self.put(procedure, target, Form::Ingest, start))
     }
 

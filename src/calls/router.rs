@@ -255,21 +255,7 @@ impl CallRouter {
     ) -> Result<Target, Refusal> {
         match procedure.kind {
             Kind::Single { parameter } => {
-                let key = &procedure.parameters[parameter];
-                let mut reader = ParamReader::new(parameters).map_err(ParameterError::from)?;
-                for _ in 0..parameter {
-                    reader.next_param().map_err(ParameterError::from)?;
-                }
-                let raw = reader.next_param().map_err(ParameterError::from)?;
-                let Some(raw) = raw else {
-                    let (expected, got) = (procedure.parameters.len(), reader.total());
-                    return Err(ParameterError::count(&procedure.name, expected, got).into());
-                };
-                let raw =
-                    if raw == RawParam::Omitted { namesake(procedure, parameter, parameters)? } else { raw };
-                let partition = partition_of(&self.ring, key.column_type, &raw)
-                    .map_err(|reason| ParameterError::value(&key.name, parameter, reason))?;
-                Ok(Target::Partition(partition))
+                Ok(Target::Partition(self.partition_by(procedure, parameter, parameters)?))
             }
             Kind::Directed => {
                 let number = destination.ok_or_else(|| Refusal::NeedsDestination(procedure.name.clone()))?;
@@ -282,6 +268,26 @@ impl CallRouter {
             }
             Kind::Multi => Ok(Target::All),
         }
+    }
+
+    /// The partition of a call's key, which is the parameter at that position.
+    pub fn partition_by(
+        &self,
+        procedure: &Procedure,
+        position: usize,
+        parameters: &[u8],
+    ) -> Result<PartitionId, ParameterError> {
+        let key = &procedure.parameters[position];
+        let mut reader = ParamReader::new(parameters)?;
+        for _ in 0..position {
+            reader.next_param()?;
+        }
+        let Some(raw) = reader.next_param()? else {
+            return Err(ParameterError::count(&procedure.name, procedure.parameters.len(), reader.total()));
+        };
+        let raw = if raw == RawParam::Omitted { namesake(procedure, position, parameters)? } else { raw };
+        partition_of(&self.ring, key.column_type, &raw)
+            .map_err(|reason| ParameterError::value(&key.name, position, reason))
     }
 
     /// The executor that a call goes to. Transactions over all partitions are coordinated by the first.

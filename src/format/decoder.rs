@@ -153,10 +153,7 @@ fn event(policy: &Policy, value: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(),
         out.truncate(start);
         match error {
             MessageError::Malformed(reason) => DecodeError::Malformed { reason },
-            MessageError::Member { member, reason } => {
-                let position = inputs.iter().position(|input| input.member() == member).unwrap_or(0);
-                DecodeError::Parameter { name: member, position, reason }
-            }
+            MessageError::Member { member, reason } => DecodeError::Member { member, reason },
         }
     })
 }

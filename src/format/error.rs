@@ -37,6 +37,9 @@ pub enum DecodeError {
     UnknownName { name: String },
     #[error("value: parameter {name} (position {position}) is given twice")]
     Twice { name: String, position: usize },
+    /// Of a policy's event: its producer knows members, not parameters.
+    #[error("{member}: {reason}")]
+    Member { member: String, reason: String },
     #[error("value: {reason}")]
     Malformed { reason: String },
     /// The caller may tell the decoder that schema and try again.

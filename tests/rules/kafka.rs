@@ -65,6 +65,12 @@ pub(super) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessa
     messages
 }
 
+/// Why a dead letter was not carried out.
+fn reason(letter: &OwnedMessage) -> String {
+    let error = letter.headers().expect("headers").iter().find(|header| header.key == "tollgate.error");
+    String::from_utf8_lossy(error.expect("the reason").value.expect("a text")).into_owned()
+}
+
 fn payment(id: &str, account: &str, amount: impl Into<Json>, timestamp: f64) -> Json {
     json!({ "transaction_id": id, "account_id": account, "amount": amount.into(), "timestamp": timestamp })
 }
@@ -107,10 +113,7 @@ fn records_are_decided_by_their_account_s_risk_level() {
     let mut dead: Vec<(String, String)> = read(&server, "transaction_topic.errors", 2)
         .iter()
         .map(|record| {
-            let headers = record.headers().expect("headers");
-            let error = headers.iter().find(|header| header.key == "tollgate.error").expect("the reason");
-            let error = String::from_utf8_lossy(error.value.expect("a text")).into_owned();
-            (String::from_utf8_lossy(record.payload().expect("the value")).into_owned(), error)
+            (String::from_utf8_lossy(record.payload().expect("the value")).into_owned(), reason(record))
         })
         .collect();
     dead.sort();
@@ -118,8 +121,11 @@ fn records_are_decided_by_their_account_s_risk_level() {
         panic!("two of them: {dead:?}")
     };
     assert_eq!((without_account, of_much), (&records[5].to_string(), &records[4].to_string()));
-    assert!(missing.contains("account_id") && missing.contains("is missing"), "{missing}");
-    assert!(no_number.contains("amount"), "{no_number}");
+    assert!(missing.starts_with("account_id: ") && missing.contains("is missing"), "{missing}");
+    assert!(no_number.starts_with("amount: "), "{no_number}");
+    // They count as calls, like the one that tagged the account.
+    let metrics = http::get(server.http, "/metrics").expect("an answer").body;
+    assert!(metrics.contains("tollgate_call_duration_seconds_count 7\n"), "{metrics}");
 }
 
 #[test]
@@ -151,11 +157,8 @@ fn a_payment_over_http_and_again_over_kafka_is_one() {
     let reply = reply.expect("an answer");
     assert!(reply.status == 409 && reply.body.contains("another amount"), "{}", reply.body);
     produce(&server, &[other]);
-    let dead = read(&server, "transaction_topic.errors", 1);
-    let headers = dead[0].headers().expect("headers");
-    assert!(headers.iter().any(|header| {
-        header.value.is_some_and(|value| String::from_utf8_lossy(value).contains("another amount"))
-    }));
+    let told = reason(&read(&server, "transaction_topic.errors", 1)[0]);
+    assert!(told.starts_with("transaction_id tx1 was decided before, with another amount"), "{told}");
     server.kill();
     server.restart();
     assert_eq!(post(&server, &payments[0]), first);
@@ -210,7 +213,7 @@ fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
     produce_visits(&server, &[visit(100, "d0"), visit(101, "d0")]);
     let receipt = deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
     assert!(receipt.contains("now judges one event at a time"), "{receipt}");
-    let wrong = [json!({ "who": "nobody" }), visit(100, "another")];
+    let wrong = [json!({ "who": "nobody" }), json!({ "id": "no key" }), visit(100, "another")];
     let records = (0..20).map(|who| visit(who, "d1")).chain(wrong).chain([visit(0, "d1"), visit(102, "d0")]);
     produce_visits(&server, &Vec::from_iter(records));
     let metrics = || http::get(server.http, "/metrics").expect("an answer").body;
@@ -223,12 +226,9 @@ fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
     assert_eq!(count(&server, "action = 'REVIEW' AND who IN (1, 102)"), Some(2));
     assert_eq!(count(&server, "action = 'BLOCK'"), Some(18));
     assert_eq!(count(&server, "who >= 0"), Some(23));
-    let dead = read(&server, "visits.errors", 2);
-    let has = |text: &str| {
-        let mut headers = dead.iter().flat_map(|letter| letter.headers().expect("headers").iter());
-        headers.any(|header| header.value.is_some_and(|value| String::from_utf8_lossy(value).contains(text)))
-    };
-    assert!(has("who") && has("another device_id"), "{dead:?}");
+    let reasons = Vec::from_iter(read(&server, "visits.errors", 3).iter().map(reason));
+    let count_of = |text: &str| reasons.iter().filter(|reason| reason.contains(text)).count();
+    assert_eq!((count_of("who: "), count_of("another device_id")), (2, 1), "{reasons:?}");
 
     deploy(&server, VISIT);
     produce_visits(&server, &[visit(103, "d1"), visit(104, "d0"), visit(105, "d2"), visit(106, "d2")]);
@@ -243,4 +243,59 @@ fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
     let (listed, empty) = (explanation("v1"), explanation("v108"));
     assert!(listed.contains("second puts this device_id on the list shared"), "{listed}");
     assert!(empty.contains("REVIEW: second.") && !empty.contains("on the list"), "{empty}");
+}
+
+const COUNTED_VISIT: &str = r#"
+    policy = "visit"
+    procedure = "Visit"
+    event = { table = "visits", time = "at", id = "id", history = "visits" }
+    entities = { guest = "who" }
+    kafka = { topic = "visits", record = { who = { from = "guest.number", above = 0 }, id = "id" } }
+    otherwise = { action = "ACCEPT" }
+
+    [[rule]]
+    name = "regular"
+    when = 'guest.visits.within("1h").size() >= 100'
+    action = "REVIEW"
+"#;
+
+fn deploy_counted_visits(server: &Server, topic: &str) {
+    let schema = format!("{VISITS}\n{topic}");
+    let reply = deploy(server, "visits", &[("schema.sql", &schema), ("visit.toml", COUNTED_VISIT)], None);
+    assert_eq!(reply.status, 200, "{}", reply.body);
+}
+
+fn counted_visit(who: i32, id: i32) -> Json {
+    json!({ "guest": { "number": who }, "id": format!("{id:04}") })
+}
+
+/// Such a batch is read in several turns, and judged by the executors' own threads.
+#[test]
+fn the_records_of_a_large_batch_are_judged_in_their_order() {
+    let server = Server::start();
+    deploy_counted_visits(&server, "");
+    let records = Vec::from_iter((0..900).map(|id| counted_visit(1 + id % 6, id)));
+    produce_to(&server, "visits", &records, true);
+    for (action, expected) in [("ACCEPT", "id < '0600'"), ("REVIEW", "id >= '0600'")] {
+        let count = format!("SELECT COUNT(*) FROM visits WHERE action = '{action}' AND {expected}");
+        let count = line::succeed(&mut server.connect(), "@AdHoc", &[Value::from(count.as_str())]);
+        assert_eq!(count, Some(Value::BigInt(if action == "ACCEPT" { 600 } else { 300 })));
+    }
+}
+
+#[test]
+fn a_pack_that_declares_its_topic_says_what_becomes_of_wrong_records() {
+    let server = Server::start();
+    deploy_counted_visits(&server, "-- CREATE TOPIC visits is done by the server");
+    produce_to(&server, "visits", &[counted_visit(0, 1)], true);
+    let skipping = "CREATE TOPIC visits\nEXECUTE PROCEDURE Visit PROPERTIES (on_error=skip);";
+    deploy_counted_visits(&server, skipping);
+    produce_to(&server, "visits", &[counted_visit(0, 2)], true);
+    deploy_counted_visits(&server, "");
+    produce_to(&server, "visits", &[counted_visit(0, 3)], true);
+
+    let dead = read(&server, "visits.errors", 2);
+    let ids = dead.iter().map(|letter| serde_json::from_slice::<Json>(letter.payload().expect("a value")));
+    assert_eq!(Vec::from_iter(ids.map(|record| record.expect("JSON")["id"].clone())), ["0001", "0003"]);
+    assert_eq!(reason(&dead[0]), "guest.number: must be greater than 0");
 }

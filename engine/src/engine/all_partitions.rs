@@ -166,7 +166,8 @@ impl Engine {
             Ok((_, decision)) => (None, CallOutcome::Committed(decision)),
             Err(abort) if partition::begins_again(&abort, &self.running) => return Err(abort),
             Err(abort) => {
-                let (letter, outcome) = DeadLetter::of(record, abort, self.here(0).store().catalog());
+                let (letter, outcome) =
+                    DeadLetter::of(record, abort, registered, self.here(0).store().catalog());
                 self.roll_back(&marks);
                 (Some(letter), outcome)
             }

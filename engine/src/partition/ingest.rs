@@ -39,13 +39,27 @@ pub(crate) struct DeadLetter<'a> {
 
 impl<'a> DeadLetter<'a> {
     /// Of a record whose call was given up, and what became of that call.
-    pub(crate) fn of(mut record: IngestRecord<'a>, abort: Abort, catalog: &Catalog) -> (Self, CallOutcome) {
+    pub(crate) fn of(
+        mut record: IngestRecord<'a>,
+        abort: Abort,
+        registered: &Registered,
+        catalog: &Catalog,
+    ) -> (Self, CallOutcome) {
         // The record has a number that must not be stored, and it may be anywhere.
         if matches!(abort, Abort::Write(WriteError::NoToken { .. })) {
             (record.key, record.value, record.headers) = (None, None, &[]);
         }
         let failure = Failure::of(abort, catalog);
-        (DeadLetter { record, reason: failure.voltdb_text() }, CallOutcome::of(&failure))
+        // Whoever produces a policy's events knows their members, and nothing of VoltDB or of parameters.
+        let door = registered.procedure.policy.as_ref().and_then(|policy| policy.kafka.as_ref());
+        let reason = door.map_or_else(
+            || failure.voltdb_text(),
+            |door| match failure.parameter.as_ref().and_then(|wrong| door.inputs.get(wrong.position)) {
+                Some(input) => format!("{}: {}", input.member(), failure.text),
+                None => failure.to_string(),
+            },
+        );
+        (DeadLetter { record, reason }, CallOutcome::of(&failure))
     }
 }
 
@@ -189,7 +203,7 @@ impl Partition {
                 // All of them begin again.
                 Err(abort) if begins_again(&abort, observer.running) => return Err(abort),
                 Err(abort) => {
-                    let (letter, outcome) = DeadLetter::of(record, abort, self.store.catalog());
+                    let (letter, outcome) = DeadLetter::of(record, abort, registered, self.store.catalog());
                     self.store.rollback_to(mark);
                     (observer.count)(outcome);
                     dead.push(letter);

@@ -175,8 +175,7 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
 
 /// A ledger's entry may name this decision, although no rule of the decision has given it.
 fn later_rules(policy: &Policy) -> Option<String> {
-    let rules = policy.follow_ups.iter().flat_map(|later| &later.rules.rules);
-    let names = Vec::from_iter(rules.map(|rule| rule.name.as_str())).join(", ");
+    let names = policy.later_rules().join(", ");
     policy.has_follow_ups().then(|| format!("Rules that run after the decision are not shown here: {names}."))
 }
 

@@ -177,9 +177,16 @@ fn schema_of(pack: &PackDef) -> &str {
 pub(crate) fn ddl_of(pack: &PackDef) -> String {
     let tables = schema_of(pack);
     let files = pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX)).cloned().collect();
+    // A pack declares its topic itself to give it properties. Its DDL may name tables that are not its own,
+    // so it can't be parsed here.
+    let code = tables.lines().map(|line| line.split_once("--").map_or(line, |(code, _)| code));
+    let words =
+        Vec::from_iter(code.flat_map(|code| code.split([' ', '\t', ';'])).filter(|it| !it.is_empty()));
     let is_declared = |topic: &str| {
-        let named = tables.to_ascii_lowercase();
-        named.contains(&format!("create topic {} ", topic.to_ascii_lowercase()))
+        let is_it = |three: &[&str]| {
+            three.iter().zip(["CREATE", "TOPIC", topic]).all(|(a, b)| a.eq_ignore_ascii_case(b))
+        };
+        words.windows(3).any(is_it)
     };
     let topics = compile::topics_of(pack).into_iter().filter(|(topic, _)| !is_declared(topic));
     let topics: String = topics

@@ -45,6 +45,11 @@ impl Policy {
         !self.follow_ups.is_empty()
     }
 
+    /// The names of the rules that run after a decision.
+    pub(super) fn later_rules(&self) -> Vec<&str> {
+        self.follow_ups.iter().flat_map(|later| &later.rules.rules).map(|rule| rule.name.as_str()).collect()
+    }
+
     /// Its own rules, and those of each delay.
     pub(super) fn with_follow_ups(&self) -> impl Iterator<Item = &Policy> {
         std::iter::once(self).chain(self.follow_ups.iter().map(|later| &later.rules))

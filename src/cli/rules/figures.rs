@@ -58,6 +58,10 @@ pub(super) fn report(answer: &Json) -> String {
             text +=
                 &format!("rules that caught no fraud in the last 90 days: {}\n", cell(&policy["idle_rules"]));
         }
+        if !items(&policy["later_rules"]).is_empty() {
+            text +=
+                &format!("not counted, for they run after the decision: {}\n", cell(&policy["later_rules"]));
+        }
         if let versions @ [_, _, ..] = items(&policy["versions"]) {
             text.extend(versions.iter().map(|version| {
                 format!("\nby ruleset {}: {}", cell(&version["ruleset"]), scorecard(version))

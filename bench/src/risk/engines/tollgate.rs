@@ -10,7 +10,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableId},
     ddl,
     row::RowRef,
-    store::Store,
+    store::{History, Store},
     types::Type,
     value::Value,
 };
@@ -116,6 +116,10 @@ impl Facts for Payments<'_> {
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         self.store.history(PAYMENTS, self.user).up_to(until_us).visit(visit);
+    }
+
+    fn rows_together(&self, _entity: usize, _history: usize, until_us: i64) -> Option<History<'_>> {
+        Some(self.store.history(PAYMENTS, self.user).up_to(until_us))
     }
 
     fn is_listed(&self, _list: usize, _value: &Value) -> bool {

@@ -105,6 +105,7 @@ impl Report {
             "versions": in_order(self.versions.iter().map(|(ruleset, one)| (one.times_us, *ruleset, one.to_json()))),
             "shadows": in_order(self.shadows.iter().map(|(ruleset, one)| (one.before.times_us, *ruleset, one.to_json()))),
             "idle_rules": idle,
+            "later_rules": policy.later_rules(),
             "review_capacity": policy.reviews_a_day,
             "reviews": policy.reviews_a_day.map(|_| queue(past, policy, &self.labels)),
         })

@@ -39,19 +39,19 @@ struct Answer {
 }
 
 /// How many rows there are, and what they add up to.
-type Totals = (i64, i128);
+type CountAndSum = (i64, i128);
 
 /// The totals of the windows that a walk has left.
 struct Notes<'a> {
     beginnings_us: &'a [i64],
     at_us: i64,
-    totals: ArrayVec<Totals, WINDOWS_MAX>,
+    totals: ArrayVec<CountAndSum, WINDOWS_MAX>,
 }
 
 impl Notes<'_> {
     /// Leaves the windows that a row of that time is too old for, and answers where the next one begins.
     #[inline(always)]
-    fn leave_windows(&mut self, time_us: i64, totals: Totals) -> Option<i64> {
+    fn leave_windows(&mut self, time_us: i64, totals: CountAndSum) -> Option<i64> {
         loop {
             let after_us = self.at_us.saturating_add(*self.beginnings_us.get(self.totals.len())?);
             if time_us > after_us {
@@ -145,9 +145,9 @@ impl SlidingSums {
 impl<'a, F: Facts> PastRows<'a, F> {
     /// Walks as far as the longest window goes, and answers the totals of all that it has seen.
     #[inline(never)]
-    fn add_up(self, summand: impl Fn(RowRef<'a>) -> i128, notes: &mut Notes<'_>) -> Totals {
+    fn add_up(self, summand: impl Fn(RowRef<'a>) -> i128, notes: &mut Notes<'_>) -> CountAndSum {
         let PastRows { facts, entity, history, time_offset, at_us } = self;
-        let start = Cursor { time_offset, after_us: i64::MAX, totals: (0, 0) };
+        let start = WalkPosition { time_offset, after_us: i64::MAX, totals: (0, 0) };
         // Each way has a cursor of its own: one that the slower way may borrow can't stay in registers.
         if let Some(rows) = facts.rows_together(entity, history, at_us) {
             let mut cursor = start;
@@ -165,14 +165,14 @@ impl<'a, F: Facts> PastRows<'a, F> {
 
 /// How far a walk has come.
 #[derive(Clone, Copy)]
-struct Cursor {
+struct WalkPosition {
     time_offset: usize,
     /// Where the window begins that it is in.
     after_us: i64,
-    totals: Totals,
+    totals: CountAndSum,
 }
 
-impl Cursor {
+impl WalkPosition {
     /// False if the row is too old for all windows.
     #[inline(always)]
     fn take<'a>(

@@ -484,6 +484,7 @@ fn a_review_has_one_reviewer_and_its_verdict_is_a_label() {
     let report = world.report();
     assert_eq!([0, 1].map(|who| report["reviews"]["reviewers"][who]["overturned"].clone()), [0, 1]);
     assert_eq!(report["idle_rules"], json!(["over_limit", "burst"]));
+    assert_eq!(report["later_rules"], json!(["crowded_device", "gave_up"]));
 }
 
 #[test]

@@ -7,7 +7,10 @@ use super::{
     topics::{OnError, ProcedureTopic, Topic},
 };
 use crate::{
-    calls::own::{Calls, Place},
+    calls::{
+        own::{Calls, Place},
+        router::CallRouter,
+    },
     format::{DecodeError, Decoder},
     limits,
     wire::kafka::protocol::ErrorCode,
@@ -19,7 +22,7 @@ use tollgate_engine::{
     records::Batch,
 };
 use tollgate_procedures::{
-    Kind,
+    Kind, Procedure,
     builtin::logs::Appended,
     rules::{Policy, formats::Format, tokens},
 };
@@ -100,11 +103,13 @@ pub(super) fn check_records(batch: &Batch, compacts: bool) -> Result<(), Refused
 
 impl Inbound<'_> {
     /// Makes calls of the batch's records.
-    pub(super) fn add_to(&self, calls: &mut Calls<'_>) -> Result<Added, Refused> {
-        let home = self.front.home(self.part);
-        let kind = self.front.shared.router.registry().get(self.procedure.procedure).procedure.kind;
-        let mut batches = IngestBatches::new(self.head(home), kind, self.front.shared.config.partitions);
-        let unknown_schemas = self.sort(&mut batches, home)?;
+    pub(super) async fn add_to(&self, calls: &mut Calls<'_>) -> Result<Added, Refused> {
+        let (shared, home) = (&self.front.shared, self.front.home(self.part));
+        let registry = shared.router.registry();
+        let procedure = &registry.get(self.procedure.procedure).procedure;
+        let reader = RecordReader::new(&shared.router, self.procedure, procedure)?;
+        let mut batches = IngestBatches::new(self.head(home), procedure.kind, shared.config.partitions);
+        let unknown_schemas = self.sort(&reader, &mut batches).await?;
         if !unknown_schemas.is_empty() {
             return Ok(Added::UnknownSchemas(unknown_schemas));
         }
@@ -117,7 +122,7 @@ impl Inbound<'_> {
             if target == Target::Partition(home) {
                 offset_from = places.len();
             }
-            places.push(calls.add_ingest_batch(self.procedure.procedure, target, &batch.bytes)?);
+            places.push(calls.add_ingest_batch(self.procedure.procedure, target, &batch)?);
         }
         Ok(Added::Calls { places, offset_from })
     }
@@ -138,18 +143,23 @@ impl Inbound<'_> {
         }
     }
 
-    /// Puts each record into the batch of its partition; those that can't be read into `home`'s. Schemas that
-    /// are not known and were not asked for: without them the batches are of no use.
-    fn sort(&self, batches: &mut IngestBatches<'_>, home: PartitionId) -> Result<BTreeSet<u32>, Refused> {
+    /// Puts each record into the batch of its partition; those that can't be read into that of the home.
+    /// Answers the schemas that are not known and were not asked for: without them the batches are of no use.
+    async fn sort(
+        &self,
+        reader: &RecordReader<'_>,
+        batches: &mut IngestBatches<'_>,
+    ) -> Result<BTreeSet<u32>, Refused> {
         let mut refused: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
-        let decoder = self.procedure.decoder();
-        let policy = self.translating_policy()?;
-        let has_tokens = policy.as_ref().is_some_and(|policy| policy.has_tokens());
+        let has_tokens = reader.translating_policy.is_some_and(Policy::has_tokens);
         let (mut set, mut headers) = (Vec::new(), Vec::new());
         let mut records = self.batch.records(limits::KAFKA_PLAIN_BYTES_MAX)?;
-        while let Some(record) = records.next_ref() {
-            let record = record?;
+        for number in 1.. {
+            if number % limits::KAFKA_RECORDS_A_TURN == 0 {
+                tokio::task::yield_now().await;
+            }
+            let Some(record) = records.next_ref().transpose()? else { break };
             set.clear();
             headers.clear();
             // A number may be anywhere in a record, so no part of it is kept for a dead letter.
@@ -160,9 +170,9 @@ impl Inbound<'_> {
             let (key, value) = if has_tokens { (None, None) } else { (record.key, record.value) };
             let offset_delta = record.offset_delta;
             let timestamp_ms = self.batch.head.time_ms(record.timestamp_delta_ms);
-            let read = match &policy {
-                None => decoder.decode(record.key, record.value, &mut set),
-                Some(policy) => match self.events(policy, &decoder, record.key, record.value) {
+            let read = match reader.translating_policy {
+                None => reader.decoder.decode(record.key, record.value, &mut set),
+                Some(policy) => match reader.events(policy, record.key, record.value) {
                     Ok(events) => {
                         for (partition, set) in events {
                             let (call, json) = (IngestCall::Parameters(&set), policy.event_json(&set));
@@ -183,15 +193,12 @@ impl Inbound<'_> {
                 },
             };
             let read = match read {
-                Ok(()) => self.partition_of(&set),
+                Ok(()) => reader.partition_of(&set),
                 Err(DecodeError::UnknownSchema { id }) if !self.has_asked => {
                     unknown_schemas.insert(id);
                     continue;
                 }
-                Err(error) => Err(match &policy {
-                    Some(policy) => policy.masked(error.to_string()),
-                    None => error.to_string(),
-                }),
+                Err(error) => Err(reader.reason(&error)),
             };
             let (partition, call) = match &read {
                 Ok(partition) => (*partition, IngestCall::Parameters(&set)),
@@ -199,7 +206,7 @@ impl Inbound<'_> {
                     if self.procedure.on_error == OnError::Reject && refused.len() < NAMED_MAX {
                         refused.push((record.offset_delta, reason.clone()));
                     }
-                    (home, IngestCall::Unreadable(reason))
+                    (batches.head.home, IngestCall::Unreadable(reason))
                 }
             };
             let headers = &headers;
@@ -211,32 +218,40 @@ impl Inbound<'_> {
         let text = format!("{} can't be read; nothing of the batch was done", refused[0].1);
         Err(Refused { records: refused, ..Refused::new(ErrorCode::InvalidRecord, text) })
     }
+}
 
-    /// The topic's policy as it is now.
-    fn policy(&self) -> Option<Arc<Policy>> {
-        let current =
-            self.front.shared.router.registry().get(self.procedure.procedure).procedure.policy.clone();
+/// Reads all records of a batch by one version of their procedure, whatever is deployed meanwhile.
+struct RecordReader<'a> {
+    router: &'a CallRouter,
+    procedure: &'a Procedure,
+    decoder: Arc<Decoder>,
+    policy: Option<&'a Policy>,
+    /// The same, if a record is not simply its one event: it is a bank's message, or has numbers that become
+    /// tokens.
+    translating_policy: Option<&'a Policy>,
+}
+
+impl<'a> RecordReader<'a> {
+    fn new(
+        router: &'a CallRouter,
+        topic: &'a ProcedureTopic,
+        procedure: &'a Procedure,
+    ) -> Result<RecordReader<'a>, Refused> {
         // A procedure that a deployment has just replaced has none, and its batch is refused.
-        current.or_else(|| self.procedure.policy.clone())
-    }
-
-    /// The same, if a record is not simply its one event: it is a bank's message, or has numbers
-    /// that become tokens.
-    fn translating_policy(&self) -> Result<Option<Arc<Policy>>, Refused> {
-        let router = &self.front.shared.router;
-        let Some(policy) = self.policy() else { return Ok(None) };
-        if policy.has_tokens() && router.token_key().is_none() {
+        let policy = procedure.policy.as_deref().or(topic.policy.as_deref());
+        if policy.is_some_and(Policy::has_tokens) && router.token_key().is_none() {
             return Err(Refused::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
         }
-        let is_json = policy.kafka.as_ref().is_none_or(|door| matches!(door.format, Format::Json));
-        Ok((policy.has_tokens() || !is_json).then_some(policy))
+        let translating_policy = policy.filter(|policy| {
+            policy.has_tokens() || policy.kafka.iter().any(|door| !matches!(door.format, Format::Json))
+        });
+        Ok(RecordReader { router, procedure, decoder: topic.decoder(), policy, translating_policy })
     }
 
     /// All events of a record, with tokens for numbers.
     fn events(
         &self,
         policy: &Policy,
-        decoder: &Decoder,
         key: Option<&[u8]>,
         value: Option<&[u8]>,
     ) -> Result<Vec<Event>, DecodeError> {
@@ -248,11 +263,10 @@ impl Inbound<'_> {
                     door.format.read(value.unwrap_or_default(), &door.inputs, &policy.event.parameters);
                 sets = message.map_err(|error| malformed(error.to_string()))?.events;
             }
-            None => decoder.decode(key, value, &mut sets[0])?,
+            None => self.decoder.decode(key, value, &mut sets[0])?,
         }
         let event = |set: &Vec<u8>| {
-            let set =
-                policy.tokenize(self.front.shared.router.token_key(), set).map_err(|e| e.to_string())?;
+            let set = policy.tokenize(self.router.token_key(), set).map_err(|e| e.to_string())?;
             Ok((self.partition_of(&set)?, set))
         };
         sets.iter().map(event).collect::<Result<_, String>>().map_err(malformed)
@@ -260,17 +274,22 @@ impl Inbound<'_> {
 
     /// Where a parameter set's row belongs.
     fn partition_of(&self, set: &[u8]) -> Result<PartitionId, String> {
-        let router = &self.front.shared.router;
-        let target = router.target(self.procedure.procedure, set, None);
-        if let Target::Partition(partition) = target.map_err(|refusal| refusal.to_string())? {
-            return Ok(partition);
+        let (router, procedure) = (self.router, self.procedure);
+        let partition = router.target_of(procedure, set, None).and_then(|target| match target {
+            Target::Partition(partition) => Ok(partition),
+            Target::All => {
+                let policy = self.policy.expect("only a policy's topic needs all partitions");
+                Ok(router.partition_by(procedure, policy.home(), set)?)
+            }
+        });
+        partition.map_err(|refusal| refusal.to_string())
+    }
+
+    /// What a dead letter says of a record that can't be read.
+    fn reason(&self, error: &DecodeError) -> String {
+        match self.translating_policy {
+            Some(policy) => policy.masked(error.to_string()),
+            None => error.to_string(),
         }
-        let policy = self.policy().expect("only a policy's topic needs all partitions");
-        policy.partition_of(router.ring(), set).ok_or_else(|| {
-            format!(
-                "{} is NULL or of another type: it decides the partition",
-                policy.event.names[policy.home()]
-            )
-        })
     }
 }

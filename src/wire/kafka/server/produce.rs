@@ -13,11 +13,11 @@ use super::{
 use crate::{
     calls::{
         CallError,
+        latency::Latency,
         own::{Answers, Calls, Pending, Place},
         router::Refusal,
     },
     limits,
-    node::mailbox::RunOn,
     os::clock,
     security::Caller,
     wire::kafka::protocol::{
@@ -30,7 +30,10 @@ use crate::{
 };
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
-use tollgate_engine::records::{Batch, Batches, Fault, RecordsError};
+use tollgate_engine::{
+    call::Arrival,
+    records::{Batch, Batches, Fault, RecordsError},
+};
 use tollgate_procedures::builtin::{
     logs::{Appended, LogAppend},
     producers::Admission,
@@ -44,6 +47,9 @@ pub(super) struct Produced {
     topics: Vec<(String, Vec<Part>)>,
     answers: Result<Pending, Refusal>,
     is_answered: bool,
+    latency: Arc<Latency>,
+    /// On the stopwatch.
+    received_us: u64,
 }
 
 /// What became of one partition's records so far.
@@ -61,6 +67,8 @@ enum Outcome {
         offset_from: usize,
         /// If it is not the producer's time that counts.
         append_time_ms: Option<i64>,
+        /// How many of them become calls of a procedure. Each counts as one that took as long as its request.
+        procedure_calls: u32,
     },
 }
 
@@ -110,7 +118,7 @@ impl From<Refusal> for Refused {
 
 /// Reads the records and hands them over. Waits for room only.
 pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: ProduceRequest) -> Produced {
-    let mut calls = Calls::new(&front.shared.router);
+    let (mut calls, received_us) = (Calls::new(&front.shared.router), clock::stopwatch_us());
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for data in request.topic_data {
         let access = access::check_write(front, caller, &data.name);
@@ -135,9 +143,9 @@ pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: Pro
         }
         topics.push((data.name, parts));
     }
-    // A whole batch that is judged in one go takes too long for the thread that keeps callers' deadlines.
-    let by = if calls.need_all() { RunOn::Owner } else { RunOn::NetThread };
-    Produced { topics, answers: calls.submit(by).await, is_answered: request.acks != 0 }
+    let by = calls.thread_for_records();
+    let (answers, latency) = (calls.submit(by).await, front.shared.latency.clone());
+    Produced { topics, answers, is_answered: request.acks != 0, latency, received_us }
 }
 
 /// Adds the calls that one partition's records become.
@@ -152,7 +160,7 @@ async fn take(
         return Err(Refused::new(ErrorCode::UnknownTopicOrPartition, "the topic has no such partition"));
     }
     let batch = the_batch(data.records)?;
-    let mut append_time_ms = None;
+    let (mut append_time_ms, mut procedure_calls) = (None, 0);
     let (calls, offset_from) = match &topic.content {
         Content::Stream(_) => {
             let text = format!("{} is written by procedures only", topic.name);
@@ -171,13 +179,14 @@ async fn take(
             (vec![call], 0)
         }
         Content::Procedure(procedure) => {
+            procedure_calls = batch.head.record_count.unsigned_abs();
             *spans = Spans::begin(front, &topic.name, procedure, &batch);
             let inbound =
                 Inbound { front, topic, procedure, part: data.index, batch: &batch, has_asked: false };
             carry_out(inbound, calls).await?
         }
     };
-    Ok(Outcome::Waits { calls, offset_from, append_time_ms })
+    Ok(Outcome::Waits { calls, offset_from, append_time_ms, procedure_calls })
 }
 
 /// Adds the calls of records that become calls, as soon as their schemas are known.
@@ -186,7 +195,7 @@ async fn carry_out(
     calls: &mut Calls<'_>,
 ) -> Result<(Vec<Place<Appended>>, usize), Refused> {
     loop {
-        match inbound.add_to(calls)? {
+        match inbound.add_to(calls).await? {
             Added::Calls { places, offset_from } => return Ok((places, offset_from)),
             Added::UnknownSchemas(ids) => {
                 assert!(!inbound.has_asked, "what is unknown then is a bad record");
@@ -258,6 +267,11 @@ impl Produced {
             }
             Err(refusal) => (Err(refusal), 0),
         };
+        let calls = self.topics.iter().flat_map(|(_, parts)| parts).map(Part::procedure_calls);
+        let calls = calls.fold(0, u32::saturating_add);
+        if calls > 0 && answers.is_ok() {
+            self.latency.record(&[Arrival { received_us: self.received_us, calls }], clock::stopwatch_us());
+        }
         let responses = self.topics.into_iter().map(|(name, parts)| TopicProduceResponse {
             name,
             partition_responses: parts.into_iter().map(|part| part.response(&mut answers)).collect(),
@@ -275,6 +289,10 @@ fn throttle_time_ms(waited: Duration) -> i32 {
 }
 
 impl Part {
+    fn procedure_calls(&self) -> u32 {
+        if let Outcome::Waits { procedure_calls, .. } = self.outcome { procedure_calls } else { 0 }
+    }
+
     fn response(mut self, answers: &mut Result<Answers, Refusal>) -> PartitionProduceResponse {
         let spans = std::mem::take(&mut self.spans);
         let response = self.verdict(answers);
@@ -285,7 +303,7 @@ impl Part {
     fn verdict(self, answers: &mut Result<Answers, Refusal>) -> PartitionProduceResponse {
         match self.outcome {
             Outcome::Refused(refused) => refusal(self.index, refused),
-            Outcome::Waits { calls, offset_from, append_time_ms } => {
+            Outcome::Waits { calls, offset_from, append_time_ms, .. } => {
                 // The first that failed: a batch is taken as a whole, or comes again.
                 let appended: Result<Vec<_>, _> =
                     calls.into_iter().map(|call| taken(answers, call)).collect();
