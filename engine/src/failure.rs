@@ -71,7 +71,7 @@ impl Failure {
         }
     }
 
-    /// The text that VoltDB's clients know: the kind, then the reason. A procedure's dead letters have it, too.
+    /// The text that VoltDB's clients know: the kind, then the reason. Most dead letters have it, too.
     pub fn voltdb_text(&self) -> String {
         let kind = match self.kind {
             FailureKind::Aborted => "USER ABORT",

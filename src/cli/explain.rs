@@ -30,7 +30,9 @@ Examples:
 impl Explain {
     pub(super) fn run(self) -> Result<ExitCode> {
         let query = self.number.map_or_else(String::new, |number| format!("?number={number}"));
-        self.api.print(&self.api.get(&(path(&["decisions", &self.id]) + &query))?, text)
+        // That word has a path of its own, which an escaped letter leads past.
+        let path = path(&["decisions", &self.id]).replace("/summary", "/%73ummary");
+        self.api.print(&self.api.get(&(path + &query))?, text)
     }
 }
 

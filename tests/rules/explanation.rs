@@ -118,11 +118,12 @@ fn of_several_decisions_by_one_id_the_strictest_is_explained_and_all_are_named()
     assert!(reply.status == 404 && reply.body.contains("from 1 to 2"), "{}", reply.body);
 
     let nowhere = json!({
-        "transaction_id": "y", "user_id": "u2", "merchant_id": "m1", "payment_method": "card",
+        "transaction_id": "summary", "user_id": "u2", "merchant_id": "m1", "payment_method": "card",
         "transaction_amount": 5, "location_info": { "city": "Wien" },
     });
     post(&server, "/api/v1/risk/assess", &nowhere);
-    let unjudged = ask(&server, &["explain", "y"]);
+    // Its id is also the last word of another path.
+    let unjudged = ask(&server, &["explain", "summary"]);
     assert!(unjudged.contains("  risky_country\n") && unjudged.contains("country is ?"), "{unjudged}");
 }
 

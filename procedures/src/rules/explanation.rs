@@ -9,12 +9,13 @@ use super::{
     hex,
     histories::{EntityHistory, PastEvent},
     language::{Observations, Part, Truth},
-    policy::{Case, Fill, Level, NO_SCORE, Policy, Rule, Told},
+    policy::{Case, Fill, Judgement, Level, NO_SCORE, Policy, Rule, Told},
     stored::{Circumstances, DecisionId, StoredDecision},
 };
 use crate::transaction::Outcome;
 use serde_json::{Map, Value as Json, json, value::RawValue};
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -92,10 +93,12 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
     let values = values.filter(|(position, _)| decision.had(&policy.event, *position));
     let values: Map<String, Json> = values.map(|(_, (name, value))| (name.clone(), json_of(value))).collect();
     explained.insert("values".to_string(), values.into());
-    explained.insert("sentence".to_string(), sentence(decision).into());
-    match Observations::decode(&policy.program, &decision.seen) {
-        Ok(seen) => {
-            let case = Case { event: &event, at_us: decision.at_us, seen: &seen };
+    let seen = Observations::decode(&policy.program, &decision.seen);
+    let case = seen.as_ref().map(|seen| Case { event: &event, at_us: decision.at_us, seen });
+    let grounds = case.as_ref().ok().and_then(|case| grounds_that_stand(policy, case, decision));
+    explained.insert("sentence".to_string(), sentence(decision, grounds).into());
+    match case {
+        Ok(case) => {
             let rules: Vec<Json> =
                 policy.rules.iter().map(|rule| explain_rule(policy, rule, &case, decision)).collect();
             explained.insert("rules".to_string(), rules.into());
@@ -103,7 +106,7 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
             if !remarks.is_empty() {
                 explained.insert("remarks".to_string(), remarks.into());
             }
-            let scores = policy.program.scores(&event, decision.at_us, &seen);
+            let scores = policy.program.scores(&event, decision.at_us, case.seen);
             if !scores.is_empty() {
                 explained.insert("models".to_string(), json!(scores));
             }
@@ -141,9 +144,26 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
         let why = if deciding.precedence == rule.precedence { "stands before it" } else { "has precedence" };
         Some(format!("{name} says {action}, but {} {why}.", deciding.name))
     };
-    let level = policy.scoring.as_ref().zip(judgement.score.filter(|score| *score != NO_SCORE));
+    let positions = (0..).zip(&policy.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
+    let written = policy.tell_consequences(&Vec::from_iter(positions), judgement.outcome, event);
+    let of_rules = meanings_of_names(policy, case, &hits).chain(policy.rules.iter().filter_map(remark));
+    of_rules
+        .chain(score_remarks(policy, judgement, &hits, deciding))
+        .chain(written)
+        .chain(later_rules(policy))
+        .collect()
+}
+
+/// How points became the score, and the score the action or not. `deciding`: the rule that gave the action.
+fn score_remarks(
+    policy: &Policy,
+    judgement: &Judgement<'_>,
+    hits: &[&Rule],
+    deciding: Option<&Rule>,
+) -> Vec<String> {
+    let scored = policy.scoring.as_ref().zip(judgement.score.filter(|score| *score != NO_SCORE));
     let level =
-        level.map(|(scoring, score)| scoring.level(score.into())).filter(|it| it.action != judgement.action);
+        scored.map(|(scoring, score)| scoring.level(score.into())).filter(|it| it.action != judgement.action);
     let of_score = level
         .zip(deciding)
         .map(|(level, rule)| format!("The score says {}, but {} has precedence.", level.action, rule.name));
@@ -161,16 +181,12 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
         (points > *most)
             .then(|| format!("The rules of the group {name} have {points} points, of which {most} count."))
     });
-    let positions = (0..).zip(&policy.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
-    let written = policy.tell_consequences(&Vec::from_iter(positions), judgement.outcome, event);
-    let of_rules = meanings_of_names(policy, case, &hits).chain(policy.rules.iter().filter_map(remark));
-    of_rules
-        .chain(of_groups)
-        .chain(of_score)
-        .chain(of_known)
-        .chain(written)
-        .chain(later_rules(policy))
-        .collect()
+    let of_points = scored.and_then(|(scoring, score)| {
+        let points = scoring.points(hits.iter().copied());
+        (points != i64::from(score))
+            .then(|| format!("The rules that hit have {points} points, which [score] makes {score}."))
+    });
+    of_groups.chain(of_points).chain(of_score).chain(of_known).collect()
 }
 
 /// A ledger's entry may name this decision, although no rule of the decision has given it.
@@ -225,8 +241,26 @@ fn truth(truth: Truth) -> Option<bool> {
     }
 }
 
-/// The answer in a sentence: `REJECT, score 72: High-risk country; The device is an emulator.`
-fn sentence(decision: &StoredDecision<'_>) -> String {
+/// What the other rules that hit say, if some were overruled: their reasons speak against the decision.
+fn grounds_that_stand(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> Option<String> {
+    let judgement = &decision.judgement;
+    let hits = policy.rules.iter().filter(|rule| judgement.rules.iter().any(|hit| *hit == rule.name));
+    let (overruled, standing): (Vec<&Rule>, _) =
+        hits.partition(|rule| policy.is_overruled(rule, judgement.outcome));
+    if overruled.is_empty() || standing.is_empty() {
+        return None;
+    }
+    let mut grounds: Vec<Cow<'_, str>> = Vec::new();
+    for rule in standing {
+        let reason = rule.reason.map(|id| policy.program.text(id, case.event, case.at_us, case.seen));
+        grounds.extend(Some(reason.unwrap_or(Cow::from(&rule.name))).filter(|it| !grounds.contains(it)));
+    }
+    Some(grounds.join("; "))
+}
+
+/// The answer in a sentence: `REJECT, score 72: High-risk country; The device is an emulator.` It gives those
+/// grounds, or else the decision's reasons.
+fn sentence(decision: &StoredDecision<'_>, grounds: Option<String>) -> String {
     let judgement = &decision.judgement;
     let mut sentence = judgement.action.to_string();
     match judgement.score {
@@ -237,7 +271,9 @@ fn sentence(decision: &StoredDecision<'_>) -> String {
         }
         Some(score) => sentence.push_str(&format!(", score {score}")),
     }
-    if judgement.reasons.is_empty() && judgement.rules.is_empty() {
+    if let Some(grounds) = grounds {
+        sentence.push_str(&format!(": {grounds}."));
+    } else if judgement.reasons.is_empty() && judgement.rules.is_empty() {
         sentence.push_str(": no rule hit.");
     } else if judgement.reasons.is_empty() {
         sentence.push_str(&format!(": {}.", judgement.rules.join(", ")));
@@ -346,7 +382,7 @@ pub fn explain_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Map<St
     let (decision, record) = (decision_of(past)?, past.record.as_ref()?);
     let mut explained = match record.refusal {
         None => explain(&DecisionId::default(), &decision, policy),
-        Some(_) => Map::from_iter([("sentence".to_string(), sentence(&decision).into())]),
+        Some(_) => Map::from_iter([("sentence".to_string(), sentence(&decision, None).into())]),
     };
     let rules = explained.remove("rules").unwrap_or(json!([]));
     explained.extend(recorded(policy, past)?);

@@ -24,7 +24,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tollgate_schema::nearest::did_you_mean;
+use tollgate_schema::{nearest::did_you_mean, types::Type};
 
 /// Cheap to clone.
 #[derive(Clone, Default)]
@@ -74,8 +74,11 @@ impl Policies {
 
     /// What whoever replaces these policies by others may expect, and will not get.
     pub fn change_warnings(&self, after: &Policies) -> Vec<String> {
-        let of_state =
-            self.lost_timers(after).chain(self.changed_ledgers(after)).chain(self.slower_in(after));
+        let of_state = self
+            .lost_timers(after)
+            .chain(self.changed_ledgers(after))
+            .chain(self.changed_lists(after))
+            .chain(self.slower_in(after));
         let of_tokens = self.tokens_lacking_in(after).into_iter().chain(after.tokens_lacking_in(self)).map(|column| {
             format!(
                 "{column} changes between a token and the number in clear: windows, ledgers and lists do not find \
@@ -140,6 +143,25 @@ impl Policies {
         })
     }
 
+    /// A warning for each list whose entries are read in another way now.
+    fn changed_lists(&self, after: &Policies) -> impl Iterator<Item = String> {
+        let described = |form| match form {
+            (Matching::Exact, None) => "texts".to_string(),
+            (Matching::Exact, Some(number_type)) => format!("numbers of the type {number_type}"),
+            (Matching::Prefix, _) => "prefixes".to_string(),
+            (Matching::Network, _) => "networks".to_string(),
+        };
+        self.first_entries().into_keys().filter_map(move |list| {
+            let (was, is) = (described(self.list_form(list)?), described(after.list_form(list)?));
+            (was != is).then(|| {
+                format!(
+                    "the list {list} had {was} and has {is} now, but its entries stay as they were written: some may \
+                     match nothing, or more. Look them over at /api/v1/lists/{list}, and put those again that are to count"
+                )
+            })
+        })
+    }
+
     /// By their full names. Several policies of a pack may use one.
     fn ledgers(&self) -> BTreeMap<&str, &Ledger> {
         let ledgers = self.iter().flat_map(|policy| &policy.entities).flat_map(|entity| &entity.ledgers);
@@ -200,13 +222,19 @@ impl Policies {
 
     /// What puts an entry of a list into the one form in which rules find it. Its error: none would.
     pub fn entry_form(&self, list: &str) -> impl Fn(&str) -> Result<String, String> + use<> {
+        let (matching, number_type) = self.list_form(list).unwrap_or_default();
+        move |entry| matching.typed_entry(entry, number_type)
+    }
+
+    /// How a list's entries match, and their type if they are numbers. `None`: no policy asks it.
+    fn list_form(&self, list: &str) -> Option<(Matching, Option<Type>)> {
         let uses = self.iter().flat_map(|policy| policy.lists.iter().map(move |known| (policy, known)));
         let uses: Vec<_> = uses.filter(|(_, known)| known.name == list).collect();
         let mut matchings = uses.iter().map(|(_, known)| known.matching);
         let matching = matchings.find(|matching| *matching != Matching::Exact).unwrap_or_default();
         let mut types = uses.iter().map(|(policy, known)| policy.event.number_type(&known.of));
-        let number_type = types.next().flatten().filter(|first| types.all(|other| other == Some(*first)));
-        move |entry| matching.typed_entry(entry, number_type)
+        let number_type = types.next()?.filter(|first| types.all(|other| other == Some(*first)));
+        Some((matching, number_type))
     }
 
     /// Whether a list is of a value that is kept as a token.

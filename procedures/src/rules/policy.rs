@@ -656,11 +656,11 @@ impl Policy {
         let hit = || hits.iter().map(|&position| &self.rules[usize::from(position)]);
         let text = |id| self.program.text(id, event, at_us, seen);
         let (mut rules, mut deciding): (Vec<Cow<'_, str>>, Option<&Rule>) = (take(&mut buffers.rules), None);
-        let (mut first_customer, mut has_advice) = (None, false);
+        let (mut has_customer, mut has_advice) = (false, false);
         rules.extend(hit().map(|rule| {
             deciding = Rule::deciding(deciding, rule);
-            (first_customer, has_advice) =
-                (first_customer.or(rule.customer), has_advice | rule.advise.is_some());
+            has_customer |= rule.customer.is_some();
+            has_advice |= rule.advise.is_some();
             Cow::from(&rule.name)
         }));
         reasons.fill(hit().filter_map(|rule| rule.reason), self.program.text_writer(event, at_us, seen));
@@ -685,14 +685,18 @@ impl Policy {
         }
         let overriding = deciding.filter(|rule| rule.precedence != Precedence::Plain);
         let action = overriding.and_then(|rule| rule.action.as_ref()).unwrap_or(action);
-        let customer = overriding.map_or(first_customer, |rule| rule.customer);
+        let outcome = self.outcome(action);
+        let mut standing =
+            hit().take_while(|_| has_customer).filter(|rule| !self.is_overruled(rule, outcome));
+        let customer =
+            overriding.map_or_else(|| standing.find_map(|rule| rule.customer), |rule| rule.customer);
         let severity = deciding.and_then(|rule| rule.severity);
         let severity = severity.and_then(|id| {
             let value = self.program.value(id, event, at_us, seen).ok()?;
             Some(value).filter(|value| *value != Value::Null).map(|value| value.to_string().into())
         });
         Judgement {
-            outcome: self.outcome(action),
+            outcome,
             action: action.into(),
             score,
             level,
@@ -710,6 +714,11 @@ impl Policy {
         self.actions.iter().find(|(known, _)| known == action).map_or(Outcome::None, |(_, outcome)| *outcome)
     }
 
+    /// Whether a rule that hit wanted another outcome than the decision has.
+    pub(super) fn is_overruled(&self, rule: &Rule, outcome: Outcome) -> bool {
+        rule.action.as_ref().is_some_and(|action| self.outcome(action) != outcome)
+    }
+
     /// Counts a decision that was made.
     pub(super) fn count(&self, event: &[Value], now_us: i64, outcome: Outcome, hits: &[u16]) {
         self.counters.decisions.fetch_add(1, Ordering::Relaxed);
@@ -725,7 +734,8 @@ impl Policy {
 }
 
 impl Scoring {
-    pub(super) fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
+    /// What the rules that hit give together, within the limits of their groups.
+    pub(super) fn points<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i64 {
         let (mut points, mut groups) = (0, [0; GROUPS_MAX]);
         for rule in hits {
             match rule.group {
@@ -734,8 +744,12 @@ impl Scoring {
             }
         }
         let grouped: i64 = groups.iter().zip(&self.groups).map(|(points, (_, most))| points.min(most)).sum();
+        points.saturating_add(grouped)
+    }
+
+    pub(super) fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
         // A pack of an earlier version may have a group whose limit is negative.
-        self.scores[(points.saturating_add(grouped).max(self.points_min) - self.points_min) as usize]
+        self.scores[(self.points(hits).max(self.points_min) - self.points_min) as usize]
     }
 
     pub(super) fn level(&self, score: i64) -> &Level {

@@ -13,6 +13,8 @@ use tollgate_schema::{types::Type, value::Value};
 /// More points than a score needs to be told apart.
 const POINTS_MAX: i64 = 100_000;
 
+const SCORE_MAX: i64 = 100;
+
 /// What the score is when the policy does not say.
 const VALUE: &str = "math.least(math.greatest(points, 0), 100)";
 
@@ -53,7 +55,7 @@ impl PolicyCompiler<'_> {
         let mut scores = Vec::with_capacity((points_max - points_min + 1) as usize);
         for points in points_min..=points_max {
             let score = program.value(value, &[Value::BigInt(points)], 0, &nothing).ok();
-            let score = score.as_ref().and_then(whole).filter(|score| (0..=100).contains(score));
+            let score = score.as_ref().and_then(whole).filter(|score| (0..=SCORE_MAX).contains(score));
             let Some(score) = score else {
                 let message = format!(
                     "with {points} points this is no number from 0 to 100; for example math.least(points, 100)"
@@ -64,17 +66,28 @@ impl PolicyCompiler<'_> {
             scores.push(score as i16);
         }
         let coverage_min = score.coverage.as_ref().map_or(1, |coverage| *coverage.get_ref());
-        let levels = self.levels(at)?;
+        let levels = self.levels(at, scores.iter().copied().max().map_or(0, i64::from))?;
         Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels })
     }
 
-    fn levels(&mut self, at: usize) -> Option<Vec<Level>> {
+    /// `score_max`: the highest score that the rules can give.
+    fn levels(&mut self, at: usize, score_max: i64) -> Option<Vec<Level>> {
         let mut levels: Vec<Level> = Vec::new();
         for definition in &self.definition.levels {
             let from = *definition.from.get_ref();
             if levels.iter().any(|known| known.from == from) {
                 let message = format!("two levels begin at {from}");
                 self.findings.error(definition.from.span().start, message);
+            }
+            let (level, at) = (&definition.level, definition.from.span().start);
+            if from > SCORE_MAX {
+                let message = format!(
+                    "no event would be {level}, for a score is at most {SCORE_MAX}: scale the points, as by `value = \"points / 2\"` in [score]"
+                );
+                self.findings.mistake(at, message);
+            } else if from > score_max {
+                let message = format!("no event is {level}: the rules give a score of at most {score_max}");
+                self.findings.warning(at, message);
             }
             levels.push(Level { from, level: definition.level.clone(), action: definition.action.clone() });
         }

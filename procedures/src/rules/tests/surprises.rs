@@ -1,6 +1,6 @@
 //! What `check` lets through does not surprise: packs and events that once got a wrong decision, or none.
 
-use super::*;
+use super::{super::stored::StoredDecision, *};
 use serde_json::{Value as Json, json};
 use tollgate_schema::{store::Store, typed::Access};
 
@@ -43,14 +43,20 @@ fn running(pack: &PackDef) -> Database {
     Database::new(registry.over(registry.catalog().clone()))
 }
 
-/// The action for a thing of that size, and what its explanation remarks.
-fn decide(database: &mut Database, size: i64) -> (String, Json) {
+/// The decision about a thing of that size, as it is kept and as it is explained.
+fn explained(database: &mut Database, size: i64) -> (StoredDecision<'static>, Json) {
     let answer = database.call("things", (1, Value::Null, size, size, "kind")).expect("a decision");
     let id = parse_id(&answer.get::<String>("id")).expect("an id");
     let policy = database.registry().policies().get("things", "things").expect("it runs").clone();
     let kept = policy.decision_in(database.partition_of(1).store(), &id).expect("whole").expect("it is kept");
     let explained = explanation::explain(&id, &kept.decision, &policy);
-    (answer.get("action"), explained.get("remarks").cloned().unwrap_or_default())
+    (kept.decision, explained.into())
+}
+
+/// The action for a thing of that size, and what its explanation remarks.
+fn decide(database: &mut Database, size: i64) -> (String, Json) {
+    let (decision, explained) = explained(database, size);
+    (decision.judgement.action.into_owned(), explained["remarks"].clone())
 }
 
 #[test]
@@ -190,6 +196,14 @@ fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
     };
     for (pack, told) in [
         (edited("action = 'STOP'", "points = 60", LEVEL), "levels count only with a [score]"),
+        (
+            edited(
+                "action = 'STOP'",
+                "points = 150",
+                &format!("[score]\n{LEVEL}{}", LEVEL.replace('0', "120")),
+            ),
+            "a score is at most 100",
+        ),
         (edited("action = 'STOP'", "points = 60", ""), "the points of the rule r0 count only"),
         (edited("", "", &format!("[score]\n{LEVEL}")), "not the action of the rule r0"),
         (
@@ -632,4 +646,45 @@ fn seconds_since_1970_are_for_a_timestamp() {
     let body = "[http]\npath = '/things'\nbody = { owner_id = 'owner', size = 'seconds(length)' }\n";
     let found = check(&Registry::new(), &edited("size > 5", "size > 5", body)).map(drop).expect_err("no");
     assert!(found[0].message.ends_with("size is no TIMESTAMP: for a number write \"length\""), "{found:?}");
+}
+
+#[test]
+fn a_rule_that_was_overruled_speaks_neither_in_the_sentence_nor_to_the_customer() {
+    let trusted =
+        "[[rule]]\nname = 'r1'\nwhen = 'size > 0'\naction = 'PASS'\nreason = 'Trusted'\ncustomer = 'Welcome'";
+    let mut database = running(&edited("", "", trusted));
+    let told = [6, 1].map(|size| {
+        let (decision, explained) = explained(&mut database, size);
+        json!([explained["sentence"], decision.judgement.customer])
+    });
+    assert_eq!(told, [json!(["STOP: r0.", null]), json!(["PASS: Trusted.", "Welcome"])]);
+}
+
+#[test]
+fn points_that_are_not_the_score_are_explained_and_a_level_beyond_them_is_warned_of() {
+    let levels = "[score]\n[[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'PASS'\n\
+                  [[level]]\nfrom = 70\nlevel = 'HIGH'\naction = 'STOP'\n";
+    let with = |points: i64| edited("action = 'STOP'", &format!("points = {points}"), levels);
+    let remark = "The rules that hit have 150 points, which [score] makes 100.";
+    assert_eq!(decide(&mut running(&with(150)), 6), ("STOP".to_string(), json!([remark])));
+    let warnings = |points| {
+        let (_, found) = check(&Registry::new(), &with(points)).expect("it may run");
+        Vec::from_iter(found.into_iter().map(|found| found.message))
+    };
+    assert_eq!(warnings(69), ["no event is HIGH: the rules give a score of at most 69"]);
+    assert!(warnings(70).is_empty());
+}
+
+#[test]
+fn a_list_whose_entries_are_read_in_another_way_is_warned_of() {
+    let policies = |of: &str| {
+        let pack = edited("size > 5", &format!("{of} in lists.known"), &format!("[lists]\nknown = '{of}'"));
+        running(&pack).registry().policies().clone()
+    };
+    let warnings = policies("kind").change_warnings(&policies("size")).concat();
+    assert!(
+        warnings.starts_with("the list known had texts and has numbers of the type BIGINT"),
+        "{warnings}"
+    );
+    assert!(policies("owner_id").change_warnings(&policies("size")).is_empty());
 }

@@ -118,7 +118,12 @@ impl Checker<'_> {
                 };
                 rows.is_distinct = true;
             }
-            _ => return self.end_of_rows(rows, function, arguments, span).map(Meaning::Scalar),
+            _ => {
+                let node = self.end_of_rows(rows, function, arguments, span)?;
+                // Not the aggregate below it: `all` asks for a row that fails, and `exists_one` counts.
+                self.see(span, node);
+                return Ok(Meaning::Scalar(node));
+            }
         }
         Ok(Meaning::Rows(rows))
     }
@@ -210,7 +215,7 @@ impl Checker<'_> {
         rows.element = Some(element);
         let end = if is_newest { End::OfNewestRow } else { End::OfOldestRow };
         let kind = self.builder.code.kind(element);
-        self.aggregate(rows, end, kind, span)
+        self.aggregate(rows, end, kind, span).inspect(|node| self.see(span, *node))
     }
 
     fn aggregate(&mut self, rows: Rows, end: End, kind: Kind, span: Span) -> Checked<NodeId> {
@@ -231,10 +236,7 @@ impl Checker<'_> {
             end,
         };
         let origin = self.origin(span);
-        let node = self.builder.aggregate(aggregate, kind, origin);
-        let node = node.map_err(|TooLarge| self.too_large(span))?;
-        self.see(span, node);
-        Ok(node)
+        self.builder.aggregate(aggregate, kind, origin).map_err(|TooLarge| self.too_large(span))
     }
 
     /// The second argument, which may name the row by what the first one says.

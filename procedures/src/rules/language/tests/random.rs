@@ -290,3 +290,30 @@ fn no_condition_holds_where_none_may_hit() {
     }
     assert!(spared > 200 && hit > 200, "{spared} spared, {hit} hits");
 }
+
+#[test]
+fn an_explanation_shows_of_each_piece_the_value_that_it_has() {
+    let policy = policy();
+    let event = policy.event(&[("cents", Value::Integer(3))]);
+    let mut compiler = policy.compiler();
+    let conditions = ENDS.iter().map(|end| format!("(account.payments{}) == cents", end.0));
+    let conditions = Vec::from_iter(conditions.map(|text| compiler.condition(&text).unwrap()));
+    let (program, mut world) = (compiler.finish(), policy.world());
+    for cents in [5, 1, 5, 7] {
+        let seen = program.observe(&event, NOW, &world);
+        for part in conditions.iter().flat_map(|id| program.explain(*id, &event, NOW, &seen)) {
+            assert!(part.seen.len() >= 2, "{part:?}");
+            for (piece, shown) in part.seen {
+                let mut compiler = policy.compiler();
+                let (id, alone) = (compiler.template(&format!("{{{piece}}}")).unwrap(), compiler.finish());
+                assert_eq!(
+                    shown,
+                    alone.text(id, &event, NOW, &alone.observe(&event, NOW, &world)),
+                    "{piece}"
+                );
+            }
+        }
+        let row = [("at", Value::Timestamp(NOW - SECOND)), ("cents", Value::Integer(cents))];
+        world.add(0, 0, NOW - SECOND, policy.row("payments", &row));
+    }
+}
