@@ -184,6 +184,11 @@ impl Database {
         Ok(Message::read(&mut answer[size_of::<i32>()..].into()).expect("it was written just now"))
     }
 
+    /// The time that the next call will have.
+    pub(crate) fn next_us(&self) -> i64 {
+        self.now_us.max(self.last_us + 1)
+    }
+
     pub(crate) fn registry(&self) -> &Registry {
         &self.registry
     }
@@ -238,7 +243,7 @@ impl Database {
     ) -> Result<Vec<u8>, Abort> {
         let registered = self.registry.get(id);
         let procedure = &registered.procedure;
-        self.last_us = self.now_us.max(self.last_us + 1);
+        self.last_us = self.next_us();
         let (now_us, seed) = (self.last_us, self.last_us as u64);
         let stores = &mut self.stores[partitions];
         let marks: Vec<Mark> = stores.iter().map(Store::mark).collect();

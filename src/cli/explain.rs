@@ -70,6 +70,7 @@ fn text(explained: &Json) -> String {
         };
         text.push_str(&format!("\n  {}  {effect}  {}\n", of(rule, "name"), of(rule, "reason")));
         text.extend(parts(rule, &Json::Bool(true)));
+        text.extend(parts(rule, &Json::Null).filter(|_| rule["overflows"] == true));
     }
     let remarks = explained["remarks"].as_array().into_iter().flatten().filter_map(Json::as_str);
     text.extend(remarks.map(|remark| format!("\n{}\n", shown(remark))));

@@ -146,14 +146,17 @@ impl Decoder {
 /// Appends the parameters that an event has; nothing on an error.
 fn event(policy: &Policy, value: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let parameters = &policy.event.parameters;
-    let value = value.ok_or(DecodeError::NoValue { expected: parameters.len() })?;
+    let value = value.ok_or_else(|| DecodeError::Malformed { reason: "the record has none".to_string() })?;
     let inputs = policy.kafka.as_ref().map_or(&[][..], |kafka| &kafka.inputs);
     let start = out.len();
-    message::read(value, inputs, parameters, out).map_err(|error| {
-        out.truncate(start);
+    Ok(message::read(value, inputs, parameters, out).inspect_err(|_| out.truncate(start))?)
+}
+
+impl From<MessageError> for DecodeError {
+    fn from(error: MessageError) -> DecodeError {
         match error {
             MessageError::Malformed(reason) => DecodeError::Malformed { reason },
             MessageError::Member { member, reason } => DecodeError::Member { member, reason },
         }
-    })
+    }
 }

@@ -145,3 +145,27 @@ fn the_events_of_a_device_are_gathered_from_all_partitions() {
     assert_eq!(all(refused, "reasons"), [json!(["Shared"]), json!(["Shared"])]);
     assert_eq!(get(&server, &format!("decisions/{}", text(&refused[0], "id")))["event"], "v19");
 }
+
+#[test]
+fn an_event_without_an_id_has_its_outcome_and_with_the_server_s_time_its_decision() {
+    let server = Server::start();
+    let schema =
+        "CREATE TABLE visits (who INTEGER NOT NULL, at TIMESTAMP DEFAULT NOW NOT NULL, action VARCHAR(8));
+                  PARTITION TABLE visits ON COLUMN who; CREATE INDEX of_who ON visits (who, at);";
+    let policy = r#"
+        policy = "visit"
+        procedure = "Visit"
+        event = { table = "visits", time = "at", history = "visits" }
+        entities = { guest = "who" }
+        http = { path = "/visits", body = { who = "who", at = "at" } }
+        rule = [{ name = "seven", when = "who == 7", action = "REJECT", reason = "Seven" }]
+        otherwise = { action = "ACCEPT" }"#;
+    succeed_to_deploy(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
+    call(&server, "Visit", json!([7, 1_000_000]));
+    call(&server, "Visit", json!([7, null]));
+    let events = &get(&server, "decisions/about/7")["histories"][0]["events"];
+    assert_eq!(all(events, "outcome"), ["reject", "reject"]);
+    assert_eq!(all(events, "reasons"), [json!(["Seven"]), Json::Null]);
+    let explained = get(&server, &format!("decisions/{}", text(&events[0], "id")));
+    assert_eq!((&explained["sentence"], &events[1]["id"]), (&json!("REJECT: Seven."), &Json::Null));
+}

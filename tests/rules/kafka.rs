@@ -3,7 +3,7 @@
 //! partitions.
 
 use super::{deploy, folder};
-use crate::support::{Server, Settings, http, line, stream, wait};
+use crate::support::{Server, Settings, cluster::ask, http, line, stream, wait};
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,
     consumer::{BaseConsumer, Consumer as _},
@@ -259,9 +259,12 @@ const COUNTED_VISIT: &str = r#"
     action = "REVIEW"
 "#;
 
-fn deploy_counted_visits(server: &Server, topic: &str) {
-    let schema = format!("{VISITS}\n{topic}");
-    let reply = deploy(server, "visits", &[("schema.sql", &schema), ("visit.toml", COUNTED_VISIT)], None);
+/// `more_of_kafka` comes behind the name of the topic.
+fn deploy_counted_visits(server: &Server, more_of_schema: &str, more_of_kafka: &str) {
+    let schema = format!("{VISITS}\n{more_of_schema}");
+    let policy =
+        COUNTED_VISIT.replace(r#"topic = "visits","#, &format!(r#"topic = "visits", {more_of_kafka}"#));
+    let reply = deploy(server, "visits", &[("schema.sql", &schema), ("visit.toml", &policy)], None);
     assert_eq!(reply.status, 200, "{}", reply.body);
 }
 
@@ -273,7 +276,7 @@ fn counted_visit(who: i32, id: i32) -> Json {
 #[test]
 fn the_records_of_a_large_batch_are_judged_in_their_order() {
     let server = Server::start();
-    deploy_counted_visits(&server, "");
+    deploy_counted_visits(&server, "CREATE TOPIC visits\nEXECUTE PROCEDURE Visit;", "");
     let records = Vec::from_iter((0..900).map(|id| counted_visit(1 + id % 6, id)));
     produce_to(&server, "visits", &records, true);
     for (action, expected) in [("ACCEPT", "id < '0600'"), ("REVIEW", "id >= '0600'")] {
@@ -284,14 +287,14 @@ fn the_records_of_a_large_batch_are_judged_in_their_order() {
 }
 
 #[test]
-fn a_pack_that_declares_its_topic_says_what_becomes_of_wrong_records() {
+fn what_becomes_of_wrong_records_goes_with_the_rules() {
     let server = Server::start();
-    deploy_counted_visits(&server, "-- CREATE TOPIC visits is done by the server");
+    let comment = "-- CREATE TOPIC visits is done by the server";
+    deploy_counted_visits(&server, comment, "");
     produce_to(&server, "visits", &[counted_visit(0, 1)], true);
-    let skipping = "CREATE TOPIC visits\nEXECUTE PROCEDURE Visit PROPERTIES (on_error=skip);";
-    deploy_counted_visits(&server, skipping);
+    deploy_counted_visits(&server, comment, "on_error = 'skip',");
     produce_to(&server, "visits", &[counted_visit(0, 2)], true);
-    deploy_counted_visits(&server, "");
+    ask(&server, &["rules", "rollback", "visits"]);
     produce_to(&server, "visits", &[counted_visit(0, 3)], true);
 
     let dead = read(&server, "visits.errors", 2);

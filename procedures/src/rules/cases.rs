@@ -16,13 +16,14 @@ use crate::{
     testing::{Answer, Database},
 };
 use serde::Deserialize;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, value::RawValue};
 use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 use tollgate_schema::{
     catalog::PackDef,
     codec::ParamReader,
     nearest::{did_you_mean, nearest},
     record::default_value,
+    types::Type,
     value::{Value, timestamp},
 };
 
@@ -132,6 +133,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
             insert(&mut database, table, row)?;
         }
     }
+    let mut latest_us = i64::MIN;
     for (number, event) in case.events.iter().enumerate() {
         let at_us = timestamp::parse_moment(&event.at)
             .ok_or_else(|| format!("event {}: '{}' is no time: 2026-03-02 10:00:00", number + 1, event.at))?;
@@ -140,10 +142,14 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
         for time in 0..event.times.get() {
             let place = if event.times.get() > 1 { format!(", time {}", time + 1) } else { String::new() };
             let place = format!("event {}{place}", number + 1);
-            prepare(&mut database, policy, event, at_us + i64::from(time) * every_us)
+            let at_us = at_us + i64::from(time) * every_us;
+            if at_us < latest_us && !policy.event.is_time_given {
+                return Err(format!("{place}: it cannot come late, for callers give this policy no time"));
+            }
+            latest_us = latest_us.max(at_us);
+            prepare(&mut database, policy, event, at_us).map_err(|error| format!("{place}: {error}"))?;
+            let answer = answer(&mut database, policy, &event.body, at_us)
                 .map_err(|error| format!("{place}: {error}"))?;
-            let answer =
-                answer(&mut database, policy, &event.body).map_err(|error| format!("{place}: {error}"))?;
             for (member, expected) in &event.expect {
                 let Some(got) = answer.get(member) else {
                     let hint = did_you_mean(member, answer.keys().map(String::as_str));
@@ -223,9 +229,17 @@ fn insert(database: &mut Database, table: &str, row: &BTreeMap<String, Json>) ->
     database.call(&format!("{table}.insert"), values).map(drop).map_err(|error| error.to_string())
 }
 
-/// Numbers are the same in whatever form.
-fn is_same(got: &Json, expected: &Json) -> bool {
-    got == expected || got.as_f64().zip(expected.as_f64()).is_some_and(|(got, expected)| got == expected)
+/// Numbers are the same in whatever form, but to their last digit. TOML keeps only those of a FLOAT, so a
+/// longer one is expected as a text.
+fn is_same(got: &RawValue, expected: &Json) -> bool {
+    let parsed: Json = serde_json::from_str(got.get()).expect("it is JSON");
+    let Some(number) = parsed.as_f64() else { return parsed == *expected };
+    let exact = |text: &str| json::value_of(text, Type::Decimal).ok();
+    let shortest = parsed.to_string();
+    match expected.as_str() {
+        Some(digits) => digits == got.get() && digits != shortest,
+        None => expected.as_f64() == Some(number) && exact(got.get()) == exact(&expected.to_string()),
+    }
 }
 
 /// A message may have members that nobody reads. One that is nearly called like a member which is read, and
@@ -248,7 +262,8 @@ fn answer(
     database: &mut Database,
     policy: &Policy,
     body: &Json,
-) -> Result<serde_json::Map<String, Json>, String> {
+    at_us: i64,
+) -> Result<BTreeMap<String, Box<RawValue>>, String> {
     let inputs = policy.http.as_ref().map(|http| &http.inputs);
     let inputs = inputs.or(policy.kafka.as_ref().map(|kafka| &kafka.inputs));
     let inputs = inputs.ok_or("the policy has neither [http] nor [kafka], so nobody knows its messages")?;
@@ -259,7 +274,11 @@ fn answer(
     let parameters = policy.tokenize(Some(&TokenKey::of_cases()), &parameters).map_err(|e| e.to_string())?;
     let parameters = ParamReader::new(&parameters).expect("it was written just now");
     let parameters = parameters.map(|value| value.ok().and_then(|value| value.to_value()));
-    let parameters: Vec<Value> = parameters.map(|value| value.expect("it was written just now")).collect();
+    let mut parameters = Vec::from_iter(parameters.map(|value| value.expect("it was written just now")));
+    // The clock neither stands still nor goes back, so such an event has to bring its time.
+    if policy.event.is_time_given && database.next_us() != at_us && parameters[policy.event.time].is_null() {
+        parameters[policy.event.time] = Value::Timestamp(at_us);
+    }
     let Answer { tables } =
         database.call(&policy.procedure, parameters).map_err(|error| error.to_string())?;
     let mut json = Vec::new();

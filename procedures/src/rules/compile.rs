@@ -369,8 +369,15 @@ impl PolicyCompiler<'_> {
     fn kafka(&mut self, event: &EventColumns) -> Option<KafkaDoor> {
         let kafka = self.definition.kafka.as_ref()?;
         let topic = kafka.topic.get_ref().clone();
+        let on_error = kafka.on_error.as_ref().and_then(|word| {
+            word.get_ref()
+                .parse()
+                .map_err(|message: String| self.findings.error(word.span().start, message))
+                .ok()
+        });
         Some(KafkaDoor {
             topic,
+            on_error,
             format: Default::default(),
             inputs: self.inputs(event, kafka.record.as_ref()),
         })

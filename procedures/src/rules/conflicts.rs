@@ -12,7 +12,7 @@ use super::{
 use crate::registry::RegistryError;
 use std::{cell::LazyCell, sync::Arc};
 use tollgate_schema::{
-    catalog::{Catalog, PackDef},
+    catalog::{Catalog, PackDef, TopicSource},
     ddl,
     value::{Value, convert},
 };
@@ -49,9 +49,10 @@ pub(crate) fn check_mistakes(
     for (pack, compiled) in after.packs() {
         refuse(pack, mistakes(compiled).filter(|_| is_new(pack)).collect())?;
         let policies = compiled.as_ref().map_or(&[][..], |compiled| &compiled.policies);
-        if let Some((policy, conflict)) =
-            unlike_holders(policies).or_else(|| clear_key(policies)).filter(|_| is_new(pack))
-        {
+        let of_topic =
+            || policies.iter().find_map(|policy| Some((&**policy, diverted_topic(policy, after)?)));
+        let conflict = unlike_holders(policies).or_else(|| clear_key(policies)).or_else(of_topic);
+        if let Some((policy, conflict)) = conflict.filter(|_| is_new(pack)) {
             return Err(conflict.error(pack, policy));
         }
     }
@@ -205,6 +206,20 @@ fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>>
         about: name,
         message: format!(
             "the policy needs the topic {name}: to drop that, deploy the policy without [kafka]"
+        ),
+    })
+}
+
+/// Its records would be acknowledged, and the policy would judge none.
+fn diverted_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
+    let (name, procedure) = (&policy.kafka.as_ref()?.topic, &policy.procedure);
+    let topic = catalog.topics.iter().find(|topic| topic.name.eq_ignore_ascii_case(name))?;
+    let is_its_own =
+        matches!(&topic.source, TopicSource::Procedure(runs) if runs.eq_ignore_ascii_case(procedure));
+    (!is_its_own).then(|| Conflict {
+        about: name,
+        message: format!(
+            "the topic {name} does not execute {procedure}: take its CREATE TOPIC out, or name another"
         ),
     })
 }

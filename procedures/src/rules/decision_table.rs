@@ -17,8 +17,9 @@ pub(super) struct TableRule {
     pub(super) reason: Option<String>,
     pub(super) customer: Option<String>,
     pub(super) advise: Option<String>,
-    /// A part of a cell that [may group thousands](may_group_thousands).
-    pub(super) doubtful_number: Option<String>,
+    /// Why one of its cells would not be read as it is meant. It is no error, for rules that are in force
+    /// have to go on as they did.
+    pub(super) doubt: Option<String>,
 }
 
 /// Reads a file. `is_text`: whether what a column is called after is a text. An error: where it is, and what
@@ -51,7 +52,7 @@ pub(super) fn rules(
             reason: None,
             customer: None,
             advise: None,
-            doubtful_number: None,
+            doubt: doubt_of_headings(&headers),
         };
         for (header, cell) in headers.iter().zip(&record) {
             let text = || Some(cell.to_string()).filter(|text| !text.is_empty());
@@ -61,7 +62,12 @@ pub(super) fn rules(
                     rule.points =
                         cell.parse().map_err(|_| (at, format!("points: '{cell}' is no whole number")))?;
                 }
-                "action" => rule.action = text(),
+                "action" => {
+                    let quoted =
+                        || format!("the quotes of {cell} would be a part of the action: write it without");
+                    rule.doubt = rule.doubt.or(cell.starts_with(['"', '\'']).then(quoted));
+                    rule.action = text();
+                }
                 "reason" => rule.reason = text(),
                 "customer" => rule.customer = text(),
                 "advise" => rule.advise = text(),
@@ -73,11 +79,8 @@ pub(super) fn rules(
                     ));
                 }
                 subject => {
-                    if has_semicolons && !is_text(subject) && !cell.contains(['"', '\'']) {
-                        let mut words = cell.split(|it: char| !it.is_alphanumeric() && it != '.');
-                        let doubtful = words.find(|word| may_group_thousands(word)).map(str::to_string);
-                        rule.doubtful_number = rule.doubtful_number.or(doubtful);
-                    }
+                    let of_numbers = || doubt_of_numbers(cell, has_semicolons).filter(|_| !is_text(subject));
+                    rule.doubt = rule.doubt.or_else(|| doubt_of_text(subject, cell)).or_else(of_numbers);
                     if !rule.when.is_empty() {
                         rule.when.push_str(" && ");
                     }
@@ -94,6 +97,70 @@ pub(super) fn rules(
         return Err((0, format!("the table {} has no row", table.name.get_ref())));
     }
     Ok(rules)
+}
+
+fn doubt_of_headings(headers: &csv::StringRecord) -> Option<String> {
+    let is_twice = |name: &&str| headers.iter().filter(|header| header == name).count() > 1;
+    let twice = ["points", "action", "reason", "customer", "advise"].into_iter().find(is_twice)?;
+    Some(format!("two columns are called {twice}, and only the last would count: take one out"))
+}
+
+/// Of a cell that reads like a condition, and would be taken for a text.
+fn doubt_of_text(subject: &str, cell: &str) -> Option<String> {
+    const BEGINNINGS: [&str; 15] = [
+        "notin[",
+        "notin(",
+        "notinlists.",
+        "in[",
+        "in(",
+        "inlists.",
+        "lists.",
+        "[",
+        "!",
+        "≠",
+        "≤",
+        "≥",
+        "“",
+        "„",
+        "‘",
+    ];
+    const FUNCTIONS: [&str; 4] = ["startswith(", "endswith(", "contains(", "matches("];
+    let tight = cell.to_ascii_lowercase().replace(' ', "");
+    let is_condition = BEGINNINGS.iter().chain(&FUNCTIONS).any(|first| tight.starts_with(first))
+        || tight.len() > 1 && tight.ends_with('*')
+        || matches!(&*tight, "null" | "any");
+    (is_condition && !has_operator(cell)).then(|| {
+        format!(
+            "{cell} would be that very text; if it is, put it between ' and '. A condition is written != 'A' or \
+             in ['A', 'B']; any other is a heading, like {subject}.startsWith('A'), above true or false"
+        )
+    })
+}
+
+/// Of a cell whose numbers would be others than people read there.
+fn doubt_of_numbers(cell: &str, has_semicolons: bool) -> Option<String> {
+    if cell.contains(['"', '\'']) {
+        return None;
+    }
+    let is_number = |text: &str| text.trim().parse::<f64>().is_ok();
+    let words =
+        |inner: &'static [char]| cell.split(move |it: char| !it.is_alphanumeric() && !inner.contains(&it));
+    if let Some(number) = words(&['.']).find(|word| has_semicolons && may_group_thousands(word)) {
+        return Some(format!("in {number} the point is a decimal point, so write thousands without one"));
+    }
+    let may_be_one = |word: &&str| match Vec::from_iter(word.trim_end_matches(',').split(','))[..] {
+        [whole, fraction] if has_semicolons => is_number(whole) && is_number(fraction),
+        [_, ref groups @ ..] => groups.iter().any(|group| group.len() == 3 && group.starts_with("00")),
+        [] => false,
+    };
+    if let Some(numbers) = words(&['.', ',']).find(may_be_one).filter(|_| cell.starts_with("in ")) {
+        return Some(format!(
+            "{numbers} would be several numbers: write one as 1000 or 9.99, and several with a blank behind each comma"
+        ));
+    }
+    let (least, most) = cell.trim_start_matches(['<', '>', '=', '!']).split_once('-')?;
+    (has_operator(cell) && is_number(least) && is_number(most) && !least.ends_with(' '))
+        .then(|| format!("{cell} would subtract: a range takes two columns of one heading, with >= and <="))
 }
 
 /// In parentheses if it has something that would else reach into what stands beside it.
@@ -125,10 +192,13 @@ fn may_group_thousands(cell: &str) -> bool {
     })
 }
 
+fn has_operator(cell: &str) -> bool {
+    ["==", "!=", "<=", ">=", "<", ">", "in "].iter().any(|operator| cell.starts_with(operator))
+}
+
 /// What a cell says of its column. Without an operator it is the value itself.
 fn condition(subject: &str, cell: &str, is_text: bool) -> String {
-    const OPERATORS: [&str; 7] = ["==", "!=", "<=", ">=", "<", ">", "in "];
-    if OPERATORS.iter().any(|operator| cell.starts_with(operator)) {
+    if has_operator(cell) {
         return format!("{subject} {cell}");
     }
     let is_literal = cell.parse::<f64>().is_ok() || matches!(cell, "true" | "false");
@@ -172,6 +242,31 @@ mod tests {
         assert_eq!(rules[0].when, "(km > 100 // far\n) && ((a || b) == false)");
         assert_eq!(read("a && b,action\nfalse,STOP").expect("a table")[0].when, "(a && b) == false");
         assert_eq!(read("a && km,action\n> 5,STOP").expect("a table")[0].when, "a && km > 5");
+    }
+
+    #[test]
+    fn a_cell_that_would_be_read_otherwise_than_people_do_is_doubted() {
+        let doubt = |text: &str| read(text).expect("a table").remove(0).doubt.unwrap_or_default();
+        let of_text = |cell: &str| doubt(&format!("zip;action\n{cell};STOP"));
+        let conditions = ["not in ['A']", "!in ['A']", "IN ['A']", "in['A']", "['A']", "!A", "≠ A", "“A”"];
+        for cell in conditions.into_iter().chain(["any", "NULL", "startsWith('A')", "A*", "lists.known"]) {
+            assert!(of_text(cell).contains("that very text"), "{cell}");
+        }
+        for cell in ["IN", "India", "!= 'A'", "in ['A']", "in lists.known", "'any'", "A*B", "1-2", "1,5"] {
+            assert_eq!(of_text(cell), "", "{cell}");
+        }
+        for (text, told) in [
+            ("km,action,action\n1,STOP,", "two columns are called action"),
+            ("km,action\n1, \"STOP\"", "a part of the action"),
+            ("km,action\n>= 100-200,STOP", "would subtract"),
+            ("km;action\nin [9,99];STOP", "9,99 would be several"),
+            ("km,action\n\"in [1,000, 2,000]\",STOP", "would be several"),
+        ] {
+            assert!(doubt(text).contains(told), "{text}");
+        }
+        for row in [">= -100;<= 2e-3", "in [9, 99];in [1,2,3]", "> 100 - 20;> limit-20"] {
+            assert_eq!(doubt(&format!("km;km;action\n{row};STOP")), "", "{row}");
+        }
     }
 
     #[test]

@@ -12,11 +12,11 @@ use crate::{
     transaction::Tx,
 };
 use bytes::Bytes;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use tollgate_schema::{
-    catalog::{Organisation, TableKind},
+    catalog::{Organisation, TableId, TableKind},
     row::RowRef,
-    store::key,
+    store::{Store, key},
     typed::Access,
     types::Type,
     value::Value,
@@ -105,25 +105,29 @@ fn find(tx: &mut Tx<'_>, DecisionFind { id }: DecisionFind) -> Result<Option<Kep
     Ok(tx.read().tollgate_decisions().get(&id).map(|row| kept(&row)))
 }
 
+/// The decisions of a partition that were made at those times, the oldest first. `table`: that of decisions.
+pub(super) fn made_in(store: &Store, table: TableId, times_us: Range<i64>) -> Vec<TollgateDecisionsRef<'_>> {
+    let [from, to] = [times_us.start, times_us.end].map(|time_us| {
+        let mut bound = Vec::new();
+        key::push_integer(time_us, Type::Timestamp, &mut bound);
+        bound
+    });
+    let rows = store.index_range(table, IN_ORDER, Bound::Included(&from), Bound::Excluded(&to));
+    rows.map(TollgateDecisionsRef::from).collect()
+}
+
 fn latest(tx: &mut Tx<'_>, call: DecisionsLatest) -> Result<Vec<KeptDecision>, Abort> {
     // An index is read forwards, so it is read in pieces that reach back further and further.
     const FIRST_PIECE_US: i64 = 10_000;
     let limit = usize::try_from(call.limit).unwrap_or(0).min(DECISIONS_MAX);
     let table = tx.tables()[usize::from(TollgateDecisions::ID)];
-    let at = |time_us: i64| {
-        let mut bound = Vec::new();
-        key::push_integer(time_us, Type::Timestamp, &mut bound);
-        bound
-    };
     let (mut found, mut width_us, mut before_us) =
         (Vec::new(), FIRST_PIECE_US, call.before_us.min(tx.now_us() + 1));
     while found.len() < limit && before_us > 0 {
         let from_us = before_us.saturating_sub(width_us).max(0);
-        let (from, to) = (at(from_us), at(before_us));
-        let rows = tx.store().index_range(table, IN_ORDER, Bound::Included(&from), Bound::Excluded(&to));
-        let rows: Vec<_> = rows.collect();
+        let rows = made_in(tx.store(), table, from_us..before_us);
         let newest = rows.into_iter().rev().take(limit - found.len());
-        found.extend(newest.map(|row| kept(&TollgateDecisionsRef::from(row))));
+        found.extend(newest.map(|row| kept(&row)));
         (before_us, width_us) = (from_us, width_us.saturating_mul(4));
     }
     Ok(found)

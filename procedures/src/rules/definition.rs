@@ -133,6 +133,7 @@ pub(super) struct KafkaDefinition {
     #[serde(default)]
     pub(super) format: Option<Spanned<String>>,
     pub(super) record: Option<Members<Spanned<Short<InputDefinition>>>>,
+    pub(super) on_error: Option<Spanned<String>>,
 }
 
 #[derive(Debug, Deserialize)]

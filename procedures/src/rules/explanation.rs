@@ -218,7 +218,7 @@ fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &Stored
         .map(|Part { text, holds, seen }| json!({ "text": text, "holds": truth(holds), "seen": seen }))
         .collect();
     let text = |id| program.text(id, case.event, case.at_us, case.seen);
-    json!({
+    let mut explained = json!({
         "name": rule.name,
         // A row of a table that another row was before did not hit, though its condition holds.
         "hit": if is_hit { Some(true) } else { truth(holds).map(|_| false) },
@@ -229,7 +229,14 @@ fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &Stored
         "advise": rule.advise,
         "when": rule.when,
         "parts": parts,
-    })
+    });
+    if is_hit && policy.is_overruled(rule, decision.judgement.outcome) {
+        explained["overruled"] = true.into();
+    }
+    if is_hit && holds == Truth::Unknown {
+        explained["overflows"] = true.into();
+    }
+    explained
 }
 
 /// `null`: something that decides it was missing.
@@ -352,15 +359,20 @@ fn exact_time(at_us: i64) -> String {
 /// The same as [`event`], with what was decided.
 pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Option<Json> {
     let mut shown = event(policy, catalog, &past.row)?;
+    if past.id.is_some() || past.record.is_some() {
+        shown["id"] = json!(past.id);
+    }
     if let Some(record) = &past.record {
-        (shown["id"], shown["what"], shown["values"]) =
-            (json!(past.id), json!(record.what), record.values.clone());
+        (shown["what"], shown["values"]) = (json!(record.what), record.values.clone());
     }
     if let Some(StoredDecision { judgement, .. }) = decision_of(past) {
         (shown["action"], shown["outcome"]) =
             (json!(judgement.action), json!(outcome_word(judgement.outcome)));
         (shown["score"], shown["level"]) = (json!(judgement.score), json!(judgement.level));
         (shown["reasons"], shown["rules"]) = (json!(judgement.reasons), json!(judgement.rules));
+    } else if let Some(action) = shown["action"].as_str().filter(|_| past.record.is_none()) {
+        let outcome = policy.outcome(action);
+        shown["outcome"] = json!((outcome != Outcome::None).then(|| outcome_word(outcome)));
     }
     Some(shown)
 }

@@ -8,16 +8,19 @@
 use super::{
     Policies, Policy, PolicyName,
     buffers::Buffers,
-    decisions::{DECISIONS_MAX, KeptRow},
+    decisions::{DECISIONS_MAX, KeptRow, made_in},
     facts::StoredFacts,
+    hex,
     language::Facts,
+    own_tables::id_of,
     parse_id,
     policy::{Fill, Judgement, Told},
-    stored::{Circumstances, StoredDecision},
+    stored::{Circumstances, DecisionId, StoredDecision},
     texts::Texts,
 };
 use crate::{
     abort::Abort,
+    builtin::tables::TollgateDecisions,
     own_call::{OwnCall, message, own_call},
     procedure::Procedure,
     transaction::{Outcome, Tx},
@@ -85,8 +88,9 @@ message! {
         row: KeptRow,
         /// See [`StoredDecision::read`]. `None`: nothing was decided, or it is not kept any more.
         decision: Option<Bytes>,
-        /// These are for events of compiled procedures only: see [`EventId`].
+        /// That of the decision, or an [`EventId`].
         id: Option<String>,
+        /// These are for events of compiled procedures only.
         record: Option<EventRecord>,
         /// The rules in force give another outcome than it had.
         is_judged_otherwise: bool,
@@ -369,21 +373,44 @@ impl Events<'_> {
         }
         match self.column(row, Fill::Told(Told::Action)) {
             Some(Value::Varchar(action)) => self.policy.outcome(&action),
-            _ => self.kept(row).ok().flatten().map_or(Outcome::None, |kept| kept.judgement.outcome),
+            _ => self.kept(row).ok().flatten().map_or(Outcome::None, |(_, kept)| kept.judgement.outcome),
         }
     }
 
-    fn kept(&self, row: RowRef<'_>) -> Result<Option<StoredDecision<'static>>, Abort> {
+    fn kept(&self, row: RowRef<'_>) -> Result<Option<(DecisionId, StoredDecision<'static>)>, Abort> {
         let own = self.policy.event.id.and_then(|id| self.column(row, Fill::Value(id)));
         let own = own.map(|id| self.policy.decision_id(&id.to_string()));
         let id = own.or_else(|| parse_id(&self.column(row, Fill::Told(Told::Id))?.to_string()));
-        id.map_or(Ok(None), |id| self.policy.own_tables.decision(self.store, &id))
+        let Some(id) = id else { return self.made_at_its_time(row) };
+        Ok(self.policy.own_tables.decision(self.store, &id)?.map(|decision| (id, decision)))
+    }
+
+    /// A row without any id leads to its decision if its time is that of the decision.
+    fn made_at_its_time(
+        &self,
+        row: RowRef<'_>,
+    ) -> Result<Option<(DecisionId, StoredDecision<'static>)>, Abort> {
+        let (policy, at_us) = (self.policy, self.time_of(row));
+        let table = policy.own_tables.number(TollgateDecisions::ID);
+        for kept in made_in(self.store, table, at_us..at_us.saturating_add(1)) {
+            let decision = StoredDecision::read(kept.decision())?;
+            let key = || Some(decision.event_for(&policy.event).swap_remove(policy.home()));
+            if (&*decision.pack, &*decision.policy, decision.at_us) == (&policy.pack, &policy.name, at_us)
+                && key() == self.column(row, Fill::Value(policy.home()))
+            {
+                return Ok(Some((id_of(kept.id()), decision.into_owned())));
+            }
+        }
+        Ok(None)
     }
 
     fn event(&self, row: RowRef<'_>) -> Result<PastEvent, Abort> {
         Ok(match self.reader {
             Some(reader) => self.recorded(reader, row, false),
-            None => self.plain(row, self.kept(row)?),
+            None => {
+                let (id, decision) = self.kept(row)?.unzip();
+                PastEvent { id: id.as_ref().map(hex), ..self.plain(row, decision) }
+            }
         })
     }
 

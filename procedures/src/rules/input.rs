@@ -1,7 +1,8 @@
 //! Where the columns of an event are in a message: `device_info.device_id`, `seconds(timestamp)`,
-//! `given(location_info)`; and between which [`InputBounds`] their numbers have to lie. The message itself is
-//! read by the server's front ends.
+//! `given(location_info)`; between which [`InputBounds`] their numbers have to lie; and what becomes of a
+//! wrong record. The message itself is read by the server's front ends.
 
+use std::str::FromStr;
 use tollgate_schema::value::{Value, compare};
 
 /// Between which numbers a column's value has to lie, whichever way it comes. It may equal neither.
@@ -37,6 +38,31 @@ impl InputBounds {
         match self.below.filter(|below| beside(below).is_some_and(|it| it.is_ge())) {
             Some(below) => Err(format!("must be less than {below}")),
             None => Ok(()),
+        }
+    }
+}
+
+/// What becomes of a record that can't be carried out: `on_error` of a topic, or of `[kafka]`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnError {
+    /// It goes to the topic of dead letters: `dlq`.
+    DeadLetter,
+    /// Nothing: `skip`.
+    Skip,
+    /// One that can't be read makes the whole batch refused; one whose procedure aborts goes to the topic of
+    /// dead letters: `reject`.
+    Reject,
+}
+
+impl FromStr for OnError {
+    type Err = String;
+
+    fn from_str(word: &str) -> Result<OnError, String> {
+        match word {
+            "dlq" => Ok(OnError::DeadLetter),
+            "skip" => Ok(OnError::Skip),
+            "reject" => Ok(OnError::Reject),
+            other => Err(format!("on_error is dlq, skip or reject, not {other}")),
         }
     }
 }

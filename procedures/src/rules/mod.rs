@@ -78,6 +78,7 @@ pub use compiled_catalog::CompiledCatalog;
 pub use costs::Cost;
 pub use decide::{decision_id, hex, parse_id};
 pub use finding::Finding;
+pub use input::OnError;
 pub use lifetimes::Lifetimes;
 pub use models::model_text;
 pub use policies::{Policies, PolicyName};
@@ -177,8 +178,7 @@ fn schema_of(pack: &PackDef) -> &str {
 pub(crate) fn ddl_of(pack: &PackDef) -> String {
     let tables = schema_of(pack);
     let files = pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX)).cloned().collect();
-    // A pack declares its topic itself to give it properties. Its DDL may name tables that are not its own,
-    // so it can't be parsed here.
+    // A pack may declare its topic itself. Its DDL may name tables of others, so it can't be parsed here.
     let code = tables.lines().map(|line| line.split_once("--").map_or(line, |(code, _)| code));
     let words =
         Vec::from_iter(code.flat_map(|code| code.split([' ', '\t', ';'])).filter(|it| !it.is_empty()));

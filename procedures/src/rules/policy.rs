@@ -7,7 +7,7 @@ use super::{
     consequences::Consequence,
     formats::Format,
     guards::{Declines, Guard},
-    input::{Input, InputBounds},
+    input::{Input, InputBounds, OnError},
     language::{self, ExpressionId, Facts, Observations, Operand, Program, Truth},
     ledgers::Ledger,
     lists::Matching,
@@ -453,6 +453,8 @@ pub struct HttpDoor {
 #[derive(Debug)]
 pub struct KafkaDoor {
     pub topic: String,
+    /// `None`: as the topic's own properties say.
+    pub on_error: Option<OnError>,
     pub format: Format,
     /// For each parameter, where it is in the record.
     pub inputs: Vec<Input>,

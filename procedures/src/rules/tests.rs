@@ -243,6 +243,17 @@ fn a_text_that_reads_like_several_codes_is_told() {
 }
 
 #[test]
+fn milliseconds_without_their_seconds_and_braces_in_an_advice_are_told() {
+    let gap = "(now - owner.things.last().at)";
+    assert!(warnings_of(&[&format!("{gap}.getMilliseconds() < 500")])[0].contains("part below a second"));
+    assert!(warnings_of(&[&format!("{gap}.getSeconds() * 1000 + {gap}.getMilliseconds() < 500")]).is_empty());
+    let mut pack = pack_of(&["size > 5"]);
+    pack.files[1].1 += "advise = 'Ask about {size}'";
+    let (_, found) = check(&Registry::new(), &pack).expect("it may run");
+    assert!(found[0].message.contains("told with its braces"), "{found:?}");
+}
+
+#[test]
 fn a_set_that_seems_to_copy_a_value_is_told() {
     let is_told = |value: &str| {
         let mut pack = pack_of(&["size > 5"]);
@@ -305,6 +316,43 @@ fn a_typing_error_in_a_test_case_fails_it() {
     assert_eq!(failure("device_info = { is_rootet = true }", ""), told);
     let told = "event 1: the answer has no member decison; did you mean decision?";
     assert_eq!(failure("currency = 'EUR'", "decison = 'APPROVE'"), told);
+}
+
+/// Why a case of these events fails, by a policy that stops whoever came within the hour before.
+fn failure_of(body: &str, events: &[(&str, &str, &str)]) -> String {
+    let mut pack = pack_of(&["owner.things.within('1h').size() > 0"]);
+    pack.files[0].1 = pack.files[0].1.replace("at TIMESTAMP", "at TIMESTAMP DEFAULT NOW");
+    pack.files[1].1 += &format!(
+        "[http]\npath = '/things'\nbody = {{ owner_id = 'owner', size = 'size', price = 'price'{body} }}
+         answer = {{ action = 'decision.action', size = 'size', price = 'price' }}"
+    );
+    let events = events.iter().map(|(time, members, expected)| {
+        format!("[[case.event]]\nat = '2026-03-02 {time}:00'\nbody = {{ owner = 1{members} }}\nexpect = {{ {expected} }}\n")
+    });
+    pack.files.push((
+        "things.test.toml".to_string(),
+        format!("[[case]]\nname = 'it'\n{}", String::from_iter(events)),
+    ));
+    let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
+    cases::run(&registry, &pack).expect("a sound file").remove(0).failure.unwrap_or_default()
+}
+
+#[test]
+fn an_event_of_a_test_case_has_its_time_though_it_comes_late_or_with_another() {
+    let (pass, stop) = ("action = 'PASS'", "action = 'STOP'");
+    let events = [("10:00", "", pass), ("10:00", "", stop), ("11:00", "", pass), ("08:00", "", pass)];
+    assert_eq!(failure_of(", at = 'at'", &events), "");
+    assert!(failure_of("", &[events[0], events[3]]).starts_with("event 2: it cannot come late"));
+}
+
+#[test]
+fn a_test_case_compares_numbers_to_their_last_digit() {
+    let members = ", size = 9007199254740993, price = '100000000.000000000001'";
+    let passes = |expected| failure_of("", &[("10:00", members, expected)]).is_empty();
+    assert_eq!(["size = 9007199254740993", "price = '100000000.000000000001'"].map(passes), [true; 2]);
+    let others = ["size = 9007199254740992", "price = 100000000", "size = '9007199254740993'"];
+    assert_eq!(others.map(passes), [false; 3]);
+    assert_eq!(failure_of("", &[("10:00", ", size = 5, price = 2.5", "size = 5.0, price = 2.50")]), "");
 }
 
 #[test]

@@ -109,6 +109,12 @@ fn about_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
     };
     for (place, rule) in rules.iter().enumerate() {
         let name = &rule.name;
+        if rule.advise.as_ref().is_some_and(|advice| advice.contains('{')) {
+            warn(
+                place,
+                format!("the advice of {name} is told with its braces: only reason and customer show values"),
+            );
+        }
         if let Some(why) = regions.contradiction(place) {
             warn(place, format!("{name} never hits: {why}"));
         } else if let Some(other) = hidden_by(place) {
@@ -172,6 +178,10 @@ fn about_operands(
 ) {
     for (written, why) in policy.program.futile_comparisons().take(COMPARISONS_MAX) {
         warn(&written, format!("the sides of `{written}` are never equal: {why}"));
+    }
+    for written in policy.program.lone_milliseconds().take(COMPARISONS_MAX) {
+        let advice = "compare durations, as in now - at < duration(\"500ms\")";
+        warn(&written, format!("`{written}` is only the part below a second, also of three days: {advice}"));
     }
     let mut told = BTreeSet::new();
     for TextComparison { operand, text, written } in

@@ -76,11 +76,8 @@ impl PolicyCompiler<'_> {
         let (what, at) = (format!("the table {}", table.name.get_ref()), table.name.span().start);
         let has_actions = rows.iter().any(|row| row.action.is_some());
         self.check_effect(&what, at, rows.iter().any(|row| row.points != 0), has_actions);
-        if let Some(number) = rows.iter().find_map(|row| row.doubtful_number.as_ref()) {
-            let message = format!(
-                "{what} has {number}: a point is a decimal point there, so write thousands without one"
-            );
-            self.findings.mistake(at, message);
+        if let Some((row, doubt)) = rows.iter().find_map(|row| Some((row.number, row.doubt.as_ref()?))) {
+            self.findings.mistake(at, format!("row {row} of {what}: {doubt}"));
         }
         let mut earlier = self.definition.tables.iter().filter(|other| other.name.span().start < at);
         if earlier.any(|other| other.name.get_ref() == table.name.get_ref()) {

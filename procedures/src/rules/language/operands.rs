@@ -1,6 +1,8 @@
 //! What a program computes with and compares, told before it runs: so that numbers which would overflow are
 //! kept out, and what can't be meant is pointed at. Never knows: what fills a column.
 
+use std::collections::BTreeSet;
+
 use rustc_hash::FxHashSet;
 use tollgate_schema::catalog::TableDef;
 
@@ -127,6 +129,21 @@ impl Program {
             let why = why_never(*function, constant)?;
             Some((self.written(code.facet(id).origin), why))
         })
+    }
+
+    /// Where the milliseconds of a duration are taken without its seconds, each as it is written.
+    pub fn lone_milliseconds(&self) -> impl Iterator<Item = String> {
+        let code = self.code();
+        let calls = |wanted| {
+            code.ids().filter_map(move |id| match code.node(id) {
+                Node::Call(function, arguments) if *function == wanted => Some((id, arguments[0])),
+                _ => None,
+            })
+        };
+        let with_seconds = BTreeSet::from_iter(calls(Function::SecondsOf).map(|(_, duration)| duration.0));
+        let lone =
+            calls(Function::MillisecondsOf).filter(move |(_, duration)| !with_seconds.contains(&duration.0));
+        lone.map(|(id, _)| self.written(code.facet(id).origin))
     }
 
     /// Where expressions ask whether a value of the event, or a column of a history, is some text.

@@ -272,12 +272,12 @@ impl Program {
         };
         let scope = self.judging(event, at_us, seen);
         let explained = parts.iter().map(|part| {
-            let seen = part.seen.iter().map(|seen| (self.written(seen.origin), shown(&scope, seen.node)));
-            Part {
-                text: self.written(part.origin),
-                holds: self.truth(&scope, part.node),
-                seen: seen.collect(),
+            let mut seen = Vec::new();
+            for piece in part.seen.iter().map(|piece| (self.written(piece.origin), shown(&scope, piece.node)))
+            {
+                seen.extend(Some(piece).filter(|piece| !seen.contains(piece)));
             }
+            Part { text: self.written(part.origin), holds: self.truth(&scope, part.node), seen }
         });
         explained.collect()
     }

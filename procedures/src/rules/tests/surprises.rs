@@ -655,9 +655,9 @@ fn a_rule_that_was_overruled_speaks_neither_in_the_sentence_nor_to_the_customer(
     let mut database = running(&edited("", "", trusted));
     let told = [6, 1].map(|size| {
         let (decision, explained) = explained(&mut database, size);
-        json!([explained["sentence"], decision.judgement.customer])
+        json!([explained["sentence"], decision.judgement.customer, explained["rules"][1]["overruled"]])
     });
-    assert_eq!(told, [json!(["STOP: r0.", null]), json!(["PASS: Trusted.", "Welcome"])]);
+    assert_eq!(told, [json!(["STOP: r0.", null, true]), json!(["PASS: Trusted.", "Welcome", null])]);
 }
 
 #[test]
@@ -687,4 +687,12 @@ fn a_list_whose_entries_are_read_in_another_way_is_warned_of() {
         "{warnings}"
     );
     assert!(policies("owner_id").change_warnings(&policies("size")).is_empty());
+}
+
+#[test]
+fn a_topic_that_executes_another_procedure_is_no_policy_s() {
+    let pack = edited("", "", "[kafka]\ntopic = 'taken'");
+    let pack = with_ddl(pack, "CREATE TOPIC taken EXECUTE PROCEDURE things.insert;");
+    let found = check(&Registry::new(), &pack).map(drop).expect_err("it would judge no record");
+    assert!(found[0].message.starts_with("the topic taken does not execute things"), "{found:?}");
 }

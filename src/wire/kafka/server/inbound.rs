@@ -4,7 +4,7 @@
 use super::{
     front::KafkaFront,
     produce::Refused,
-    topics::{OnError, ProcedureTopic, Topic},
+    topics::{ProcedureTopic, Topic},
 };
 use crate::{
     calls::{
@@ -24,7 +24,8 @@ use tollgate_engine::{
 use tollgate_procedures::{
     Kind, Procedure,
     builtin::logs::Appended,
-    rules::{Policy, formats::Format, tokens},
+    parameter::ParameterError,
+    rules::{OnError, Policy, formats::Format, tokens},
 };
 
 /// Records that a refusal names.
@@ -215,7 +216,7 @@ impl Inbound<'_> {
         if !unknown_schemas.is_empty() || refused.is_empty() {
             return Ok(unknown_schemas);
         }
-        let text = format!("{} can't be read; nothing of the batch was done", refused[0].1);
+        let text = format!("nothing of the batch was done, for a record can't be read: {}", refused[0].1);
         Err(Refused { records: refused, ..Refused::new(ErrorCode::InvalidRecord, text) })
     }
 }
@@ -255,21 +256,27 @@ impl<'a> RecordReader<'a> {
         key: Option<&[u8]>,
         value: Option<&[u8]>,
     ) -> Result<Vec<Event>, DecodeError> {
-        let malformed = |reason| DecodeError::Malformed { reason };
         let mut sets = vec![Vec::new()];
         match &policy.kafka {
             Some(door) => {
                 let message =
                     door.format.read(value.unwrap_or_default(), &door.inputs, &policy.event.parameters);
-                sets = message.map_err(|error| malformed(error.to_string()))?.events;
+                sets = message?.events;
             }
             None => self.decoder.decode(key, value, &mut sets[0])?,
         }
-        let event = |set: &Vec<u8>| {
-            let set = policy.tokenize(self.router.token_key(), set).map_err(|e| e.to_string())?;
-            Ok((self.partition_of(&set)?, set))
+        let malformed = |reason| DecodeError::Malformed { reason };
+        let of_member = |error| match (error, &policy.kafka) {
+            (ParameterError::Value { position, reason, .. }, Some(door)) => {
+                DecodeError::Member { member: door.inputs[position].member(), reason }
+            }
+            (error, _) => malformed(error.to_string()),
         };
-        sets.iter().map(event).collect::<Result<_, String>>().map_err(malformed)
+        let event = |set: &Vec<u8>| {
+            let set = policy.tokenize(self.router.token_key(), set).map_err(of_member)?;
+            Ok((self.partition_of(&set).map_err(malformed)?, set))
+        };
+        sets.iter().map(event).collect()
     }
 
     /// Where a parameter set's row belongs.

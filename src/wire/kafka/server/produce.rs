@@ -267,16 +267,18 @@ impl Produced {
             }
             Err(refusal) => (Err(refusal), 0),
         };
-        let calls = self.topics.iter().flat_map(|(_, parts)| parts).map(Part::procedure_calls);
-        let calls = calls.fold(0, u32::saturating_add);
-        if calls > 0 && answers.is_ok() {
-            self.latency.record(&[Arrival { received_us: self.received_us, calls }], clock::stopwatch_us());
-        }
+        let mut calls = 0;
         let responses = self.topics.into_iter().map(|(name, parts)| TopicProduceResponse {
             name,
-            partition_responses: parts.into_iter().map(|part| part.response(&mut answers)).collect(),
+            partition_responses: parts
+                .into_iter()
+                .map(|part| part.response(&mut answers, &mut calls))
+                .collect(),
         });
         let response = ProduceResponse { responses: responses.collect(), throttle_time_ms };
+        if calls > 0 {
+            self.latency.record(&[Arrival { received_us: self.received_us, calls }], clock::stopwatch_us());
+        }
         self.is_answered.then_some(response)
     }
 }
@@ -289,21 +291,22 @@ fn throttle_time_ms(waited: Duration) -> i32 {
 }
 
 impl Part {
-    fn procedure_calls(&self) -> u32 {
-        if let Outcome::Waits { procedure_calls, .. } = self.outcome { procedure_calls } else { 0 }
-    }
-
-    fn response(mut self, answers: &mut Result<Answers, Refusal>) -> PartitionProduceResponse {
+    /// `done`: grows by the calls of a procedure that were carried out now.
+    fn response(
+        mut self,
+        answers: &mut Result<Answers, Refusal>,
+        done: &mut u32,
+    ) -> PartitionProduceResponse {
         let spans = std::mem::take(&mut self.spans);
-        let response = self.verdict(answers);
+        let response = self.verdict(answers, done);
         spans.end(response.error);
         response
     }
 
-    fn verdict(self, answers: &mut Result<Answers, Refusal>) -> PartitionProduceResponse {
+    fn verdict(self, answers: &mut Result<Answers, Refusal>, done: &mut u32) -> PartitionProduceResponse {
         match self.outcome {
             Outcome::Refused(refused) => refusal(self.index, refused),
-            Outcome::Waits { calls, offset_from, append_time_ms, .. } => {
+            Outcome::Waits { calls, offset_from, append_time_ms, procedure_calls } => {
                 // The first that failed: a batch is taken as a whole, or comes again.
                 let appended: Result<Vec<_>, _> =
                     calls.into_iter().map(|call| taken(answers, call)).collect();
@@ -313,6 +316,7 @@ impl Part {
                 };
                 // A batch that came before was given its time then.
                 let is_new = gave.admission == Admission::New;
+                *done = done.saturating_add(if is_new { procedure_calls } else { 0 });
                 PartitionProduceResponse {
                     index: self.index,
                     base_offset: gave.base_offset,

@@ -19,7 +19,12 @@ use std::{
     time::Instant,
 };
 use tollgate_engine::high_watermarks::{HighWatermarks, LogEnds, StreamEnds};
-use tollgate_procedures::{Kind, Registry, builtin::logs::LogRead, registry::ProcedureId, rules::Policy};
+use tollgate_procedures::{
+    Kind, Registry,
+    builtin::logs::LogRead,
+    registry::ProcedureId,
+    rules::{OnError, Policy},
+};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, TopicDef, TopicSource},
     nearest::did_you_mean,
@@ -100,18 +105,6 @@ pub(super) struct ProcedureTopic {
     pub(super) on_error: OnError,
     /// The topic that takes dead letters.
     pub(super) dead_letters: i64,
-}
-
-/// What becomes of a record that can't be carried out: the property `on_error`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OnError {
-    /// It goes to the topic of dead letters: `dlq`.
-    DeadLetter,
-    /// Nothing: `skip`.
-    Skip,
-    /// One that can't be read makes the whole batch refused; one whose procedure aborts goes to the topic of
-    /// dead letters: `reject`.
-    Reject,
 }
 
 /// Why a topic that the DDL declares can't be served.
@@ -439,7 +432,9 @@ impl Topics {
                     None => Decoder::new(&registered.parameters, &options).map_err(wrong)?,
                 };
                 let dead_letters = number_of(&declared_id(&dead_letters_of(&def.name)));
-                let on_error = on_error(&def.properties)?;
+                let door = policy.and_then(|policy| policy.kafka.as_ref());
+                let own_door = door.filter(|door| door.topic.eq_ignore_ascii_case(&def.name));
+                let on_error = own_door.and_then(|door| door.on_error).unwrap_or(on_error(&def.properties)?);
                 let decoder = RwLock::new(Arc::new(decoder));
                 let topic =
                     ProcedureTopic { procedure, policy: policy.cloned(), decoder, on_error, dead_letters };
@@ -467,12 +462,7 @@ impl Topics {
 
 fn on_error(properties: &[(String, String)]) -> Result<OnError, String> {
     let given = properties.iter().find(|(name, _)| name.eq_ignore_ascii_case("on_error"));
-    match given.map(|(_, value)| value.as_str()) {
-        None | Some("dlq") => Ok(OnError::DeadLetter),
-        Some("skip") => Ok(OnError::Skip),
-        Some("reject") => Ok(OnError::Reject),
-        Some(other) => Err(format!("on_error is dlq, skip or reject, not {other}")),
-    }
+    given.map_or(Ok(OnError::DeadLetter), |(_, value)| value.parse())
 }
 
 #[cfg(test)]

@@ -47,9 +47,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
     let text = arguments.scalar(0)?.to_string();
     Ok(match function {
         Function::EmailNormal => normal_address(&text).map(|address| Scalar::Text(address.into())),
-        Function::EmailDomain => {
-            split_address(&text).map(|(_, domain)| Scalar::Text(domain.to_ascii_lowercase().into()))
-        }
+        Function::EmailDomain => split_address(&text).map(|(_, domain)| Scalar::Text(domain.into())),
         Function::InNetwork => {
             let Some(Resource::Network(network)) = arguments.resource(1) else { return Ok(None) };
             text.trim().parse().ok().map(|address| Scalar::Truth(network.contains(address)))
@@ -64,15 +62,17 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
     })
 }
 
-/// The name and the domain of an e-mail address.
-fn split_address(text: &str) -> Option<(&str, &str)> {
-    text.trim().rsplit_once('@').filter(|(name, domain)| !name.is_empty() && !domain.is_empty())
+/// The name and the domain of an e-mail address. The domain has small letters, and no point at its end:
+/// neither tells two of them apart.
+fn split_address(text: &str) -> Option<(&str, String)> {
+    let (name, domain) = text.trim().trim_end_matches('.').rsplit_once('@')?;
+    (!name.is_empty() && !domain.is_empty()).then(|| (name, domain.to_lowercase()))
 }
 
 /// The address in the one form that all its spellings have in common.
 fn normal_address(text: &str) -> Option<String> {
     let (name, domain) = split_address(text)?;
-    let (mut name, domain) = (name.to_lowercase(), domain.to_ascii_lowercase());
+    let mut name = name.to_lowercase();
     if WITHOUT_MARKS.contains(&domain.as_str()) {
         name.truncate(name.find('+').filter(|place| *place > 0).unwrap_or(name.len()));
     }
@@ -141,6 +141,8 @@ mod tests {
             ("joe@googlemail.com", "joe@gmail.com"),
             ("J.Doe+x@outlook.com", "j.doe@outlook.com"),
             ("j.doe+x@firm.example", "j.doe+x@firm.example"),
+            ("J.oe+x@gmail.com.", "joe@gmail.com"),
+            ("x@MÜLLER.example", "x@müller.example"),
             ("+x@gmail.com", "+x@gmail.com"),
         ] {
             assert_eq!(normal_address(text).as_deref(), Some(normal), "{text}");
