@@ -132,10 +132,8 @@ export function sentence(decision, hits) {
 export function because(decision, hits = hitsOf(decision)) {
   const inside = (reason) =>
     /^[A-Z][a-z ]/.test(reason) ? reason[0].toLowerCase() + reason.slice(1) : reason;
-  let all = decision.reasons.length > 0 ? decision.reasons : hits.map((rule) => rule.name);
-  // The reason of a rule that was overruled speaks against the decision.
-  const standing = hits.filter((rule) => !rule.overruled).map((rule) => rule.reason ?? rule.name);
-  if (standing.length > 0 && standing.length < hits.length) all = [...new Set(standing)];
+  const { reasons, grounds = reasons } = decision;
+  const all = grounds.length > 0 ? grounds : hits.map((rule) => rule.name);
   const none = decision.judged_otherwise ? "no rule hit then" : "no rule hit";
   return all.map((reason, index) => (index > 0 ? inside(reason) : reason)).join("; ") || none;
 }

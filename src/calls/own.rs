@@ -32,7 +32,6 @@ pub(crate) struct Calls<'a> {
     bytes: Vec<u8>,
     by_executor: Vec<Vec<Call>>,
     count: usize,
-    /// Of all ingest batches together.
     records: u32,
     in_need: bool,
 }
@@ -53,6 +52,11 @@ impl<'a> Calls<'a> {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
+    }
+
+    /// Those of its ingest batches.
+    pub(crate) fn records(&self) -> u32 {
+        self.records
     }
 
     /// Who is to run them. Many records, or any over all partitions, take too long for the thread that keeps

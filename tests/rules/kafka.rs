@@ -289,7 +289,7 @@ fn the_records_of_a_large_batch_are_judged_in_their_order() {
 #[test]
 fn what_becomes_of_wrong_records_goes_with_the_rules() {
     let server = Server::start();
-    let comment = "-- CREATE TOPIC visits is done by the server";
+    let comment = "/* CREATE TOPIC visits is done by the server */";
     deploy_counted_visits(&server, comment, "");
     produce_to(&server, "visits", &[counted_visit(0, 1)], true);
     deploy_counted_visits(&server, comment, "on_error = 'skip',");

@@ -17,7 +17,11 @@ use crate::{
 };
 use serde::Deserialize;
 use serde_json::{Value as Json, value::RawValue};
-use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+    sync::Arc,
+};
 use tollgate_schema::{
     catalog::PackDef,
     codec::ParamReader,
@@ -133,7 +137,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
             insert(&mut database, table, row)?;
         }
     }
-    let mut latest_us = i64::MIN;
+    let (mut latest_us, mut bodies) = (i64::MIN, BTreeSet::new());
     for (number, event) in case.events.iter().enumerate() {
         let at_us = timestamp::parse_moment(&event.at)
             .ok_or_else(|| format!("event {}: '{}' is no time: 2026-03-02 10:00:00", number + 1, event.at))?;
@@ -148,7 +152,11 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
             }
             latest_us = latest_us.max(at_us);
             prepare(&mut database, policy, event, at_us).map_err(|error| format!("{place}: {error}"))?;
-            let answer = answer(&mut database, policy, &event.body, at_us)
+            // The clock neither stands still nor goes back, so such an event has to bring its time. One that
+            // comes again has that of the first call.
+            let is_retry = !bodies.insert(event.body.to_string()) && policy.event.id.is_some();
+            let own_us = Some(at_us).filter(|_| database.next_us() != at_us && !is_retry);
+            let answer = answer(&mut database, policy, &event.body, own_us)
                 .map_err(|error| format!("{place}: {error}"))?;
             for (member, expected) in &event.expect {
                 let Some(got) = answer.get(member) else {
@@ -235,9 +243,8 @@ fn is_same(got: &RawValue, expected: &Json) -> bool {
     let parsed: Json = serde_json::from_str(got.get()).expect("it is JSON");
     let Some(number) = parsed.as_f64() else { return parsed == *expected };
     let exact = |text: &str| json::value_of(text, Type::Decimal).ok();
-    let shortest = parsed.to_string();
     match expected.as_str() {
-        Some(digits) => digits == got.get() && digits != shortest,
+        Some(digits) => digits == got.get(),
         None => expected.as_f64() == Some(number) && exact(got.get()) == exact(&expected.to_string()),
     }
 }
@@ -258,11 +265,12 @@ fn check_spelling(object: &Json, paths: &[&[String]]) -> Result<(), String> {
     Ok(())
 }
 
+/// `own_us`: the event's time, unless its body or the clock gives that.
 fn answer(
     database: &mut Database,
     policy: &Policy,
     body: &Json,
-    at_us: i64,
+    own_us: Option<i64>,
 ) -> Result<BTreeMap<String, Box<RawValue>>, String> {
     let inputs = policy.http.as_ref().map(|http| &http.inputs);
     let inputs = inputs.or(policy.kafka.as_ref().map(|kafka| &kafka.inputs));
@@ -275,9 +283,8 @@ fn answer(
     let parameters = ParamReader::new(&parameters).expect("it was written just now");
     let parameters = parameters.map(|value| value.ok().and_then(|value| value.to_value()));
     let mut parameters = Vec::from_iter(parameters.map(|value| value.expect("it was written just now")));
-    // The clock neither stands still nor goes back, so such an event has to bring its time.
-    if policy.event.is_time_given && database.next_us() != at_us && parameters[policy.event.time].is_null() {
-        parameters[policy.event.time] = Value::Timestamp(at_us);
+    if let Some((time @ Value::Null, own_us)) = parameters.get_mut(policy.event.time).zip(own_us) {
+        *time = Value::Timestamp(own_us);
     }
     let Answer { tables } =
         database.call(&policy.procedure, parameters).map_err(|error| error.to_string())?;

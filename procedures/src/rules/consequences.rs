@@ -11,7 +11,7 @@ use super::{
     policy::{EntityPath, Policy, Precedence, Rule},
 };
 use crate::{abort::Abort, builtin::tables::TollgateLists, transaction::Outcome};
-use std::borrow::Cow;
+use std::{borrow::Cow, cmp::Reverse};
 use tollgate_schema::{
     catalog::TableId, dynamic, record::default_value, store::Store, typed::Access, value::Value,
 };
@@ -94,14 +94,21 @@ impl Policy {
         outcome: Outcome,
     ) -> impl Iterator<Item = (Option<&Rule>, &Consequence)> {
         let rules = hits.iter().map(|hit| &self.rules[usize::from(*hit)]);
-        // Who is allowed past a rule is not punished by it.
-        let is_allowed = rules.clone().map(|rule| rule.precedence).max() == Some(Precedence::Allow);
+        let strongest = rules.clone().map(|rule| rule.precedence).max();
         let writing = rules.filter(move |rule| {
-            let is_overridden =
-                || is_allowed && rule.precedence == Precedence::Plain && self.is_against(rule);
+            // Who is allowed past a rule is not punished by it, and whom a final rule stops gains nothing.
+            let is_overridden = || match (rule.precedence, strongest) {
+                (Precedence::Plain, Some(Precedence::Allow)) => self.is_against(rule),
+                (Precedence::Allow, Some(Precedence::Final)) => self.is_overruled(rule, outcome),
+                _ => false,
+            };
             !rule.consequences.is_empty() && !is_overridden()
         });
-        let of_rules = writing.flat_map(|rule| rule.consequences.iter().map(move |one| (Some(rule), one)));
+        // Of the rules that set a column, the first of the strongest counts.
+        let mut writing = Vec::from_iter(writing);
+        writing.sort_by_key(|rule| Reverse(rule.precedence));
+        let of_rules =
+            writing.into_iter().flat_map(|rule| rule.consequences.iter().map(move |one| (Some(rule), one)));
         let otherwise = self.otherwise_consequences.iter().filter(|_| hits.is_empty()).map(|one| (None, one));
         let mut columns = Vec::new();
         of_rules.chain(otherwise).filter(move |(_, consequence)| match **consequence {
@@ -109,7 +116,6 @@ impl Policy {
                 outcome == Outcome::Accept || self.entities[entity].ledgers[ledger].kind != LedgerKind::Reward
             }
             Consequence::List { .. } => true,
-            // Of the rules that set a column, the first counts.
             Consequence::Set { entity, column, .. } => {
                 let is_first = !columns.contains(&(entity, column));
                 columns.push((entity, column));

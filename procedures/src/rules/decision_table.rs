@@ -107,6 +107,7 @@ fn doubt_of_headings(headers: &csv::StringRecord) -> Option<String> {
 
 /// Of a cell that reads like a condition, and would be taken for a text.
 fn doubt_of_text(subject: &str, cell: &str) -> Option<String> {
+    // In small letters and without blanks.
     const BEGINNINGS: [&str; 15] = [
         "notin[",
         "notin(",
@@ -148,15 +149,10 @@ fn doubt_of_numbers(cell: &str, has_semicolons: bool) -> Option<String> {
     if let Some(number) = words(&['.']).find(|word| has_semicolons && may_group_thousands(word)) {
         return Some(format!("in {number} the point is a decimal point, so write thousands without one"));
     }
-    let may_be_one = |word: &&str| match Vec::from_iter(word.trim_end_matches(',').split(','))[..] {
-        [whole, fraction] if has_semicolons => is_number(whole) && is_number(fraction),
-        [_, ref groups @ ..] => groups.iter().any(|group| group.len() == 3 && group.starts_with("00")),
-        [] => false,
-    };
-    if let Some(numbers) = words(&['.', ',']).find(may_be_one).filter(|_| cell.starts_with("in ")) {
-        return Some(format!(
-            "{numbers} would be several numbers: write one as 1000 or 9.99, and several with a blank behind each comma"
-        ));
+    let groups_thousands =
+        |word: &&str| word.split(',').skip(1).any(|it| it.len() == 3 && it.starts_with("00"));
+    if let Some(numbers) = words(&['.', ',']).find(groups_thousands).filter(|_| cell.starts_with("in ")) {
+        return Some(format!("{numbers} would be several numbers: write thousands without a comma"));
     }
     let (least, most) = cell.trim_start_matches(['<', '>', '=', '!']).split_once('-')?;
     (has_operator(cell) && is_number(least) && is_number(most) && !least.ends_with(' '))
@@ -259,12 +255,11 @@ mod tests {
             ("km,action,action\n1,STOP,", "two columns are called action"),
             ("km,action\n1, \"STOP\"", "a part of the action"),
             ("km,action\n>= 100-200,STOP", "would subtract"),
-            ("km;action\nin [9,99];STOP", "9,99 would be several"),
             ("km,action\n\"in [1,000, 2,000]\",STOP", "would be several"),
         ] {
             assert!(doubt(text).contains(told), "{text}");
         }
-        for row in [">= -100;<= 2e-3", "in [9, 99];in [1,2,3]", "> 100 - 20;> limit-20"] {
+        for row in [">= -100;<= 2e-3", "in [5411,5412];in [1,2,3]", "> 100 - 20;> limit-20"] {
             assert_eq!(doubt(&format!("km;km;action\n{row};STOP")), "", "{row}");
         }
     }

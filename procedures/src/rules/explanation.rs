@@ -9,13 +9,13 @@ use super::{
     hex,
     histories::{EntityHistory, PastEvent},
     language::{Observations, Part, Truth},
-    policy::{Case, Fill, Judgement, Level, NO_SCORE, Policy, Rule, Told},
+    policy::{Case, Fill, Judgement, Level, NO_SCORE, Policy, Precedence, Rule, Told},
     stored::{Circumstances, DecisionId, StoredDecision},
+    texts::Texts,
 };
 use crate::transaction::Outcome;
 use serde_json::{Map, Value as Json, json, value::RawValue};
 use std::{
-    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -95,7 +95,8 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
     explained.insert("values".to_string(), values.into());
     let seen = Observations::decode(&policy.program, &decision.seen);
     let case = seen.as_ref().map(|seen| Case { event: &event, at_us: decision.at_us, seen });
-    let grounds = case.as_ref().ok().and_then(|case| grounds_that_stand(policy, case, decision));
+    let grounds = case.as_ref().ok().and_then(|case| grounds(policy, case, &decision.judgement));
+    explained.extend(grounds.as_ref().map(|grounds| ("grounds".to_string(), json!(grounds))));
     explained.insert("sentence".to_string(), sentence(decision, grounds).into());
     match case {
         Ok(case) => {
@@ -121,7 +122,7 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
 /// What the rules alone do not show of how the action came about, and what they wrote, in sentences.
 fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> Vec<String> {
     let (&Case { event, at_us, seen }, judgement) = (case, &decision.judgement);
-    let is_hit = |rule: &Rule| judgement.rules.iter().any(|hit| *hit == rule.name);
+    let is_hit = |rule: &Rule| has_hit(rule, judgement);
     let hits: Vec<&Rule> = policy.rules.iter().filter(|rule| is_hit(rule)).collect();
     let deciding = hits.iter().copied().fold(None, Rule::deciding);
     let deciding = deciding.filter(|rule| rule.action.as_deref() == Some(&judgement.action));
@@ -211,7 +212,7 @@ fn meanings_of_names(policy: &Policy, case: &Case<'_>, hits: &[&Rule]) -> impl I
 fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &StoredDecision<'_>) -> Json {
     let program = &policy.program;
     let holds = program.holds(rule.condition, case.event, case.at_us, case.seen);
-    let is_hit = decision.judgement.rules.iter().any(|hit| *hit == rule.name);
+    let is_hit = has_hit(rule, &decision.judgement);
     let parts = program.explain(rule.condition, case.event, case.at_us, case.seen);
     let parts: Vec<Json> = parts
         .into_iter()
@@ -230,10 +231,10 @@ fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &Stored
         "when": rule.when,
         "parts": parts,
     });
-    if is_hit && policy.is_overruled(rule, decision.judgement.outcome) {
+    if has_lost(policy, rule, &decision.judgement) {
         explained["overruled"] = true.into();
     }
-    if is_hit && holds == Truth::Unknown {
+    if is_hit && program.overflows(rule.condition, case.event, case.at_us, case.seen) {
         explained["overflows"] = true.into();
     }
     explained
@@ -248,26 +249,44 @@ fn truth(truth: Truth) -> Option<bool> {
     }
 }
 
-/// What the other rules that hit say, if some were overruled: their reasons speak against the decision.
-fn grounds_that_stand(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> Option<String> {
-    let judgement = &decision.judgement;
-    let hits = policy.rules.iter().filter(|rule| judgement.rules.iter().any(|hit| *hit == rule.name));
-    let (overruled, standing): (Vec<&Rule>, _) =
-        hits.partition(|rule| policy.is_overruled(rule, judgement.outcome));
-    if overruled.is_empty() || standing.is_empty() {
+/// Whether a rule that hit has lost: it wanted another outcome, or an allowing rule let the event past it.
+fn has_lost(policy: &Policy, rule: &Rule, judgement: &Judgement<'_>) -> bool {
+    let allows = |other: &Rule| other.precedence == Precedence::Allow && has_hit(other, judgement);
+    let is_let_past =
+        || judgement.outcome == Outcome::Accept && policy.is_against(rule) && policy.rules.iter().any(allows);
+    has_hit(rule, judgement) && (policy.is_overruled(rule, judgement.outcome) || is_let_past())
+}
+
+fn has_hit(rule: &Rule, judgement: &Judgement<'_>) -> bool {
+    judgement.rules.iter().any(|hit| *hit == rule.name)
+}
+
+/// What speaks for a decision, where its reasons would mislead: some are of rules that lost, or a rule with
+/// an action has none. A rule without a reason is named.
+fn grounds(policy: &Policy, case: &Case<'_>, judgement: &Judgement<'_>) -> Option<Texts> {
+    let hits = policy.rules.iter().filter(|rule| has_hit(rule, judgement));
+    let (lost, standing): (Vec<&Rule>, _) = hits.partition(|rule| has_lost(policy, rule, judgement));
+    let lacks_one = standing.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());
+    let misleads = !lost.is_empty() || lacks_one && !judgement.reasons.is_empty();
+    if standing.is_empty() || !misleads {
         return None;
     }
-    let mut grounds: Vec<Cow<'_, str>> = Vec::new();
-    for rule in standing {
-        let reason = rule.reason.map(|id| policy.program.text(id, case.event, case.at_us, case.seen));
-        grounds.extend(Some(reason.unwrap_or(Cow::from(&rule.name))).filter(|it| !grounds.contains(it)));
+    let (mut grounds, mut write) =
+        (Texts::default(), policy.program.text_writer(case.event, case.at_us, case.seen));
+    grounds.fill(standing.into_iter(), |rule, out| match rule.reason {
+        Some(reason) => write(reason, out),
+        None => out.push_str(&rule.name),
+    });
+    // The last reason of a decision without a score says what was missing.
+    if let Some(missing) = judgement.reasons.iter().last().filter(|_| judgement.score == Some(NO_SCORE)) {
+        grounds.push(missing);
     }
-    Some(grounds.join("; "))
+    Some(grounds)
 }
 
 /// The answer in a sentence: `REJECT, score 72: High-risk country; The device is an emulator.` It gives those
 /// grounds, or else the decision's reasons.
-fn sentence(decision: &StoredDecision<'_>, grounds: Option<String>) -> String {
+fn sentence(decision: &StoredDecision<'_>, grounds: Option<Texts>) -> String {
     let judgement = &decision.judgement;
     let mut sentence = judgement.action.to_string();
     match judgement.score {
@@ -279,7 +298,7 @@ fn sentence(decision: &StoredDecision<'_>, grounds: Option<String>) -> String {
         Some(score) => sentence.push_str(&format!(", score {score}")),
     }
     if let Some(grounds) = grounds {
-        sentence.push_str(&format!(": {grounds}."));
+        sentence.push_str(&format!(": {}.", grounds.joined()));
     } else if judgement.reasons.is_empty() && judgement.rules.is_empty() {
         sentence.push_str(": no rule hit.");
     } else if judgement.reasons.is_empty() {

@@ -394,9 +394,13 @@ impl Events<'_> {
         let table = policy.own_tables.number(TollgateDecisions::ID);
         for kept in made_in(self.store, table, at_us..at_us.saturating_add(1)) {
             let decision = StoredDecision::read(kept.decision())?;
-            let key = || Some(decision.event_for(&policy.event).swap_remove(policy.home()));
-            if (&*decision.pack, &*decision.policy, decision.at_us) == (&policy.pack, &policy.name, at_us)
-                && key() == self.column(row, Fill::Value(policy.home()))
+            // Another event may have been given this one's time.
+            let has =
+                |(value, position)| self.column(row, Fill::Value(position)).unwrap_or(Value::Null) == value;
+            let action = self.column(row, Fill::Told(Told::Action));
+            if (&*decision.pack, &*decision.policy) == (&policy.pack, &policy.name)
+                && decision.event_for(&policy.event).into_iter().zip(0..).all(has)
+                && action.is_none_or(|action| action == Value::from(&*decision.judgement.action))
             {
                 return Ok(Some((id_of(kept.id()), decision.into_owned())));
             }

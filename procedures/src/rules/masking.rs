@@ -183,7 +183,9 @@ impl Walk<'_> {
             ("event", id) if personal.has_personal_id => self.hide(id),
             ("id", id) if personal.has_personal_decision_id => self.hide(id),
             ("money", amount) if personal.has_personal_money => self.hide(amount),
-            ("reasons" | "reason" | "customer" | "sentence", text) if personal.has_personal_reason => {
+            ("reasons" | "grounds" | "reason" | "customer" | "sentence", text)
+                if personal.has_personal_reason =>
+            {
                 self.hide(text)
             }
             (_, other) => self.value(other, personal),

@@ -178,17 +178,10 @@ fn schema_of(pack: &PackDef) -> &str {
 pub(crate) fn ddl_of(pack: &PackDef) -> String {
     let tables = schema_of(pack);
     let files = pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX)).cloned().collect();
-    // A pack may declare its topic itself. Its DDL may name tables of others, so it can't be parsed here.
-    let code = tables.lines().map(|line| line.split_once("--").map_or(line, |(code, _)| code));
-    let words =
-        Vec::from_iter(code.flat_map(|code| code.split([' ', '\t', ';'])).filter(|it| !it.is_empty()));
-    let is_declared = |topic: &str| {
-        let is_it = |three: &[&str]| {
-            three.iter().zip(["CREATE", "TOPIC", topic]).all(|(a, b)| a.eq_ignore_ascii_case(b))
-        };
-        words.windows(3).any(is_it)
-    };
-    let topics = compile::topics_of(pack).into_iter().filter(|(topic, _)| !is_declared(topic));
+    let declared = ddl::created_topics(tables);
+    let topics = compile::topics_of(pack)
+        .into_iter()
+        .filter(|(topic, _)| !declared.contains(&topic.to_ascii_uppercase()));
     let topics: String = topics
         .map(|(topic, procedure)| {
             format!("CREATE TOPIC {topic} EXECUTE PROCEDURE {procedure} PROPERTIES (topic.format=json);\n")

@@ -688,8 +688,10 @@ impl Policy {
         let overriding = deciding.filter(|rule| rule.precedence != Precedence::Plain);
         let action = overriding.and_then(|rule| rule.action.as_ref()).unwrap_or(action);
         let outcome = self.outcome(action);
-        let mut standing =
-            hit().take_while(|_| has_customer).filter(|rule| !self.is_overruled(rule, outcome));
+        let agrees = |rule: &&Rule| {
+            !self.is_overruled(rule, outcome) && (outcome == Outcome::Accept || self.is_against(rule))
+        };
+        let mut standing = hit().take_while(|_| has_customer).filter(agrees);
         let customer =
             overriding.map_or_else(|| standing.find_map(|rule| rule.customer), |rule| rule.customer);
         let severity = deciding.and_then(|rule| rule.severity);

@@ -4,6 +4,7 @@ mod lifetimes;
 mod noon;
 mod shapes;
 mod surprises;
+mod verdicts;
 mod windows;
 
 use super::{cases, *};
@@ -350,7 +351,7 @@ fn a_test_case_compares_numbers_to_their_last_digit() {
     let members = ", size = 9007199254740993, price = '100000000.000000000001'";
     let passes = |expected| failure_of("", &[("10:00", members, expected)]).is_empty();
     assert_eq!(["size = 9007199254740993", "price = '100000000.000000000001'"].map(passes), [true; 2]);
-    let others = ["size = 9007199254740992", "price = 100000000", "size = '9007199254740993'"];
+    let others = ["size = 9007199254740992", "price = 100000000", "price = '100000000'"];
     assert_eq!(others.map(passes), [false; 3]);
     assert_eq!(failure_of("", &[("10:00", ", size = 5, price = 2.5", "size = 5.0, price = 2.50")]), "");
 }

@@ -106,6 +106,16 @@ pub fn dropped_topics(text: &str) -> Vec<String> {
     statements.into_iter().filter_map(name).collect()
 }
 
+/// The topics that a text of DDL makes, in upper case.
+pub fn created_topics(text: &str) -> Vec<String> {
+    let statements = read::script(text, false).map(|(statements, _)| statements).unwrap_or_default();
+    let name = |statement| match statement {
+        Statement::CreateTopic(create) => Some(create.name.text.to_ascii_uppercase()),
+        _ => None,
+    };
+    statements.into_iter().filter_map(name).collect()
+}
+
 /// The table, stream or view that a statement makes or changes.
 fn written(statement: &Statement) -> Option<&Name> {
     match statement {

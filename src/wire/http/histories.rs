@@ -72,7 +72,9 @@ pub(super) async fn show(
     let (registry, mut histories) = (shared.router.registry(), Vec::new());
     let mut as_token = Ok(());
     let policies = registry.policies().iter().filter(|policy| policy.schedule.is_none());
-    for policy in policies.filter(|policy| is(&wanted.policy, &policy.name)) {
+    for policy in policies
+        .filter(|policy| [&policy.name, &policy.full_name].into_iter().any(|name| is(&wanted.policy, name)))
+    {
         for entity in (0..policy.entities.len()).filter(|at| is(&wanted.kind, &policy.entities[*at].name)) {
             let kind = &policy.entities[entity].name;
             if !caller.may_look_up(policy, registry.catalog(), kind) {

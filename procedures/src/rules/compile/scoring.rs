@@ -8,6 +8,7 @@ use super::{
     },
     PolicyCompiler,
 };
+use std::collections::BTreeMap;
 use tollgate_schema::{types::Type, value::Value};
 
 /// More points than a score needs to be told apart.
@@ -66,7 +67,9 @@ impl PolicyCompiler<'_> {
             scores.push(score as i16);
         }
         let coverage_min = score.coverage.as_ref().map_or(1, |coverage| *coverage.get_ref());
-        let levels = self.levels(at, scores.iter().copied().max().map_or(0, i64::from))?;
+        let reached =
+            &scores[..=(reachable_points(rules, groups).clamp(points_min, points_max) - points_min) as usize];
+        let levels = self.levels(at, reached.iter().copied().max().map_or(0, i64::from))?;
         Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels })
     }
 
@@ -98,6 +101,25 @@ impl PolicyCompiler<'_> {
         }
         Some(levels)
     }
+}
+
+/// No event gets more points: a group has its limit, and of a table's rows only the first may count.
+fn reachable_points(rules: &[Rule], groups: &[(String, i64)]) -> i64 {
+    let of_group = |group: Option<usize>| {
+        let (mut points, mut of_tables) = (0, BTreeMap::new());
+        for rule in rules.iter().filter(|rule| rule.group == group && rule.points > 0) {
+            match rule.first_of {
+                Some(table) => {
+                    let most = of_tables.entry(table).or_insert(0);
+                    *most = rule.points.max(*most);
+                }
+                None => points += rule.points,
+            }
+        }
+        points + of_tables.values().sum::<i64>()
+    };
+    let grouped = groups.iter().enumerate().map(|(group, (_, most))| of_group(Some(group)).min(*most));
+    grouped.fold(of_group(None), i64::saturating_add)
 }
 
 /// A score is told in whole points; fractions are cut off.

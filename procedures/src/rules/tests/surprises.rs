@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use tollgate_schema::{store::Store, typed::Access};
 
 /// [`pack_of`] one rule, with a piece of its policy replaced, and more behind it.
-fn edited(from: &str, to: &str, more: &str) -> PackDef {
+pub(super) fn edited(from: &str, to: &str, more: &str) -> PackDef {
     let mut pack = pack_of(&["size > 5"]);
     assert!(pack.files[1].1.contains(from), "{from}");
     pack.files[1].1 = pack.files[1].1.replace(from, to) + more;
@@ -17,14 +17,14 @@ fn with_file(mut pack: PackDef, name: &str, text: &str) -> PackDef {
     pack
 }
 
-const TABLE: &str = "[[table]]\nname = 't'\nfile = 't.csv'\n";
+pub(super) const TABLE: &str = "[[table]]\nname = 't'\nfile = 't.csv'\n";
 
 /// [`pack_of`] one rule with these tables above it, whose file has these rows.
-fn tables(declarations: &str, rows: &str) -> PackDef {
+pub(super) fn tables(declarations: &str, rows: &str) -> PackDef {
     with_file(edited("[[rule]]", &format!("{declarations}[[rule]]"), ""), "t.csv", rows)
 }
 
-fn with_ddl(mut pack: PackDef, ddl: &str) -> PackDef {
+pub(super) fn with_ddl(mut pack: PackDef, ddl: &str) -> PackDef {
     pack.files[0].1 += ddl;
     pack
 }
@@ -38,13 +38,13 @@ fn with_second_policy(table: &str, more_of_event: &str) -> PackDef {
     with_file(with_ddl(pack, &others), "second.toml", &copy)
 }
 
-fn running(pack: &PackDef) -> Database {
+pub(super) fn running(pack: &PackDef) -> Database {
     let registry = Registry::new().pack(pack).unwrap_or_else(|error| panic!("{error}"));
     Database::new(registry.over(registry.catalog().clone()))
 }
 
 /// The decision about a thing of that size, as it is kept and as it is explained.
-fn explained(database: &mut Database, size: i64) -> (StoredDecision<'static>, Json) {
+pub(super) fn explained(database: &mut Database, size: i64) -> (StoredDecision<'static>, Json) {
     let answer = database.call("things", (1, Value::Null, size, size, "kind")).expect("a decision");
     let id = parse_id(&answer.get::<String>("id")).expect("an id");
     let policy = database.registry().policies().get("things", "things").expect("it runs").clone();
@@ -54,7 +54,7 @@ fn explained(database: &mut Database, size: i64) -> (StoredDecision<'static>, Js
 }
 
 /// The action for a thing of that size, and what its explanation remarks.
-fn decide(database: &mut Database, size: i64) -> (String, Json) {
+pub(super) fn decide(database: &mut Database, size: i64) -> (String, Json) {
     let (decision, explained) = explained(database, size);
     (decision.judgement.action.into_owned(), explained["remarks"].clone())
 }
@@ -203,6 +203,15 @@ fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
                 &format!("[score]\n{LEVEL}{}", LEVEL.replace('0', "120")),
             ),
             "a score is at most 100",
+        ),
+        (edited("time = 'at'", "time = 'at', label = 'action'", ""), "a label would overwrite that"),
+        (
+            edited(
+                "time = 'at'",
+                "time = 'at', columns = { kind = 'decision.action' }",
+                "[http]\npath = '/things'\nbody = { owner_id = 'owner', size = 'size', kind = 'kind' }",
+            ),
+            "what callers give would be lost",
         ),
         (edited("action = 'STOP'", "points = 60", ""), "the points of the rule r0 count only"),
         (edited("", "", &format!("[score]\n{LEVEL}")), "not the action of the rule r0"),
@@ -649,33 +658,6 @@ fn seconds_since_1970_are_for_a_timestamp() {
 }
 
 #[test]
-fn a_rule_that_was_overruled_speaks_neither_in_the_sentence_nor_to_the_customer() {
-    let trusted =
-        "[[rule]]\nname = 'r1'\nwhen = 'size > 0'\naction = 'PASS'\nreason = 'Trusted'\ncustomer = 'Welcome'";
-    let mut database = running(&edited("", "", trusted));
-    let told = [6, 1].map(|size| {
-        let (decision, explained) = explained(&mut database, size);
-        json!([explained["sentence"], decision.judgement.customer, explained["rules"][1]["overruled"]])
-    });
-    assert_eq!(told, [json!(["STOP: r0.", null, true]), json!(["PASS: Trusted.", "Welcome", null])]);
-}
-
-#[test]
-fn points_that_are_not_the_score_are_explained_and_a_level_beyond_them_is_warned_of() {
-    let levels = "[score]\n[[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'PASS'\n\
-                  [[level]]\nfrom = 70\nlevel = 'HIGH'\naction = 'STOP'\n";
-    let with = |points: i64| edited("action = 'STOP'", &format!("points = {points}"), levels);
-    let remark = "The rules that hit have 150 points, which [score] makes 100.";
-    assert_eq!(decide(&mut running(&with(150)), 6), ("STOP".to_string(), json!([remark])));
-    let warnings = |points| {
-        let (_, found) = check(&Registry::new(), &with(points)).expect("it may run");
-        Vec::from_iter(found.into_iter().map(|found| found.message))
-    };
-    assert_eq!(warnings(69), ["no event is HIGH: the rules give a score of at most 69"]);
-    assert!(warnings(70).is_empty());
-}
-
-#[test]
 fn a_list_whose_entries_are_read_in_another_way_is_warned_of() {
     let policies = |of: &str| {
         let pack = edited("size > 5", &format!("{of} in lists.known"), &format!("[lists]\nknown = '{of}'"));
@@ -695,4 +677,16 @@ fn a_topic_that_executes_another_procedure_is_no_policy_s() {
     let pack = with_ddl(pack, "CREATE TOPIC taken EXECUTE PROCEDURE things.insert;");
     let found = check(&Registry::new(), &pack).map(drop).expect_err("it would judge no record");
     assert!(found[0].message.starts_with("the topic taken does not execute things"), "{found:?}");
+}
+
+#[test]
+fn columns_that_nothing_fills_are_warned_of() {
+    let stream =
+        "CREATE STREAM told PARTITION ON COLUMN owner_id (owner_id BIGINT NOT NULL, kinds VARCHAR(8));";
+    let mut pack = with_ddl(edited("", "", "[publish]\nstream = 'told'"), stream);
+    pack.files[0].1 = pack.files[0].1.replace("price DECIMAL", "level VARCHAR(8)");
+    let (_, found) = check(&Registry::new(), &pack).expect("it may run");
+    let [of_level, of_stream] = &found[..] else { panic!("{found:?}") };
+    assert!(of_level.message.starts_with("level stays empty"), "{of_level}");
+    assert!(of_stream.message.ends_with("fills TOLD.kinds; did you mean kind?"), "{of_stream}");
 }

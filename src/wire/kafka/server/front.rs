@@ -41,6 +41,8 @@ pub(crate) struct KafkaFront {
     producer_ids: Mutex<Range<i64>>,
     /// One topic is made or changed at a time.
     pub(super) changing: tokio::sync::Mutex<()>,
+    /// Held by whoever pauses in a batch of records: only one lies decompressed while others have their turn.
+    pub(super) long_reading: tokio::sync::Mutex<()>,
     /// Held by those who count on it that no topic is deleted.
     pub(super) topics_stay: tokio::sync::RwLock<()>,
     pub(super) removals: Removals,
@@ -79,6 +81,7 @@ impl KafkaFront {
             room: SharedBudget::default(),
             producer_ids: Mutex::new(0..0),
             changing: tokio::sync::Mutex::default(),
+            long_reading: tokio::sync::Mutex::default(),
             topics_stay: tokio::sync::RwLock::default(),
             removals: Removals::default(),
             is_closed: tokio::sync::watch::Sender::default(),

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     calls::{
         own::{Calls, Place},
-        router::CallRouter,
+        router::{CallRouter, Refusal},
     },
     format::{DecodeError, Decoder},
     limits,
@@ -110,7 +110,13 @@ impl Inbound<'_> {
         let procedure = &registry.get(self.procedure.procedure).procedure;
         let reader = RecordReader::new(&shared.router, self.procedure, procedure)?;
         let mut batches = IngestBatches::new(self.head(home), procedure.kind, shared.config.partitions);
-        let unknown_schemas = self.sort(&reader, &mut batches).await?;
+        let unknown_schemas = self.sort(&reader, &mut batches, calls.records()).await?;
+        // Rules that want tokens now would make dead letters of these records, with their numbers in clear.
+        let now = shared.router.registry();
+        let policy = now.get(self.procedure.procedure).procedure.policy.as_deref();
+        if policy.zip(reader.policy).is_some_and(|(now, then)| now.event.tokens != then.event.tokens) {
+            return Err(Refusal::Busy.into());
+        }
         if !unknown_schemas.is_empty() {
             return Ok(Added::UnknownSchemas(unknown_schemas));
         }
@@ -146,17 +152,22 @@ impl Inbound<'_> {
 
     /// Puts each record into the batch of its partition; those that can't be read into that of the home.
     /// Answers the schemas that are not known and were not asked for: without them the batches are of no use.
+    /// `records_before`: those of the request's earlier batches, with which these take their turns.
     async fn sort(
         &self,
         reader: &RecordReader<'_>,
         batches: &mut IngestBatches<'_>,
+        records_before: u32,
     ) -> Result<BTreeSet<u32>, Refused> {
         let mut refused: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
         let has_tokens = reader.translating_policy.is_some_and(Policy::has_tokens);
         let (mut set, mut headers) = (Vec::new(), Vec::new());
+        let first = records_before % limits::KAFKA_RECORDS_A_TURN + 1;
+        let pauses = first + self.batch.head.record_count.unsigned_abs() >= limits::KAFKA_RECORDS_A_TURN;
+        let _alone = if pauses { Some(self.front.long_reading.lock().await) } else { None };
         let mut records = self.batch.records(limits::KAFKA_PLAIN_BYTES_MAX)?;
-        for number in 1.. {
+        for number in first.. {
             if number % limits::KAFKA_RECORDS_A_TURN == 0 {
                 tokio::task::yield_now().await;
             }

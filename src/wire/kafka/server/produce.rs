@@ -267,17 +267,20 @@ impl Produced {
             }
             Err(refusal) => (Err(refusal), 0),
         };
-        let mut calls = 0;
+        let mut procedure_calls = 0;
         let responses = self.topics.into_iter().map(|(name, parts)| TopicProduceResponse {
             name,
             partition_responses: parts
                 .into_iter()
-                .map(|part| part.response(&mut answers, &mut calls))
+                .map(|part| part.response(&mut answers, &mut procedure_calls))
                 .collect(),
         });
         let response = ProduceResponse { responses: responses.collect(), throttle_time_ms };
-        if calls > 0 {
-            self.latency.record(&[Arrival { received_us: self.received_us, calls }], clock::stopwatch_us());
+        if procedure_calls > 0 {
+            self.latency.record(
+                &[Arrival { received_us: self.received_us, calls: procedure_calls }],
+                clock::stopwatch_us(),
+            );
         }
         self.is_answered.then_some(response)
     }
@@ -291,19 +294,23 @@ fn throttle_time_ms(waited: Duration) -> i32 {
 }
 
 impl Part {
-    /// `done`: grows by the calls of a procedure that were carried out now.
+    /// `all_calls` grows by its `procedure_calls`, unless they were refused or came before.
     fn response(
         mut self,
         answers: &mut Result<Answers, Refusal>,
-        done: &mut u32,
+        all_calls: &mut u32,
     ) -> PartitionProduceResponse {
         let spans = std::mem::take(&mut self.spans);
-        let response = self.verdict(answers, done);
+        let response = self.verdict(answers, all_calls);
         spans.end(response.error);
         response
     }
 
-    fn verdict(self, answers: &mut Result<Answers, Refusal>, done: &mut u32) -> PartitionProduceResponse {
+    fn verdict(
+        self,
+        answers: &mut Result<Answers, Refusal>,
+        all_calls: &mut u32,
+    ) -> PartitionProduceResponse {
         match self.outcome {
             Outcome::Refused(refused) => refusal(self.index, refused),
             Outcome::Waits { calls, offset_from, append_time_ms, procedure_calls } => {
@@ -316,7 +323,7 @@ impl Part {
                 };
                 // A batch that came before was given its time then.
                 let is_new = gave.admission == Admission::New;
-                *done = done.saturating_add(if is_new { procedure_calls } else { 0 });
+                *all_calls = all_calls.saturating_add(if is_new { procedure_calls } else { 0 });
                 PartitionProduceResponse {
                     index: self.index,
                     base_offset: gave.base_offset,
