@@ -190,11 +190,16 @@ impl Caller {
     /// An answer about decisions as he may see it. If he sees personal values, the audit trail calls it
     /// `source`, followed by its key or id as the masked answer has that: auditors may see no personal value.
     pub(crate) fn view_of(&self, registry: &Registry, answer: Json, source: &str) -> Json {
+        self.view_by(|answer| masking::mask(registry, None, answer), answer, source)
+    }
+
+    /// The same for any answer. `mask` hides what is personal in it, and says whether there was anything.
+    pub(crate) fn view_by(&self, mask: impl FnOnce(&mut Json) -> bool, answer: Json, source: &str) -> Json {
         if self.security.is_open() {
             return answer;
         }
         let mut masked = answer.clone();
-        if !masking::mask(registry, &mut masked) || !self.rights.has(Permission::Personal) {
+        if !mask(&mut masked) || !self.rights.has(Permission::Personal) {
             return masked;
         }
         match masked["key"].as_str().or(masked["id"].as_str()) {

@@ -173,3 +173,40 @@ fn a_personal_key_is_in_no_id_of_a_decision() {
     assert!(seen.contains(r#""id":"****""#), "{seen}");
     assert_recorded(&server, "personal_read|admin|http 127.0.0.1|decision ****");
 }
+
+#[test]
+fn what_a_rule_has_said_stays_masked_in_ledgers_and_lists_and_after_the_rule_has_changed() {
+    let server = shop();
+    let deploy = |policy: &str| {
+        let pack = json!({ "files": { "schema.sql": SCHEMA, "orders.toml": policy } });
+        administer(&server, "POST", "/api/v1/packs/shop", &pack);
+    };
+    let order = |id: &str| {
+        let order = json!({ "customer": 7, "id": id, "email": EMAIL, "cents": 777 });
+        administer(&server, "POST", "/api/v1/orders", &order);
+    };
+    let get =
+        |name, path: &str| server.request(&user(name), "GET", &format!("/api/v1/{path}"), "").unwrap().body;
+    let declarations = "[penalties]\nheat = { of = 'buyer', lasts = '1d' }\n[lists]\nbuyers = 'customer'";
+    deploy(&format!(
+        "{POLICY}severity = 'email'\ngive = {{ heat = 5 }}\nlist = {{ buyers = '1d' }}\n{declarations}"
+    ));
+    order("o2");
+    let plain = POLICY.replace("{address} is", "It is").replace("address.", "email.").replace("let = ", "# ");
+    deploy(&format!("{plain}{declarations}"));
+    order("o3");
+    deploy(&format!("{plain}{declarations}").replace("500", "600"));
+
+    let of_decisions =
+        ["decisions", "decisions/o2", "decisions/about/7", "packs/shop/policies/orders/reviews"];
+    for path in of_decisions.into_iter().chain(["packs/shop/ledgers/heat/7", "lists/buyers"]) {
+        let (masked, whole) = (get("clerk", path), get("officer", path));
+        assert!(
+            whole.contains(&format!("{EMAIL}! is")) && !masked.contains("ann@"),
+            "{path}: {masked}\n{whole}"
+        );
+    }
+    assert!(get("clerk", "decisions/o2").contains("REVIEW: ****"));
+    // An explanation knows the rules of its time, and those showed nothing personal.
+    assert!(get("clerk", "decisions/o3").contains("REVIEW: It is a throwaway address."));
+}

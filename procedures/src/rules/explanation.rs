@@ -261,14 +261,14 @@ fn has_hit(rule: &Rule, judgement: &Judgement<'_>) -> bool {
     judgement.rules.iter().any(|hit| *hit == rule.name)
 }
 
-/// What speaks for a decision, where its reasons would mislead: some are of rules that lost, or a rule with
+/// What speaks for a decision, where its reasons would mislead: some are of rules that do not, or a rule with
 /// an action has none. A rule without a reason is named.
 fn grounds(policy: &Policy, case: &Case<'_>, judgement: &Judgement<'_>) -> Option<Texts> {
     let hits = policy.rules.iter().filter(|rule| has_hit(rule, judgement));
-    let (lost, standing): (Vec<&Rule>, _) = hits.partition(|rule| has_lost(policy, rule, judgement));
+    let (standing, others): (Vec<&Rule>, _) = hits
+        .partition(|rule| policy.speaks_for(rule, judgement.outcome) && !has_lost(policy, rule, judgement));
     let lacks_one = standing.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());
-    let misleads = !lost.is_empty() || lacks_one && !judgement.reasons.is_empty();
-    if standing.is_empty() || !misleads {
+    if others.is_empty() && (!lacks_one || judgement.reasons.is_empty()) {
         return None;
     }
     let (mut grounds, mut write) =
@@ -280,6 +280,9 @@ fn grounds(policy: &Policy, case: &Case<'_>, judgement: &Judgement<'_>) -> Optio
     // The last reason of a decision without a score says what was missing.
     if let Some(missing) = judgement.reasons.iter().last().filter(|_| judgement.score == Some(NO_SCORE)) {
         grounds.push(missing);
+    }
+    if grounds.is_empty() {
+        grounds.push("no rule that hit asks for it");
     }
     Some(grounds)
 }
@@ -384,7 +387,8 @@ pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Optio
     if let Some(record) = &past.record {
         (shown["what"], shown["values"]) = (json!(record.what), record.values.clone());
     }
-    if let Some(StoredDecision { judgement, .. }) = decision_of(past) {
+    if let Some(StoredDecision { judgement, ruleset, .. }) = decision_of(past) {
+        shown["ruleset"] = ruleset.to_string().into();
         (shown["action"], shown["outcome"]) =
             (json!(judgement.action), json!(outcome_word(judgement.outcome)));
         (shown["score"], shown["level"]) = (json!(judgement.score), json!(judgement.level));

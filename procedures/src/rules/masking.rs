@@ -2,7 +2,10 @@
 //! JSON of [`explanation`](super::explanation), wherever an answer has that, and goes by names: what is
 //! computed from a personal column is personal. It never knows who reads.
 
-use super::policy::{Fill, Policy, Told};
+use super::{
+    lists,
+    policy::{Fill, Policy, Told},
+};
 use crate::Registry;
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeSet;
@@ -12,7 +15,7 @@ use tollgate_schema::{
 };
 
 /// What is personal in the answers of one policy.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct PersonalNames {
     /// Columns of the tables that it reads, and the definitions that name one; in lower case.
     names: BTreeSet<String>,
@@ -24,6 +27,11 @@ struct PersonalNames {
     has_personal_money: bool,
     /// A reason shows such a value.
     has_personal_reason: bool,
+    has_personal_severity: bool,
+    /// The columns of the event's row that get its reasons.
+    reason_columns: Vec<String>,
+    /// The rules whose texts these are about. `None`: those of any.
+    ruleset: Option<String>,
 }
 
 impl PersonalNames {
@@ -36,22 +44,19 @@ impl PersonalNames {
     }
 
     fn of(policy: &Policy, catalog: &Catalog) -> PersonalNames {
+        PersonalNames::of_version(policy, policy, catalog)
+    }
+
+    /// `version`: the policy as it was when it decided. Only its texts count, for its tables may be gone.
+    fn of_version(policy: &Policy, version: &Policy, catalog: &Catalog) -> PersonalNames {
         let of_entities = policy.entities.iter().flat_map(|entity| {
             entity.row.into_iter().chain(entity.histories.iter().map(|history| history.table))
         });
         let tables = catalog.find(&policy.event.table_name).into_iter().chain(of_entities);
         let mut personal = PersonalNames::of_tables(tables.map(|table| catalog.table(table)));
-        for (name, text) in &policy.lets {
-            if personal.is_in(text) {
-                personal.names.insert(name.to_ascii_lowercase());
-            }
-        }
-        let has_personal_reason = policy.program.placeholders().any(|text| personal.is_in(text));
-        if has_personal_reason {
-            let own =
-                reason_columns(policy, catalog).filter(|(table, _)| table.name == policy.event.table_name);
-            personal.names.extend(own.map(|(_, column)| column.name.to_ascii_lowercase()));
-        }
+        let own = reason_columns(policy, catalog).filter(|(table, _)| table.name == policy.event.table_name);
+        personal.reason_columns = own.map(|(_, column)| column.name.to_ascii_lowercase()).collect();
+        personal.read_texts(version);
         let is_personal = |value: usize| personal.is_in(&policy.event.names[value]);
         let entities = policy.entities.iter().filter(|entity| is_personal(entity.value));
         PersonalNames {
@@ -60,9 +65,36 @@ impl PersonalNames {
             has_personal_decision_id: policy.is_asked
                 && policy.entities.first().is_some_and(|entity| is_personal(entity.value)),
             has_personal_money: policy.event.money.is_some_and(is_personal),
-            has_personal_reason,
             ..personal
         }
+    }
+
+    fn read_texts(&mut self, version: &Policy) {
+        for (name, text) in &version.lets {
+            if self.is_in(text) {
+                self.names.insert(name.to_ascii_lowercase());
+            }
+        }
+        let mut severities = version.rules.iter().filter_map(|rule| rule.severity);
+        self.has_personal_severity = severities.any(|id| self.is_in(&version.program.value_as_written(id)));
+        if version.program.placeholders().any(|text| self.is_in(text)) {
+            self.take_reasons_for_personal();
+        }
+        self.ruleset = Some(version.ruleset.to_string());
+    }
+
+    fn take_reasons_for_personal(&mut self) {
+        self.has_personal_reason = true;
+        self.names.extend(self.reason_columns.iter().cloned());
+    }
+
+    /// The same for a decision of rules whose texts are not at hand: they may have shown any value.
+    fn of_unknown_rules(mut self) -> PersonalNames {
+        if !self.names.is_empty() {
+            self.take_reasons_for_personal();
+            self.has_personal_severity = true;
+        }
+        PersonalNames { ruleset: None, ..self }
     }
 
     /// Whether a word of an expression is one of the names.
@@ -112,15 +144,28 @@ pub fn has_personal_keys_or_ids(registry: &Registry) -> bool {
     all.any(|personal| personal.has_personal_id || !personal.entities.is_empty())
 }
 
-/// Puts stars in place of all that is personal in an answer. Returns whether there was anything.
-pub fn mask(registry: &Registry, answer: &mut Json) -> bool {
-    let mut walk = Walk { registry, has_masked: false };
+/// Puts stars in place of all that is personal in an answer. `version`: the rules of its decision, if they
+/// are at hand. Returns whether there was anything.
+pub fn mask(registry: &Registry, version: Option<&Policy>, answer: &mut Json) -> bool {
+    let mut walk = Walk { registry, version, has_masked: false };
     walk.value(answer, &PersonalNames::default());
+    walk.has_masked
+}
+
+/// The same for the entries of ledgers or lists that those policies write. An entry that a rule has made
+/// keeps its reason, whatever the rule says by now.
+pub fn mask_entries(registry: &Registry, writes: impl Fn(&Policy) -> bool, answer: &mut Json) -> bool {
+    let mut writers = registry.policies().iter().filter(|policy| writes(policy));
+    let mut walk = Walk { registry, version: None, has_masked: false };
+    if writers.any(|policy| !PersonalNames::of(policy, registry.catalog()).names.is_empty()) {
+        walk.entries(answer);
+    }
     walk.has_masked
 }
 
 struct Walk<'a> {
     registry: &'a Registry,
+    version: Option<&'a Policy>,
     has_masked: bool,
 }
 
@@ -131,7 +176,12 @@ impl Walk<'_> {
             Json::Object(members) => {
                 // A review has the amount of its event beside the decision.
                 let decision = members.get("decision").and_then(Json::as_object).unwrap_or(members);
-                let own = self.names_of(decision);
+                let mut own = self.names_of(decision);
+                let known = own.as_ref().unwrap_or(personal);
+                let ruleset = decision.get("ruleset").and_then(Json::as_str);
+                if ruleset.zip(known.ruleset.as_deref()).is_some_and(|(its, known)| its != known) {
+                    own = Some(known.clone().of_unknown_rules());
+                }
                 members
                     .iter_mut()
                     .for_each(|(name, member)| self.member(name, member, own.as_ref().unwrap_or(personal)));
@@ -140,6 +190,18 @@ impl Walk<'_> {
                     members.get_mut("key").into_iter().for_each(|key| self.hide(key));
                 }
             }
+            _ => {}
+        }
+    }
+
+    fn entries(&mut self, json: &mut Json) {
+        let is_of_rule = json["rule"].is_string() || lists::decision_of(json["author"].as_str()).is_some();
+        match json {
+            Json::Array(all) => all.iter_mut().for_each(|one| self.entries(one)),
+            Json::Object(entry) if is_of_rule => {
+                entry.get_mut("reason").into_iter().for_each(|it| self.hide(it))
+            }
+            Json::Object(members) => members.values_mut().for_each(|member| self.entries(member)),
             _ => {}
         }
     }
@@ -153,11 +215,17 @@ impl Walk<'_> {
     fn names_of(&self, members: &Map<String, Json>) -> Option<PersonalNames> {
         let (pack, policy) = (members.get("pack")?.as_str()?, members.get("policy")?.as_str()?);
         let catalog = self.registry.catalog();
+        let is_its = |version: &&Policy| {
+            let ruleset = members.get("ruleset").and_then(Json::as_str);
+            (&*version.pack, &*version.name, ruleset) == (pack, policy, Some(&version.ruleset.to_string()))
+        };
+        let version = self.version.filter(is_its);
         Some(match self.registry.policies().get(pack, policy) {
-            Some(policy) => PersonalNames::of(policy, catalog),
+            Some(policy) => PersonalNames::of_version(policy, version.unwrap_or(policy), catalog),
             None => {
-                let all = PersonalNames::of_tables(catalog.tables.iter());
-                PersonalNames { has_personal_reason: !all.names.is_empty(), ..all }
+                let mut all = PersonalNames::of_tables(catalog.tables.iter());
+                version.inspect(|version| all.read_texts(version));
+                all.of_unknown_rules()
             }
         })
     }
@@ -183,10 +251,14 @@ impl Walk<'_> {
             ("event", id) if personal.has_personal_id => self.hide(id),
             ("id", id) if personal.has_personal_decision_id => self.hide(id),
             ("money", amount) if personal.has_personal_money => self.hide(amount),
-            ("reasons" | "grounds" | "reason" | "customer" | "sentence", text)
-                if personal.has_personal_reason =>
-            {
+            ("severity", text) if personal.has_personal_severity => self.hide(text),
+            ("reasons" | "grounds" | "reason" | "customer", text) if personal.has_personal_reason => {
                 self.hide(text)
+            }
+            // It begins with the action and the score.
+            ("sentence", Json::String(text)) if personal.has_personal_reason => {
+                *text = format!("{}: {STARS}", text.split_once(": ").unwrap_or_default().0);
+                self.has_masked = true;
             }
             (_, other) => self.value(other, personal),
         }

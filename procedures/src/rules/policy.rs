@@ -688,10 +688,7 @@ impl Policy {
         let overriding = deciding.filter(|rule| rule.precedence != Precedence::Plain);
         let action = overriding.and_then(|rule| rule.action.as_ref()).unwrap_or(action);
         let outcome = self.outcome(action);
-        let agrees = |rule: &&Rule| {
-            !self.is_overruled(rule, outcome) && (outcome == Outcome::Accept || self.is_against(rule))
-        };
-        let mut standing = hit().take_while(|_| has_customer).filter(agrees);
+        let mut standing = hit().take_while(|_| has_customer).filter(|rule| self.speaks_for(rule, outcome));
         let customer =
             overriding.map_or_else(|| standing.find_map(|rule| rule.customer), |rule| rule.customer);
         let severity = deciding.and_then(|rule| rule.severity);
@@ -721,6 +718,11 @@ impl Policy {
     /// Whether a rule that hit wanted another outcome than the decision has.
     pub(super) fn is_overruled(&self, rule: &Rule, outcome: Outcome) -> bool {
         rule.action.as_ref().is_some_and(|action| self.outcome(action) != outcome)
+    }
+
+    /// Whether a rule may stand for a decision. One that is not against the event explains no refusal.
+    pub(super) fn speaks_for(&self, rule: &Rule, outcome: Outcome) -> bool {
+        !self.is_overruled(rule, outcome) && (outcome == Outcome::Accept || self.is_against(rule))
     }
 
     /// Counts a decision that was made.

@@ -10,6 +10,7 @@ use super::{
     masking,
     policy::{Fill, Policy, Told},
 };
+use crate::transaction::Outcome;
 use std::{collections::BTreeSet, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
@@ -54,7 +55,7 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
                 );
                 warn((file, text, name.span().start), message);
             }
-            for message in about_events(catalog, policy, policies) {
+            for message in about_events(catalog, policy, policies).chain(about_points(policy)) {
                 warn((file, text, name.span().start), message);
             }
             let mut warn_at = |expression: &str, message| {
@@ -127,6 +128,18 @@ fn about_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
         let [name, next] = [place, next].map(|place| &rules[place].name);
         warn(place, format!("between {name} and {next} is a gap: no rule hits when {example}"));
     }
+}
+
+/// Suppressions, guards and overflows take points for a risk, and would do the opposite of their work.
+fn about_points(policy: &Policy) -> Option<String> {
+    let scoring = policy.scoring.as_ref()?;
+    let actions = Vec::from_iter(scoring.scores.iter().map(|score| &scoring.level((*score).into()).action));
+    let strictness = |action: &str| (policy.outcome(action) as u8).min(Outcome::Reject as u8);
+    let [fewer, more] = actions.array_windows().find(|[fewer, more]| strictness(more) < strictness(fewer))?;
+    Some(format!(
+        "more points turn {fewer} into {more}, so to suppress a rule would harm the customer: give trust as negative \
+         points, with a `value` such as \"50 - points\""
+    ))
 }
 
 /// Why an event may not be judged at all. `all`: the policies of the pack.

@@ -20,7 +20,7 @@ use tollgate_procedures::{
     own_call::OwnCall,
     rights::Permission,
     rules::{
-        PolicyName,
+        Policy, PolicyName,
         labels::{AMBIGUOUS, EventLabel, Label},
         ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
         links::LinksFind,
@@ -71,6 +71,18 @@ async fn answer_about_reviews(
     ok(&caller.view_of(&shared.router.registry(), reviews, "reviews"))
 }
 
+async fn answer_about_ledger(
+    State(shared): Node,
+    caller: &Caller,
+    pack: &str,
+    call: impl OwnCall<Answer = Json>,
+) -> Result<Response, ApiError> {
+    let entries = own::call(&shared.router, None, call).await?;
+    let writes = |policy: &Policy| policy.pack.eq_ignore_ascii_case(pack);
+    let mask = |answer: &mut Json| masking::mask_entries(&shared.router.registry(), writes, answer);
+    ok(&caller.view_by(mask, entries, "the reasons of a ledger's entries"))
+}
+
 /// An answer that is a list of keys is of no use with stars in their place.
 fn check_keys(shared: &Shared, caller: &Caller, pack: &str) -> Result<(), ApiError> {
     let registry = shared.router.registry();
@@ -88,11 +100,15 @@ async fn appeals(
     Path((pack, ledger)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     check_keys(&node, &caller, &pack)?;
-    answer(node, LedgerAppeals { pack, ledger }).await
+    answer_about_ledger(node, &caller, &pack.clone(), LedgerAppeals { pack, ledger }).await
 }
 
-async fn statement(node: Node, Path(holding): Path<Holding>) -> Result<Response, ApiError> {
-    answer(node, LedgerStatement { holding }).await
+async fn statement(
+    node: Node,
+    Extension(caller): Sender,
+    Path(holding): Path<Holding>,
+) -> Result<Response, ApiError> {
+    answer_about_ledger(node, &caller, &holding.pack.clone(), LedgerStatement { holding }).await
 }
 
 #[derive(Deserialize)]
@@ -114,7 +130,13 @@ async fn give(
     let idempotency_key = procedures::identity(&headers)?.map(|key| key.escape_ascii().to_string());
     let (points, lasts_us) = (entry.points.map_or(1, u32::from), entry.lasts.map(|lasts| lasts.0));
     let (reason, author) = (entry.reason, author_of(&caller, entry.author));
-    answer(node, LedgerGive { holding, points, lasts_us, reason, author, idempotency_key }).await
+    answer_about_ledger(
+        node,
+        &caller,
+        &holding.pack.clone(),
+        LedgerGive { holding, points, lasts_us, reason, author, idempotency_key },
+    )
+    .await
 }
 
 #[derive(Deserialize)]
@@ -133,7 +155,13 @@ async fn dispute(
     state: EntryState,
 ) -> Result<Response, ApiError> {
     let Dispute { entry, reason, author } = dispute;
-    answer(node, LedgerDispute { holding, entry, state, reason, author: author_of(&caller, author) }).await
+    answer_about_ledger(
+        node,
+        &caller,
+        &holding.pack.clone(),
+        LedgerDispute { holding, entry, state, reason, author: author_of(&caller, author) },
+    )
+    .await
 }
 
 #[derive(Deserialize)]

@@ -32,7 +32,7 @@ use tollgate_procedures::{
         decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, KeptDecision, RulesetFind},
         explanation::{self, outcome_word},
         histories::action_of,
-        parse_id,
+        masking, parse_id,
         stored::{DecisionId, StoredDecision},
     },
     transaction::Outcome,
@@ -219,7 +219,11 @@ pub(super) async fn explain(
         let events = rows.iter().filter_map(|row| explanation::event(&policy, registry.catalog(), row));
         explained.insert("history".to_string(), events.collect::<Vec<_>>().into());
     }
-    ok(&caller.view_of(&registry, explained.into(), "decision"))
+    ok(&caller.view_by(
+        |answer| masking::mask(&registry, Some(&policy), answer),
+        explained.into(),
+        "decision",
+    ))
 }
 
 type Found = (DecisionId, StoredDecision<'static>);

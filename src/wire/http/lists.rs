@@ -13,8 +13,10 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use tollgate_procedures::rules::{
+    Policy,
     answer::iso,
     lists::{ENTRIES_MAX, ListChange, ListEntry, ListNames, ListRead},
+    masking,
     tokens::NO_NUMBER,
 };
 use tollgate_schema::value::timestamp::parse_moment;
@@ -36,6 +38,7 @@ pub(super) struct Page {
 /// Entries of one list, in their order.
 pub(super) async fn entries(
     State(shared): State<Arc<Shared>>,
+    Extension(caller): Extension<Caller>,
     Path(list): Path<String>,
     Options(page): Options<Page>,
 ) -> Result<Response, ApiError> {
@@ -52,7 +55,10 @@ pub(super) async fn entries(
             "at": iso(entry.at_us),
         })
     });
-    ok(&json!({ "list": list, "entries": shown.collect::<Vec<_>>() }))
+    let answer = json!({ "list": list, "entries": shown.collect::<Vec<_>>() });
+    let writes = |policy: &Policy| policy.lists.iter().any(|known| known.name == list);
+    let mask = |answer: &mut Json| masking::mask_entries(&shared.router.registry(), writes, answer);
+    ok(&caller.view_by(mask, answer, "the reasons of a list's entries"))
 }
 
 #[derive(Deserialize)]

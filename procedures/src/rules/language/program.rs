@@ -145,6 +145,12 @@ impl Program {
         self.texts.iter().filter_map(|text| text.get(text.find('{')?..text.rfind('}')?))
     }
 
+    /// The text of an expression that is a value, or of an earlier one that means the same.
+    pub fn value_as_written(&self, id: ExpressionId) -> String {
+        let Expression::Value(node) = self.expression(id) else { panic!("{id:?} is no value") };
+        self.written(self.code.facet(*node).origin)
+    }
+
     /// False if no condition can hold for an event at that time, which is much cheaper to find out than to
     /// observe and judge it. True promises nothing.
     #[inline]

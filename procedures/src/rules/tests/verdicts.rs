@@ -79,3 +79,22 @@ fn what_a_final_rule_sets_counts_and_one_that_would_allow_writes_nothing() {
         assert_eq!(database.table("owners").rows, [[Value::BigInt(1), Value::BigInt(tier), bonus]]);
     }
 }
+
+#[test]
+fn points_that_stand_for_trust_are_warned_of() {
+    let is_told = |points: i64| {
+        let trust = format!("[score]\nvalue = '50 + math.abs(points)'\n{LEVELS}").replace("PASS", "BLOCK");
+        let pack = edited("action = 'STOP'", &format!("points = {points}"), &trust.replace("STOP", "PASS"));
+        let (_, found) = check(&Registry::new(), &pack).expect("it may run");
+        found.iter().any(|found| found.message.starts_with("more points turn BLOCK into PASS"))
+    };
+    assert_eq!([30, -30].map(is_told), [true, false]);
+}
+
+#[test]
+fn a_rule_that_only_tags_is_no_ground_for_a_refusal() {
+    let tagging = "tag = ['seen']\nreason = 'Tagged'\n[tags]\nseen = { of = 'owner', lasts = '1d' }";
+    let mut pack = edited("action = 'STOP'", tagging, "");
+    pack.files[1].1 = pack.files[1].1.replace("PASS", "BLOCK");
+    assert_eq!(explained(&mut running(&pack), 6).1["sentence"], "BLOCK: no rule that hit asks for it.");
+}
