@@ -6,7 +6,7 @@ use crate::support::line;
 const SCHEMA: &str = "
     CREATE TABLE orders (customer BIGINT NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(20) NOT NULL,
         email VARCHAR(40) PERSONAL, pan VARCHAR(19) PERSONAL, cents BIGINT NOT NULL, action VARCHAR(8) NOT NULL,
-        reasons VARCHAR(200));
+        reasons VARCHAR(200), severity VARCHAR(40));
     PARTITION TABLE orders ON COLUMN customer;
     CREATE INDEX orders_of_customer ON orders (customer, at);
     CREATE INDEX orders_of_email ON orders (email, at);
@@ -187,7 +187,7 @@ fn what_a_rule_has_said_stays_masked_in_ledgers_and_lists_and_after_the_rule_has
     };
     let get =
         |name, path: &str| server.request(&user(name), "GET", &format!("/api/v1/{path}"), "").unwrap().body;
-    let declarations = "[penalties]\nheat = { of = 'buyer', lasts = '1d' }\n[lists]\nbuyers = 'customer'";
+    let declarations = "[penalties]\nheat = { of = 'buyer', lasts = '1d' }\nspam = { of = 'mailbox', lasts = '1d' }\n[lists]\nbuyers = 'customer'";
     deploy(&format!(
         "{POLICY}severity = 'email'\ngive = {{ heat = 5 }}\nlist = {{ buyers = '1d' }}\n{declarations}"
     ));
@@ -195,7 +195,7 @@ fn what_a_rule_has_said_stays_masked_in_ledgers_and_lists_and_after_the_rule_has
     let plain = POLICY.replace("{address} is", "It is").replace("address.", "email.").replace("let = ", "# ");
     deploy(&format!("{plain}{declarations}"));
     order("o3");
-    deploy(&format!("{plain}{declarations}").replace("500", "600"));
+    deploy(&format!("{plain}{declarations}").replace("500", "600").replace("buyers =", "#"));
 
     let of_decisions =
         ["decisions", "decisions/o2", "decisions/about/7", "packs/shop/policies/orders/reviews"];
@@ -208,5 +208,11 @@ fn what_a_rule_has_said_stays_masked_in_ledgers_and_lists_and_after_the_rule_has
     }
     assert!(get("clerk", "decisions/o2").contains("REVIEW: ****"));
     // An explanation knows the rules of its time, and those showed nothing personal.
-    assert!(get("clerk", "decisions/o3").contains("REVIEW: It is a throwaway address."));
+    let harmless = get("clerk", "decisions/o3");
+    assert!(
+        harmless.contains("REVIEW: It is a throwaway address.") && !harmless.contains("ann@"),
+        "{harmless}"
+    );
+    let by_key = format!("packs/shop/ledgers/spam/{EMAIL}");
+    assert!(get("clerk", &by_key).contains("PERSONAL") && get("officer", &by_key).contains("balance"));
 }

@@ -10,7 +10,7 @@ use crate::Registry;
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeSet;
 use tollgate_schema::{
-    catalog::{Catalog, ColumnDef, TableDef},
+    catalog::{Catalog, TableDef},
     mask::{self, STARS},
 };
 
@@ -28,8 +28,6 @@ struct PersonalNames {
     /// A reason shows such a value.
     has_personal_reason: bool,
     has_personal_severity: bool,
-    /// The columns of the event's row that get its reasons.
-    reason_columns: Vec<String>,
     /// The rules whose texts these are about. `None`: those of any.
     ruleset: Option<String>,
 }
@@ -44,20 +42,27 @@ impl PersonalNames {
     }
 
     fn of(policy: &Policy, catalog: &Catalog) -> PersonalNames {
-        PersonalNames::of_version(policy, policy, catalog)
+        PersonalNames::of_tables(tables_of(policy, catalog)).in_policy(policy)
     }
 
-    /// `version`: the policy as it was when it decided. Only its texts count, for its tables may be gone.
-    fn of_version(policy: &Policy, version: &Policy, catalog: &Catalog) -> PersonalNames {
-        let of_entities = policy.entities.iter().flat_map(|entity| {
-            entity.row.into_iter().chain(entity.histories.iter().map(|history| history.table))
-        });
-        let tables = catalog.find(&policy.event.table_name).into_iter().chain(of_entities);
-        let mut personal = PersonalNames::of_tables(tables.map(|table| catalog.table(table)));
-        let own = reason_columns(policy, catalog).filter(|(table, _)| table.name == policy.event.table_name);
-        personal.reason_columns = own.map(|(_, column)| column.name.to_ascii_lowercase()).collect();
-        personal.read_texts(version);
-        let is_personal = |value: usize| personal.is_in(&policy.event.names[value]);
+    /// What a policy makes of these columns. It goes by names only, so the policy may be one of the past.
+    fn in_policy(mut self, policy: &Policy) -> PersonalNames {
+        for (name, text) in &policy.lets {
+            if self.is_in(text) {
+                self.names.insert(name.to_ascii_lowercase());
+            }
+        }
+        let mut severities = policy.rules.iter().filter_map(|rule| rule.severity);
+        self.has_personal_severity = severities.any(|id| self.is_in(&policy.program.value_as_written(id)));
+        self.has_personal_reason = policy.program.placeholders().any(|text| self.is_in(text));
+        // A row does not say which rules have written its texts.
+        if !self.names.is_empty() {
+            let columns = policy.event.column_names.iter().zip(&policy.event.fills);
+            let is_text =
+                |fill: &Fill| matches!(fill, Fill::Told(Told::Reasons | Told::Customer | Told::Severity));
+            self.names.extend(columns.filter(|(_, fill)| is_text(fill)).map(|(name, _)| name.clone()));
+        }
+        let is_personal = |value: usize| self.is_in(&policy.event.names[value]);
         let entities = policy.entities.iter().filter(|entity| is_personal(entity.value));
         PersonalNames {
             entities: entities.map(|entity| entity.name.clone()).collect(),
@@ -65,36 +70,15 @@ impl PersonalNames {
             has_personal_decision_id: policy.is_asked
                 && policy.entities.first().is_some_and(|entity| is_personal(entity.value)),
             has_personal_money: policy.event.money.is_some_and(is_personal),
-            ..personal
+            ruleset: Some(policy.ruleset.to_string()),
+            ..self
         }
     }
 
-    fn read_texts(&mut self, version: &Policy) {
-        for (name, text) in &version.lets {
-            if self.is_in(text) {
-                self.names.insert(name.to_ascii_lowercase());
-            }
-        }
-        let mut severities = version.rules.iter().filter_map(|rule| rule.severity);
-        self.has_personal_severity = severities.any(|id| self.is_in(&version.program.value_as_written(id)));
-        if version.program.placeholders().any(|text| self.is_in(text)) {
-            self.take_reasons_for_personal();
-        }
-        self.ruleset = Some(version.ruleset.to_string());
-    }
-
-    fn take_reasons_for_personal(&mut self) {
-        self.has_personal_reason = true;
-        self.names.extend(self.reason_columns.iter().cloned());
-    }
-
-    /// The same for a decision of rules whose texts are not at hand: they may have shown any value.
-    fn of_unknown_rules(mut self) -> PersonalNames {
-        if !self.names.is_empty() {
-            self.take_reasons_for_personal();
-            self.has_personal_severity = true;
-        }
-        PersonalNames { ruleset: None, ..self }
+    /// The same for a decision of rules that are not at hand: they may have shown any of these.
+    fn in_unknown_rules(self) -> PersonalNames {
+        let has_any = !self.names.is_empty();
+        PersonalNames { has_personal_reason: has_any, has_personal_severity: has_any, ruleset: None, ..self }
     }
 
     /// Whether a word of an expression is one of the names.
@@ -104,27 +88,44 @@ impl PersonalNames {
     }
 }
 
-/// The columns that a policy writes its reasons into.
-fn reason_columns<'a>(
-    policy: &'a Policy,
-    catalog: &'a Catalog,
-) -> impl Iterator<Item = (&'a TableDef, &'a ColumnDef)> {
-    let streams = policy.publish.iter().chain(&policy.alerts).map(|(stream, fills)| (*stream, fills));
-    let event = catalog.find(&policy.event.table_name).map(|table| (table, &policy.event.fills));
-    event.into_iter().chain(streams).flat_map(move |(table, fills)| {
-        let table = catalog.table(table);
-        let filled = table.columns.iter().zip(fills);
-        filled
-            .filter(|(_, fill)| matches!(fill, Fill::Told(Told::Reasons | Told::Customer)))
-            .map(move |(column, _)| (table, column))
-    })
+/// Those that a policy in force reads.
+fn tables_of<'a>(policy: &'a Policy, catalog: &'a Catalog) -> impl Iterator<Item = &'a TableDef> {
+    let of_entities = policy.entities.iter().flat_map(|entity| {
+        entity.row.into_iter().chain(entity.histories.iter().map(|history| history.table))
+    });
+    catalog.find(&policy.event.table_name).into_iter().chain(of_entities).map(|table| catalog.table(table))
 }
 
-/// `TABLE.COLUMN` of each that gets a personal value by way of a reason, and is not declared personal.
+/// `TABLE.COLUMN` of each that gets a personal value by way of a reason or a severity, and is not declared
+/// personal.
 pub(super) fn unmasked_copies(policy: &Policy, catalog: &Catalog) -> Vec<String> {
-    let is_personal = PersonalNames::of(policy, catalog).has_personal_reason;
-    let copies = reason_columns(policy, catalog).filter(|(_, column)| is_personal && !column.personal);
-    copies.map(|(table, column)| format!("{}.{}", table.name, column.name)).collect()
+    let personal = PersonalNames::of(policy, catalog);
+    let is_copy = |fill: &Fill| match fill {
+        Fill::Told(Told::Reasons | Told::Customer) => personal.has_personal_reason,
+        Fill::Told(Told::Severity) => personal.has_personal_severity,
+        _ => false,
+    };
+    let streams = policy.publish.iter().chain(&policy.alerts).map(|(stream, fills)| (*stream, fills));
+    let event = catalog.find(&policy.event.table_name).map(|table| (table, &policy.event.fills));
+    let copies = event.into_iter().chain(streams).flat_map(|(table, fills)| {
+        let table = catalog.table(table);
+        let unmasked =
+            table.columns.iter().zip(fills).filter(|(column, fill)| is_copy(fill) && !column.personal);
+        unmasked.map(|(column, _)| format!("{}.{}", table.name, column.name))
+    });
+    copies.collect()
+}
+
+/// Whether a ledger of a pack is of an entity whose keys are personal.
+pub fn has_personal_holders(registry: &Registry, pack: &str, ledger: &str) -> bool {
+    let mut policies = registry.policies().iter().filter(|policy| policy.pack.eq_ignore_ascii_case(pack));
+    policies.any(|policy| {
+        let mut ledgers = policy.entities.iter().flat_map(|entity| &entity.ledgers);
+        ledgers.any(|known| {
+            known.name.eq_ignore_ascii_case(ledger)
+                && is_personal_key(policy, registry.catalog(), &known.entity)
+        })
+    })
 }
 
 /// Whether the keys of an entity are personal. Whoever may not see them may not look one up, for he could try
@@ -152,12 +153,14 @@ pub fn mask(registry: &Registry, version: Option<&Policy>, answer: &mut Json) ->
     walk.has_masked
 }
 
-/// The same for the entries of ledgers or lists that those policies write. An entry that a rule has made
-/// keeps its reason, whatever the rule says by now.
+/// The same for the entries of ledgers or lists that those policies write. One that a rule has made keeps its
+/// reason, whatever has become of that rule. Without any such policy, it may be about any table.
 pub fn mask_entries(registry: &Registry, writes: impl Fn(&Policy) -> bool, answer: &mut Json) -> bool {
-    let mut writers = registry.policies().iter().filter(|policy| writes(policy));
-    let mut walk = Walk { registry, version: None, has_masked: false };
-    if writers.any(|policy| !PersonalNames::of(policy, registry.catalog()).names.is_empty()) {
+    let (catalog, mut walk) = (registry.catalog(), Walk { registry, version: None, has_masked: false });
+    let writers = registry.policies().iter().filter(|policy| writes(policy));
+    let read = Vec::from_iter(writers.flat_map(|policy| tables_of(policy, catalog)));
+    let tables = if read.is_empty() { Vec::from_iter(catalog.tables.iter()) } else { read };
+    if !PersonalNames::of_tables(tables.into_iter()).names.is_empty() {
         walk.entries(answer);
     }
     walk.has_masked
@@ -180,7 +183,7 @@ impl Walk<'_> {
                 let known = own.as_ref().unwrap_or(personal);
                 let ruleset = decision.get("ruleset").and_then(Json::as_str);
                 if ruleset.zip(known.ruleset.as_deref()).is_some_and(|(its, known)| its != known) {
-                    own = Some(known.clone().of_unknown_rules());
+                    own = Some(known.clone().in_unknown_rules());
                 }
                 members
                     .iter_mut()
@@ -219,14 +222,15 @@ impl Walk<'_> {
             let ruleset = members.get("ruleset").and_then(Json::as_str);
             (&*version.pack, &*version.name, ruleset) == (pack, policy, Some(&version.ruleset.to_string()))
         };
-        let version = self.version.filter(is_its);
-        Some(match self.registry.policies().get(pack, policy) {
-            Some(policy) => PersonalNames::of_version(policy, version.unwrap_or(policy), catalog),
-            None => {
-                let mut all = PersonalNames::of_tables(catalog.tables.iter());
-                version.inspect(|version| all.read_texts(version));
-                all.of_unknown_rules()
+        let of_all_tables = || PersonalNames::of_tables(catalog.tables.iter());
+        Some(match (self.version.filter(is_its), self.registry.policies().get(pack, policy)) {
+            (Some(version), Some(in_force)) => {
+                let own = catalog.find(&version.event.table_name).map(|table| catalog.table(table));
+                PersonalNames::of_tables(tables_of(in_force, catalog).chain(own)).in_policy(version)
             }
+            (Some(version), None) => of_all_tables().in_policy(version),
+            (None, Some(in_force)) => PersonalNames::of(in_force, catalog),
+            (None, None) => of_all_tables().in_unknown_rules(),
         })
     }
 
@@ -243,7 +247,7 @@ impl Walk<'_> {
                     .filter(|(entity, _)| personal.entities.contains(entity))
                     .for_each(|(_, key)| self.hide(key));
             }
-            ("seen", Json::Array(pairs)) => {
+            ("seen" | "inputs", Json::Array(pairs)) => {
                 let is_personal =
                     |pair: &&mut Json| pair[0].as_str().is_some_and(|text| personal.is_in(text));
                 pairs.iter_mut().filter(is_personal).for_each(|pair| self.hide(&mut pair[1]));

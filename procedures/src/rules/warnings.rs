@@ -51,7 +51,7 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
             }
             for column in masking::unmasked_copies(policy, catalog) {
                 let message = format!(
-                    "a reason shows a personal column, and {column} keeps it unmasked: declare that PERSONAL, too"
+                    "a reason or a severity shows a personal column, and {column} keeps it unmasked: declare that PERSONAL, too"
                 );
                 warn((file, text, name.span().start), message);
             }

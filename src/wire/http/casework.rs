@@ -74,11 +74,11 @@ async fn answer_about_reviews(
 async fn answer_about_ledger(
     State(shared): Node,
     caller: &Caller,
-    pack: &str,
+    pack: String,
     call: impl OwnCall<Answer = Json>,
 ) -> Result<Response, ApiError> {
     let entries = own::call(&shared.router, None, call).await?;
-    let writes = |policy: &Policy| policy.pack.eq_ignore_ascii_case(pack);
+    let writes = |policy: &Policy| policy.pack.eq_ignore_ascii_case(&pack);
     let mask = |answer: &mut Json| masking::mask_entries(&shared.router.registry(), writes, answer);
     ok(&caller.view_by(mask, entries, "the reasons of a ledger's entries"))
 }
@@ -94,13 +94,28 @@ fn check_keys(shared: &Shared, caller: &Caller, pack: &str) -> Result<(), ApiErr
     Ok(())
 }
 
+/// Whoever may not see a key may not look it up either, for he could try them all.
+fn check_holder(
+    shared: &Shared,
+    caller: &Caller,
+    Holding { pack, ledger, .. }: &Holding,
+) -> Result<(), ApiError> {
+    if masking::has_personal_holders(&shared.router.registry(), pack, ledger) {
+        caller.require(
+            Permission::Personal,
+            format_args!("name a holder of {pack}.{ledger}, who is personal"),
+        )?;
+    }
+    Ok(())
+}
+
 async fn appeals(
     node: Node,
     Extension(caller): Sender,
     Path((pack, ledger)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     check_keys(&node, &caller, &pack)?;
-    answer_about_ledger(node, &caller, &pack.clone(), LedgerAppeals { pack, ledger }).await
+    answer_about_ledger(node, &caller, pack.clone(), LedgerAppeals { pack, ledger }).await
 }
 
 async fn statement(
@@ -108,7 +123,8 @@ async fn statement(
     Extension(caller): Sender,
     Path(holding): Path<Holding>,
 ) -> Result<Response, ApiError> {
-    answer_about_ledger(node, &caller, &holding.pack.clone(), LedgerStatement { holding }).await
+    check_holder(&node, &caller, &holding)?;
+    answer_about_ledger(node, &caller, holding.pack.clone(), LedgerStatement { holding }).await
 }
 
 #[derive(Deserialize)]
@@ -130,10 +146,11 @@ async fn give(
     let idempotency_key = procedures::identity(&headers)?.map(|key| key.escape_ascii().to_string());
     let (points, lasts_us) = (entry.points.map_or(1, u32::from), entry.lasts.map(|lasts| lasts.0));
     let (reason, author) = (entry.reason, author_of(&caller, entry.author));
+    check_holder(&node, &caller, &holding)?;
     answer_about_ledger(
         node,
         &caller,
-        &holding.pack.clone(),
+        holding.pack.clone(),
         LedgerGive { holding, points, lasts_us, reason, author, idempotency_key },
     )
     .await
@@ -155,10 +172,11 @@ async fn dispute(
     state: EntryState,
 ) -> Result<Response, ApiError> {
     let Dispute { entry, reason, author } = dispute;
+    check_holder(&node, &caller, &holding)?;
     answer_about_ledger(
         node,
         &caller,
-        &holding.pack.clone(),
+        holding.pack.clone(),
         LedgerDispute { holding, entry, state, reason, author: author_of(&caller, author) },
     )
     .await

@@ -105,6 +105,18 @@ fn an_explanation_has_the_scores_that_were_kept() {
 }
 
 #[test]
+fn a_personal_input_is_masked() {
+    let mut pack = pack("xgboost_classifier.json", POLICY);
+    pack.files.iter_mut().for_each(|(_, text)| *text = text.replace("cents BIGINT", "cents BIGINT PERSONAL"));
+    let mut database = Database::new(Registry::new().pack(&pack).unwrap());
+    pay(&mut database, 1, [Some(777.0); 4]);
+    let mut explained = explanations(&database, rules::ddl_of(&pack)).remove(0);
+    assert!(rules::masking::mask(database.registry(), None, &mut explained));
+    let inputs = &explained["models"][0]["inputs"];
+    assert_eq!([&inputs[0], &inputs[1]], [&json!(["cents", "****"]), &json!(["past.size()", "0"])]);
+}
+
+#[test]
 fn a_model_is_part_of_the_ruleset_and_of_the_cost() {
     let mut pack = pack("forest_classifier.onnx", POLICY);
     assert_eq!(rules::model_files(&pack), ["forest_classifier.onnx"]);
