@@ -118,8 +118,8 @@ pub const KAFKA_REQUEST_MAX_MS: u64 = 30_000;
 /// not compressed.
 pub const KAFKA_PLAIN_BYTES_MAX: usize = 16 << 20;
 
-/// Records that the net thread reads before other sockets and callers' deadlines have their turn. It leaves
-/// a request with more of them to the executors' own threads.
+/// Records that the net thread reads before other sockets and callers' deadlines have their turn. A request
+/// with more of them goes to the executors' own threads, unless the net thread finds it waiting there first.
 pub const KAFKA_RECORDS_A_TURN: u32 = 256;
 
 /// Requests of one Kafka connection that wait for their response. Then its socket is not read any more.

@@ -420,7 +420,13 @@ impl Registry {
             let goes_on = |now: &Procedure| {
                 // Whoever calls it as it was leaves out what was added.
                 let added = now.parameters.strip_prefix(&known.parameters[..]);
-                now.kind == known.kind && added.is_some_and(|added| added.iter().all(|new| new.omittable))
+                // An event that was read when a number was no token yet would be kept as a dead letter, in
+                // clear.
+                let tokens =
+                    |procedure: &Procedure| procedure.policy.as_ref().map(|it| it.event.tokens.clone());
+                now.kind == known.kind
+                    && tokens(now) == tokens(known)
+                    && added.is_some_and(|added| added.iter().all(|new| new.omittable))
             };
             match registered.origin {
                 Origin::Schema(_) => next.push(known.clone(), registered.origin),

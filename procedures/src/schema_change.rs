@@ -104,7 +104,9 @@ impl SchemaChange {
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let in_force = registry.catalog().packs.iter().find(|known| known.name == pack.name);
-        let (change, warnings) = SchemaChange::by_pack_over(registry, pack, in_force, now_us)?;
+        let known = in_force.map(|known| rules::declarations_in_force(registry.catalog(), known));
+        let (change, warnings) =
+            SchemaChange::by_pack_over(registry, pack, &known.unwrap_or_default(), now_us)?;
         conflicts::check_mistakes(&change.after, |other| other.name == pack.name)?;
         Ok((change, warnings))
     }
@@ -115,7 +117,9 @@ impl SchemaChange {
         pack: &PackDef,
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
-        SchemaChange::by_pack_over(registry, pack, Some(pack), now_us)
+        let in_force = registry.catalog().packs.iter().find(|known| known.name == pack.name);
+        let known = rules::declarations_beside_rules(registry.catalog(), pack, in_force);
+        SchemaChange::by_pack_over(registry, pack, &known, now_us)
     }
 
     /// Says what the pack's history is to tell of this change, if it changes the pack.
@@ -135,17 +139,16 @@ impl SchemaChange {
         self.emptied_logs = names.filter(|name| !stays(name)).flat_map(logs_of).collect();
     }
 
-    /// What `former` declares of tables is not done again.
+    /// What is `known` is not done again.
     fn by_pack_over(
         registry: &Registry,
         pack: &PackDef,
-        former: Option<&PackDef>,
+        known: &Declarations,
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let (declared, warnings) = rules::declare(pack)?;
         let before = registry.catalog().clone();
-        let known = former.map(|known| rules::declarations_in_force(&before, known)).unwrap_or_default();
-        let after = ddl::declare(&before, &declared, &known)?;
+        let after = ddl::declare(&before, &declared, known)?;
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
         conflicts::check_tables(registry.catalog(), pack, &declared)?;
         conflicts::check_policies(&change.after)?;

@@ -54,8 +54,8 @@ impl<'a> Calls<'a> {
         self.count == 0
     }
 
-    /// Those of its ingest batches.
-    pub(crate) fn records(&self) -> u32 {
+    /// How many records its ingest batches have.
+    pub(crate) fn record_count(&self) -> u32 {
         self.records
     }
 

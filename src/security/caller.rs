@@ -187,14 +187,10 @@ impl Caller {
         self.deny(format_args!("read {name:.80}"), need)
     }
 
-    /// An answer about decisions as he may see it. If he sees personal values, the audit trail calls it
-    /// `source`, followed by its key or id as the masked answer has that: auditors may see no personal value.
-    pub(crate) fn view_of(&self, registry: &Registry, answer: Json, source: &str) -> Json {
-        self.view_by(|answer| masking::mask(registry, None, answer), answer, source)
-    }
-
-    /// The same for any answer. `mask` hides what is personal in it, and says whether there was anything.
-    pub(crate) fn view_by(&self, mask: impl FnOnce(&mut Json) -> bool, answer: Json, source: &str) -> Json {
+    /// An answer as he may see it. `mask` hides what is personal in it, and says whether there was anything.
+    /// If he sees personal values, the audit trail calls it `source`, followed by its key or id as the masked
+    /// answer has that: auditors may see no personal value.
+    pub(crate) fn view_of(&self, mask: impl FnOnce(&mut Json) -> bool, answer: Json, source: &str) -> Json {
         if self.security.is_open() {
             return answer;
         }

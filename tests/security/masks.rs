@@ -169,8 +169,13 @@ fn a_personal_key_is_in_no_id_of_a_decision() {
     add_user_with(&server, "clerk", &["DECISIONS"]);
     let path = "/api/v1/decisions/ValidateEntry:987654:1700000000000000:0";
     assert!(administer(&server, "GET", path, &json!({}))["id"].to_string().contains("987654"));
-    let seen = server.request(&user("clerk"), "GET", path, "").unwrap().body;
-    assert!(seen.contains(r#""id":"****""#), "{seen}");
+    let get = |path: &str| server.request(&user("clerk"), "GET", path, "").unwrap();
+    let seen = get("/api/v1/decisions").body;
+    assert!(seen.contains(r#""id":"****""#) && !seen.contains("987654"), "{seen}");
+    // Nor can he try whether a card is the one.
+    assert_eq!(get(path).status, 404);
+    let seen = get("/api/v1/decisions?about=987654&after=1").body;
+    assert!(seen.contains(r#""cursor":"1""#), "{seen}");
     assert_recorded(&server, "personal_read|admin|http 127.0.0.1|decision ****");
 }
 
@@ -215,4 +220,63 @@ fn what_a_rule_has_said_stays_masked_in_ledgers_and_lists_and_after_the_rule_has
     );
     let by_key = format!("packs/shop/ledgers/spam/{EMAIL}");
     assert!(get("clerk", &by_key).contains("PERSONAL") && get("officer", &by_key).contains("balance"));
+    assert_recorded(&server, "personal_read|officer|http 127.0.0.1|a holder of shop.spam");
+    assert!(get("clerk", "decisions").contains("It is a throwaway address"), "and so does a list");
+}
+
+#[test]
+fn a_decision_stays_masked_when_its_column_is_read_no_more_or_is_dropped() {
+    let server = shop();
+    let schema = format!(
+        "{SCHEMA} CREATE TABLE people (customer BIGINT NOT NULL PRIMARY KEY, name VARCHAR(20) PERSONAL, note VARCHAR(20));
+         PARTITION TABLE people ON COLUMN customer;"
+    );
+    let deploy = |policy: &str| {
+        let pack = json!({ "files": { "schema.sql": schema, "orders.toml": policy } });
+        administer(&server, "POST", "/api/v1/packs/shop", &pack);
+    };
+    let plain = POLICY.replace("{address} is", "It is");
+    let with_row =
+        plain.replace(r#"buyer = "customer""#, r#"buyer = { column = "customer", row = "people" }"#);
+    deploy(
+        &with_row
+            .replace("It is", "{buyer.name} of {buyer.note} has")
+            .replace("cents > 500", "buyer.name != ''"),
+    );
+    run_sql(&server, "INSERT INTO people VALUES (7, 'Annabel', 'Elm Street')");
+    administer(
+        &server,
+        "POST",
+        "/api/v1/orders",
+        &json!({ "customer": 7, "id": "o2", "email": EMAIL, "cents": 1 }),
+    );
+    deploy(&plain);
+    for change in
+        ["ALTER TABLE people ALTER note SET PERSONAL", "ALTER TABLE people DROP name", "DROP TABLE people"]
+    {
+        run_sql(&server, change);
+        for path in ["decisions", "decisions/o2", "decisions/about/7", "packs/shop/policies/orders/reviews"] {
+            let [masked, whole] = ["clerk", "officer"]
+                .map(|name| server.request(&user(name), "GET", &format!("/api/v1/{path}"), "").unwrap().body);
+            assert!(whole.contains("Annabel of Elm Street"), "{change}, {path}: {whole}");
+            assert!(!masked.contains("Annabel") && !masked.contains("Elm"), "{change}, {path}: {masked}");
+        }
+    }
+}
+
+#[test]
+fn a_personal_key_is_not_tried_by_a_suppression_and_a_report_is_a_personal_read() {
+    let server = shop();
+    let suppress = |name| {
+        let body = json!({ "holder": "7", "lasts": "1h" }).to_string();
+        server
+            .request(&user(name), "POST", "/api/v1/packs/shop/policies/orders/suppress", &body)
+            .unwrap()
+            .status
+    };
+    assert_eq!(suppress("clerk"), 200);
+    run_sql(&server, "ALTER TABLE orders ALTER COLUMN customer SET PERSONAL");
+    assert_eq!(["clerk", "officer"].map(suppress), [403, 200]);
+    administer(&server, "POST", "/api/v1/packs/shop/report", &json!({}));
+    assert_recorded(&server, "personal_read|admin|http 127.0.0.1|a report of shop");
 }

@@ -17,7 +17,6 @@ use tollgate_procedures::{
         logs::{self, Appended},
         producers::{self, Admission, Claim, NO_OFFSET},
     },
-    parameter::ParameterError,
     registry::Registered,
 };
 use tollgate_schema::{
@@ -46,20 +45,13 @@ impl<'a> DeadLetter<'a> {
         registered: &Registered,
         catalog: &Catalog,
     ) -> (Self, CallOutcome) {
-        let policy = registered.procedure.policy.as_ref();
         // A number that must not be stored may be anywhere in the record.
-        let has_number = match &abort {
-            Abort::Parameter(ParameterError::Value { position, .. }) => {
-                policy.is_some_and(|policy| policy.event.tokens.contains(position))
-            }
-            abort => matches!(abort, Abort::Write(WriteError::NoToken { .. })),
-        };
-        if has_number {
+        if matches!(abort, Abort::Write(WriteError::NoToken { .. })) {
             (record.key, record.value, record.headers) = (None, None, &[]);
         }
         let failure = Failure::of(abort, catalog);
         // Whoever produces a policy's events knows their members, and nothing of VoltDB or of parameters.
-        let door = policy.and_then(|policy| policy.kafka.as_ref());
+        let door = registered.procedure.policy.as_ref().and_then(|policy| policy.kafka.as_ref());
         let reason = door.map_or_else(
             || failure.voltdb_text(),
             |door| match failure.parameter.as_ref().and_then(|wrong| door.inputs.get(wrong.position)) {

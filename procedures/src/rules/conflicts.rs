@@ -12,7 +12,7 @@ use super::{
 use crate::registry::RegistryError;
 use std::{cell::LazyCell, sync::Arc};
 use tollgate_schema::{
-    catalog::{Catalog, PackDef, TopicSource},
+    catalog::{Catalog, PackDef, TopicDef, TopicSource},
     ddl,
     value::{Value, convert},
 };
@@ -199,10 +199,13 @@ fn clear_key(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)> {
     })
 }
 
+fn topic_of<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a TopicDef> {
+    catalog.topics.iter().find(|topic| topic.name.eq_ignore_ascii_case(name))
+}
+
 fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
     let name = &policy.kafka.as_ref()?.topic;
-    let is_there = catalog.topics.iter().any(|topic| topic.name.eq_ignore_ascii_case(name));
-    (!is_there).then(|| Conflict {
+    topic_of(catalog, name).is_none().then(|| Conflict {
         about: name,
         message: format!(
             "the policy needs the topic {name}: to drop that, deploy the policy without [kafka]"
@@ -213,7 +216,7 @@ fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>>
 /// Its records would be acknowledged, and the policy would judge none.
 fn diverted_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
     let (name, procedure) = (&policy.kafka.as_ref()?.topic, &policy.procedure);
-    let topic = catalog.topics.iter().find(|topic| topic.name.eq_ignore_ascii_case(name))?;
+    let topic = topic_of(catalog, name)?;
     let is_its_own =
         matches!(&topic.source, TopicSource::Procedure(runs) if runs.eq_ignore_ascii_case(procedure));
     (!is_its_own).then(|| Conflict {

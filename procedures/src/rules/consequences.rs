@@ -8,9 +8,10 @@ use super::{
     ledgers::{LedgerKind, NewEntry},
     lists,
     own_tables::{Partitions, clip, text_of},
-    policy::{EntityPath, Policy, Precedence, Rule},
+    policy::{EntityPath, Policy, Rule},
 };
 use crate::{abort::Abort, builtin::tables::TollgateLists, transaction::Outcome};
+use smallvec::SmallVec;
 use std::{borrow::Cow, cmp::Reverse};
 use tollgate_schema::{
     catalog::TableId, dynamic, record::default_value, store::Store, typed::Access, value::Value,
@@ -94,18 +95,10 @@ impl Policy {
         outcome: Outcome,
     ) -> impl Iterator<Item = (Option<&Rule>, &Consequence)> {
         let rules = hits.iter().map(|hit| &self.rules[usize::from(*hit)]);
-        let strongest = rules.clone().map(|rule| rule.precedence).max();
-        let writing = rules.filter(move |rule| {
-            // Who is allowed past a rule is not punished by it, and whom a final rule stops gains nothing.
-            let is_overridden = || match (rule.precedence, strongest) {
-                (Precedence::Plain, Some(Precedence::Allow)) => self.is_against(rule),
-                (Precedence::Allow, Some(Precedence::Final)) => self.is_overruled(rule, outcome),
-                _ => false,
-            };
-            !rule.consequences.is_empty() && !is_overridden()
-        });
+        let ruling = self.ruling(rules.clone(), outcome);
         // Of the rules that set a column, the first of the strongest counts.
-        let mut writing = Vec::from_iter(writing);
+        let mut writing: SmallVec<[&Rule; 8]> =
+            rules.filter(|rule| !rule.consequences.is_empty() && ruling.lets_write(rule)).collect();
         writing.sort_by_key(|rule| Reverse(rule.precedence));
         let of_rules =
             writing.into_iter().flat_map(|rule| rule.consequences.iter().map(move |one| (Some(rule), one)));
@@ -169,8 +162,13 @@ impl Policy {
                 let ledger = &self.entities[entity].ledgers[ledger];
                 let counterpart = counterpart.map(|value| text_of(&event[value]).unwrap_or_default());
                 // The same cause makes the same entry, and so makes it once. Events of several customers may
-                // have one id.
-                let cause = format!("{} {name} {}", hex(&decided.id), event[self.home()]);
+                // have one id, but not in one partition; and by a customer's key in it, whoever reads the
+                // ledger of a shop could try who that was.
+                let home = &event[self.home()];
+                let cause = match self.entities[entity].is_home {
+                    true => format!("{} {name} {home}", hex(&decided.id)),
+                    false => format!("{} {name} in {}", hex(&decided.id), partitions.place_of(home)),
+                };
                 let entry = NewEntry {
                     id: decision_id(&ledger.full_name, &cause),
                     holder: &holder,

@@ -35,7 +35,7 @@ pub(super) fn rules(
     let place =
         |error: csv::Error| (start(error.position()), format!("it is no CSV file with a header: {error}"));
     let headers = reader.headers().map_err(place)?.clone();
-    let mut rules = Vec::new();
+    let (mut rules, of_headings) = (Vec::new(), doubt_of_headings(&headers));
     for (record, number) in reader.records().zip(1..) {
         let record = record.map_err(place)?;
         // An empty row only keeps others apart. As a rule it would always hit, and hide them.
@@ -52,7 +52,7 @@ pub(super) fn rules(
             reason: None,
             customer: None,
             advise: None,
-            doubt: doubt_of_headings(&headers),
+            doubt: of_headings.clone(),
         };
         for (header, cell) in headers.iter().zip(&record) {
             let text = || Some(cell.to_string()).filter(|text| !text.is_empty());
@@ -136,6 +136,20 @@ fn doubt_of_text(subject: &str, cell: &str) -> Option<String> {
              in ['A', 'B']; any other is a heading, like {subject}.startsWith('A'), above true or false"
         )
     })
+}
+
+/// Whether a text is what people write into a cell for "any", "or" or "not", a formula, or what Excel makes
+/// of that. Such a text may well be meant, so it is only warned of, and not doubted.
+pub(super) fn may_be_condition(text: &str) -> bool {
+    let is_code = |part: &str| {
+        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
+    };
+    let parts = Vec::from_iter(text.split([',', '|']).flat_map(|part| part.split(" or ")).map(str::trim));
+    let others = ["not ", "except ", "all but "].iter().find_map(|word| text.strip_prefix(word));
+    let is_pattern = text.strip_suffix('%').is_some_and(|code| is_code(code) && code.parse::<u64>().is_err());
+    let is_of_codes =
+        parts.len() > 1 && parts.into_iter().all(is_code) || others.is_some_and(is_code) || is_pattern;
+    matches!(text, "*" | "-" | "#NAME?") || text.starts_with('=') || text.contains("||") || is_of_codes
 }
 
 /// Of a cell whose numbers would be others than people read there.

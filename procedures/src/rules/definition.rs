@@ -1,7 +1,7 @@
 //! What the TOML files of a pack say, as read: names are not looked up, expressions not compiled.
 //! docs/RULES.md and the pages that it links describe each key.
 
-use super::{lists::Matching, policy::Precedence};
+use super::{lists::Matching, precedence::Precedence};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor, value::MapAccessDeserializer},

@@ -1,15 +1,16 @@
 //! Why a decision was made, for people: the stored event and observations, judged again by the rules of that
-//! time. So it says the same in a year, whatever rules, lists and histories are by then. Both the HTTP port
-//! and `tollgate explain` show what is written here.
+//! time. So it says the same whatever rules, lists and histories have become; only a release that mends the
+//! meaning of a function changes it. Both the HTTP port and `tollgate explain` show what is written here.
 
 use super::{
     answer::{iso, write_value},
-    compile,
-    decisions::{KeptRow, KeptRuleset},
+    decisions::KeptRow,
     hex,
     histories::{EntityHistory, PastEvent},
     language::{Observations, Part, Truth},
-    policy::{Case, Fill, Judgement, Level, NO_SCORE, Policy, Precedence, Rule, Told},
+    policy::{Case, Fill, Judgement, NO_SCORE, Policy, Rule, Told},
+    precedence::Ruling,
+    scoring::Level,
     stored::{Circumstances, DecisionId, StoredDecision},
     texts::Texts,
 };
@@ -21,22 +22,10 @@ use std::{
 };
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
-    ddl,
     record::decode_row,
     row::RowRef,
     value::{Value, timestamp},
 };
-
-/// The policy that decided, from the rules that were kept. An error: why it can't be had.
-pub fn policy_of(kept: &KeptRuleset, decision: &StoredDecision<'_>) -> Result<Policy, String> {
-    let catalog = ddl::parse(&kept.ddl).map_err(|error| error.to_string())?;
-    let pack = catalog.packs.iter().find(|pack| pack.name == decision.pack);
-    let pack = pack.ok_or("the kept rules lack their pack")?;
-    let compiled = compile(&catalog, pack)
-        .map_err(|found| found.iter().map(|f| format!("{f}\n")).collect::<String>())?;
-    let policy = compiled.policies.into_iter().find(|policy| policy.name == decision.policy);
-    policy.ok_or_else(|| format!("the kept rules lack the policy {}", decision.policy))
-}
 
 /// What a list of decisions says of each. Without the policy, the names of its values are not known.
 pub fn summary(
@@ -95,15 +84,21 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
     explained.insert("values".to_string(), values.into());
     let seen = Observations::decode(&policy.program, &decision.seen);
     let case = seen.as_ref().map(|seen| Case { event: &event, at_us: decision.at_us, seen });
-    let grounds = case.as_ref().ok().and_then(|case| grounds(policy, case, &decision.judgement));
+    let judgement = &decision.judgement;
+    let hits: Vec<&Rule> = policy.rules.iter().filter(|rule| has_hit(rule, judgement)).collect();
+    let ruling = policy.ruling(hits.iter().copied(), judgement.outcome);
+    let grounds = case.as_ref().ok().and_then(|case| grounds(policy, case, judgement, &hits, ruling));
     explained.extend(grounds.as_ref().map(|grounds| ("grounds".to_string(), json!(grounds))));
     explained.insert("sentence".to_string(), sentence(decision, grounds).into());
     match case {
         Ok(case) => {
-            let rules: Vec<Json> =
-                policy.rules.iter().map(|rule| explain_rule(policy, rule, &case, decision)).collect();
+            let rules: Vec<Json> = policy
+                .rules
+                .iter()
+                .map(|rule| explain_rule(policy, rule, &case, judgement, ruling))
+                .collect();
             explained.insert("rules".to_string(), rules.into());
-            let remarks = remarks(policy, &case, decision);
+            let remarks = remarks(policy, &case, decision, &hits);
             if !remarks.is_empty() {
                 explained.insert("remarks".to_string(), remarks.into());
             }
@@ -120,10 +115,9 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
 }
 
 /// What the rules alone do not show of how the action came about, and what they wrote, in sentences.
-fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> Vec<String> {
+fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>, hits: &[&Rule]) -> Vec<String> {
     let (&Case { event, at_us, seen }, judgement) = (case, &decision.judgement);
     let is_hit = |rule: &Rule| has_hit(rule, judgement);
-    let hits: Vec<&Rule> = policy.rules.iter().filter(|rule| is_hit(rule)).collect();
     let deciding = hits.iter().copied().fold(None, Rule::deciding);
     let deciding = deciding.filter(|rule| rule.action.as_deref() == Some(&judgement.action));
     let is_muted = |rule: &Rule| decision.circumstances.muted.iter().any(|muted| *muted == rule.name);
@@ -147,11 +141,11 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>) -> V
     };
     let positions = (0..).zip(&policy.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
     let written = policy.tell_consequences(&Vec::from_iter(positions), judgement.outcome, event);
-    let of_rules = meanings_of_names(policy, case, &hits).chain(policy.rules.iter().filter_map(remark));
+    let of_rules = meanings_of_names(policy, case, hits).chain(policy.rules.iter().filter_map(remark));
     of_rules
-        .chain(score_remarks(policy, judgement, &hits, deciding))
+        .chain(score_remarks(policy, judgement, hits, deciding))
         .chain(written)
-        .chain(later_rules(policy))
+        .chain(follow_up_remark(policy))
         .collect()
 }
 
@@ -191,7 +185,7 @@ fn score_remarks(
 }
 
 /// A ledger's entry may name this decision, although no rule of the decision has given it.
-fn later_rules(policy: &Policy) -> Option<String> {
+fn follow_up_remark(policy: &Policy) -> Option<String> {
     let names = policy.later_rules().join(", ");
     policy.has_follow_ups().then(|| format!("Rules that run after the decision are not shown here: {names}."))
 }
@@ -209,10 +203,16 @@ fn meanings_of_names(policy: &Policy, case: &Case<'_>, hits: &[&Rule]) -> impl I
     named.map(|(name, text)| format!("{name} stands for {}.", text.trim()))
 }
 
-fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &StoredDecision<'_>) -> Json {
+fn explain_rule(
+    policy: &Policy,
+    rule: &Rule,
+    case: &Case<'_>,
+    judgement: &Judgement<'_>,
+    ruling: Ruling<'_>,
+) -> Json {
     let program = &policy.program;
     let holds = program.holds(rule.condition, case.event, case.at_us, case.seen);
-    let is_hit = has_hit(rule, &decision.judgement);
+    let is_hit = has_hit(rule, judgement);
     let parts = program.explain(rule.condition, case.event, case.at_us, case.seen);
     let parts: Vec<Json> = parts
         .into_iter()
@@ -231,7 +231,7 @@ fn explain_rule(policy: &Policy, rule: &Rule, case: &Case<'_>, decision: &Stored
         "when": rule.when,
         "parts": parts,
     });
-    if has_lost(policy, rule, &decision.judgement) {
+    if is_hit && ruling.has_lost(rule) {
         explained["overruled"] = true.into();
     }
     if is_hit && program.overflows(rule.condition, case.event, case.at_us, case.seen) {
@@ -249,24 +249,20 @@ fn truth(truth: Truth) -> Option<bool> {
     }
 }
 
-/// Whether a rule that hit has lost: it wanted another outcome, or an allowing rule let the event past it.
-fn has_lost(policy: &Policy, rule: &Rule, judgement: &Judgement<'_>) -> bool {
-    let allows = |other: &Rule| other.precedence == Precedence::Allow && has_hit(other, judgement);
-    let is_let_past =
-        || judgement.outcome == Outcome::Accept && policy.is_against(rule) && policy.rules.iter().any(allows);
-    has_hit(rule, judgement) && (policy.is_overruled(rule, judgement.outcome) || is_let_past())
-}
-
 fn has_hit(rule: &Rule, judgement: &Judgement<'_>) -> bool {
     judgement.rules.iter().any(|hit| *hit == rule.name)
 }
 
 /// What speaks for a decision, where its reasons would mislead: some are of rules that do not, or a rule with
 /// an action has none. A rule without a reason is named.
-fn grounds(policy: &Policy, case: &Case<'_>, judgement: &Judgement<'_>) -> Option<Texts> {
-    let hits = policy.rules.iter().filter(|rule| has_hit(rule, judgement));
-    let (standing, others): (Vec<&Rule>, _) = hits
-        .partition(|rule| policy.speaks_for(rule, judgement.outcome) && !has_lost(policy, rule, judgement));
+fn grounds(
+    policy: &Policy,
+    case: &Case<'_>,
+    judgement: &Judgement<'_>,
+    hits: &[&Rule],
+    ruling: Ruling<'_>,
+) -> Option<Texts> {
+    let (standing, others): (Vec<&Rule>, _) = hits.iter().partition(|rule| ruling.speaks_for_it(rule));
     let lacks_one = standing.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());
     if others.is_empty() && (!lacks_one || judgement.reasons.is_empty()) {
         return None;

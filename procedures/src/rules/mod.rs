@@ -8,11 +8,13 @@
 //! - [`compiled_catalog`] passes on what is compiled, [`paths`] lets no two packs have the same, and
 //!   [`conflicts`] finds what else would keep rules from working;
 //! - [`decide`] is the procedure: it looks at the store through [`facts`], judges, and keeps a [`stored`]
-//!   decision for as long as [`lifetimes`] says; [`uncomputable`] says how rules without a result count;
+//!   decision for as long as [`lifetimes`] says; [`uncomputable`] says how rules without a result count,
+//!   [`precedence`] who loses where they disagree, and [`scoring`] what their points come to;
 //! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
 //!   comes of it; [`formats`] does both for the messages of banks, and [`tokens`] hides their numbers;
-//! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, [`histories`] reads
-//!   the events of one entity, and [`lists`] has the lists that rules ask;
+//! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, by a [`former_pack`] if
+//!   need be, and [`masking`] hides what is personal in that; [`histories`] reads the events of one entity,
+//!   and [`lists`] has the lists that rules ask;
 //! - [`consequences`] is what rules write: lists, rows, and [`ledgers`] of penalties, rewards and tags;
 //!   [`suppression`] lets one customer through; [`own_tables`] is how all of them reach their rows;
 //! - behind a decision come [`timers`], [`late`] events, [`labels`] and [`reviews`]; [`schedules`] run by
@@ -45,6 +47,7 @@ pub mod explanation;
 mod facts;
 mod finding;
 pub mod formats;
+mod former_pack;
 pub mod guards;
 pub mod histories;
 pub mod input;
@@ -62,8 +65,10 @@ mod own_tables;
 pub(crate) mod paths;
 mod policies;
 pub mod policy;
+mod precedence;
 pub mod reviews;
 pub mod schedules;
+mod scoring;
 pub mod shadow;
 pub mod stored;
 pub mod suppression;
@@ -78,6 +83,7 @@ pub use compiled_catalog::CompiledCatalog;
 pub use costs::Cost;
 pub use decide::{decision_id, hex, parse_id};
 pub use finding::Finding;
+pub use former_pack::FormerPack;
 pub use input::OnError;
 pub use lifetimes::Lifetimes;
 pub use models::model_text;
@@ -161,6 +167,24 @@ pub(crate) fn declarations_in_force(data: &Catalog, pack: &PackDef) -> Declarati
     let (mut declared, present) = (ddl::declarations(&schema), ddl::declarations(data));
     declared.retain(|name, _| present.contains_key(name));
     declared
+}
+
+/// What stays as it is when only the rules of a pack come into force: all that it declares, but for topics
+/// that execute a procedure. Those are the way to its rules, and become what it says where `in_force` said
+/// otherwise.
+pub(crate) fn declarations_beside_rules(
+    data: &Catalog,
+    pack: &PackDef,
+    in_force: Option<&PackDef>,
+) -> Declarations {
+    let mut settled = declarations_in_force(data, pack);
+    let mut now = in_force.map(|known| declarations_in_force(data, known)).unwrap_or_default();
+    for topic in data.topics.iter().filter(|topic| matches!(topic.source, TopicSource::Procedure(_))) {
+        let key = format!("topic {}", topic.name);
+        settled.remove(&key);
+        settled.extend(now.remove_entry(&key));
+    }
+    settled
 }
 
 /// The keys, among [`Declarations`], of what comes with a pack: its tables and topics, and all else.

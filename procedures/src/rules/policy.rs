@@ -12,7 +12,9 @@ use super::{
     ledgers::Ledger,
     lists::Matching,
     own_tables::OwnTables,
+    precedence::Precedence,
     schedules::Schedule,
+    scoring::Scoring,
     shadow::Shadow,
     texts::{TEXTS_BYTES_MAX, Texts},
     timers::FollowUp,
@@ -40,6 +42,14 @@ use tollgate_schema::{
 /// Which rules: a hash of the texts of a pack, the same wherever they are deployed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Ruleset(pub i64);
+
+impl Ruleset {
+    /// The one that is shown so.
+    pub fn parse(text: &str) -> Option<Ruleset> {
+        // Rows keep it in a BIGINT, whose smallest value is NULL.
+        u64::from_str_radix(text, 16).ok().map(u64::cast_signed).filter(|it| *it != i64::MIN).map(Ruleset)
+    }
+}
 
 impl fmt::Display for Ruleset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -335,28 +345,6 @@ pub struct Rule {
     pub(super) guard: Option<Guard>,
 }
 
-impl Rule {
-    /// Which rule's action counts, of the one that did so far and the next that hit: of the strongest, the
-    /// first.
-    #[inline(always)]
-    pub(super) fn deciding<'r>(so_far: Option<&'r Rule>, next: &'r Rule) -> Option<&'r Rule> {
-        let wins = next.action.is_some() && so_far.is_none_or(|other| other.precedence < next.precedence);
-        if wins { Some(next) } else { so_far }
-    }
-}
-
-/// Which action counts when several rules hit; the weakest stands first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Precedence {
-    #[default]
-    Plain,
-    /// It beats plain rules and the score.
-    Allow,
-    /// Nothing beats it, and nobody can suppress it.
-    Final,
-}
-
 /// The positions of the rules whose conditions held.
 #[derive(Default)]
 pub(super) struct Hits {
@@ -375,27 +363,6 @@ pub(super) fn rule_positions(rules: &[Rule]) -> Vec<u16> {
         positions.resize(rule.condition.position() + 1, position as u16);
     }
     positions
-}
-
-/// From points to a score and a level.
-#[derive(Debug)]
-pub(super) struct Scoring {
-    /// The name of each group, and what its rules give together at most.
-    pub(super) groups: Vec<(String, i64)>,
-    /// The score of `points_min` points, and of each more.
-    pub(super) scores: Vec<i16>,
-    pub(super) points_min: i64,
-    /// With fewer percent of the rules judged, there is no score.
-    pub(super) coverage_min: i64,
-    /// The highest first.
-    pub(super) levels: Vec<Level>,
-}
-
-#[derive(Debug)]
-pub(super) struct Level {
-    pub(super) from: i64,
-    pub(super) level: String,
-    pub(super) action: String,
 }
 
 /// First parts of the paths at which the server itself answers: a policy there would never be asked.
@@ -565,17 +532,6 @@ impl Policy {
         judged
     }
 
-    /// To mute a rule must not make a decision stricter, nor let through what is final.
-    pub(super) fn may_mute(&self, rule: &Rule) -> bool {
-        let accepts = rule.action.as_ref().is_some_and(|action| self.outcome(action) == Outcome::Accept);
-        rule.precedence == Precedence::Plain && rule.points >= 0 && !accepts
-    }
-
-    /// Whether a rule speaks against the events that it hits; others only allow, or keep a ledger.
-    pub(super) fn is_against(&self, rule: &Rule) -> bool {
-        rule.points > 0 || rule.action.as_ref().is_some_and(|action| self.outcome(action) != Outcome::Accept)
-    }
-
     /// Whether it is a procedure, whose decisions are kept.
     pub fn keeps_decisions(&self) -> bool {
         !self.is_asked && self.schedule.is_none()
@@ -688,9 +644,14 @@ impl Policy {
         let overriding = deciding.filter(|rule| rule.precedence != Precedence::Plain);
         let action = overriding.and_then(|rule| rule.action.as_ref()).unwrap_or(action);
         let outcome = self.outcome(action);
-        let mut standing = hit().take_while(|_| has_customer).filter(|rule| self.speaks_for(rule, outcome));
-        let customer =
-            overriding.map_or_else(|| standing.find_map(|rule| rule.customer), |rule| rule.customer);
+        let customer = match overriding {
+            Some(rule) => rule.customer,
+            None if has_customer => {
+                let ruling = self.ruling(hit(), outcome);
+                hit().find_map(|rule| rule.customer.filter(|_| ruling.speaks_for_it(rule)))
+            }
+            None => None,
+        };
         let severity = deciding.and_then(|rule| rule.severity);
         let severity = severity.and_then(|id| {
             let value = self.program.value(id, event, at_us, seen).ok()?;
@@ -715,16 +676,6 @@ impl Policy {
         self.actions.iter().find(|(known, _)| known == action).map_or(Outcome::None, |(_, outcome)| *outcome)
     }
 
-    /// Whether a rule that hit wanted another outcome than the decision has.
-    pub(super) fn is_overruled(&self, rule: &Rule, outcome: Outcome) -> bool {
-        rule.action.as_ref().is_some_and(|action| self.outcome(action) != outcome)
-    }
-
-    /// Whether a rule may stand for a decision. One that is not against the event explains no refusal.
-    pub(super) fn speaks_for(&self, rule: &Rule, outcome: Outcome) -> bool {
-        !self.is_overruled(rule, outcome) && (outcome == Outcome::Accept || self.is_against(rule))
-    }
-
     /// Counts a decision that was made.
     pub(super) fn count(&self, event: &[Value], now_us: i64, outcome: Outcome, hits: &[u16]) {
         self.counters.decisions.fetch_add(1, Ordering::Relaxed);
@@ -738,34 +689,6 @@ impl Policy {
         }
     }
 }
-
-impl Scoring {
-    /// What the rules that hit give together, within the limits of their groups.
-    pub(super) fn points<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i64 {
-        let (mut points, mut groups) = (0, [0; GROUPS_MAX]);
-        for rule in hits {
-            match rule.group {
-                Some(group) => groups[group] += rule.points,
-                None => points += rule.points,
-            }
-        }
-        let grouped: i64 = groups.iter().zip(&self.groups).map(|(points, (_, most))| points.min(most)).sum();
-        points.saturating_add(grouped)
-    }
-
-    pub(super) fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
-        // A pack of an earlier version may have a group whose limit is negative.
-        self.scores[(self.points(hits).max(self.points_min) - self.points_min) as usize]
-    }
-
-    pub(super) fn level(&self, score: i64) -> &Level {
-        let reached = self.levels.iter().find(|level| score >= level.from);
-        reached.or(self.levels.last()).expect("a score has levels")
-    }
-}
-
-/// Groups of rules whose points are limited, in one policy.
-pub(super) const GROUPS_MAX: usize = 32;
 
 #[inline]
 fn cut(mut text: Cow<'_, str>, bytes: usize) -> Cow<'_, str> {

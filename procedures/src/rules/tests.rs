@@ -5,6 +5,7 @@ mod noon;
 mod shapes;
 mod surprises;
 mod verdicts;
+mod warnings;
 mod windows;
 
 use super::{cases, *};
@@ -185,6 +186,40 @@ fn a_topic_goes_with_the_rules_that_it_is_for() {
     assert_eq!(same, ["DECISIONS", "transaction_topic"]);
 }
 
+#[test]
+fn a_topic_of_the_schema_goes_back_with_the_rules_and_a_ttl_does_not() {
+    let version = |procedure: &str, days: &str| {
+        let mut pack = surprises::edited(
+            "event =",
+            &format!("procedure = '{procedure}'\nevent ="),
+            "[kafka]\ntopic = 't'",
+        );
+        pack.files[0].1 =
+            pack.files[0].1.replace("30", days) + &format!("CREATE TOPIC t EXECUTE PROCEDURE {procedure};");
+        pack
+    };
+    let registry = Registry::new().pack(&version("Second", "60")).expect("a sound pack");
+    let (change, _) = SchemaChange::by_rules(&registry, &version("First", "30"), 0).expect("it can go back");
+    let after = change.after();
+    assert_eq!(after.topics[0].source, TopicSource::Procedure("First".to_string()));
+    assert_eq!(after.tables, registry.catalog().tables);
+}
+
+#[test]
+fn events_that_were_read_without_tokens_do_not_reach_rules_that_have_them() {
+    let version = |tokens: &str| {
+        let mut pack = surprises::edited("time = 'at'", &format!("time = 'at', tokens = [{tokens}]"), "");
+        pack.files[0].1 = pack.files[0].1.replace("kind VARCHAR(8)", "kind VARCHAR(36)");
+        pack
+    };
+    let before = Registry::new().pack(&version("")).expect("a sound pack");
+    let is_replaced = |pack: PackDef| {
+        let (after, _) = check(&before, &pack).expect("a sound pack");
+        after.get(before.find("things").expect("its procedure")).is_former()
+    };
+    assert_eq!([version(" "), version("'kind'")].map(is_replaced), [false, true]);
+}
+
 /// A pack of one policy with a rule for each condition.
 fn pack_of(conditions: &[&str]) -> PackDef {
     let schema = "CREATE TABLE things (owner_id BIGINT NOT NULL, at TIMESTAMP NOT NULL, size BIGINT,
@@ -239,8 +274,8 @@ fn rules_that_are_probably_not_meant_are_told() {
 #[test]
 fn a_text_that_reads_like_several_codes_is_told() {
     let is_told = |text| warnings_of(&[&format!("kind == '{text}'")]).concat().contains("that very text");
-    assert_eq!(["DE,AT", "DE | AT", "DE or AT", "not DE"].map(is_told), [true; 4]);
-    assert_eq!(["DE", "Doe, Jo", "not yet"].map(is_told), [false; 3]);
+    assert_eq!(["DE,AT", "DE | AT", "DE or AT", "not DE", "except DE", "D%"].map(is_told), [true; 6]);
+    assert_eq!(["DE", "Doe, Jo", "not yet", "10%"].map(is_told), [false; 4]);
 }
 
 #[test]

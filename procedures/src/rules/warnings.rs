@@ -1,20 +1,22 @@
 //! What a pack may say and probably does not mean: rules that never hit, that are hidden by others or leave a
-//! gap between them, windows that are longer than events are kept, and operands that can't be meant. Looked
-//! for when rules are checked; a server that starts, or that gets another table, has no use for it.
+//! gap between them, levels that no event reaches, columns and streams that nothing fills, windows that are
+//! longer than events are kept, and operands that can't be meant. Looked for when rules are checked; a server
+//! that starts, or that gets another table, has no use for it.
 
 use super::{
     compile, decision_table,
-    definition::PolicyDefinition,
+    definition::{LevelDefinition, PolicyDefinition},
     finding::{Finding, Findings},
     language::{Gap, Regions, TextComparison, find_file, span_text},
     masking,
     policy::{Fill, Policy, Told},
+    scoring::SCORE_MAX,
 };
 use crate::transaction::Outcome;
 use std::{collections::BTreeSet, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
-    nearest::nearest,
+    nearest::{did_you_mean, nearest},
     row::Slot,
     value::{Value, convert},
 };
@@ -49,14 +51,16 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
                     warn((file, text, text.find(action).unwrap_or(name.span().start)), message);
                 }
             }
-            for column in masking::unmasked_copies(policy, catalog) {
-                let message = format!(
-                    "a reason or a severity shows a personal column, and {column} keeps it unmasked: declare that PERSONAL, too"
-                );
+            let of_personal = masking::warnings(policy, catalog).into_iter();
+            for message in
+                of_personal.chain(about_events(catalog, policy, policies)).chain(about_points(policy))
+            {
                 warn((file, text, name.span().start), message);
             }
-            for message in about_events(catalog, policy, policies).chain(about_points(policy)) {
-                warn((file, text, name.span().start), message);
+            let of_levels = about_levels(policy, &definition).into_iter();
+            let of_columns = about_columns(catalog, policy, &definition);
+            for (at, message) in of_levels.chain(of_columns).chain(about_writes(policy, &definition)) {
+                warn((file, text, at), message);
             }
             let mut warn_at = |expression: &str, message| {
                 let in_file = text.find(expression).map(|at| (file, text, at));
@@ -142,6 +146,76 @@ fn about_points(policy: &Policy) -> Option<String> {
     ))
 }
 
+/// Levels that no event reaches, each behind the byte at which it stands.
+fn about_levels(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, String)> {
+    let Some(scoring) = &policy.scoring else { return Vec::new() };
+    let highest = i64::from(scoring.highest_score(&policy.rules));
+    // One above any score is a mistake, and is told as that.
+    let too_high =
+        definition.levels.iter().filter(|it| (highest + 1..=SCORE_MAX).contains(it.from.get_ref()));
+    let told = too_high.map(|LevelDefinition { from, level, .. }| {
+        (from.span().start, format!("no event is {level}: the rules give a score of at most {highest}"))
+    });
+    told.collect()
+}
+
+/// Columns of the event's table and of its stream that do not get what their names say.
+fn about_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, String)> {
+    let (event, mut found) = (&policy.event, Vec::new());
+    let Some(at) = definition.event.as_ref().map(|event| event.table.span().start) else { return found };
+    for (name, fill) in event.column_names.iter().zip(&event.fills).filter(|_| policy.scoring.is_none()) {
+        if matches!(fill, Fill::Told(Told::Score | Told::Level)) && !event.names.contains(name) {
+            let message = format!(
+                "{name} stays empty, for the policy has no [score]; if callers give it, name it in [http.body]"
+            );
+            found.push((at, message));
+        }
+    }
+    let Some((publish, (stream, fills))) = definition.publish.as_ref().zip(policy.publish.as_ref()) else {
+        return found;
+    };
+    let (at, stream) = (publish.stream.span().start, catalog.table(*stream));
+    for (column, fill) in stream.columns.iter().zip(fills) {
+        let (stream, name) = (&stream.name, column.name.to_ascii_lowercase());
+        let message = match fill {
+            // A column that is misspelt would be NULL for every consumer.
+            Fill::Default if column.nullable && !column.has_default() => {
+                let hint = did_you_mean(&name, event.names.iter().map(String::as_str));
+                format!("neither the event nor [publish.columns] fills {stream}.{name}{hint}")
+            }
+            Fill::Value(_) if name == "action" && !fills.contains(&Fill::Told(Told::Action)) => format!(
+                "{stream}.action gets what the caller has sent, so consumers do not learn the decision: give it a \
+                 column in [publish.columns], as by decision = \"decision.action\""
+            ),
+            _ => continue,
+        };
+        found.push((at, message));
+    }
+    found
+}
+
+/// What is declared to be written, and would not be.
+fn about_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, String)> {
+    let mut found = Vec::new();
+    let alerts_of_some = policy.has_follow_ups() || policy.schedule.is_some() || policy.alerts_if_late;
+    if let Some(alerts) = definition.alerts.as_ref().filter(|_| !alerts_of_some) {
+        let message = "nothing writes into [alerts]: only rules with `after`, `every` and `alert_if_late` do, and \
+                       decisions go to [publish]";
+        found.push((alerts.stream.span().start, message.to_string()));
+    }
+    for (name, points) in definition.rules.iter().flat_map(|rule| &rule.give.0) {
+        let mut ledgers = policy.entities.iter().flat_map(|entity| &entity.ledgers);
+        let ledger = ledgers.find(|ledger| ledger.name == *name);
+        let most = ledger.map(|ledger| ledger.most.min(ledger.most_a_day.unwrap_or(ledger.most)));
+        if let Some(most) = most.filter(|most| points.get_ref() > most) {
+            let message =
+                format!("{name} takes at most {most} points at once: raise its `most` or `most_a_day`");
+            found.push((points.span().start, message));
+        }
+    }
+    found
+}
+
 /// Why an event may not be judged at all. `all`: the policies of the pack.
 fn about_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl Iterator<Item = String> {
     let (event, table) = (&policy.event, catalog.table(policy.event.table));
@@ -212,7 +286,7 @@ fn about_operands(
             Some(meant) if !actions.contains(&text) => {
                 format!("no decision has the action {text}; did you mean {meant}?")
             }
-            _ if is_no_plain_cell(text) => {
+            _ if decision_table::may_be_condition(text) => {
                 "it asks for that very text; in a table an empty cell says nothing, and in ['A', 'B'] names several".to_string()
             }
             _ if convert(&Value::from(text), column_type).is_err() => {
@@ -224,15 +298,4 @@ fn about_operands(
             warn(&written, format!("`{written}`: {message}"));
         }
     }
-}
-
-/// What people write into a cell for "any", "or" or "not", a formula, and what Excel makes of that.
-fn is_no_plain_cell(text: &str) -> bool {
-    let is_code = |part: &str| {
-        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
-    };
-    let parts = Vec::from_iter(text.split([',', '|']).flat_map(|part| part.split(" or ")).map(str::trim));
-    let is_of_codes =
-        parts.len() > 1 && parts.into_iter().all(is_code) || text.strip_prefix("not ").is_some_and(is_code);
-    matches!(text, "*" | "-" | "#NAME?") || text.starts_with('=') || text.contains("||") || is_of_codes
 }

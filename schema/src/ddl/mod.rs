@@ -98,22 +98,23 @@ pub fn warnings(text: &str) -> Vec<DdlWarning> {
 
 /// The topics that a text of DDL drops by their names, in upper case, also if it makes them anew.
 pub fn dropped_topics(text: &str) -> Vec<String> {
-    let statements = read::script(text, false).map(|(statements, _)| statements).unwrap_or_default();
-    let name = |statement| match statement {
-        Statement::Drop(drop) if drop.kind == DropKind::Topic => Some(drop.name.text.to_ascii_uppercase()),
+    names_in(text, |statement| match statement {
+        Statement::Drop(drop) if drop.kind == DropKind::Topic => Some(drop.name),
         _ => None,
-    };
-    statements.into_iter().filter_map(name).collect()
+    })
 }
 
 /// The topics that a text of DDL makes, in upper case.
 pub fn created_topics(text: &str) -> Vec<String> {
-    let statements = read::script(text, false).map(|(statements, _)| statements).unwrap_or_default();
-    let name = |statement| match statement {
-        Statement::CreateTopic(create) => Some(create.name.text.to_ascii_uppercase()),
+    names_in(text, |statement| match statement {
+        Statement::CreateTopic(create) => Some(create.name),
         _ => None,
-    };
-    statements.into_iter().filter_map(name).collect()
+    })
+}
+
+fn names_in(text: &str, name_of: impl Fn(Statement) -> Option<Name>) -> Vec<String> {
+    let statements = read::script(text, false).map(|(statements, _)| statements).unwrap_or_default();
+    statements.into_iter().filter_map(name_of).map(|name| name.text.to_ascii_uppercase()).collect()
 }
 
 /// The table, stream or view that a statement makes or changes.

@@ -104,7 +104,13 @@ impl fmt::Display for Action<'_> {
             ["", "api", "v1", "packs", _, "ledgers", _, _, ..] => Some(7),
             _ => None,
         };
-        let key_at = key_at.filter(|_| masking::has_personal_keys_or_ids(&self.shared.router.registry()));
+        let key_at = key_at.filter(|_| {
+            let registry = self.shared.router.registry();
+            registry
+                .policies()
+                .iter()
+                .any(|policy| masking::has_personal_key_or_id(policy, registry.catalog()))
+        });
         let shown = |(at, part): (usize, &&str)| match key_at == Some(at) {
             true => mask::text(part),
             false => mask::unless_card(part),

@@ -2,6 +2,7 @@
 
 use super::{
     arguments::{JsonBody, Length, Moment, Options, Person, author_of, ok},
+    decisions::view_of,
     error::ApiError,
     procedures,
 };
@@ -68,19 +69,39 @@ async fn answer_about_reviews(
     call: impl OwnCall<Answer = Json>,
 ) -> Result<Response, ApiError> {
     let reviews = own::call(&shared.router, None, call).await?;
-    ok(&caller.view_of(&shared.router.registry(), reviews, "reviews"))
+    ok(&view_of(&shared, &shared.router.registry(), caller, reviews, "reviews").await?)
 }
 
 async fn answer_about_ledger(
     State(shared): Node,
     caller: &Caller,
-    pack: String,
+    pack: &str,
     call: impl OwnCall<Answer = Json>,
 ) -> Result<Response, ApiError> {
     let entries = own::call(&shared.router, None, call).await?;
-    let writes = |policy: &Policy| policy.pack.eq_ignore_ascii_case(&pack);
+    let writes = |policy: &Policy| policy.pack.eq_ignore_ascii_case(pack);
     let mask = |answer: &mut Json| masking::mask_entries(&shared.router.registry(), writes, answer);
-    ok(&caller.view_by(mask, entries, "the reasons of a ledger's entries"))
+    ok(&caller.view_of(mask, entries, "the reasons of a ledger's entries"))
+}
+
+async fn answer_about_holding<C: OwnCall<Answer = Json>>(
+    node: Node,
+    caller: &Caller,
+    holding: Holding,
+    call: impl FnOnce(Holding) -> C,
+) -> Result<Response, ApiError> {
+    let (pack, ledger) = (holding.pack.clone(), &holding.ledger);
+    if masking::has_personal_holders(&node.router.registry(), &pack, ledger) {
+        require_personal(caller, "name", &format!("a holder of {pack}.{ledger}"))?;
+    }
+    answer_about_ledger(node, caller, &pack, call(holding)).await
+}
+
+/// Whoever may not see a key may not name it either, for he could try them all. Who may is recorded.
+fn require_personal(caller: &Caller, verb: &str, keys: &str) -> Result<(), ApiError> {
+    caller.require(Permission::Personal, format_args!("{verb} {keys}, for that is personal"))?;
+    caller.note_personal_read(keys);
+    Ok(())
 }
 
 /// An answer that is a list of keys is of no use with stars in their place.
@@ -88,23 +109,7 @@ fn check_keys(shared: &Shared, caller: &Caller, pack: &str) -> Result<(), ApiErr
     let registry = shared.router.registry();
     let mut policies = registry.policies().iter().filter(|policy| policy.pack.eq_ignore_ascii_case(pack));
     if policies.any(|policy| masking::has_personal_keys(policy, registry.catalog())) {
-        caller.require(Permission::Personal, format_args!("list the keys of {pack}, which are personal"))?;
-        caller.note_personal_read(format_args!("keys of {pack}"));
-    }
-    Ok(())
-}
-
-/// Whoever may not see a key may not look it up either, for he could try them all.
-fn check_holder(
-    shared: &Shared,
-    caller: &Caller,
-    Holding { pack, ledger, .. }: &Holding,
-) -> Result<(), ApiError> {
-    if masking::has_personal_holders(&shared.router.registry(), pack, ledger) {
-        caller.require(
-            Permission::Personal,
-            format_args!("name a holder of {pack}.{ledger}, who is personal"),
-        )?;
+        require_personal(caller, "list", &format!("keys of {pack}"))?;
     }
     Ok(())
 }
@@ -115,7 +120,7 @@ async fn appeals(
     Path((pack, ledger)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     check_keys(&node, &caller, &pack)?;
-    answer_about_ledger(node, &caller, pack.clone(), LedgerAppeals { pack, ledger }).await
+    answer_about_ledger(node, &caller, &pack, LedgerAppeals { pack: pack.clone(), ledger }).await
 }
 
 async fn statement(
@@ -123,8 +128,7 @@ async fn statement(
     Extension(caller): Sender,
     Path(holding): Path<Holding>,
 ) -> Result<Response, ApiError> {
-    check_holder(&node, &caller, &holding)?;
-    answer_about_ledger(node, &caller, holding.pack.clone(), LedgerStatement { holding }).await
+    answer_about_holding(node, &caller, holding, |holding| LedgerStatement { holding }).await
 }
 
 #[derive(Deserialize)]
@@ -146,14 +150,8 @@ async fn give(
     let idempotency_key = procedures::identity(&headers)?.map(|key| key.escape_ascii().to_string());
     let (points, lasts_us) = (entry.points.map_or(1, u32::from), entry.lasts.map(|lasts| lasts.0));
     let (reason, author) = (entry.reason, author_of(&caller, entry.author));
-    check_holder(&node, &caller, &holding)?;
-    answer_about_ledger(
-        node,
-        &caller,
-        holding.pack.clone(),
-        LedgerGive { holding, points, lasts_us, reason, author, idempotency_key },
-    )
-    .await
+    let call = |holding| LedgerGive { holding, points, lasts_us, reason, author, idempotency_key };
+    answer_about_holding(node, &caller, holding, call).await
 }
 
 #[derive(Deserialize)]
@@ -172,14 +170,8 @@ async fn dispute(
     state: EntryState,
 ) -> Result<Response, ApiError> {
     let Dispute { entry, reason, author } = dispute;
-    check_holder(&node, &caller, &holding)?;
-    answer_about_ledger(
-        node,
-        &caller,
-        holding.pack.clone(),
-        LedgerDispute { holding, entry, state, reason, author: author_of(&caller, author) },
-    )
-    .await
+    let call = |holding| LedgerDispute { holding, entry, state, reason, author: author_of(&caller, author) };
+    answer_about_holding(node, &caller, holding, call).await
 }
 
 #[derive(Deserialize)]
@@ -216,6 +208,15 @@ async fn suppress(
     JsonBody(wanted): JsonBody<Suppression>,
 ) -> Result<Response, ApiError> {
     let Suppression { holder, mut rules, lasts: Length(lasts_us), reason, author } = wanted;
+    let registry = node.router.registry();
+    if let Ok(known) = registry.policies().find(&policy)
+        && known
+            .entities
+            .first()
+            .is_some_and(|it| masking::is_personal_key(known, registry.catalog(), &it.name))
+    {
+        require_personal(&caller, "name", &format!("a holder of {}", known.full_name))?;
+    }
     rules.sort_unstable();
     rules.dedup();
     answer(node, Suppress { policy, holder, rules, lasts_us, reason, author: author_of(&caller, author) })

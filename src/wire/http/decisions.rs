@@ -10,7 +10,7 @@ use crate::{
     calls::own::{self, Calls},
     os::clock,
     security::Caller,
-    status::node::Shared,
+    status::{former_packs::FORMER_PACKS_MAX, node::Shared},
 };
 use axum::{
     extract::{Extension, Path, State},
@@ -29,7 +29,7 @@ use tollgate_procedures::{
         Policy,
         answer::iso,
         decision_id,
-        decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, KeptDecision, RulesetFind},
+        decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, KeptDecision},
         explanation::{self, outcome_word},
         histories::action_of,
         masking, parse_id,
@@ -73,7 +73,7 @@ pub(super) async fn list(
     // These are read first, so that their times never move the cursor past a decision that is kept.
     outcomes.retain(|outcome| wanted.action.as_ref().is_none_or(|action| action == action_of(*outcome)));
     let mut recorded =
-        histories::newest(&shared, wanted.about.as_deref(), newest_us, limit, &outcomes).await?;
+        histories::newest(&shared, &caller, wanted.about.as_deref(), newest_us, limit, &outcomes).await?;
     recorded.retain(|(_, summary)| wanted.passes(summary));
     let mut before_us = i64::MAX;
     while found.len() < limit && looked_at < LOOKED_AT_MAX {
@@ -100,7 +100,7 @@ pub(super) async fn list(
     found.sort_by_key(|(at_us, _)| std::cmp::Reverse(*at_us));
     let newest_us = found.first().map_or(newest_us, |(at_us, _)| newest_us.max(*at_us));
     let found: Vec<_> = found.into_iter().take(limit).map(|(_, summary)| summary).collect();
-    let mut found = caller.view_of(&registry, found.into(), "the newest decisions");
+    let mut found = view_of(&shared, &registry, &caller, found.into(), "the newest decisions").await?;
     // What he asks for has to match what he sees, or he could try every key.
     if let Json::Array(all) = &mut found {
         all.retain(|summary| summary.as_object().is_some_and(|summary| wanted.passes(summary)));
@@ -198,10 +198,10 @@ pub(super) async fn explain(
     Path(id): Path<String>,
     Options(Choice { number }): Options<Choice>,
 ) -> Result<Response, ApiError> {
-    if let Some(explained) = histories::explain(&shared, &id).await? {
-        return ok(&caller.view_of(&shared.router.registry(), explained.into(), "decision"));
-    }
     let registry = shared.router.registry();
+    if let Some(explained) = histories::explain(&shared, &caller, &id).await? {
+        return ok(&view_of(&shared, &registry, &caller, explained.into(), "decision").await?);
+    }
     let mut found = find(&shared, &registry, &id).await?;
     let summary =
         |(id, decision): &_| explanation::summary(id, decision, policy_of(&registry, decision).as_ref());
@@ -209,7 +209,12 @@ pub(super) async fn explain(
     let (id, decision) = found.swap_remove(choose(&found, &id, number)?);
     let policy = match policy_of(&registry, &decision).filter(|policy| policy.ruleset == decision.ruleset) {
         Some(policy) => policy,
-        None => former_policy(&shared, &decision).await?,
+        None => {
+            let pack = shared.former_packs.get(&shared.router, &decision.pack, decision.ruleset).await?;
+            let lacking =
+                || ApiError::internal(format!("the kept rules lack the policy {}", decision.policy));
+            pack.map_err(ApiError::internal)?.policy(&decision.policy).ok_or_else(lacking)?.clone()
+        }
     };
     let mut explained = explanation::explain(&id, &decision, &policy);
     explained.extend(namesakes.map(|all| ("same_id".to_string(), all)));
@@ -219,11 +224,27 @@ pub(super) async fn explain(
         let events = rows.iter().filter_map(|row| explanation::event(&policy, registry.catalog(), row));
         explained.insert("history".to_string(), events.collect::<Vec<_>>().into());
     }
-    ok(&caller.view_by(
-        |answer| masking::mask(&registry, Some(&policy), answer),
-        explained.into(),
-        "decision",
-    ))
+    ok(&view_of(&shared, &registry, &caller, explained.into(), "decision").await?)
+}
+
+/// An answer about decisions as a caller may see it. `source`: what the audit trail calls it.
+pub(super) async fn view_of(
+    shared: &Shared,
+    registry: &Registry,
+    caller: &Caller,
+    answer: Json,
+    source: &str,
+) -> Result<Json, ApiError> {
+    if shared.security.is_open() {
+        return Ok(answer);
+    }
+    let mut former = Vec::new();
+    // No answer pushes all others out, or the next one would have them compiled again.
+    for (pack, ruleset) in masking::former_rulesets(registry, &answer).into_iter().take(FORMER_PACKS_MAX / 2)
+    {
+        former.extend(shared.former_packs.get(&shared.router, &pack, ruleset).await?);
+    }
+    Ok(caller.view_of(|answer| masking::mask(registry, &former, answer), answer, source))
 }
 
 type Found = (DecisionId, StoredDecision<'static>);
@@ -275,19 +296,6 @@ async fn find(shared: &Shared, registry: &Registry, text: &str) -> Result<Vec<Fo
     }
     found.sort_by_key(|(_, decision)| decision.decided_us);
     Ok(found)
-}
-
-/// The policy as it was when it decided.
-async fn former_policy(shared: &Shared, decision: &StoredDecision<'static>) -> Result<Arc<Policy>, ApiError> {
-    let wanted = RulesetFind { pack: decision.pack.to_string(), ruleset: decision.ruleset.0 };
-    let kept = own::call(&shared.router, Some(0), wanted).await?;
-    let kept = kept.ok_or_else(|| ApiError::internal(format!("ruleset {} is not kept", decision.ruleset)))?;
-    let decision = decision.clone();
-    let compiled = tokio::task::spawn_blocking(move || explanation::policy_of(&kept, &decision)).await;
-    let compiled = compiled.map_err(|error| ApiError::internal(error.to_string()))?;
-    compiled
-        .map(Arc::new)
-        .map_err(|error| ApiError::internal(format!("its rules don't compile any more: {error}")))
 }
 
 /// What was decided since the server has the policies as they are.

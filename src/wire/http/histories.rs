@@ -3,7 +3,7 @@
 
 use super::{
     arguments::{Moment, Options, ok},
-    decisions::outcomes_of,
+    decisions::{outcomes_of, view_of},
     error::ApiError,
 };
 use crate::{
@@ -91,7 +91,7 @@ pub(super) async fn show(
         as_token.map_err(ApiError::malformed)?;
     }
     let answer = json!({ "as_of": iso(clock::wall_us()), "key": key, "histories": histories });
-    ok(&caller.view_of(&registry, answer, "the history of"))
+    ok(&view_of(&shared, &registry, &caller, answer, "the history of").await?)
 }
 
 fn is_known(history: &EntityHistory) -> bool {
@@ -150,9 +150,15 @@ fn asked(registry: &Registry) -> impl Iterator<Item = &Arc<Policy>> {
     registry.policies().iter().filter(|policy| policy.is_asked)
 }
 
+/// A compiled procedure's decisions are found by the key of its first entity.
+fn may_look_up(caller: &Caller, registry: &Registry, policy: &Policy) -> bool {
+    policy.entities.first().is_none_or(|entity| caller.may_look_up(policy, registry.catalog(), &entity.name))
+}
+
 /// The newest decisions of compiled procedures after a moment, each with its time; the newest first.
 pub(super) async fn newest(
     shared: &Shared,
+    caller: &Caller,
     about: Option<&str>,
     after_us: i64,
     limit: usize,
@@ -162,6 +168,7 @@ pub(super) async fn newest(
     let (registry, mut found) = (shared.router.registry(), Vec::new());
     for policy in asked(&registry).filter(|_| outcomes != 0).collect::<Vec<_>>() {
         let mut events: Vec<PastEvent> = match about {
+            Some(_) if !may_look_up(caller, &registry, policy) => continue,
             Some(key) => {
                 // An event of the future would move the cursor past all that comes until then.
                 let page = Page { before_us: clock::wall_us() + 1, limit, outcomes };
@@ -181,10 +188,15 @@ pub(super) async fn newest(
 }
 
 /// Why a compiled procedure decided so, if the text is the id of one of its events.
-pub(super) async fn explain(shared: &Shared, text: &str) -> Result<Option<Map<String, Json>>, ApiError> {
+pub(super) async fn explain(
+    shared: &Shared,
+    caller: &Caller,
+    text: &str,
+) -> Result<Option<Map<String, Json>>, ApiError> {
     let registry = shared.router.registry();
     let Some(EventId { procedure, key, at_us, place }) = EventId::parse(text) else { return Ok(None) };
-    let policy = asked(&registry).find(|policy| policy.procedure == procedure);
+    let policy = asked(&registry)
+        .find(|policy| policy.procedure == procedure && may_look_up(caller, &registry, policy));
     let Some((policy, value)) = policy.and_then(|policy| Some((policy, policy.key(0, key)?))) else {
         return Ok(None);
     };

@@ -11,12 +11,13 @@ use super::{
 use crate::{
     os::clock,
     rules::jobs::{Erasure, Job, News},
+    security::Caller,
     status::node::Shared,
 };
 use axum::{
     Router,
     body::Body,
-    extract::{Path, State},
+    extract::{Extension, Path, State},
     http::{StatusCode, header},
     response::{IntoResponse, Response},
     routing::post,
@@ -25,7 +26,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::timeout};
-use tollgate_procedures::rules::{PolicyName, analysis::Period};
+use tollgate_procedures::rules::{PolicyName, analysis::Period, masking};
 
 /// A job that has nothing to tell for so long sends an empty line: clients give up on silence.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -56,10 +57,12 @@ struct Backtest {
 
 async fn backtest(
     State((shared, one)): Jobs,
+    Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
     JsonBody(wanted): JsonBody<Backtest>,
 ) -> Result<Response, ApiError> {
     let pack = candidate(known(&shared, &pack)?.name, wanted.files)?;
+    note_personal_read(&shared, &caller, &pack.name, "back-test");
     answer(&shared, &one, move |job| job.backtest(&pack, period(wanted.since, wanted.until))).await
 }
 
@@ -72,11 +75,21 @@ struct Report {
 
 async fn report(
     State((shared, one)): Jobs,
+    Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
     JsonBody(wanted): JsonBody<Report>,
 ) -> Result<Response, ApiError> {
     let pack = known(&shared, &pack)?.name;
+    note_personal_read(&shared, &caller, &pack, "report");
     answer(&shared, &one, move |job| job.report(&pack, &period(wanted.since, wanted.until))).await
+}
+
+/// Results name events and whom they are about, and the rules of a back-test may ask for any column.
+fn note_personal_read(shared: &Shared, caller: &Caller, pack: &str, work: &str) {
+    let registry = shared.router.registry();
+    if registry.policies().of_pack(pack).any(|policy| masking::reads_personal(policy, registry.catalog())) {
+        caller.note_personal_read(format_args!("a {work} of {pack}"));
+    }
 }
 
 async fn erase(

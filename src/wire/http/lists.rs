@@ -58,7 +58,7 @@ pub(super) async fn entries(
     let answer = json!({ "list": list, "entries": shown.collect::<Vec<_>>() });
     let writes = |policy: &Policy| policy.lists.iter().any(|known| known.name == list);
     let mask = |answer: &mut Json| masking::mask_entries(&shared.router.registry(), writes, answer);
-    ok(&caller.view_by(mask, answer, "the reasons of a list's entries"))
+    ok(&caller.view_of(mask, answer, "the reasons of a list's entries"))
 }
 
 #[derive(Deserialize)]

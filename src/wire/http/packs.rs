@@ -88,10 +88,8 @@ async fn list(State(shared): Node) -> Result<Response, ApiError> {
 }
 
 fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
-    let number =
-        u64::from_str_radix(text, 16).ok().map(u64::cast_signed).filter(|number| *number != i64::MIN);
     let reason = || format!("'{text}' is no ruleset: 16 hexadecimal digits");
-    number.map(Ruleset).ok_or_else(|| ApiError::parameter(parameter, reason()))
+    Ruleset::parse(text).ok_or_else(|| ApiError::parameter(parameter, reason()))
 }
 
 async fn files_of(

@@ -1,10 +1,7 @@
 //! What the actions of a policy mean: accept, review, reject or block. Never knows: which rule gives one.
 
 use super::{
-    super::{
-        explanation::outcome_word,
-        policy::{Rule, Scoring},
-    },
+    super::{explanation::outcome_word, policy::Rule, scoring::Scoring},
     PolicyCompiler,
 };
 use crate::transaction::Outcome;

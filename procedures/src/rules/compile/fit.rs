@@ -13,7 +13,6 @@ use super::{
 use std::collections::BTreeSet;
 use tollgate_schema::{
     catalog::{ColumnDef, Organisation, TableDef, TableId, TableKind},
-    nearest::did_you_mean,
     types::Type,
     value::{Value, convert},
 };
@@ -40,7 +39,6 @@ impl PolicyCompiler<'_> {
         self.check_fills(policy, types, policy.event.table, &policy.event.fills, event.table.span().start);
         if let Some(stream) = definition.publish.as_ref().zip(policy.publish.as_ref()) {
             self.check_stream(policy, types, stream);
-            self.check_empty_columns(policy, stream);
         }
     }
 
@@ -125,7 +123,7 @@ impl PolicyCompiler<'_> {
     fn check_decision_columns(&mut self, policy: &Policy, definition: &EventDefinition) {
         let (event, at) = (&policy.event, definition.table.span().start);
         for (column, (name, fill)) in event.column_names.iter().zip(&event.fills).enumerate() {
-            let Fill::Told(told) = fill else { continue };
+            let Fill::Told(_) = fill else { continue };
             if event.later.iter().any(|(_, later)| *later == column) {
                 let message = format!(
                     "{name} gets what was decided, and a label would overwrite that: give labels a column of their own"
@@ -136,11 +134,6 @@ impl PolicyCompiler<'_> {
                     "{name} gets what was decided, so what callers give would be lost: take it out of [event.columns]"
                 );
                 self.findings.mistake(at, message);
-            } else if matches!(told, Told::Score | Told::Level) && policy.scoring.is_none() {
-                let message = format!(
-                    "{name} stays empty, for the policy has no [score]; if callers give it, name it in [http.body]"
-                );
-                self.findings.warning(at, message);
             }
         }
     }
@@ -160,20 +153,6 @@ impl PolicyCompiler<'_> {
                 "{name} gets its rows in the partition of the event: partition it on {column} {key_type}"
             );
             self.findings.mistake(at, message);
-        }
-    }
-
-    /// A column that is misspelt would be NULL for every consumer.
-    fn check_empty_columns(&mut self, policy: &Policy, (definition, (id, fills)): Stream<'_>) {
-        let stream = self.surroundings.catalog.table(*id);
-        for (column, fill) in stream.columns.iter().zip(fills) {
-            if *fill == Fill::Default && column.nullable && !column.has_default() {
-                let name = column.name.to_ascii_lowercase();
-                let hint = did_you_mean(&name, policy.event.names.iter().map(String::as_str));
-                let message =
-                    format!("neither the event nor [publish.columns] fills {}.{name}{hint}", stream.name);
-                self.findings.warning(definition.stream.span().start, message);
-            }
         }
     }
 

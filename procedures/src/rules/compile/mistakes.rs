@@ -9,11 +9,13 @@ use super::{
         definition::{RuleDefinition, TableDefinition},
         language::Program,
         lists::Matching,
-        policy::Precedence,
+        precedence::Precedence,
     },
     PolicyCompiler,
     event::EventColumns,
+    length_us,
 };
+use std::collections::BTreeSet;
 
 /// Each of them is looked for in the whole file.
 const PARTS_TOLD_MAX: usize = 20;
@@ -30,6 +32,7 @@ impl PolicyCompiler<'_> {
             self.findings.mistake(at, format!("`{part}` {what}"));
         }
         self.check_prefix_lists();
+        self.check_lengths();
         // The rest is shared with the rules that run later, and would be told again.
         if !self.decides() {
             return;
@@ -56,6 +59,37 @@ impl PolicyCompiler<'_> {
                 .mistake(at, format!("the group {group} has a limit of {most} points: write 0 or more"));
         }
         self.check_first_entries(event);
+        self.check_members();
+    }
+
+    /// An entry that lasts for no time is over before any rule can see it.
+    fn check_lengths(&mut self) {
+        let policy = self.definition;
+        let ledgers = [&policy.penalties, &policy.rewards, &policy.tags].into_iter().flat_map(|all| &all.0);
+        let of_ledgers = ledgers.map(|(name, ledger)| (name, ledger.span(), &ledger.get_ref().lasts));
+        let of_lists = self.own_rules().flat_map(|rule| &rule.list.0);
+        let of_lists = of_lists.map(|(name, lasts)| (name, lasts.span(), lasts.get_ref()));
+        for (name, span, lasts) in of_ledgers.chain(of_lists).filter(|(.., lasts)| length_us(lasts) == Ok(0))
+        {
+            let message =
+                format!("an entry of {name} that lasts {lasts} never counts; the longest is 36500d");
+            self.findings.mistake(span.start, message);
+        }
+    }
+
+    /// Columns are the same in any case of their letters, and keys of TOML are not.
+    fn check_members(&mut self) {
+        let body = self.definition.http.as_ref().and_then(|http| http.body.as_ref());
+        let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
+        for inputs in body.into_iter().chain(record) {
+            let mut columns = BTreeSet::new();
+            for (name, input) in
+                inputs.0.iter().filter(|(name, _)| !columns.insert(name.to_ascii_lowercase()))
+            {
+                let message = format!("the column {name} is there twice, and only the first would count");
+                self.findings.mistake(input.span().start, message);
+            }
+        }
     }
 
     /// Whoever sends a value of one character would put all on the list that begin with it.

@@ -6,7 +6,9 @@ use super::{
         definition::{RuleDefinition, TableDefinition},
         finding::Findings,
         language::{Compiler, ExpressionId, find_file},
-        policy::{GROUPS_MAX, Precedence, Rule},
+        policy::Rule,
+        precedence::Precedence,
+        scoring::GROUPS_MAX,
     },
     PolicyCompiler,
 };

@@ -4,17 +4,15 @@
 use super::{
     super::{
         language::{Compiler, Names, Observations, Variable},
-        policy::{Level, Rule, Scoring},
+        policy::Rule,
+        scoring::{Level, SCORE_MAX, Scoring},
     },
     PolicyCompiler,
 };
-use std::collections::BTreeMap;
 use tollgate_schema::{types::Type, value::Value};
 
 /// More points than a score needs to be told apart.
 const POINTS_MAX: i64 = 100_000;
-
-const SCORE_MAX: i64 = 100;
 
 /// What the score is when the policy does not say.
 const VALUE: &str = "math.least(math.greatest(points, 0), 100)";
@@ -67,14 +65,11 @@ impl PolicyCompiler<'_> {
             scores.push(score as i16);
         }
         let coverage_min = score.coverage.as_ref().map_or(1, |coverage| *coverage.get_ref());
-        let reached =
-            &scores[..=(reachable_points(rules, groups).clamp(points_min, points_max) - points_min) as usize];
-        let levels = self.levels(at, reached.iter().copied().max().map_or(0, i64::from))?;
+        let levels = self.levels(at)?;
         Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels })
     }
 
-    /// `score_max`: the highest score that the rules can give.
-    fn levels(&mut self, at: usize, score_max: i64) -> Option<Vec<Level>> {
+    fn levels(&mut self, at: usize) -> Option<Vec<Level>> {
         let mut levels: Vec<Level> = Vec::new();
         for definition in &self.definition.levels {
             let from = *definition.from.get_ref();
@@ -88,9 +83,6 @@ impl PolicyCompiler<'_> {
                     "no event would be {level}, for a score is at most {SCORE_MAX}: scale the points, as by `value = \"points / 2\"` in [score]"
                 );
                 self.findings.mistake(at, message);
-            } else if from > score_max {
-                let message = format!("no event is {level}: the rules give a score of at most {score_max}");
-                self.findings.warning(at, message);
             }
             levels.push(Level { from, level: definition.level.clone(), action: definition.action.clone() });
         }
@@ -101,25 +93,6 @@ impl PolicyCompiler<'_> {
         }
         Some(levels)
     }
-}
-
-/// No event gets more points: a group has its limit, and of a table's rows only the first may count.
-fn reachable_points(rules: &[Rule], groups: &[(String, i64)]) -> i64 {
-    let of_group = |group: Option<usize>| {
-        let (mut points, mut of_tables) = (0, BTreeMap::new());
-        for rule in rules.iter().filter(|rule| rule.group == group && rule.points > 0) {
-            match rule.first_of {
-                Some(table) => {
-                    let most = of_tables.entry(table).or_insert(0);
-                    *most = rule.points.max(*most);
-                }
-                None => points += rule.points,
-            }
-        }
-        points + of_tables.values().sum::<i64>()
-    };
-    let grouped = groups.iter().enumerate().map(|(group, (_, most))| of_group(Some(group)).min(*most));
-    grouped.fold(of_group(None), i64::saturating_add)
 }
 
 /// A score is told in whole points; fractions are cut off.

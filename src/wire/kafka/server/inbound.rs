@@ -9,7 +9,7 @@ use super::{
 use crate::{
     calls::{
         own::{Calls, Place},
-        router::{CallRouter, Refusal},
+        router::CallRouter,
     },
     format::{DecodeError, Decoder},
     limits,
@@ -110,13 +110,7 @@ impl Inbound<'_> {
         let procedure = &registry.get(self.procedure.procedure).procedure;
         let reader = RecordReader::new(&shared.router, self.procedure, procedure)?;
         let mut batches = IngestBatches::new(self.head(home), procedure.kind, shared.config.partitions);
-        let unknown_schemas = self.sort(&reader, &mut batches, calls.records()).await?;
-        // Rules that want tokens now would make dead letters of these records, with their numbers in clear.
-        let now = shared.router.registry();
-        let policy = now.get(self.procedure.procedure).procedure.policy.as_deref();
-        if policy.zip(reader.policy).is_some_and(|(now, then)| now.event.tokens != then.event.tokens) {
-            return Err(Refusal::Busy.into());
-        }
+        let unknown_schemas = self.sort(&reader, &mut batches, calls.record_count()).await?;
         if !unknown_schemas.is_empty() {
             return Ok(Added::UnknownSchemas(unknown_schemas));
         }

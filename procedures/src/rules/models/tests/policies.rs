@@ -53,8 +53,9 @@ fn explanations(database: &Database, ddl: String) -> Vec<Json> {
     let rows = database.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let mut decisions: Vec<_> = rows.iter().map(|bytes| StoredDecision::read(bytes).unwrap()).collect();
     decisions.sort_by_key(|decision| decision.decided_us);
-    let policy = explanation::policy_of(&KeptRuleset { at_us: 0, ddl }, &decisions[0]).unwrap().into();
-    decisions.iter().map(|decision| explanation::explain(&[0; 16], decision, &policy).into()).collect()
+    let pack = rules::FormerPack::compile(&KeptRuleset { at_us: 0, ddl }, &decisions[0].pack).unwrap();
+    let policy = pack.policy(&decisions[0].policy).unwrap();
+    decisions.iter().map(|decision| explanation::explain(&[0; 16], decision, policy).into()).collect()
 }
 
 #[test]
@@ -110,10 +111,14 @@ fn a_personal_input_is_masked() {
     pack.files.iter_mut().for_each(|(_, text)| *text = text.replace("cents BIGINT", "cents BIGINT PERSONAL"));
     let mut database = Database::new(Registry::new().pack(&pack).unwrap());
     pay(&mut database, 1, [Some(777.0); 4]);
-    let mut explained = explanations(&database, rules::ddl_of(&pack)).remove(0);
-    assert!(rules::masking::mask(database.registry(), None, &mut explained));
-    let inputs = &explained["models"][0]["inputs"];
-    assert_eq!([&inputs[0], &inputs[1]], [&json!(["cents", "****"]), &json!(["past.size()", "0"])]);
+    let registry = database.registry();
+    // Without the rules at hand, nothing says which input is harmless.
+    for (registry, size) in [(registry.over(registry.catalog().clone()), "0"), (Registry::new(), "****")] {
+        let mut explained = explanations(&database, rules::ddl_of(&pack)).remove(0);
+        assert!(rules::masking::mask(&registry, &[], &mut explained));
+        let inputs = &explained["models"][0]["inputs"];
+        assert_eq!([&inputs[0], &inputs[1]], [&json!(["cents", "****"]), &json!(["past.size()", size])]);
+    }
 }
 
 #[test]

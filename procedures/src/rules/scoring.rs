@@ -1,0 +1,79 @@
+//! From the points of the rules that hit to a score and a level. Never knows: events, or how rules are
+//! judged.
+
+use super::policy::Rule;
+use std::collections::BTreeMap;
+
+pub(super) const SCORE_MAX: i64 = 100;
+
+/// Groups of rules whose points are limited, in one policy.
+pub(super) const GROUPS_MAX: usize = 32;
+
+/// What `[score]` and the levels of a policy say.
+#[derive(Debug)]
+pub(super) struct Scoring {
+    /// The name of each group, and what its rules give together at most.
+    pub(super) groups: Vec<(String, i64)>,
+    /// The score of `points_min` points, and of each more.
+    pub(super) scores: Vec<i16>,
+    pub(super) points_min: i64,
+    /// With fewer percent of the rules judged, there is no score.
+    pub(super) coverage_min: i64,
+    /// The highest first.
+    pub(super) levels: Vec<Level>,
+}
+
+#[derive(Debug)]
+pub(super) struct Level {
+    pub(super) from: i64,
+    pub(super) level: String,
+    pub(super) action: String,
+}
+
+impl Scoring {
+    /// What the rules that hit give together, within the limits of their groups.
+    pub(super) fn points<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i64 {
+        let (mut points, mut groups) = (0, [0; GROUPS_MAX]);
+        for rule in hits {
+            match rule.group {
+                Some(group) => groups[group] += rule.points,
+                None => points += rule.points,
+            }
+        }
+        let grouped: i64 = groups.iter().zip(&self.groups).map(|(points, (_, most))| points.min(most)).sum();
+        points.saturating_add(grouped)
+    }
+
+    pub(super) fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
+        // A pack of an earlier version may have a group whose limit is negative.
+        self.scores[(self.points(hits).max(self.points_min) - self.points_min) as usize]
+    }
+
+    pub(super) fn level(&self, score: i64) -> &Level {
+        let reached = self.levels.iter().find(|level| score >= level.from);
+        reached.or(self.levels.last()).expect("a score has levels")
+    }
+
+    /// No event gets a higher score by these rules: a group has its limit, and of a table's rows only the
+    /// first may count.
+    pub(super) fn highest_score(&self, rules: &[Rule]) -> i16 {
+        let of_group = |group: Option<usize>| {
+            let (mut points, mut of_tables) = (0, BTreeMap::new());
+            for rule in rules.iter().filter(|rule| rule.group == group && rule.points > 0) {
+                match rule.first_of {
+                    Some(table) => {
+                        let most = of_tables.entry(table).or_insert(0);
+                        *most = rule.points.max(*most);
+                    }
+                    None => points += rule.points,
+                }
+            }
+            points + of_tables.values().sum::<i64>()
+        };
+        let grouped =
+            self.groups.iter().enumerate().map(|(group, (_, most))| of_group(Some(group)).min(*most));
+        let points = grouped.fold(of_group(None), i64::saturating_add).max(self.points_min);
+        // The score need not rise with the points.
+        self.scores[..=(points - self.points_min) as usize].iter().copied().max().unwrap_or(0)
+    }
+}

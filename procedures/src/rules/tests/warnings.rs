@@ -1,0 +1,81 @@
+//! What `check` says of streams, ledgers and personal columns that would not get what their author thinks.
+
+use super::{
+    surprises::{edited, with_ddl},
+    *,
+};
+
+const STREAM: &str = "CREATE STREAM told PARTITION ON COLUMN owner_id
+    (owner_id BIGINT NOT NULL, action VARCHAR(8), reasons VARCHAR(80));";
+
+/// All warnings, or all errors.
+fn told(pack: &PackDef) -> String {
+    let found = check(&Registry::new(), pack).map_or_else(|errors| errors, |(_, warnings)| warnings);
+    Vec::from_iter(found.iter().map(ToString::to_string)).join("\n")
+}
+
+fn with_personal(mut pack: PackDef, column: &str) -> PackDef {
+    pack.files[0].1 = pack.files[0].1.replacen(column, &format!("{column} PERSONAL"), 1);
+    pack
+}
+
+#[test]
+fn alerts_that_no_rule_writes_are_warned_of() {
+    let with =
+        |rules: &str| told(&with_ddl(edited("", "", &format!("{rules}[alerts]\nstream = 'told'")), STREAM));
+    assert!(with("").contains("warning: nothing writes into [alerts]"), "{}", with(""));
+    assert_eq!(with("[[rule]]\nname = 'later'\nafter = '1m'\nwhen = 'size > 9'\n"), "");
+}
+
+#[test]
+fn an_action_of_the_caller_that_takes_the_place_of_the_decision_is_warned_of() {
+    let with = |columns: &str| {
+        let doors = "[http]\npath = '/t'\nbody = { owner_id = 'owner', size = 'size', action = 'action' }";
+        told(&with_ddl(edited("", "", &format!("{doors}\n[publish]\nstream = 'told'\n{columns}")), STREAM))
+    };
+    assert!(with("").contains("TOLD.action gets what the caller has sent"), "{}", with(""));
+    assert_eq!(with("columns = { action = 'decision.action' }"), "");
+}
+
+#[test]
+fn entries_that_would_not_count_as_they_are_written_are_told() {
+    let giving = |points: i64, ledger: &str| {
+        told(&edited(
+            "",
+            "",
+            &format!("give = {{ heat = {points} }}\n[penalties]\nheat = {{ of = 'owner', {ledger} }}"),
+        ))
+    };
+    assert!(giving(1, "lasts = '0s'").contains("error: an entry of heat that lasts 0s never counts"));
+    assert!(giving(101, "lasts = '1d'").contains("warning: heat takes at most 100 points"));
+    assert!(giving(6, "lasts = '1d', most_a_day = 5").contains("at most 5 points"));
+    assert_eq!(giving(100, "lasts = '1s'"), "");
+    let listing = told(&edited("", "", "list = { kinds = '0s' }\n[lists]\nkinds = 'kind'"));
+    assert!(listing.contains("error: an entry of kinds that lasts 0s"), "{listing}");
+}
+
+#[test]
+fn a_column_that_a_body_names_twice_is_refused() {
+    let body = "[http]\npath = '/t'\nbody = { owner_id = 'owner', size = 'length', SIZE = 'width' }";
+    let told = told(&edited("", "", body));
+    assert!(told.contains("error: the column SIZE is there twice"), "{told}");
+}
+
+#[test]
+fn personal_values_that_no_mask_would_hide_are_warned_of() {
+    let later = "[[rule]]\nname = 'later'\nafter = '1m'\nwhen = 'size > 9'\nreason = 'Of {kind}'\n[alerts]\nstream = 'told'";
+    let alerting = with_ddl(edited("", "", later), STREAM);
+    for (pack, column, warning) in [
+        (alerting, "kind VARCHAR(8)", "TOLD.REASONS keeps it unmasked"),
+        (
+            edited("time = 'at'", "time = 'at', id = 'kind'", ""),
+            "kind VARCHAR(8)",
+            "can try guesses of an id",
+        ),
+        (edited("", "", ""), "at TIMESTAMP NOT NULL", "show the time of an event to all"),
+    ] {
+        assert_eq!(told(&pack), "");
+        let told = told(&with_personal(pack, column));
+        assert!(told.contains(warning), "{told}");
+    }
+}
