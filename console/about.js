@@ -3,10 +3,11 @@
 
 import { address } from "./casework.js";
 import { h } from "./dom.js";
-import { clock, count, plural, time, value } from "./format.js";
+import { clock, count, time, value } from "./format.js";
+import { tally } from "./history.js";
 import { decision as readDecision, histories } from "./http.js";
 import * as links from "./links.js";
-import { badge, isRefusal, remember } from "./outcomes.js";
+import { badge, groundsOf, remember, scoreText } from "./outcomes.js";
 import { section } from "./parts.js";
 import { may } from "./session.js";
 import { timeLine } from "./time_line.js";
@@ -78,7 +79,7 @@ function view(page, state) {
     const find = h("a", { href: address(["find"], { for: key }) }, `Look for ${key} everywhere`);
     return [
       h("h1", `${name} is not known.`),
-      h("p", "It has no row, and no event that is still kept. ", find, "."),
+      h("p", "No policy in force has a row or an event of it that you may look up. ", find, "."),
     ];
   }
   const ofPolicy = (policy) => [policy, address(["about", kind, key], { policy }), policy === latest.policy];
@@ -101,6 +102,8 @@ function answer({ name, latest, telling: event, searchedTo, decision }) {
     return [`${name} was last ${verb} at `, when, what, decision ? `: ${because(decision)}.` : "."];
   }
   if (latest.events.length === 0) return `${name} has no events yet.`;
+  const [newest] = latest.events;
+  if (!newest.action && !newest.what) return `The events of ${name} do not say what was decided.`;
   if (searchedTo) return [`${name} was not refused since `, time(searchedTo), "."];
   return `${name} was not refused in any event that is kept.`;
 }
@@ -135,8 +138,7 @@ function past(state) {
   const dots = events
     .filter((event) => event.id)
     .map((event) => ({ ...event, isThis: event.id === decision?.id }));
-  const refused = events.filter((event) => isRefusal(event.outcome)).length;
-  const shown = `${plural(events.length, "event")}, ${refused} refused`;
+  const shown = tally(events);
   return section(
     "past",
     before ? ["Before ", time(before), `: ${shown}`] : `Newest first: ${shown}`,
@@ -160,14 +162,18 @@ function eventTable({ key, events, decision }) {
   const tells = (name) =>
     events.some((event) => event.values[name] !== null && !isSaid(event, event.values[name]));
   const names = Object.keys(events[0].values).filter(tells).slice(0, VALUES_MAX);
-  const line = ({ id, at, action, outcome, score, reasons, values }) =>
+  const line = ({ id, at, action, outcome, score, values, ...told }) =>
     h(
       "tr",
       { "aria-current": id !== null && id === decision?.id && "true" },
       h("td", id ? h("a", { href: links.why(id), "data-row": true }, time(at)) : time(at)),
       names.map((name) => h("td", values[name] === null ? "–" : value(values[name]))),
-      h("td.decision", action ? badge(action, outcome) : "–", score !== null && h("span.score", score)),
-      h("td", reasons?.join(" · ")),
+      h(
+        "td.decision",
+        action ? badge(action, outcome) : "–",
+        score !== null && h("span.score", scoreText(score)),
+      ),
+      h("td", groundsOf(told).join(" · ")),
     );
   const titles = names.map((name) => name.charAt(0).toUpperCase() + name.slice(1).replaceAll("_", " "));
   return wideTable("Events", ["Time", ...titles, "Decision", "Why"], events.map(line));

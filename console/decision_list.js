@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { GROUPS, ROWS_MAX } from "./feed.js";
 import { count, time } from "./format.js";
 import * as links from "./links.js";
-import { actions, badge } from "./outcomes.js";
+import { actions, badge, groundsOf, scoreText } from "./outcomes.js";
 import { loading, section, table } from "./parts.js";
 
 export function decisionList({ filter, feed, rows, totals }) {
@@ -81,8 +81,8 @@ function line(row, filter) {
     h(
       "td",
       badge(row.action, row.outcome),
-      row.score !== null && h("span.score", { title: "score" }, row.score),
+      row.score !== null && h("span.score", { title: "score" }, scoreText(row.score)),
     ),
-    h("td", row.reasons.join(" · "), " ", h("span.rules", rules)),
+    h("td", groundsOf(row).join(" · "), " ", h("span.rules", rules)),
   );
 }

@@ -21,6 +21,9 @@ export class Feed {
   /** Newest first; null until the first answer. */
   rows = null;
 
+  /** Whether the server keeps any decision, whatever the filter. */
+  isAnyKept = false;
+
   constructor(filter) {
     this.#filter = filter;
   }
@@ -30,14 +33,15 @@ export class Feed {
     const group = GROUPS[show || "refused"];
     const wanted = group ? { outcome: group.outcome } : { action: show };
     const [answer, others] = await Promise.all([
-      decisions({ limit: LIMIT, after: this.#cursor, ...wanted, policy, about }),
+      decisions({ limit: LIMIT, after: this.#cursor, ...wanted, policy, rule, about }),
       // Once, to learn what actions there are besides.
       this.rows ? null : decisions({ limit: LIMIT }),
     ]);
     this.#cursor = answer.cursor;
-    remember([...(others?.decisions ?? []), ...answer.decisions]);
-    const found = answer.decisions.filter((row) => !rule || row.rules.includes(rule));
-    const rows = new Map([...found, ...(this.rows ?? [])].map((row) => [row.id, row]));
+    const all = [...(others?.decisions ?? []), ...answer.decisions];
+    remember(all);
+    this.isAnyKept ||= all.length > 0;
+    const rows = new Map([...answer.decisions, ...(this.rows ?? [])].map((row) => [row.id, row]));
     this.rows = [...rows.values()]
       .sort((a, b) => (a.at < b.at ? 1 : a.at > b.at ? -1 : 0))
       .slice(0, ROWS_MAX);

@@ -1,9 +1,9 @@
-// The latest events of whom a decision is about, and which of them its rules looked at.
+// The events of whom a decision is about up to its own, and which of them lie in the windows of its rules.
 
 import { h } from "./dom.js";
 import { plural, time, value } from "./format.js";
 import * as links from "./links.js";
-import { badge, isRefusal, outcomeOf } from "./outcomes.js";
+import { badge, isRefusal, outcomeOf, scoreText } from "./outcomes.js";
 import { section, table } from "./parts.js";
 import { timeLine } from "./time_line.js";
 import { windowStart } from "./windows.js";
@@ -14,16 +14,25 @@ const VALUES_MAX = 5;
 /** A compiled procedure's history also has what was only recorded, as the exits of the metro. */
 const isUndecided = (event) => event.what !== undefined && event.id === null;
 
+/** `3 events, 1 refused`. A row without a column for the action may not lead to its decision. */
+export function tally(events) {
+  const refused = events.filter((event) => isRefusal(event.outcome)).length;
+  const unknown = events.filter((event) => !event.action && event.what === undefined).length;
+  const rest = unknown > 0 ? `, ${unknown} without a known decision` : "";
+  return `${plural(events.length, "event")}, ${refused} refused${rest}`;
+}
+
 /** The known events before a decision that lie in a rule's window, oldest first. */
 export function counted(rule, decision) {
   const at = Date.parse(decision.event_at ?? decision.at);
   const [entity, other] = Object.keys(decision.about ?? {});
   const start = windowStart(rule.when ?? "", entity, at, !other);
   const isInside = (event) => Date.parse(event.at) >= start && Date.parse(event.at) <= at;
-  if (start === null) return [];
-  return decision.history
-    .filter((event) => event.id !== decision.id && !isUndecided(event) && isInside(event))
-    .reverse();
+  if (start === null || !decision.history) return [];
+  // A row that leads to no decision is known by its time alone.
+  const isThis = (event) => (event.id ? event.id === decision.id : Date.parse(event.at) === at);
+  const isEarlier = (event) => !isThis(event) && !isUndecided(event) && isInside(event);
+  return decision.history.filter(isEarlier).reverse();
 }
 
 export function history(decision, hits) {
@@ -34,9 +43,8 @@ export function history(decision, hits) {
     ...event,
     outcome: event.outcome ?? outcomeOf(event.action),
     isThis: event.id === decision.id,
-    hasCounted: countedIds.has(event.id),
+    hasCounted: event.id !== null && countedIds.has(event.id),
   }));
-  const refused = events.filter((event) => isRefusal(event.outcome)).length;
   const hasScores = events.some((event) => event.score !== null);
   const names = tellingValues(decision, hits);
   const line = ({ id, at, action, outcome, score, values, isThis }) =>
@@ -45,16 +53,12 @@ export function history(decision, hits) {
       { "aria-current": isThis && "true" },
       h("td", id ? h("a", { href: links.why(id), "data-row": true }, time(at)) : time(at)),
       h("td", action ? badge(action, outcome) : "–"),
-      hasScores && h("td", score ?? "–"),
+      hasScores && h("td", scoreText(score) ?? "–"),
       names.map((name) => h("td", values[name] == null ? "–" : value(values[name]))),
     );
   return section(
     "history",
-    [
-      `The latest of ${kind} `,
-      links.about({ [kind]: entity }),
-      `: ${plural(events.length, "event")}, ${refused} refused`,
-    ],
+    [`The latest of ${kind} `, links.about({ [kind]: entity }), ` until then: ${tally(events)}`],
     timeLine(events.filter((event) => !isUndecided(event))),
     table(["Time", "Decision", ...(hasScores ? ["Score"] : []), ...names], events.map(line)),
   );

@@ -44,20 +44,17 @@ export async function request(address, options = {}) {
   throw Object.assign(failure, { body });
 }
 
-const json = async (address, options) => parse(await request(address, options));
+const json = async (address, options) => exactly(await request(address, options));
 
-/** The JSON of an answer with rows. A whole number that a script would round comes as its text. */
-export function exactly(response) {
+/** The JSON of an answer. A whole number that a script would round comes as its text. */
+export async function exactly(response) {
   const isRounded = (value) => Number.isInteger(value) && !Number.isSafeInteger(value);
-  return parse(response, (_, value, written) => (isRounded(value) ? (written?.source ?? value) : value));
-}
-
-async function parse(response, revive) {
+  const revive = (_, value, written) => (isRounded(value) ? (written?.source ?? value) : value);
   const address = new URL(response.url).pathname;
   try {
     const text = (await response.text()) || "null";
     // To look at every value takes seconds for a million rows, and few have so many digits.
-    return JSON.parse(text, revive && /9\d{15}|\d{17}/.test(text) ? revive : undefined);
+    return JSON.parse(text, /9\d{15}|\d{17}/.test(text) ? revive : undefined);
   } catch (error) {
     if (error instanceof SyntaxError) throw new Failure("refused", `${address} did not answer with JSON`);
     throw new Failure("lost", "This node does not answer");
@@ -83,7 +80,7 @@ export const remove = (path) => json(path, { method: "DELETE" });
 
 export const summary = () => get("/api/v1/decisions/summary");
 export const decisions = (parameters) => get("/api/v1/decisions", parameters);
-export const decision = (id) => get(`/api/v1/decisions/${encodeURIComponent(id)}`);
+export const decision = (id, number) => get(`/api/v1/decisions/${encodeURIComponent(id)}`, { number });
 export const histories = async (key, parameters) =>
   (await get(`/api/v1/decisions/about/${encodeURIComponent(key)}`, parameters)).histories;
 

@@ -4,7 +4,9 @@ import { h } from "./dom.js";
 
 const FILTERS = ["show", "policy", "rule", "about"];
 
-export const why = (id) => `/console/why/${encodeURIComponent(id)}`;
+/** `number`: which of several decisions with that id. */
+export const why = (id, number) =>
+  `/console/why/${encodeURIComponent(id)}${number ? `?number=${number}` : ""}`;
 
 /** The page of one card, account or whatever else decisions are about. */
 export const entity = (kind, id) => `/console/about/${encodeURIComponent(kind)}/${encodeURIComponent(id)}`;
@@ -37,13 +39,18 @@ export function filterOf(url) {
 
 export const rule = (name, filter = {}) => h("a.rule", { href: live({ ...filter, rule: name }) }, name);
 
+/** The kinds and keys of `{ user: "u1", card: null }` that the event had. */
+export const keysOf = (entities) => Object.entries(entities ?? {}).filter(([, id]) => id !== null);
+
 /** The entities that a decision is about, `{ user: "u1" }`, each leading to all that was decided about it. */
 export function about(entities) {
-  return Object.entries(entities ?? {}).flatMap(([kind, id], index) => [
+  // Nothing is found by a key that is masked.
+  const isMasked = (id) => String(id).startsWith("****");
+  return keysOf(entities).flatMap(([kind, id], index) => [
     index > 0 && " ",
-    h("a", { href: entity(kind, id), title: `All about ${kind} ${id}` }, id),
+    isMasked(id) ? id : h("a", { href: entity(kind, id), title: `All about ${kind} ${id}` }, id),
   ]);
 }
 
 /** What people call a decision: the id of its event, or what that was, or else the beginning of its own. */
-export const nameOf = (decision) => decision.event ?? decision.what ?? decision.id.slice(0, 8);
+export const nameOf = (decision) => decision.event ?? decision.what ?? `${decision.id.slice(0, 8)}…`;

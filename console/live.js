@@ -19,6 +19,9 @@ import { may } from "./session.js";
 const readings = new Readings();
 const last = { totals: null, readAt: null };
 
+/** The server's totals begin anew with each of these. */
+const COUNTED_SINCE = "the last start or deployment";
+
 export function live(page, url) {
   const filter = links.filterOf(url);
   const feed = new Feed(filter);
@@ -73,11 +76,11 @@ export function live(page, url) {
 }
 
 function view(state) {
-  const { totals, failure, readAt } = state;
+  const { totals, failure, readAt, feed } = state;
   if (!totals) return [h("h1", "Live"), failure ? notice(failure, null) : loading()];
   const rules = readings.rules();
-  const top = [h("div.title", h("h1", answer(totals, rules)), asOf(state)), notice(failure, readAt)];
-  if (totals.decisions_total === 0) return [top, beginning(totals)];
+  const top = [h("div.title", h("h1", answer(totals, rules, feed)), asOf(state)), notice(failure, readAt)];
+  if (totals.decisions_total === 0 && !feed.isAnyKept) return [top, beginning(totals)];
   return [
     top,
     figures(totals),
@@ -87,9 +90,9 @@ function view(state) {
 }
 
 /** The page in one sentence. */
-function answer(totals, rules) {
+function answer(totals, rules, { isAnyKept }) {
   if (totals.decisions_total === 0) {
-    return "Nobody has asked for a decision since this node started.";
+    return `Nobody has asked for a decision since ${isAnyKept ? COUNTED_SINCE : "this node started"}.`;
   }
   const distance = ({ hits, usual }) => Math.abs(hits - usual);
   const unusual = rules.filter((rule) => rule.deviation).sort((a, b) => distance(b) - distance(a));
@@ -100,7 +103,7 @@ function answer(totals, rules) {
   }
   if (readings.rate()?.decisions === 0) return "Nothing was decided in the last seconds.";
   if (rules.some((rule) => rule.usual > 0)) return "Every rule hits about as often as usual.";
-  return `${plural(totals.decisions_total, "decision")} so far.`;
+  return `${plural(totals.decisions_total, "decision")} since ${COUNTED_SINCE}.`;
 }
 
 function frequency({ hits, usual, deviation }) {

@@ -2,7 +2,7 @@
 
 import { h, patch } from "./dom.js";
 import { ZONE } from "./format.js";
-import { Failure, ask, summary } from "./http.js";
+import { Failure, ask, decisions, summary } from "./http.js";
 import { idOf, login } from "./links.js";
 import * as pages from "./pages.js";
 import { LOADING_AFTER_MS, loading, notice } from "./parts.js";
@@ -177,7 +177,8 @@ function enter() {
 async function isNewcomer() {
   if (location.pathname !== "/console/" || location.search || !may("DECISIONS") || !may("ALLPROC"))
     return false;
-  return (await summary().catch(() => null))?.decisions_total === 0;
+  if ((await summary().catch(() => null))?.decisions_total !== 0) return false;
+  return (await decisions({ limit: 1 }).catch(() => null))?.decisions.length === 0;
 }
 
 addEventListener("login-required", async () => {

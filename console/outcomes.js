@@ -20,3 +20,9 @@ export function badge(action, outcome = outcomeOf(action)) {
   const mark = MARKS[outcome];
   return h("span.badge", { class: outcome }, mark && h("span", { "aria-hidden": "true" }, mark), action);
 }
+
+/** The server tells -1 where too little was known for a score. */
+export const scoreText = (score) => (score === -1 ? "no score" : score);
+
+/** What speaks for a decision: its reasons, without those of rules that have lost. */
+export const groundsOf = ({ grounds, reasons }) => grounds ?? reasons ?? [];

@@ -51,7 +51,7 @@ export function caseOf(queue, opened, me) {
   const facts = [
     [h("a", { href: links.why(decision.id) }, links.nameOf(decision)), " at ", time(decision.at)],
     queue.money && [`${queue.money} `, h("b", money(decision.values[queue.money]))],
-    decision.score !== null && ["score ", h("b", decision.score)],
+    decision.score >= 0 && decision.score !== null && ["score ", h("b", decision.score)],
     ...whom.map(([kind, key]) => [`${kind} `, links.about({ [kind]: key })]),
     statements.length > 0 &&
       (held.length > 0 ? ["has ", joined(held.map(ledger))] : "no penalty, reward or tag"),

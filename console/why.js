@@ -6,7 +6,7 @@ import { number, plural, time, value } from "./format.js";
 import { counted, history } from "./history.js";
 import { ask, decision as readDecision, decisions, summary } from "./http.js";
 import * as links from "./links.js";
-import { badge, remember } from "./outcomes.js";
+import { badge, groundsOf, remember } from "./outcomes.js";
 import { LOADING_AFTER_MS, copy, loading, notice, section, table } from "./parts.js";
 
 /** So many rules that did not hit are shown until somebody asks for all. */
@@ -29,7 +29,7 @@ export function why(page, url) {
     show();
   };
   const stop = ask(
-    () => read(id),
+    () => read(id, url.searchParams.get("number")),
     hasRead,
     (failure) => hasRead({ failure }),
   );
@@ -52,8 +52,8 @@ export function why(page, url) {
 /**
  * The decision, with its policy of today. Other decisions about the same tell which outcome each action has.
  */
-async function read(id) {
-  const decision = await readDecision(id);
+async function read(id, which) {
+  const decision = await readDecision(id, which);
   const [entity] = Object.values(decision.about ?? {});
   const others = entity && !decision.what ? decisions({ about: entity }) : { decisions: [] };
   // The page is good without them, so it does not wait for a server that is busy.
@@ -85,10 +85,24 @@ function whole(state, decision) {
   return [
     h("h1", sentence(decision, hits)),
     facts(state, decision),
+    namesakes(state.id, decision),
     findings(decision, state.showsAll),
     known(decision.values),
     history(decision, hits),
   ];
+}
+
+/** Events of several customers may have one id, and whoever asks may mean another than the strictest. */
+function namesakes(id, { same_id: all, at }) {
+  const words = (other, index) => [
+    other.at === at ? "this one" : h("a", { href: links.why(id, index + 1) }, time(other.at)),
+    " ",
+    badge(other.action, other.outcome),
+    ` policy ${other.policy}, `,
+    links.about(other.about),
+  ];
+  const line = (other, index) => h("li", h("p", words(other, index)));
+  return all && section("namesakes", `${all.length} decisions have this id`, h("ol", all.map(line)));
 }
 
 /** Of a decision whose rules can't be read any more, only their names are left. */
@@ -102,7 +116,8 @@ function hitsOf(decision) {
 /** The rules that hit, and all that was not the reason. */
 export function findings(decision, showsAll) {
   const reasons = hitsOf(decision).map((rule) => reason(rule, decision));
-  const others = rulesOf(decision).filter((rule) => rule.hit === false);
+  const { muted = [] } = decision;
+  const others = rulesOf(decision).filter((rule) => rule.hit === false && !muted.includes(rule.name));
   const unknown = rulesOf(decision).filter((rule) => rule.hit === null);
   const { passed = [], remarks = [], judged_again, judged_otherwise } = decision;
   const check = (text) => h("li.holds-true", h("span.mark", { "aria-hidden": "true" }, "✓ "), text);
@@ -115,6 +130,7 @@ export function findings(decision, showsAll) {
   return [
     decision.unexplained && h("p.notice", `Its rules can't be shown any more: ${decision.unexplained}.`),
     judged_otherwise && h("p.notice", "The rules in force now judge it otherwise. Below is what they see."),
+    muted.length > 0 && h("p.notice", `Suppressed or demoted, and so not counted: ${muted.join(", ")}.`),
     remarks.map((remark) => h("p.notice", remark)),
     reasons.length > 0 &&
       section("reasons", "The rules that hit", h("ol", reasons), judged_again && h("p.hint", again)),
@@ -132,16 +148,17 @@ export function sentence(decision, hits) {
 export function because(decision, hits = hitsOf(decision)) {
   const inside = (reason) =>
     /^[A-Z][a-z ]/.test(reason) ? reason[0].toLowerCase() + reason.slice(1) : reason;
-  const { reasons, grounds = reasons } = decision;
+  const grounds = groundsOf(decision);
   const all = grounds.length > 0 ? grounds : hits.map((rule) => rule.name);
-  const none = decision.judged_otherwise ? "no rule hit then" : "no rule hit";
+  const when = decision.judged_otherwise ? " then" : "";
+  const none = decision.muted ? "no rule hit that counts" : `no rule hit${when}`;
   return all.map((reason, index) => (index > 0 ? inside(reason) : reason)).join("; ") || none;
 }
 
 function facts({ policy, isCopied }, decision) {
   const { id, event, what, about, at, score, level, coverage, ruleset } = decision;
   const ofPolicy = { href: links.live({ show: "all", policy: decision.policy }) };
-  const entities = Object.entries(about ?? {}).map(([kind, name]) => [
+  const entities = links.keysOf(about).map(([kind, name]) => [
     `, ${kind} `,
     links.about({ [kind]: name }),
   ]);
@@ -151,7 +168,8 @@ function facts({ policy, isCopied }, decision) {
     h(
       "p",
       badge(decision.action, decision.outcome),
-      score !== null && [" score ", h("b", score), level && `, ${level}`],
+      score === -1 && " without a score",
+      score !== null && score >= 0 && [" score ", h("b", score), level && `, ${level}`],
       coverage < 100 && `, ${number(coverage)} % of the rules could be judged`,
     ),
     h(
@@ -182,7 +200,7 @@ function late({ at, event_at }) {
 }
 
 /**
- * A rule that hit: its reason, what it says, the values that made it true, and the events that it looked at.
+ * A rule that hit: its reason, what it says, the values that made it true, and the events in its window.
  */
 export function reason(rule, decision) {
   const { name, points, advise } = rule;
@@ -204,12 +222,18 @@ export function reason(rule, decision) {
 
 function events(all) {
   if (all.length === 0) return null;
-  const earlier = all.length - EVENTS_SHOWN;
   const event = ({ id, at, action, outcome, what }) =>
-    h("li", h("a", { href: links.why(id) }, time(at)), " ", what && `${what} `, badge(action, outcome));
+    h(
+      "li",
+      id ? h("a", { href: links.why(id) }, time(at)) : time(at),
+      " ",
+      what && `${what} `,
+      action && badge(action, outcome),
+    );
+  // No number is told: the rule may take only some of them, the history is cut, and rows come late or go.
   return [
-    h("p", `It looked at ${plural(all.length, "event")} before this one:`),
-    h("ol.events", earlier > 0 && h("li", `${earlier} earlier`), all.slice(-EVENTS_SHOWN).map(event)),
+    h("p", "The latest events in its window, before this one:"),
+    h("ol.events", all.length > EVENTS_SHOWN && h("li", "…"), all.slice(-EVENTS_SHOWN).map(event)),
   ];
 }
 

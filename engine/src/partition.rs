@@ -322,7 +322,8 @@ impl Partition {
         self.store.guard(Scope::One);
         self.store.guard_tokens(registered.token_columns.as_ref());
         let number = running.begin(Some(self.id), registered.id);
-        let tx = Tx::new(&mut self.store, &registered.tables, timestamp_us, timestamp_us as u64);
+        let tx = Tx::new(&mut self.store, &registered.tables, timestamp_us, timestamp_us as u64)
+            .in_partition(self.id.into());
         let mut tx = tx.interrupted_by(&running.interrupt, number).asking(registered.asked.as_deref());
         let mut results = Results::new(&mut self.open.replies.bytes);
         // A panic is a bug of one procedure: it must not take the partition down with it.

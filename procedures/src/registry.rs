@@ -536,7 +536,7 @@ impl Registry {
     }
 
     fn check_packs(&self, catalog: &CompiledCatalog) -> Result<(), RegistryError> {
-        let mut names: Vec<&str> = Vec::new();
+        let mut names: Vec<(&str, &str)> = Vec::new();
         for (pack, compiled) in catalog.packs() {
             let of_pack = compiled
                 .as_ref()
@@ -545,13 +545,18 @@ impl Registry {
                 let name = procedure.name.as_str();
                 let known = self.find(name).map(|id| self.get(id).origin);
                 let is_taken = known.is_some_and(|origin| origin != Origin::Pack);
-                if is_taken || names.iter().any(|known| known.eq_ignore_ascii_case(name)) {
+                let rival = names.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+                if is_taken || rival.is_some() {
                     let error = RegistryError::DuplicateProcedure(name.to_string());
                     let Some(policy) = &procedure.policy else { return Err(error) };
-                    let message = format!("{error}: give this policy another `procedure`");
+                    let other = rival.map(|(_, owner)| owner).filter(|owner| **owner != pack.name);
+                    let other =
+                        other.map(|owner| format!(", or take the pack that has it out by DROP PACK {owner}"));
+                    let message =
+                        format!("{error}: give this policy another `procedure`{}", other.unwrap_or_default());
                     return Err(Conflict { about: name, message }.error(pack, policy));
                 }
-                names.push(name);
+                names.push((name, &pack.name));
             }
         }
         Ok(())

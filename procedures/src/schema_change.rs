@@ -78,6 +78,9 @@ const DECLARATIONS: &str = "TOLLGATE_DECLARATIONS";
 /// A row of it has this name while the server leaves out the schemas that it was built with.
 const NO_COMPILED_SCHEMAS: &str = "no compiled schemas";
 
+/// A row of it has this name, and the moment at which its rows were written, in microseconds since 1970.
+const DECLARED_AT: &str = "declared at";
+
 /// The table of rules that were in force.
 const RULESETS: &str = "TOLLGATE_RULESETS";
 
@@ -119,7 +122,7 @@ impl SchemaChange {
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let in_force = registry.catalog().packs.iter().find(|known| known.name == pack.name);
         let known = rules::declarations_beside_rules(registry.catalog(), pack, in_force);
-        SchemaChange::by_pack_over(registry, pack, &known, now_us)
+        SchemaChange::by_pack_over(registry, &rules::over_tables_of(pack, in_force), &known, now_us)
     }
 
     /// Says what the pack's history is to tell of this change, if it changes the pack.
@@ -191,6 +194,7 @@ impl SchemaChange {
     ///
     /// A member of a cluster brings its schemas in when it leads, which may be long after it was given them
     /// at `given_us`. A pack that was deployed since then stays, and its tables only get what they lack.
+    /// Files that were deployed, proposed or put in the shadow since the schemas last changed are not new.
     pub fn by_schemas(
         registry: &Registry,
         store: &Store,
@@ -198,6 +202,7 @@ impl SchemaChange {
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
         let (mut declared, mut known) = (ddl::declarations(registry.declared()), declared_last(store));
+        let declared_us = known.remove(DECLARED_AT).and_then(|text| text.parse().ok()).unwrap_or(i64::MAX);
         if registry.lacks_compiled_schemas() {
             declared.insert(NO_COMPILED_SCHEMAS.to_string(), String::new());
         } else if known.contains_key(NO_COMPILED_SCHEMAS) {
@@ -217,18 +222,33 @@ impl SchemaChange {
                 continue;
             }
             let in_force = before.packs.iter().find(|known| known.name == pack.name);
-            let keys = rules::declaration_keys(pack);
-            match in_force.filter(|_| deployments::has_any_after(store, &pack.name, given_us)) {
-                Some(deployed) => {
-                    later.extend(keys.chain([key]));
-                    kept_packs.extend((deployed != pack).then(|| pack.name.clone()));
-                }
-                // These rules may need what a deployment has taken out, or kept from being made.
-                None => {
-                    keys.filter(|key| !present.contains_key(key)).for_each(|key| drop(known.remove(&key)))
-                }
+            let (keys, ruleset) = (rules::declaration_keys(pack), rules::ruleset(pack));
+            let lines = deployments::lines_of(store, &pack.name);
+            let is_kept = if lines.iter().any(|line| line.at_us > declared_us && line.ruleset == ruleset.0) {
+                // Somebody has tried these very files meanwhile, and a start must not undo what became of
+                // them.
+                known.extend(
+                    keys.chain([key]).filter_map(|key| Some((key.clone(), declared.get(&key)?.clone()))),
+                );
+                true
+            } else if in_force.is_some()
+                && lines.iter().any(|line| line.at_us > given_us && line.puts_in_force())
+            {
+                later.extend(keys.chain([key]));
+                true
+            } else {
+                // It is new beside the version in force, as for a deployment. These rules may also need what
+                // a deployment has taken out, or kept from being made.
+                let lacking = keys.filter(|key| !present.contains_key(key));
+                lacking.chain(rules::topic_keys(pack)).for_each(|key| drop(known.remove(&key)));
+                known.extend(in_force.iter().flat_map(|it| rules::declarations_in_force(&before, it)));
+                false
+            };
+            if is_kept && in_force.is_none_or(|it| rules::ruleset(it) != ruleset) {
+                kept_packs.push(pack.name.clone());
             }
         }
+        declared.insert(DECLARED_AT.to_string(), now_us.to_string());
         let after = ddl::declare_beside(&before, registry.declared(), &known, &later)?;
         let change = SchemaChange::new(registry, before, after, Some(declared), now_us)?;
         let is_known = |pack: &PackDef| {
@@ -238,7 +258,7 @@ impl SchemaChange {
         Ok(Some(SchemaChange { kept_packs, ..change }))
     }
 
-    /// The packs that [`SchemaChange::by_schemas`] leaves as they were deployed later.
+    /// The packs that [`SchemaChange::by_schemas`] leaves as they are, though their files say otherwise.
     pub fn kept_packs(&self) -> &[String] {
         &self.kept_packs
     }

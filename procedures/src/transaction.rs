@@ -78,6 +78,12 @@ impl<'a> Tx<'a> {
         Tx { store, tables, now_us, seed, decision, interrupt, number, policy: None }
     }
 
+    /// Gives it the chance of that partition. Others have transactions at the same time, and so of the same
+    /// seed; the number goes into the highest bits, which no time before the year 2500 has.
+    pub fn in_partition(self, partition: usize) -> Tx<'a> {
+        Tx { seed: self.seed ^ (partition as u64).reverse_bits(), ..self }
+    }
+
     /// Ends when that says so of this number.
     pub fn interrupted_by(self, interrupt: &'a Interrupt, number: u64) -> Tx<'a> {
         Tx { interrupt, number, ..self }
@@ -207,8 +213,7 @@ impl<'a> MultiTx<'a> {
 
     /// One partition's tables.
     pub fn partition(&mut self, partition: usize) -> Tx<'_> {
-        let seed = self.seed ^ partition as u64;
-        let tx = Tx::new(self.stores[partition], self.tables, self.now_us, seed);
+        let tx = Tx::new(self.stores[partition], self.tables, self.now_us, self.seed).in_partition(partition);
         tx.interrupted_by(self.interrupt, self.number)
     }
 

@@ -577,7 +577,10 @@ impl Task for Start {
             )?;
             passed_over.iter().for_each(|warning| tracing::warn!("{warning}"));
             for pack in change.kept_packs() {
-                tracing::warn!("pack {pack} stays as it was deployed, for this node's files of it are older");
+                tracing::warn!(
+                    "pack {pack} stays as it is, for this node's files of it are older than its last change; \
+                     `tollgate rules deploy` puts them in force"
+                );
             }
         }
         Ok(vec![0])

@@ -61,7 +61,12 @@ fn circumstances(decision: &Json) -> String {
 /// The answer first, then what led to it, then what did not.
 fn text(explained: &Json) -> String {
     let mut text = format!("{}\n{}\n", of(explained, "sentence"), circumstances(explained));
-    let rules = explained["rules"].as_array().map_or(&[][..], Vec::as_slice);
+    // Of a decision whose rules can't be read any more, only their names are left.
+    let rules = explained["rules"].as_array().filter(|_| explained["unexplained"].is_null());
+    if rules.is_none() {
+        text.push_str(&format!("\nits rules can't be shown any more: {}\n", of(explained, "unexplained")));
+    }
+    let rules = rules.map_or(&[][..], Vec::as_slice);
     let with = |hit: Json| rules.iter().filter(move |rule| rule["hit"] == hit);
     for rule in with(Json::Bool(true)) {
         let effect = match rule["points"].as_i64() {

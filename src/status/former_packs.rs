@@ -1,45 +1,53 @@
-//! The packs of earlier rulesets that were asked for lately, so that a page which is read every second does
-//! not compile them each time. It never knows what is asked of them.
+//! The packs of earlier rulesets, from what the data keeps of them. What they expose is remembered, so that a
+//! page which is read every second does not compile them each time. It never knows what is asked of them.
 
 use crate::calls::{CallError, own, router::CallRouter};
 use parking_lot::Mutex;
-use std::{collections::VecDeque, sync::Arc};
-use tollgate_procedures::rules::{FormerPack, decisions::RulesetFind, policy::Ruleset};
+use rustc_hash::FxHashMap;
+use std::sync::Arc;
+use tollgate_procedures::rules::{Exposure, FormerPack, decisions::RulesetFind, policy::Ruleset};
 
-/// So many are kept. Each has the catalogue of its time.
-pub(crate) const FORMER_PACKS_MAX: usize = 16;
+/// With so many rulesets all are forgotten. It is more than an answer has decisions.
+const RULESETS_MAX: usize = 4096;
 
-/// The one that was asked for last stands first.
+/// What `work` makes of a pack of that ruleset, beside the calls. The inner error: why the rules can't be
+/// had.
+pub(crate) async fn compile<T: Send + 'static>(
+    router: &CallRouter,
+    (pack, ruleset): (String, Ruleset),
+    work: impl FnOnce(FormerPack) -> T + Send + 'static,
+) -> Result<Result<T, String>, CallError> {
+    let kept = own::call(router, Some(0), RulesetFind { pack: pack.clone(), ruleset: ruleset.0 }).await?;
+    let Some(kept) = kept else { return Ok(Err(format!("ruleset {ruleset} is not kept"))) };
+    let compiled = tokio::task::spawn_blocking(move || FormerPack::compile(&kept, &pack).map(work)).await;
+    let compiled = compiled.unwrap_or_else(|error| Err(error.to_string()));
+    Ok(compiled.map_err(|error| format!("its rules don't compile any more: {error}")))
+}
+
+/// Those of a pack's policies.
+type Exposures = Vec<Arc<Exposure>>;
+
+/// By pack and ruleset.
 #[derive(Default)]
-pub(crate) struct FormerPacks(Mutex<VecDeque<Arc<FormerPack>>>);
+pub(crate) struct FormerExposures(Mutex<FxHashMap<(String, Ruleset), Exposures>>);
 
-impl FormerPacks {
-    /// The inner error: why those rules can't be had.
+impl FormerExposures {
+    /// Rules that can't be had have none.
     pub(crate) async fn get(
         &self,
         router: &CallRouter,
-        pack: &str,
-        ruleset: Ruleset,
-    ) -> Result<Result<Arc<FormerPack>, String>, CallError> {
-        let known = self.0.lock().iter().find(|known| known.is(pack, ruleset)).cloned();
-        let found = match known {
-            Some(known) => Ok(known),
-            None => {
-                let name = pack.to_string();
-                let kept = own::call(router, Some(0), RulesetFind { pack: name.clone(), ruleset: ruleset.0 })
-                    .await?;
-                let Some(kept) = kept else { return Ok(Err(format!("ruleset {ruleset} is not kept"))) };
-                let compiled = tokio::task::spawn_blocking(move || FormerPack::compile(&kept, &name)).await;
-                let compiled = compiled.unwrap_or_else(|error| Err(error.to_string()));
-                compiled.map(Arc::new).map_err(|error| format!("its rules don't compile any more: {error}"))
-            }
-        };
-        if let Ok(found) = &found {
-            let mut all = self.0.lock();
-            all.retain(|known| !known.is(pack, ruleset));
-            all.push_front(found.clone());
-            all.truncate(FORMER_PACKS_MAX);
+        version: (String, Ruleset),
+    ) -> Result<Exposures, CallError> {
+        if let Some(known) = self.0.lock().get(&version) {
+            return Ok(known.clone());
         }
-        Ok(found)
+        let exposures = compile(router, version.clone(), |pack| pack.exposures().map(Arc::new).collect());
+        let exposures: Exposures = exposures.await?.unwrap_or_default();
+        let mut all = self.0.lock();
+        if all.len() >= RULESETS_MAX {
+            all.clear();
+        }
+        all.insert(version, exposures.clone());
+        Ok(exposures)
     }
 }

@@ -1,7 +1,7 @@
 //! The node as its front ends hold it: what calls go through, and what is known of it. Threads, and rooms
 //! below, get only the parts that they use.
 
-use super::{connections::Connections, former_packs::FormerPacks, shared_views::SharedViews};
+use super::{connections::Connections, former_packs::FormerExposures, shared_views::SharedViews};
 use crate::{
     backup::continuous::BackupStatus,
     calls::{
@@ -81,7 +81,7 @@ pub struct Shared {
     /// Admits the planning of SQL, which does not wait for those.
     pub(crate) plan_slots: Arc<Slots>,
     pub(crate) views: Arc<SharedViews>,
-    pub(crate) former_packs: FormerPacks,
+    pub(crate) former_exposures: FormerExposures,
     /// What the node's threads publish.
     pub board: Arc<StatusBoard>,
     /// Known once the ports are bound.
@@ -156,7 +156,7 @@ impl Shared {
             slots: Slots::new(),
             plan_slots: Slots::new(),
             views: Arc::default(),
-            former_packs: FormerPacks::default(),
+            former_exposures: FormerExposures::default(),
             addresses: OnceLock::new(),
             snapshot_requests,
         })

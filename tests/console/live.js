@@ -170,15 +170,40 @@ const states = {
     await close();
   },
 
-  async "what overruled a rule is said beside the decision"() {
+  async "decisions that are kept are listed though none was counted since a deployment"() {
+    const uncounted = async (route) => {
+      const totals = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...totals, decisions_total: 0 } });
+    };
+    const { page, close } = await open("/console/", answering(/decisions\/summary/, uncounted));
+    await heading(page, "Nobody has asked for a decision since the last start or deployment.");
+    await page.locator("[data-row]").first().waitFor();
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    await close();
+  },
+
+  async "what lost, what was suppressed and who else has the id is said beside the decision"() {
     const remark = "amount says REJECT, but regular has precedence.";
     const { page, close } = await open("/console/");
     await page.route("**/api/v1/decisions/tx1007", async (route) => {
       const decision = await (await route.fetch()).json();
-      await route.fulfill({ json: { ...decision, remarks: [remark] } });
+      const other = { ...decision, at: "2026-12-21T00:00:00Z", about: { user: "KEY", card: null } };
+      const more = { remarks: [remark], grounds: ["Sanctioned"], muted: ["emulator"], score: -1 };
+      const json = JSON.stringify({ ...decision, ...more, same_id: [other, decision] });
+      await route.fulfill({ body: json.replace('"KEY"', "9007199254740993") });
     });
     await page.goto(`${server.base}/console/why/tx1007`);
+    await heading(page, "Refused: Sanctioned.");
     await page.getByText(remark).waitFor();
+    await page.getByText("Suppressed or demoted, and so not counted: emulator.").waitFor();
+    await page.getByText("without a score").waitFor();
+    const links = page.getByRole("region", { name: "2 decisions have this id" }).getByRole("link");
+    assert.deepEqual(await links.evaluateAll((all) => all.map((link) => link.getAttribute("href"))), [
+      "/console/why/tx1007?number=1",
+      "/console/about/user/9007199254740993",
+      "/console/about/user/bob",
+    ]);
+    await checkAccessibility(page);
     await close();
   },
 

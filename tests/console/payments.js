@@ -279,12 +279,13 @@ function candidates(last, after, about) {
 }
 
 /** The newest decisions at a moment, those of a filter and after a cursor only. */
-function newest(ms, { limit = 50, after, action, outcome, policy, about }) {
+function newest(ms, { limit = 50, after, action, outcome, policy, rule, about }) {
   const last = total(ms);
   const passes = (row) =>
     (!action || row.action === action) &&
     (!outcome || outcome.split(",").includes(row.outcome)) &&
     (!policy || row.policy === policy) &&
+    (!rule || row.rules.includes(rule)) &&
     (!about || Object.values(row.about).includes(about));
   const rows = after ? [] : STORIES.filter(passes);
   for (const number of candidates(last, after, about)) {

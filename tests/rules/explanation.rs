@@ -12,7 +12,7 @@ fn explain(server: &Server, id: &str) -> String {
     assert_eq!(reply.status, 200, "{id}: {}", reply.body);
     let mut explained = reply.json();
     let history = explained.as_object_mut().expect("an object").remove("history");
-    assert!(history.is_some_and(|history| history.is_array()), "{}", reply.body);
+    assert!(history.is_none_or(|history| history.is_array()), "{}", reply.body);
     explained.to_string()
 }
 
@@ -157,4 +157,72 @@ fn decisions_are_found_by_what_became_of_their_events() {
     let reply = http::get(server.http, "/api/v1/decisions?outcome=refused").expect("an answer");
     assert_eq!(reply.status, 400, "{}", reply.body);
     assert!(reply.body.contains("accept, review, reject, block"), "{}", reply.body);
+}
+
+/// A table without a column for the action, and with an id as its key.
+const USES: &str = "CREATE TABLE uses (who BIGINT NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(8) NOT NULL,
+        size INTEGER, PRIMARY KEY (who, id));
+    PARTITION TABLE uses ON COLUMN who; CREATE INDEX uses_of_whom ON uses (who, at);";
+
+fn deploy_uses(server: &Server, when: &str) {
+    let policy = format!(
+        "policy = 'uses'\nevent = {{ table = 'uses', time = 'at', id = 'id' }}\nentities.user = 'who'
+        http.path = '/uses'\notherwise.action = 'PASS'
+        [[rule]]\nname = 'large'\nwhen = \"{when}\"\naction = 'STOP'\nreason = 'Large'
+        [[rule]]\nname = 'known'\nwhen = 'size > 0'\naction = 'PASS'\nreason = 'Known'"
+    );
+    post(server, "/api/v1/packs/uses", &json!({ "files": { "schema.sql": USES, "uses.toml": policy } }));
+}
+
+#[test]
+fn a_history_ends_at_its_decision_and_a_list_is_of_one_rule_and_has_its_grounds() {
+    let server = Server::with(&Settings::default());
+    deploy_uses(&server, "size > 5");
+    for (id, size) in [("a", 1), ("b", 9), ("c", 1)] {
+        post(&server, "/uses", &json!({ "who": 7, "id": id, "size": size }));
+    }
+    let get =
+        |path: &str| http::get(server.http, &format!("/api/v1/decisions{path}")).expect("an answer").json();
+    let history = &get("/b")["history"];
+    assert_eq!(
+        json!([history[0]["action"], history[1]["action"], history[2]]),
+        json!(["STOP", "PASS", null])
+    );
+    let listed = &get("?rule=large")["decisions"];
+    assert_eq!(
+        json!([listed[0]["reasons"], listed[0]["grounds"], listed[1]]),
+        json!([["Large", "Known"], ["Large"], null])
+    );
+}
+
+#[test]
+fn decisions_before_and_after_a_column_got_another_type_are_explained() {
+    let server = Server::with(&Settings::default());
+    deploy_uses(&server, "user.uses.sum(u, u.size) > 5");
+    let mut explained = Vec::new();
+    for ids in [["a", "b"], ["c", "d"]] {
+        ids.into_iter()
+            .for_each(|id| drop(post(&server, "/uses", &json!({ "who": 7, "id": id, "size": 9 }))));
+        explained.push((ids[1], explain(&server, ids[1])));
+        sql(&server, "ALTER TABLE uses ALTER COLUMN size DECIMAL");
+    }
+    for when in ["user.uses.sum(u, u.size) > 5", "size > 5"] {
+        deploy_uses(&server, when);
+        for (id, before) in &explained {
+            assert!(explain(&server, id) == *before && before.contains("u.size"), "{id}, {when}: {before}");
+        }
+    }
+}
+
+#[test]
+fn a_loaded_row_of_the_same_customer_and_time_is_not_taken_for_an_event() {
+    let server = Server::with(&Settings::default());
+    deploy_uses(&server, "size > 5 && user.uses.size() > 0");
+    let at = "2026-03-02 10:00:00";
+    // Whichever way the rows are read, one of them comes before the event's.
+    sql(&server, &format!("INSERT INTO uses VALUES (7, '{at}', 'a', 1)"));
+    post(&server, "/uses", &json!({ "who": 7, "at": at, "id": "b", "size": 9 }));
+    sql(&server, &format!("INSERT INTO uses VALUES (7, '{at}', 'c', 1)"));
+    let verified = ask(&server, &["rules", "verify", "uses"]);
+    assert!(verified.contains("1 decisions, 0 differ"), "{verified}");
 }

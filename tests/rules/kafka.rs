@@ -302,3 +302,22 @@ fn what_becomes_of_wrong_records_goes_with_the_rules() {
     assert_eq!(Vec::from_iter(ids.map(|record| record.expect("JSON")["id"].clone())), ["0001", "0003"]);
     assert_eq!(reason(&dead[0]), "guest.number: must be greater than 0");
 }
+
+/// The partitions run the records of a batch at the same times.
+#[test]
+fn events_without_ids_get_decisions_of_their_own_in_all_partitions() {
+    const EVENTS: usize = 400;
+    let schema = "CREATE TABLE uses (who BIGINT NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(32));
+        PARTITION TABLE uses ON COLUMN who;";
+    let policy = "policy = 'uses'\nevent = { table = 'uses', time = 'at', columns.id = 'decision.id' }
+        kafka.topic = 'used'\notherwise.action = 'PASS'";
+    let server = Server::with(&Settings::default());
+    let pack = json!({ "files": { "schema.sql": schema, "uses.toml": policy } }).to_string();
+    let deployed =
+        http::post(server.http, "/api/v1/packs/uses", "application/json", &pack).expect("an answer");
+    assert_eq!(deployed.status, 200, "{}", deployed.body);
+    produce_to(&server, "used", &Vec::from_iter((0..EVENTS).map(|who| json!({ "who": who }))), true);
+    let query = json!({ "sql": "SELECT COUNT(DISTINCT id) FROM uses" }).to_string();
+    let counted = http::post(server.http, "/api/v1/sql", "application/json", &query).expect("an answer").body;
+    assert!(counted.contains(&format!("[[{EVENTS}]]")), "{counted}");
+}

@@ -176,6 +176,9 @@ fn a_personal_key_is_in_no_id_of_a_decision() {
     assert_eq!(get(path).status, 404);
     let seen = get("/api/v1/decisions?about=987654&after=1").body;
     assert!(seen.contains(r#""cursor":"1""#), "{seen}");
+    assert!(get("/api/v1/decisions").body.contains("entry at"));
+    run_sql(&server, "ALTER TABLE card_events ALTER COLUMN station_id SET PERSONAL");
+    assert!(get("/api/v1/decisions").body.contains(r#""what":"****""#), "where he was is personal now");
     assert_recorded(&server, "personal_read|admin|http 127.0.0.1|decision ****");
 }
 
@@ -251,9 +254,12 @@ fn a_decision_stays_masked_when_its_column_is_read_no_more_or_is_dropped() {
         &json!({ "customer": 7, "id": "o2", "email": EMAIL, "cents": 1 }),
     );
     deploy(&plain);
-    for change in
-        ["ALTER TABLE people ALTER note SET PERSONAL", "ALTER TABLE people DROP name", "DROP TABLE people"]
-    {
+    for change in [
+        "ALTER TABLE people ALTER note SET PERSONAL",
+        "ALTER TABLE people DROP name",
+        "ALTER TABLE people ADD name VARCHAR(20)",
+        "DROP TABLE people",
+    ] {
         run_sql(&server, change);
         for path in ["decisions", "decisions/o2", "decisions/about/7", "packs/shop/policies/orders/reviews"] {
             let [masked, whole] = ["clerk", "officer"]
@@ -279,4 +285,35 @@ fn a_personal_key_is_not_tried_by_a_suppression_and_a_report_is_a_personal_read(
     assert_eq!(["clerk", "officer"].map(suppress), [403, 200]);
     administer(&server, "POST", "/api/v1/packs/shop/report", &json!({}));
     assert_recorded(&server, "personal_read|admin|http 127.0.0.1|a report of shop");
+}
+
+#[test]
+fn a_history_masks_each_decision_by_its_own_policy_and_no_table_that_nobody_reads_counts() {
+    let server = shop();
+    let plain = POLICY.replace("{address} is", "It is");
+    let other = plain
+        .replace("policy = \"orders", "policy = \"other")
+        .replace("Order", "Other")
+        .replace("v1/orders", "v1/other");
+    let deploy = |files| administer(&server, "POST", "/api/v1/packs/shop", &json!({ "files": files }));
+    let history = |policy: &str| {
+        let path = format!("/api/v1/decisions/about/7?policy={policy}");
+        server.request(&user("clerk"), "GET", &path, "").unwrap().body
+    };
+    deploy(json!({ "schema.sql": SCHEMA, "orders.toml": POLICY, "other.toml": other }));
+    for (policy, id) in [("orders", "o2"), ("other", "o3")] {
+        let order = json!({ "customer": 7, "id": id, "email": EMAIL, "cents": 777 });
+        administer(&server, "POST", &format!("/api/v1/{policy}"), &order);
+    }
+    let seen = history("other");
+    assert!(seen.contains("It is a throwaway") && !seen.contains("ann@"), "{seen}");
+
+    run_sql(
+        &server,
+        "CREATE TABLE visits (customer BIGINT NOT NULL PERSONAL, at TIMESTAMP NOT NULL);
+         PARTITION TABLE visits ON COLUMN customer; CREATE INDEX visits_of_customer ON visits (customer, at)",
+    );
+    deploy(json!({ "schema.sql": SCHEMA, "orders.toml": plain }));
+    let seen = history("orders");
+    assert!(seen.contains("It is a throwaway") && !seen.contains("ann@"), "{seen}");
 }

@@ -1,9 +1,6 @@
 //! Decisions that were made, for whoever looks at them: by id, or the latest ones.
 
-use super::{
-    policy::Policy,
-    stored::{DecisionId, StoredDecision},
-};
+use super::stored::DecisionId;
 use crate::{
     abort::Abort,
     builtin::tables::{Tables, TollgateDecisions, TollgateDecisionsRef},
@@ -14,12 +11,11 @@ use crate::{
 use bytes::Bytes;
 use std::ops::{Bound, Range};
 use tollgate_schema::{
-    catalog::{Organisation, TableId, TableKind},
+    catalog::TableId,
     row::RowRef,
     store::{Store, key},
     typed::Access,
     types::Type,
-    value::Value,
 };
 
 own_call! {
@@ -42,17 +38,6 @@ own_call! {
     RulesetFind("@Ruleset") -> Option<KeptRuleset> {
         pack: String,
         ruleset: i64,
-    }
-}
-
-own_call! {
-    /// The latest rows of a key in a table whose rows lie together by it, up to a moment; the newest first.
-    EventsLatest("@Events") -> Vec<KeptRow> {
-        table: String,
-        /// As the table's index has it.
-        key: Bytes,
-        until_us: i64,
-        limit: i64,
     }
 }
 
@@ -92,7 +77,6 @@ pub(super) fn procedures() -> Vec<Procedure> {
         Procedure::own(find).read_only(),
         Procedure::own(latest).read_only(),
         Procedure::own(ruleset).read_only(),
-        Procedure::own(events).read_only(),
     ]
 }
 
@@ -142,29 +126,8 @@ fn ruleset(
     Ok(found.map(|row| KeptRuleset { at_us: row.at(), ddl: row.ddl().to_string() }))
 }
 
-fn events(tx: &mut Tx<'_>, call: EventsLatest) -> Result<Vec<KeptRow>, Abort> {
-    let (store, limit) = (tx.store(), usize::try_from(call.limit).unwrap_or(0).min(DECISIONS_MAX));
-    let Some(table) = store.catalog().find(&call.table) else { return Ok(Vec::new()) };
-    if !matches!(store.catalog().table(table).kind, TableKind::Table(Organisation::History { .. })) {
-        return Ok(Vec::new());
-    }
-    let rows = store.history_bytes(table, &call.key).up_to(call.until_us).take(limit);
-    Ok(rows.map(KeptRow::from).collect())
-}
-
 impl From<RowRef<'_>> for KeptRow {
     fn from(row: RowRef<'_>) -> KeptRow {
         KeptRow { fixed: Bytes::copy_from_slice(row.fixed), tail: Bytes::copy_from_slice(row.tail) }
-    }
-}
-
-impl Policy {
-    /// Whom an event is about first, and what asks for the latest events of that.
-    pub fn latest_events(&self, decision: &StoredDecision<'_>, limit: i64) -> Option<(Value, EventsLatest)> {
-        let entity = self.entities.first()?;
-        let whom = decision.event_for(&self.event).swap_remove(entity.value);
-        let key = super::facts::encoded(&whom, entity.key_type).into();
-        let table = self.event.table_name.clone();
-        Some((whom, EventsLatest { table, key, until_us: i64::MAX, limit }))
     }
 }

@@ -182,7 +182,7 @@ impl Deployment {
         guards::read(self.guards.as_deref())
     }
 
-    fn puts_in_force(&self) -> bool {
+    pub(crate) fn puts_in_force(&self) -> bool {
         matches!(self.kind, DeploymentKind::Deployment | DeploymentKind::Rollback)
     }
 }
@@ -259,13 +259,11 @@ fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Ve
     Ok(lines[lines.len().saturating_sub(HISTORY_MAX)..].iter().filter_map(Deployment::from_row).collect())
 }
 
-/// Whether a pack was deployed or rolled back after that time. `store`: partition 0.
-pub(crate) fn has_any_after(store: &Store, pack: &str, time_us: i64) -> bool {
-    let Some(table) = store.catalog().find("TOLLGATE_DEPLOYMENTS") else { return false };
+/// A pack's whole history, also in data that has no table for it yet. `store`: partition 0.
+pub(crate) fn lines_of(store: &Store, pack: &str) -> Vec<Deployment> {
+    let Some(table) = store.catalog().find("TOLLGATE_DEPLOYMENTS") else { return Vec::new() };
     let history = IndexKey::of(pack).rows(store, table, 0, 0).map(TollgateDeploymentsRef::from);
-    history
-        .filter_map(|line| Deployment::from_row(&line))
-        .any(|line| line.puts_in_force() && line.at_us > time_us)
+    history.filter_map(|line| Deployment::from_row(&line)).collect()
 }
 
 /// Writes the line of the rules that are in force, if the history has none.

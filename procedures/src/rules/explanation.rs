@@ -27,6 +27,13 @@ use tollgate_schema::{
     value::{Value, timestamp},
 };
 
+impl Policy {
+    /// Whether it has the rules of a decision, and reads what they observed.
+    pub fn can_explain(&self, decision: &StoredDecision<'_>) -> bool {
+        self.ruleset == decision.ruleset && Observations::decode(&self.program, &decision.seen).is_ok()
+    }
+}
+
 /// What a list of decisions says of each. Without the policy, the names of its values are not known.
 pub fn summary(
     id: &DecisionId,
@@ -87,7 +94,7 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
     let judgement = &decision.judgement;
     let hits: Vec<&Rule> = policy.rules.iter().filter(|rule| has_hit(rule, judgement)).collect();
     let ruling = policy.ruling(hits.iter().copied(), judgement.outcome);
-    let grounds = case.as_ref().ok().and_then(|case| grounds(policy, case, judgement, &hits, ruling));
+    let grounds = case.as_ref().ok().and_then(|case| grounds(policy, case, judgement, &hits));
     explained.extend(grounds.as_ref().map(|grounds| ("grounds".to_string(), json!(grounds))));
     explained.insert("sentence".to_string(), sentence(decision, grounds).into());
     match case {
@@ -253,15 +260,23 @@ fn has_hit(rule: &Rule, judgement: &Judgement<'_>) -> bool {
     judgement.rules.iter().any(|hit| *hit == rule.name)
 }
 
+/// The grounds of a decision that has some, if that very policy has made it.
+pub fn grounds_by(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Texts> {
+    let judgement = &decision.judgement;
+    if (policy.ruleset, &*policy.name) != (decision.ruleset, &*decision.policy) || judgement.rules.is_empty()
+    {
+        return None;
+    }
+    let (event, seen) =
+        (decision.event_for(&policy.event), Observations::decode(&policy.program, &decision.seen).ok()?);
+    let hits: Vec<&Rule> = policy.rules.iter().filter(|rule| has_hit(rule, judgement)).collect();
+    grounds(policy, &Case { event: &event, at_us: decision.at_us, seen: &seen }, judgement, &hits)
+}
+
 /// What speaks for a decision, where its reasons would mislead: some are of rules that do not, or a rule with
 /// an action has none. A rule without a reason is named.
-fn grounds(
-    policy: &Policy,
-    case: &Case<'_>,
-    judgement: &Judgement<'_>,
-    hits: &[&Rule],
-    ruling: Ruling<'_>,
-) -> Option<Texts> {
+fn grounds(policy: &Policy, case: &Case<'_>, judgement: &Judgement<'_>, hits: &[&Rule]) -> Option<Texts> {
+    let ruling = policy.ruling(hits.iter().copied(), judgement.outcome);
     let (standing, others): (Vec<&Rule>, _) = hits.iter().partition(|rule| ruling.speaks_for_it(rule));
     let lacks_one = standing.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());
     if others.is_empty() && (!lacks_one || judgement.reasons.is_empty()) {
@@ -313,13 +328,11 @@ fn sentence(decision: &StoredDecision<'_>, grounds: Option<Texts>) -> String {
 }
 
 /// An event's own row, as the history of whom it is about shows it. `None`: it is no row of that table.
-pub fn event(policy: &Policy, catalog: &Catalog, row: &KeptRow) -> Option<Json> {
+fn event(policy: &Policy, catalog: &Catalog, row: &KeptRow) -> Option<Json> {
     let table = catalog.table(catalog.find(&policy.event.table_name)?);
     let values = values_of(table, row)?;
     let of = |wanted: Fill| {
-        // The policy may be one of a time when the table had its columns in other places.
-        let position = policy.event.fills.iter().position(|fill| *fill == wanted)?;
-        let column = table.column(&policy.event.column_names[position])?;
+        let column = policy.event.fills.iter().position(|fill| *fill == wanted)?;
         Some(values[column].clone()).filter(|value| *value != Value::Null)
     };
     let told = |told| of(Fill::Told(told)).map_or(Json::Null, |value| json_of(&value));
@@ -383,7 +396,13 @@ pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Optio
     if let Some(record) = &past.record {
         (shown["what"], shown["values"]) = (json!(record.what), record.values.clone());
     }
-    if let Some(StoredDecision { judgement, ruleset, .. }) = decision_of(past) {
+    if let Some(decision) = &decision_of(past) {
+        // Another policy of the same table may have decided it.
+        let StoredDecision { judgement, ruleset, .. } = decision;
+        (shown["pack"], shown["policy"]) = (json!(decision.pack), json!(decision.policy));
+        if let Some(grounds) = grounds_by(policy, decision) {
+            shown["grounds"] = json!(grounds);
+        }
         shown["ruleset"] = ruleset.to_string().into();
         (shown["action"], shown["outcome"]) =
             (json!(judgement.action), json!(outcome_word(judgement.outcome)));

@@ -1,17 +1,14 @@
 //! A pack as it was when it made some decision, compiled again over the tables of its time. Explanations
 //! judge by it, and masks learn from it what its texts show. Never knows: the tables of today.
 
-use super::{Policy, compile, decisions::KeptRuleset, policy::Ruleset};
-use std::sync::Arc;
+use super::{Policy, compile, decisions::KeptRuleset, exposure::Exposure, stored::StoredDecision};
 use tollgate_schema::{catalog::Catalog, ddl};
 
-/// It never changes, so it may be kept for any time.
+/// It is as large as a pack in force, and is not meant to be kept.
 pub struct FormerPack {
-    name: String,
-    ruleset: Ruleset,
     /// What its policies' numbers of tables are about.
-    pub(super) catalog: Catalog,
-    policies: Vec<Arc<Policy>>,
+    catalog: Catalog,
+    policies: Vec<Policy>,
 }
 
 impl FormerPack {
@@ -22,15 +19,23 @@ impl FormerPack {
             catalog.packs.iter().find(|pack| pack.name == name).ok_or("the kept rules lack their pack")?;
         let compiled = compile(&catalog, pack)
             .map_err(|found| found.iter().map(|finding| format!("{finding}\n")).collect::<String>())?;
-        let policies = compiled.policies.into_iter().map(Arc::new).collect();
-        Ok(FormerPack { name: name.to_string(), ruleset: compiled.ruleset, catalog, policies })
+        Ok(FormerPack { catalog, policies: compiled.policies })
     }
 
-    pub fn is(&self, name: &str, ruleset: Ruleset) -> bool {
-        self.name == name && self.ruleset == ruleset
+    /// The policy that has made a decision, over the tables that it then had. `ALTER TABLE` changes what
+    /// rules observe and leaves their ruleset as it is, so those may be `today`'s rather than the first ones.
+    pub fn into_policy_of(self, decision: &StoredDecision<'_>, today: &Catalog) -> Option<Policy> {
+        let find = |policies: Vec<Policy>| policies.into_iter().find(|policy| policy.name == decision.policy);
+        let first = find(self.policies)?;
+        let later = || {
+            let pack = self.catalog.packs.iter().find(|pack| pack.name == decision.pack)?;
+            find(compile(today, pack).ok()?.policies).filter(|policy| policy.can_explain(decision))
+        };
+        Some(if first.can_explain(decision) { first } else { later().unwrap_or(first) })
     }
 
-    pub fn policy(&self, name: &str) -> Option<&Arc<Policy>> {
-        self.policies.iter().find(|policy| policy.name == name)
+    /// One for each of its policies.
+    pub fn exposures(&self) -> impl Iterator<Item = Exposure> {
+        self.policies.iter().map(|policy| Exposure::of(policy, &self.catalog))
     }
 }

@@ -57,8 +57,12 @@ pub(crate) trait EventReader: Send + Sync {
 
     fn record(&self, store: &Store, event: RowRef<'_>) -> EventRecord;
 
-    /// What it knows of a key, in a few words that are not personal.
+    /// What it knows of a key, in a few words.
     fn description(&self, store: &Store, key: &Value) -> Option<String>;
+
+    /// The tables and columns whose values its records and descriptions tell. If one is personal, they all
+    /// are.
+    fn columns_shown(&self) -> &'static [(&'static str, &'static str)];
 
     /// An index by some column and the time, with the few values of that column: the way to the newest
     /// events.
@@ -499,6 +503,12 @@ fn is_same(one: RowRef<'_>, other: RowRef<'_>) -> bool {
 }
 
 impl Policy {
+    /// The key of whom a decision is about first, as [`Policy::key`] takes it.
+    pub fn first_key(&self, decision: &StoredDecision<'_>) -> Option<String> {
+        let key = decision.event_for(&self.event).swap_remove(self.entities.first()?.value);
+        (!key.is_null()).then(|| key.to_string())
+    }
+
     /// The key of an entity that a text means, if one can be written so.
     pub fn key(&self, entity: usize, text: &str) -> Option<Value> {
         convert(&Value::from(text), self.entities.get(entity)?.key_type)

@@ -1,10 +1,10 @@
 //! Decisions, explanations, histories and the entries that rules have written, for somebody who may not see
 //! `PERSONAL` columns. It works on the JSON of [`explanation`](super::explanation), wherever an answer has
-//! that, and goes by names: what is computed from a personal column is personal. Each decision is masked by
-//! the rules that made it. It never knows who reads.
+//! that. Each decision is masked by the [`Exposure`] of the rules that made it. It never knows who reads.
 
 use super::{
-    FormerPack, lists,
+    exposure::{Exposure, PersonalNames, tables_of},
+    lists,
     policy::{Fill, Policy, Ruleset, Told},
 };
 use crate::Registry;
@@ -15,114 +15,8 @@ use tollgate_schema::{
     mask::{self, STARS},
 };
 
-/// What is personal in the answers of one policy.
-#[derive(Default)]
-struct PersonalNames {
-    /// Columns of the tables that it reads, and the definitions that name one; in lower case.
-    names: BTreeSet<String>,
-    /// Any name may be.
-    has_any_name: bool,
-    /// Entities whose keys are.
-    entities: Vec<String>,
-    has_personal_id: bool,
-    /// The ids of a compiled procedure's decisions are made of the key of its first entity.
-    has_personal_decision_id: bool,
-    has_personal_money: bool,
-    /// A reason shows such a value.
-    has_personal_reason: bool,
-    has_personal_severity: bool,
-}
-
-impl PersonalNames {
-    fn of(policy: &Policy, catalog: &Catalog) -> PersonalNames {
-        PersonalNames::in_policy(tables_of(policy, catalog).flat_map(personal_columns).collect(), policy)
-    }
-
-    /// Of a policy over the tables of its time. Their columns are personal if they are so `today`, or are
-    /// gone: to drop one must not bring its values to light, and nothing says what it was in the end.
-    fn of_former(policy: &Policy, then: &Catalog, today: &Catalog) -> PersonalNames {
-        let mut names = BTreeSet::new();
-        for table in tables_of(policy, then) {
-            let now = today.find(&table.name).map(|id| today.table(id));
-            let gone =
-                table.visible().iter().filter(|it| now.is_none_or(|now| now.column(&it.name).is_none()));
-            names.extend(gone.map(|column| column.name.to_ascii_lowercase()));
-            names.extend(now.into_iter().flat_map(personal_columns));
-        }
-        PersonalNames::in_policy(names, policy)
-    }
-
-    /// Rules that are not at hand may have shown anything.
-    fn of_unknown_rules() -> PersonalNames {
-        PersonalNames {
-            has_any_name: true,
-            has_personal_reason: true,
-            has_personal_severity: true,
-            ..PersonalNames::default()
-        }
-    }
-
-    /// An earlier decision has its own texts, but its keys and its money are shown as the policy in force
-    /// names them.
-    fn beside(mut self, in_force: PersonalNames) -> PersonalNames {
-        self.names.extend(in_force.names);
-        self.entities.extend(in_force.entities);
-        self.has_personal_id |= in_force.has_personal_id;
-        self.has_personal_decision_id |= in_force.has_personal_decision_id;
-        self.has_personal_money |= in_force.has_personal_money;
-        self
-    }
-
-    /// What a policy makes of the personal columns of these names.
-    fn in_policy(names: BTreeSet<String>, policy: &Policy) -> PersonalNames {
-        let mut personal = PersonalNames { names, ..PersonalNames::default() };
-        for (name, text) in &policy.lets {
-            if personal.is_in(text) {
-                personal.names.insert(name.to_ascii_lowercase());
-            }
-        }
-        let mut severities = policy.rules.iter().filter_map(|rule| rule.severity);
-        personal.has_personal_severity =
-            severities.any(|id| personal.is_in(&policy.program.value_as_written(id)));
-        personal.has_personal_reason = policy.program.placeholders().any(|text| personal.is_in(text));
-        // A row does not say which rules have written its texts.
-        if !personal.names.is_empty() {
-            let columns = policy.event.column_names.iter().zip(&policy.event.fills);
-            let is_text =
-                |fill: &Fill| matches!(fill, Fill::Told(Told::Reasons | Told::Customer | Told::Severity));
-            personal.names.extend(columns.filter(|(_, fill)| is_text(fill)).map(|(name, _)| name.clone()));
-        }
-        let is_personal = |value: usize| personal.is_in(&policy.event.names[value]);
-        let entities = policy.entities.iter().filter(|entity| is_personal(entity.value));
-        PersonalNames {
-            entities: entities.map(|entity| entity.name.clone()).collect(),
-            has_personal_id: policy.event.id.is_some_and(is_personal),
-            has_personal_decision_id: policy.is_asked
-                && policy.entities.first().is_some_and(|entity| is_personal(entity.value)),
-            has_personal_money: policy.event.money.is_some_and(is_personal),
-            ..personal
-        }
-    }
-
-    /// Whether a word of an expression is one of the names.
-    fn is_in(&self, expression: &str) -> bool {
-        let mut words = expression.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-        self.has_any_name
-            || !self.names.is_empty() && words.any(|word| self.names.contains(&word.to_ascii_lowercase()))
-    }
-}
-
-/// In lower case.
-fn personal_columns(table: &TableDef) -> impl Iterator<Item = String> {
-    table.columns.iter().filter(|column| column.personal).map(|column| column.name.to_ascii_lowercase())
-}
-
-/// Those that a policy reads, in the catalogue that it was compiled over.
-fn tables_of<'a>(policy: &'a Policy, catalog: &'a Catalog) -> impl Iterator<Item = &'a TableDef> {
-    let of_entities = policy.entities.iter().flat_map(|entity| {
-        entity.row.into_iter().chain(entity.histories.iter().map(|history| history.table))
-    });
-    catalog.find(&policy.event.table_name).into_iter().chain(of_entities).map(|table| catalog.table(table))
+fn has_personal_column(table: &TableDef) -> bool {
+    table.columns.iter().any(|column| column.personal)
 }
 
 /// What a policy would give away of personal columns, in sentences for its author.
@@ -193,7 +87,7 @@ pub fn has_personal_keys(policy: &Policy, catalog: &Catalog) -> bool {
 
 /// Whether a table that a policy reads has a personal column.
 pub fn reads_personal(policy: &Policy, catalog: &Catalog) -> bool {
-    tables_of(policy, catalog).flat_map(personal_columns).next().is_some()
+    tables_of(policy, catalog).any(has_personal_column)
 }
 
 /// Whether to name an event of a policy, or whom it is about, may be to name a personal value.
@@ -210,9 +104,9 @@ pub fn former_rulesets(registry: &Registry, answer: &Json) -> Vec<(String, Rules
 }
 
 /// Puts stars in place of all that is personal in an answer, and returns whether there was anything.
-/// `former`: those of its [`former_rulesets`] that are at hand; the texts and values of others are all
-/// masked.
-pub fn mask(registry: &Registry, former: &[Arc<FormerPack>], answer: &mut Json) -> bool {
+/// `former`: those of its [`former_rulesets`], as far as they are kept; the texts and values of others are
+/// all masked.
+pub fn mask(registry: &Registry, former: &[Arc<Exposure>], answer: &mut Json) -> bool {
     let mut walk = Walk::new(registry, former);
     walk.value(answer, &Rc::default());
     walk.has_masked
@@ -225,7 +119,7 @@ pub fn mask_entries(registry: &Registry, writes: impl Fn(&Policy) -> bool, answe
     let writers = registry.policies().iter().filter(|policy| writes(policy));
     let read = Vec::from_iter(writers.flat_map(|policy| tables_of(policy, catalog)));
     let tables = if read.is_empty() { Vec::from_iter(catalog.tables.iter()) } else { read };
-    if tables.into_iter().flat_map(personal_columns).next().is_some() {
+    if tables.into_iter().any(has_personal_column) {
         walk.entries(answer);
     }
     walk.has_masked
@@ -239,11 +133,12 @@ struct Scope {
     /// `None`: the part is about the policy as it is in force.
     ruleset: Option<Ruleset>,
     personal: PersonalNames,
+    has_personal_records: bool,
 }
 
 struct Walk<'a> {
     registry: &'a Registry,
-    former: &'a [Arc<FormerPack>],
+    former: &'a [Arc<Exposure>],
     /// Those that were met so far. An answer has hundreds of decisions, and few of these.
     scopes: Vec<Rc<Scope>>,
     unknown_rulesets: Vec<(String, Ruleset)>,
@@ -251,7 +146,7 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    fn new(registry: &'a Registry, former: &'a [Arc<FormerPack>]) -> Walk<'a> {
+    fn new(registry: &'a Registry, former: &'a [Arc<Exposure>]) -> Walk<'a> {
         Walk { registry, former, scopes: Vec::new(), unknown_rulesets: Vec::new(), has_masked: false }
     }
 
@@ -262,7 +157,7 @@ impl<'a> Walk<'a> {
                 // A review has the amount of its event beside the decision.
                 let decision = members.get("decision").and_then(Json::as_object).unwrap_or(members);
                 let scope = self.scope_of(decision, around);
-                members.iter_mut().for_each(|(name, member)| self.member(name, member, &scope));
+                members.iter_mut().for_each(|(name, member)| self.member(name, member, &scope, around));
                 let histories = members.get("histories").and_then(Json::as_array);
                 if histories
                     .is_some_and(|all| all.iter().any(|history| self.has_personal_key(history, around)))
@@ -306,36 +201,60 @@ impl<'a> Walk<'a> {
             return known.clone();
         }
         let personal = self.personal_names(pack, policy, ruleset);
-        let scope = Rc::new(Scope { pack: pack.to_string(), policy: policy.to_string(), ruleset, personal });
+        let has_personal_records = self.has_personal_records(pack, policy);
+        let scope = Rc::new(Scope {
+            pack: pack.to_string(),
+            policy: policy.to_string(),
+            ruleset,
+            personal,
+            has_personal_records,
+        });
         self.scopes.push(scope.clone());
         scope
     }
 
     fn personal_names(&mut self, pack: &str, policy: &str, ruleset: Option<Ruleset>) -> PersonalNames {
-        let (today, in_force) = (self.registry.catalog(), self.registry.policies().get(pack, policy));
-        let of_today = in_force.map(|policy| PersonalNames::of(policy, today)).unwrap_or_default();
-        let Some(ruleset) = ruleset.filter(|its| in_force.is_none_or(|policy| policy.ruleset != *its)) else {
-            return of_today;
+        let today = self.registry.catalog();
+        let in_force = self.registry.policies().get(pack, policy).map(|policy| Exposure::of(policy, today));
+        let Some(ruleset) = ruleset.filter(|its| in_force.as_ref().is_none_or(|now| now.ruleset != *its))
+        else {
+            return in_force.map(|now| now.personal_names(today)).unwrap_or_default();
         };
-        let former = self.former.iter().find(|former| former.is(pack, ruleset));
         let known =
-            former.and_then(|it| Some(PersonalNames::of_former(it.policy(policy)?, &it.catalog, today)));
+            self.former.iter().find(|it| (&*it.pack, &*it.policy, it.ruleset) == (pack, policy, ruleset));
         let unknown = (pack.to_string(), ruleset);
         if known.is_none() && !self.unknown_rulesets.contains(&unknown) {
             self.unknown_rulesets.push(unknown);
         }
-        known.unwrap_or_else(PersonalNames::of_unknown_rules).beside(of_today)
+        let then = known.map_or_else(PersonalNames::of_unknown_rules, |known| known.personal_names(today));
+        in_force.iter().fold(then, |then, now| then.beside(now, today))
     }
 
-    fn member(&mut self, name: &str, member: &mut Json, scope: &Rc<Scope>) {
+    /// Whether a compiled procedure that asks the policy tells of its events by a personal column.
+    fn has_personal_records(&self, pack: &str, policy: &str) -> bool {
+        let (registry, catalog) = (self.registry, self.registry.catalog());
+        let procedure = registry.policies().get(pack, policy).and_then(|it| registry.find(&it.procedure));
+        let reader = procedure.and_then(|id| registry.get(id).procedure.event_reader);
+        reader.iter().flat_map(|reader| reader.columns_shown()).any(|(table, column)| {
+            let table = catalog.find(table).map(|id| catalog.table(id));
+            table.is_some_and(|table| table.column(column).is_some_and(|at| table.columns[at].personal))
+        })
+    }
+
+    fn member(&mut self, name: &str, member: &mut Json, scope: &Rc<Scope>, around: &Scope) {
         let personal = &scope.personal;
         match (name, member) {
             ("values" | "row", Json::Object(columns)) => {
+                // In a history they are today's row, whichever policy has decided the event.
+                let is_record = name == "values" && scope.has_personal_records;
+                let is_personal =
+                    |name: &str| is_record || personal.is_in(name) || around.personal.is_in(name);
                 columns
                     .iter_mut()
-                    .filter(|(name, _)| personal.is_in(name))
+                    .filter(|(name, _)| is_personal(name))
                     .for_each(|(_, value)| self.hide(value));
             }
+            ("what" | "description", text) if scope.has_personal_records => self.hide(text),
             ("about", Json::Object(keys)) => {
                 keys.iter_mut()
                     .filter(|(entity, _)| personal.entities.contains(entity))

@@ -13,8 +13,8 @@
 //! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
 //!   comes of it; [`formats`] does both for the messages of banks, and [`tokens`] hides their numbers;
 //! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, by a [`former_pack`] if
-//!   need be, and [`masking`] hides what is personal in that; [`histories`] reads the events of one entity,
-//!   and [`lists`] has the lists that rules ask;
+//!   need be, and [`masking`] hides what their [`exposure`] says is personal; [`histories`] reads the events
+//!   of one entity, and [`lists`] has the lists that rules ask;
 //! - [`consequences`] is what rules write: lists, rows, and [`ledgers`] of penalties, rewards and tags;
 //!   [`suppression`] lets one customer through; [`own_tables`] is how all of them reach their rows;
 //! - behind a decision come [`timers`], [`late`] events, [`labels`] and [`reviews`]; [`schedules`] run by
@@ -44,6 +44,7 @@ mod definition;
 pub mod deployments;
 pub mod diff;
 pub mod explanation;
+mod exposure;
 mod facts;
 mod finding;
 pub mod formats;
@@ -82,6 +83,7 @@ pub use compile::{CompiledPack, NAME_RULE, TEST_SUFFIX, compile, is_name, length
 pub use compiled_catalog::CompiledCatalog;
 pub use costs::Cost;
 pub use decide::{decision_id, hex, parse_id};
+pub use exposure::Exposure;
 pub use finding::Finding;
 pub use former_pack::FormerPack;
 pub use input::OnError;
@@ -161,37 +163,63 @@ pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), Regi
     Ok((declared, warnings))
 }
 
-/// What a pack that is in force declared of its tables, as far as the data still has them.
-pub(crate) fn declarations_in_force(data: &Catalog, pack: &PackDef) -> Declarations {
-    let Ok(schema) = ddl::parse(schema_of(pack)) else { return Declarations::new() };
-    let (mut declared, present) = (ddl::declarations(&schema), ddl::declarations(data));
-    declared.retain(|name, _| present.contains_key(name));
-    declared
+/// The attachment with the `schema.sql` that the tables were last brought to, if that is not the pack's own.
+const TABLES_FILE: &str = "@tables.sql";
+
+/// What the tables of a pack in force were last brought to: after a rollback, the schema that it has undone.
+fn tables_schema_of(pack: &PackDef) -> &str {
+    pack.text(TABLES_FILE).unwrap_or(schema_of(pack))
 }
 
-/// What stays as it is when only the rules of a pack come into force: all that it declares, but for topics
-/// that execute a procedure. Those are the way to its rules, and become what it says where `in_force` said
-/// otherwise.
+/// The pack as it comes into force over the tables of another version, which stay as they are.
+pub(crate) fn over_tables_of(pack: &PackDef, in_force: Option<&PackDef>) -> PackDef {
+    let mut pack = pack.clone();
+    pack.files.retain(|(name, _)| name != TABLES_FILE);
+    if let Some(tables) = in_force.map(tables_schema_of).filter(|tables| *tables != schema_of(&pack)) {
+        pack.files.push((TABLES_FILE.to_string(), tables.to_string()));
+        pack.files.sort_unstable();
+    }
+    pack
+}
+
+/// What a pack in force has done to the data, and the next version does not do again.
+pub(crate) fn declarations_in_force(data: &Catalog, pack: &PackDef) -> Declarations {
+    declarations(data, tables_schema_of(pack), schema_of(pack))
+}
+
+/// What is not done when only the rules of a pack take the place of those in force.
 pub(crate) fn declarations_beside_rules(
     data: &Catalog,
     pack: &PackDef,
     in_force: Option<&PackDef>,
 ) -> Declarations {
-    let mut settled = declarations_in_force(data, pack);
-    let mut now = in_force.map(|known| declarations_in_force(data, known)).unwrap_or_default();
+    declarations(data, schema_of(pack), in_force.map_or("", schema_of))
+}
+
+/// What two schemas declare, as far as the data still has it. Topics that execute a procedure are the way to
+/// the rules, so they go by the schema that is beside those.
+fn declarations(data: &Catalog, of_tables: &str, of_rules: &str) -> Declarations {
+    let [mut declared, mut beside_rules] = [of_tables, of_rules]
+        .map(|text| ddl::parse(text).map(|it| ddl::declarations(&it)).unwrap_or_default());
     for topic in data.topics.iter().filter(|topic| matches!(topic.source, TopicSource::Procedure(_))) {
         let key = format!("topic {}", topic.name);
-        settled.remove(&key);
-        settled.extend(now.remove_entry(&key));
+        declared.remove(&key);
+        declared.extend(beside_rules.remove_entry(&key));
     }
-    settled
+    let present = ddl::declarations(data);
+    declared.retain(|name, _| present.contains_key(name));
+    declared
 }
 
 /// The keys, among [`Declarations`], of what comes with a pack: its tables and topics, and all else.
 pub(crate) fn declaration_keys(pack: &PackDef) -> impl Iterator<Item = String> {
     let declared = ddl::parse(schema_of(pack)).map(|schema| ddl::declarations(&schema)).unwrap_or_default();
-    let topics = compile::topics_of(pack).into_iter().map(|(topic, _)| format!("topic {topic}"));
-    declared.into_keys().chain(topics)
+    declared.into_keys().chain(topic_keys(pack))
+}
+
+/// Those of the topics that its policies name.
+pub(crate) fn topic_keys(pack: &PackDef) -> impl Iterator<Item = String> {
+    compile::topics_of(pack).into_iter().map(|(topic, _)| format!("topic {topic}"))
 }
 
 fn schema_of(pack: &PackDef) -> &str {
@@ -236,8 +264,9 @@ pub fn check(registry: &Registry, pack: &PackDef) -> Result<(Registry, Vec<Findi
     }
 }
 
-/// Whether the server has put a file into a pack: it keeps the [`shadow`] and the [`guards`] there, so that
-/// they change at one position of the log like the rules themselves. They are no part of the ruleset.
+/// Whether the server has put a file into a pack: it keeps the [`shadow`], the [`guards`] and the schema of
+/// its tables there, so that they change at one position of the log like the rules themselves. They are no
+/// part of the ruleset.
 pub fn is_attachment(file: &str) -> bool {
     file.starts_with('@')
 }

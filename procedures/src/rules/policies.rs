@@ -82,7 +82,7 @@ impl Policies {
         let of_tokens = self.tokens_lacking_in(after).into_iter().chain(after.tokens_lacking_in(self)).map(|column| {
             format!(
                 "{column} changes between a token and the number in clear: windows, ledgers and lists do not find \
-                 what was kept the other way"
+                 what was kept the other way, and an earlier event that comes again is refused or decided again"
             )
         });
         self.losses(after).chain(of_tokens).chain(of_state).chain(self.ignored_first_entries(after)).collect()

@@ -1,5 +1,6 @@
 //! The packs that come with the server, as their users have them.
 
+mod lifecycle;
 mod lifetimes;
 mod noon;
 mod shapes;
@@ -184,25 +185,6 @@ fn a_topic_goes_with_the_rules_that_it_is_for() {
     assert_eq!(topics(SchemaChange::by_pack(&registry, &other, 0)), ["DECISIONS", "payments_topic"]);
     let same = topics(SchemaChange::by_pack(&registry, &pack("payments"), 0));
     assert_eq!(same, ["DECISIONS", "transaction_topic"]);
-}
-
-#[test]
-fn a_topic_of_the_schema_goes_back_with_the_rules_and_a_ttl_does_not() {
-    let version = |procedure: &str, days: &str| {
-        let mut pack = surprises::edited(
-            "event =",
-            &format!("procedure = '{procedure}'\nevent ="),
-            "[kafka]\ntopic = 't'",
-        );
-        pack.files[0].1 =
-            pack.files[0].1.replace("30", days) + &format!("CREATE TOPIC t EXECUTE PROCEDURE {procedure};");
-        pack
-    };
-    let registry = Registry::new().pack(&version("Second", "60")).expect("a sound pack");
-    let (change, _) = SchemaChange::by_rules(&registry, &version("First", "30"), 0).expect("it can go back");
-    let after = change.after();
-    assert_eq!(after.topics[0].source, TopicSource::Procedure("First".to_string()));
-    assert_eq!(after.tables, registry.catalog().tables);
 }
 
 #[test]

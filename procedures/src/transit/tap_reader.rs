@@ -87,6 +87,19 @@ impl EventReader for TapReader {
         Some(format!("{kind}, {}", if card.enabled() == 0 { "disabled" } else { "enabled" }))
     }
 
+    fn columns_shown(&self) -> &'static [(&'static str, &'static str)] {
+        &[
+            ("card_events", "station_id"),
+            ("card_events", "activity_code"),
+            ("card_events", "amount"),
+            ("stations", "name"),
+            ("cards", "card_type"),
+            ("cards", "balance"),
+            ("cards", "expires"),
+            ("cards", "enabled"),
+        ]
+    }
+
     fn sources(&self, store: &Store) -> (&'static str, Vec<Value>) {
         let stations = store.catalog().find("stations").into_iter().flat_map(|table| store.scan(table));
         let ids = stations.map(|station| Value::SmallInt(StationsRef::from(station.row()).station_id()));

@@ -7,10 +7,10 @@ use super::{
     histories,
 };
 use crate::{
-    calls::own::{self, Calls},
+    calls::own::Calls,
     os::clock,
     security::Caller,
-    status::{former_packs::FORMER_PACKS_MAX, node::Shared},
+    status::{former_packs, node::Shared},
 };
 use axum::{
     extract::{Extension, Path, State},
@@ -48,6 +48,8 @@ pub(super) struct Wanted {
     /// What the action means: `accept`, `review`, `reject` or `block`; several with commas between them.
     outcome: Option<String>,
     policy: Option<String>,
+    /// One that has hit.
+    rule: Option<String>,
     /// Whom a decision is about, whatever kind of entity it is.
     about: Option<String>,
 }
@@ -56,9 +58,6 @@ const LIMIT: usize = 50;
 
 /// So many decisions are looked at for one answer: a filter that nothing passes ends.
 const LOOKED_AT_MAX: usize = 20_000;
-
-/// Events of the history in an explanation.
-const EVENTS_MAX: i64 = 50;
 
 /// The newest decisions that are wanted, the newest first.
 pub(super) async fn list(
@@ -86,8 +85,10 @@ pub(super) async fn list(
                 before_us = 0;
                 break;
             }
-            let summary = explanation::summary(&id, &decision, policy.as_ref());
+            let mut summary = explanation::summary(&id, &decision, policy.as_ref());
             if wanted.passes(&summary) && found.len() < limit {
+                let grounds = policy.and_then(|policy| explanation::grounds_by(&policy, &decision));
+                summary.extend(grounds.map(|grounds| ("grounds".to_string(), json!(grounds))));
                 found.push((decision.decided_us, summary));
             }
         }
@@ -129,6 +130,8 @@ impl Wanted {
             wanted.as_ref().is_none_or(|wanted| summary[member].as_str() == Some(wanted))
         };
         let is_outcome = |wanted: &String| wanted.split(',').any(|wanted| summary["outcome"] == wanted);
+        let has_hit =
+            |wanted: &String| summary["rules"].as_array().into_iter().flatten().any(|it| it == wanted);
         let is_about = |wanted: &String| {
             let mut about = summary["about"].as_object().into_iter().flat_map(Map::values);
             about.any(|key| match key {
@@ -138,6 +141,7 @@ impl Wanted {
         };
         is("action", &self.action)
             && is("policy", &self.policy)
+            && self.rule.as_ref().is_none_or(has_hit)
             && self.outcome.as_ref().is_none_or(is_outcome)
             && self.about.as_ref().is_none_or(is_about)
     }
@@ -207,22 +211,18 @@ pub(super) async fn explain(
         |(id, decision): &_| explanation::summary(id, decision, policy_of(&registry, decision).as_ref());
     let namesakes: Option<Json> = (found.len() > 1).then(|| found.iter().map(summary).collect());
     let (id, decision) = found.swap_remove(choose(&found, &id, number)?);
-    let policy = match policy_of(&registry, &decision).filter(|policy| policy.ruleset == decision.ruleset) {
+    let in_force = policy_of(&registry, &decision);
+    let policy = match in_force.clone().filter(|policy| policy.can_explain(&decision)) {
         Some(policy) => policy,
-        None => {
-            let pack = shared.former_packs.get(&shared.router, &decision.pack, decision.ruleset).await?;
-            let lacking =
-                || ApiError::internal(format!("the kept rules lack the policy {}", decision.policy));
-            pack.map_err(ApiError::internal)?.policy(&decision.policy).ok_or_else(lacking)?.clone()
-        }
+        None => former_policy(&shared, &registry, decision.clone()).await?,
     };
     let mut explained = explanation::explain(&id, &decision, &policy);
     explained.extend(namesakes.map(|all| ("same_id".to_string(), all)));
-    if let Some((whom, events)) = policy.latest_events(&decision, EVENTS_MAX) {
-        let partition = shared.router.ring().partition_of_value(&whom);
-        let rows = own::call(&shared.router, partition, events).await?;
-        let events = rows.iter().filter_map(|row| explanation::event(&policy, registry.catalog(), row));
-        explained.insert("history".to_string(), events.collect::<Vec<_>>().into());
+    if let Some(now) = in_force.filter(|now| now.event.table_name == policy.event.table_name)
+        && let Some(key) = now.first_key(&decision)
+    {
+        let history = histories::up_to(&shared, &registry, &now, &key, decision.at_us).await?;
+        explained.insert("history".to_string(), history);
     }
     ok(&view_of(&shared, &registry, &caller, explained.into(), "decision").await?)
 }
@@ -239,10 +239,8 @@ pub(super) async fn view_of(
         return Ok(answer);
     }
     let mut former = Vec::new();
-    // No answer pushes all others out, or the next one would have them compiled again.
-    for (pack, ruleset) in masking::former_rulesets(registry, &answer).into_iter().take(FORMER_PACKS_MAX / 2)
-    {
-        former.extend(shared.former_packs.get(&shared.router, &pack, ruleset).await?);
+    for version in masking::former_rulesets(registry, &answer) {
+        former.extend(shared.former_exposures.get(&shared.router, version).await?);
     }
     Ok(caller.view_of(|answer| masking::mask(registry, &former, answer), answer, source))
 }
@@ -296,6 +294,19 @@ async fn find(shared: &Shared, registry: &Registry, text: &str) -> Result<Vec<Fo
     }
     found.sort_by_key(|(_, decision)| decision.decided_us);
     Ok(found)
+}
+
+/// The policy as it was when it decided.
+async fn former_policy(
+    shared: &Shared,
+    registry: &Registry,
+    decision: StoredDecision<'static>,
+) -> Result<Arc<Policy>, ApiError> {
+    let (version, today) = ((decision.pack.to_string(), decision.ruleset), registry.catalog().clone());
+    let policy =
+        former_packs::compile(&shared.router, version, move |pack| pack.into_policy_of(&decision, &today));
+    let policy = policy.await?.map_err(ApiError::internal)?;
+    policy.map(Arc::new).ok_or_else(|| ApiError::internal("the kept rules lack its policy".to_string()))
 }
 
 /// What was decided since the server has the policies as they are.

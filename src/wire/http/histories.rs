@@ -205,9 +205,20 @@ pub(super) async fn explain(
     let Some(mut explained) = event.and_then(|event| explanation::explain_recorded(policy, &event)) else {
         return Ok(None);
     };
+    explained.insert("history".to_string(), up_to(shared, &registry, policy, key, at_us).await?);
+    Ok(Some(explained))
+}
+
+/// The latest events of a policy's first entity that are not later than one of them: what an explanation
+/// shows.
+pub(super) async fn up_to(
+    shared: &Shared,
+    registry: &Registry,
+    policy: &Policy,
+    key: &str,
+    at_us: i64,
+) -> Result<Json, ApiError> {
     let page = Page { before_us: at_us + 1, limit: LIMIT, outcomes: outcome_bits(Outcome::ALL) };
     let events = read(shared, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events);
-    let events = events.iter().filter_map(|event| explanation::past_event(policy, registry.catalog(), event));
-    explained.insert("history".to_string(), events.collect());
-    Ok(Some(explained))
+    Ok(events.iter().filter_map(|event| explanation::past_event(policy, registry.catalog(), event)).collect())
 }

@@ -62,7 +62,8 @@ async fn backtest(
     JsonBody(wanted): JsonBody<Backtest>,
 ) -> Result<Response, ApiError> {
     let pack = candidate(known(&shared, &pack)?.name, wanted.files)?;
-    note_personal_read(&shared, &caller, &pack.name, "back-test");
+    // Its rules may ask for any column.
+    caller.note_personal_read(format_args!("a back-test of {}", pack.name));
     answer(&shared, &one, move |job| job.backtest(&pack, period(wanted.since, wanted.until))).await
 }
 
@@ -80,16 +81,12 @@ async fn report(
     JsonBody(wanted): JsonBody<Report>,
 ) -> Result<Response, ApiError> {
     let pack = known(&shared, &pack)?.name;
-    note_personal_read(&shared, &caller, &pack, "report");
-    answer(&shared, &one, move |job| job.report(&pack, &period(wanted.since, wanted.until))).await
-}
-
-/// Results name events and whom they are about, and the rules of a back-test may ask for any column.
-fn note_personal_read(shared: &Shared, caller: &Caller, pack: &str, work: &str) {
     let registry = shared.router.registry();
-    if registry.policies().of_pack(pack).any(|policy| masking::reads_personal(policy, registry.catalog())) {
-        caller.note_personal_read(format_args!("a {work} of {pack}"));
+    // It names events, and whom they are about.
+    if registry.policies().of_pack(&pack).any(|policy| masking::reads_personal(policy, registry.catalog())) {
+        caller.note_personal_read(format_args!("a report of {pack}"));
     }
+    answer(&shared, &one, move |job| job.report(&pack, &period(wanted.since, wanted.until))).await
 }
 
 async fn erase(

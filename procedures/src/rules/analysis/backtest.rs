@@ -29,7 +29,7 @@ use crate::{
         stored::StoredDecision,
     },
 };
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use serde_json::{Value as Json, json};
 use std::{
     borrow::Cow,
@@ -476,11 +476,24 @@ fn undecided_rows<'v>(
     if wanted.is_empty() {
         return Ok(rows);
     }
+    // Of rows with one mark, their ids say better than their order which ones were decided.
+    let mut ids = FxHashSet::default();
+    let id_column = policy.event.id.and_then(|value| table.column(&policy.event.names[value]));
+    if id_column.is_some() && wanted.values().any(|decisions| *decisions > 0) {
+        let decisions = chronology.decisions.iter().zip(chronology.marks(policies, progress)?);
+        ids.extend(
+            decisions.filter(|(_, mark)| wanted.contains_key(mark)).map(|(decision, _)| decision.id()),
+        );
+    }
+    let lacks_decision = |row| {
+        let own = id_column.map(|column| column_value(table, row, column)).filter(|own| !own.is_null());
+        own.is_some_and(|own| !ids.contains(&policy.decision_id(&own.to_string())))
+    };
     for row in past.rows(id) {
         progress.step()?;
         match mark_of(row).and_then(|mark| wanted.get_mut(&mark)) {
-            Some(0) => rows.push(row),
-            Some(decisions) => *decisions -= 1,
+            Some(decisions) if *decisions > 0 && !lacks_decision(row) => *decisions -= 1,
+            Some(_) => rows.push(row),
             None => {}
         }
     }

@@ -208,7 +208,7 @@ impl PolicyCompiler<'_> {
             if fill.is_none() && !column.nullable && !column.has_default() && !may_lack(position) {
                 let (name, column) = (&table.name, &column.name);
                 let message = format!(
-                    "{name}.{column} is NOT NULL and nothing fills it: add it to what callers give, or to the columns that \
+                    "{name}.{column} is NOT NULL and nothing fills it: give it a DEFAULT, or add it to what callers give, or to the columns that \
                      get what was decided, for example {} = \"decision.action\"",
                     column.to_ascii_lowercase()
                 );

@@ -428,21 +428,6 @@ fn a_column_with_default_now_gets_the_time_of_the_first_call() {
 }
 
 #[test]
-fn earlier_rules_find_the_action_in_a_table_whose_columns_have_moved() {
-    let mut pack = edited("", "", "");
-    let former = running(&pack);
-    let former = former.registry().policies().get("things", "things").expect("it runs");
-    pack.files[0].1 =
-        pack.files[0].1.replace("action VARCHAR", "channel VARCHAR(8) DEFAULT 'web', action VARCHAR");
-    let mut database = running(&pack);
-    decide(&mut database, 6);
-    let (catalog, tx) = (database.catalog(), database.partition_of(1));
-    let mut rows = tx.store().history(catalog.find("things").expect("the table"), 1).up_to(i64::MAX);
-    let row = rows.next().expect("the event's row").into();
-    assert_eq!(explanation::event(former, &catalog, &row).expect("a row")["action"], "STOP");
-}
-
-#[test]
 fn no_enormous_number_switches_off_a_limit() {
     // A second policy sums what the first one stores.
     let mut pack = pack_of(&[

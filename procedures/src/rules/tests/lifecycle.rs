@@ -1,0 +1,113 @@
+//! A pack that is named in the configuration, and is also deployed, rolled back and altered by hand.
+
+use super::{surprises::edited, *};
+use crate::{schema_change::GIVEN_AT_START, tasks::Task as _};
+use tollgate_schema::{store::Store, timestamp::MICROS_PER_DAY};
+
+/// Its rule has that limit, its table keeps rows for so many days, and two topics execute that procedure.
+fn version(limit: u32, days: u32, procedure: &str) -> PackDef {
+    let mut pack =
+        edited("event =", &format!("procedure = '{procedure}'\nevent ="), "[kafka]\ntopic = 'own'");
+    pack.files[0].1 = pack.files[0].1.replace("30", &days.to_string());
+    pack.files[0].1 += &format!("CREATE TOPIC side EXECUTE PROCEDURE {procedure};");
+    pack.files[1].1 = pack.files[1].1.replace("size > 5", &format!("size > {limit}"));
+    pack
+}
+
+struct Node {
+    store: Store,
+    now_us: i64,
+}
+
+impl Node {
+    fn with(files: &PackDef) -> Node {
+        let mut node = Node { store: Store::new(Arc::default()), now_us: 0 };
+        node.start(files);
+        node
+    }
+
+    /// The packs that the log says stay as they are.
+    fn start(&mut self, files: &PackDef) -> Vec<String> {
+        self.now_us += 1;
+        let registry = Registry::new().pack(files).expect("a sound pack");
+        let change = SchemaChange::by_schemas(&registry, &self.store, GIVEN_AT_START, self.now_us);
+        let Some(mut change) = change.expect("it starts") else { return Vec::new() };
+        change.run(&mut [&mut self.store]).expect("it can be done");
+        change.kept_packs().to_vec()
+    }
+
+    fn change<T: ?Sized>(
+        &mut self,
+        by: impl Fn(&Registry, &T, i64) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError>,
+        what: &T,
+    ) {
+        self.now_us += 1;
+        let (mut change, _) =
+            by(&Registry::new().over(self.store.catalog().clone()), what, self.now_us).expect("it fits");
+        change.run(&mut [&mut self.store]).expect("it can be done");
+    }
+
+    fn has(&self, pack: &PackDef) -> bool {
+        self.store.catalog().packs.iter().any(|known| ruleset(known) == ruleset(pack))
+    }
+
+    fn days(&self) -> i64 {
+        let catalog = self.store.catalog();
+        let ttl = catalog.table(catalog.find("things").expect("the table")).ttl.as_ref();
+        ttl.expect("it has one").period_us / MICROS_PER_DAY
+    }
+
+    fn topics_execute(&self, procedure: &str) -> bool {
+        let sources = Vec::from_iter(self.store.catalog().topics.iter().map(|topic| &topic.source));
+        sources == [&TopicSource::Procedure(procedure.to_string()); 2]
+    }
+}
+
+#[test]
+fn new_files_are_compared_with_what_was_deployed_since_the_last_start() {
+    let mut node = Node::with(&version(5, 60, "First"));
+    node.change(SchemaChange::by_pack, &version(5, 1, "Second"));
+    node.start(&version(6, 60, "First"));
+    assert!(node.has(&version(6, 60, "First")) && node.topics_execute("First"));
+    assert_eq!(node.days(), 60, "the file mends what the deployment has done");
+
+    node.change(SchemaChange::by_pack, &version(6, 90, "First"));
+    node.change(SchemaChange::by_ddl, "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at");
+    let mut wider = version(6, 90, "First");
+    wider.files[0].1 = wider.files[0].1.replacen(") USING", ", note VARCHAR(8)) USING", 1);
+    node.start(&wider);
+    assert!(node.has(&wider));
+    assert_eq!(node.days(), 400, "the file says nothing new of it");
+}
+
+#[test]
+fn a_rollback_takes_topics_back_and_the_next_deployment_finds_the_tables_as_they_were_left() {
+    let (first, second) = (version(5, 60, "First"), version(5, 1, "Second"));
+    for (next, days, procedure) in [(&first, 60, "First"), (&second, 1, "Second")] {
+        let mut node = Node::with(&first);
+        node.change(SchemaChange::by_pack, &second);
+        node.change(SchemaChange::by_rules, &first);
+        assert!(node.topics_execute("First") && node.days() == 1);
+        node.change(SchemaChange::by_pack, next);
+        assert!(node.topics_execute(procedure) && node.days() == days, "{procedure}: {}", node.days());
+    }
+}
+
+#[test]
+fn a_start_does_not_bring_back_files_that_were_tried_and_taken_back() {
+    let [good, bad, better] = [5, 0, 7].map(|limit| version(limit, 30, "Judge"));
+    let mut node = Node::with(&good);
+    node.change(SchemaChange::by_pack, &bad);
+    node.change(SchemaChange::by_rules, &good);
+    assert_eq!(node.start(&bad), ["things"]);
+    assert!(node.has(&good) && node.start(&bad).is_empty() && node.has(&good));
+    for files in [&better, &bad] {
+        assert!(
+            node.start(files).is_empty() && node.has(files),
+            "nobody has tried them since the last start"
+        );
+    }
+    node.change(SchemaChange::by_pack, &better);
+    node.change(SchemaChange::by_ddl, "DROP PACK things");
+    assert!(node.start(&better) == ["things"] && !node.has(&better));
+}
