@@ -123,10 +123,10 @@ impl Writer<'_, '_> {
             Kind::Directed => 0..self.stores.len(),
             Kind::Anywhere | Kind::Multi => 0..1,
         };
-        for store in &mut self.stores[partitions] {
+        for (partition, store) in partitions.clone().zip(&mut self.stores[partitions]) {
             // It would else be free to write a replicated table in its partition alone.
             let scope = store.narrow_guard();
-            let tx = Tx::new(store, tables, now_us, seed);
+            let tx = Tx::new(store, tables, now_us, seed).in_partition(partition);
             let mut tx = tx.asking(registered.and_then(|registered| registered.asked.as_deref()));
             let outcome = code(&mut tx, &parameters, &mut Results::new(&mut answer));
             scope.into_iter().for_each(|scope| store.guard(scope));

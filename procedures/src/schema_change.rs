@@ -78,9 +78,6 @@ const DECLARATIONS: &str = "TOLLGATE_DECLARATIONS";
 /// A row of it has this name while the server leaves out the schemas that it was built with.
 const NO_COMPILED_SCHEMAS: &str = "no compiled schemas";
 
-/// A row of it has this name, and the moment at which its rows were written, in microseconds since 1970.
-const DECLARED_AT: &str = "declared at";
-
 /// The table of rules that were in force.
 const RULESETS: &str = "TOLLGATE_RULESETS";
 
@@ -107,9 +104,16 @@ impl SchemaChange {
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let in_force = registry.catalog().packs.iter().find(|known| known.name == pack.name);
-        let known = in_force.map(|known| rules::declarations_in_force(registry.catalog(), known));
-        let (change, warnings) =
-            SchemaChange::by_pack_over(registry, pack, &known.unwrap_or_default(), now_us)?;
+        let (change, warnings) = match in_force {
+            Some(known) if rules::has_same_schema(pack, known) => {
+                SchemaChange::by_rules(registry, pack, now_us)?
+            }
+            _ => {
+                let known =
+                    in_force.map(|known| rules::declarations_in_force(registry.catalog(), known, pack));
+                SchemaChange::by_pack_over(registry, pack, &known.unwrap_or_default(), now_us)?
+            }
+        };
         conflicts::check_mistakes(&change.after, |other| other.name == pack.name)?;
         Ok((change, warnings))
     }
@@ -194,7 +198,7 @@ impl SchemaChange {
     ///
     /// A member of a cluster brings its schemas in when it leads, which may be long after it was given them
     /// at `given_us`. A pack that was deployed since then stays, and its tables only get what they lack.
-    /// Files that were deployed, proposed or put in the shadow since the schemas last changed are not new.
+    /// Files that were deployed, proposed or put in the shadow after the ones before them are not new.
     pub fn by_schemas(
         registry: &Registry,
         store: &Store,
@@ -202,7 +206,6 @@ impl SchemaChange {
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
         let (mut declared, mut known) = (ddl::declarations(registry.declared()), declared_last(store));
-        let declared_us = known.remove(DECLARED_AT).and_then(|text| text.parse().ok()).unwrap_or(i64::MAX);
         if registry.lacks_compiled_schemas() {
             declared.insert(NO_COMPILED_SCHEMAS.to_string(), String::new());
         } else if known.contains_key(NO_COMPILED_SCHEMAS) {
@@ -213,7 +216,7 @@ impl SchemaChange {
         }
         let before = store.catalog().clone();
         // What a deployment has brought since the last start is not new.
-        let deployed = before.packs.iter().flat_map(|pack| rules::declarations_in_force(&before, pack));
+        let deployed = before.packs.iter().flat_map(|pack| rules::declarations_in_force(&before, pack, pack));
         known.extend(deployed.filter(|(name, text)| declared.get(name) == Some(text)));
         let (mut later, mut kept_packs, present) = (BTreeSet::new(), Vec::new(), ddl::declarations(&before));
         for pack in &registry.declared().packs {
@@ -224,7 +227,11 @@ impl SchemaChange {
             let in_force = before.packs.iter().find(|known| known.name == pack.name);
             let (keys, ruleset) = (rules::declaration_keys(pack), rules::ruleset(pack));
             let lines = deployments::lines_of(store, &pack.name);
-            let is_kept = if lines.iter().any(|line| line.at_us > declared_us && line.ruleset == ruleset.0) {
+            let last_files =
+                known.get(&key).and_then(|text| ddl::parse(text).ok()?.packs.first().map(rules::ruleset));
+            let is_kept = if last_files
+                .is_some_and(|last| deployments::was_tried_since(&lines, ruleset, last))
+            {
                 // Somebody has tried these very files meanwhile, and a start must not undo what became of
                 // them.
                 known.extend(
@@ -241,14 +248,13 @@ impl SchemaChange {
                 // a deployment has taken out, or kept from being made.
                 let lacking = keys.filter(|key| !present.contains_key(key));
                 lacking.chain(rules::topic_keys(pack)).for_each(|key| drop(known.remove(&key)));
-                known.extend(in_force.iter().flat_map(|it| rules::declarations_in_force(&before, it)));
+                known.extend(in_force.iter().flat_map(|it| rules::declarations_in_force(&before, it, pack)));
                 false
             };
             if is_kept && in_force.is_none_or(|it| rules::ruleset(it) != ruleset) {
                 kept_packs.push(pack.name.clone());
             }
         }
-        declared.insert(DECLARED_AT.to_string(), now_us.to_string());
         let after = ddl::declare_beside(&before, registry.declared(), &known, &later)?;
         let change = SchemaChange::new(registry, before, after, Some(declared), now_us)?;
         let is_known = |pack: &PackDef| {

@@ -202,6 +202,7 @@ impl Order {
                 )));
             }
             warnings.extend(ddl::change_warnings(registry.catalog(), change.after()));
+            warnings.extend(rules::rollback_warnings(change.after(), &pack.name));
             warnings.extend(registry.policies().change_warnings(&policies));
             warnings.extend(has_older_files.then(|| NEWER_FILES.to_string()));
             if !other_keys.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens()) {

@@ -147,6 +147,9 @@ function chance(number, below) {
   return ((mixed ^ (mixed >>> 15)) >>> 0) % below;
 }
 
+/** Such a payment is accepted. Most are, and to judge them all takes longer than the page's own work. */
+const isOrdinary = (number) => chance(number, 1000) >= 45 && chance(number, 1000) < 995;
+
 function valuesOf(number) {
   const kind = chance(number, 1000);
   const isRisky = kind < 20;
@@ -290,6 +293,7 @@ function newest(ms, { limit = 50, after, action, outcome, policy, rule, about })
   const rows = after ? [] : STORIES.filter(passes);
   for (const number of candidates(last, after, about)) {
     if (rows.length >= Number(limit) + STORIES.length) break;
+    if (outcome && !outcome.includes("accept") && isOrdinary(number)) continue;
     const row = numbered(number);
     if (passes(row)) rows.push(row);
   }

@@ -241,11 +241,7 @@ fn a_decision_stays_masked_when_its_column_is_read_no_more_or_is_dropped() {
     let plain = POLICY.replace("{address} is", "It is");
     let with_row =
         plain.replace(r#"buyer = "customer""#, r#"buyer = { column = "customer", row = "people" }"#);
-    deploy(
-        &with_row
-            .replace("It is", "{buyer.name} of {buyer.note} has")
-            .replace("cents > 500", "buyer.name != ''"),
-    );
+    deploy(&with_row.replace("It is", "{buyer.note} has").replace("cents > 500", "buyer.name != ''"));
     run_sql(&server, "INSERT INTO people VALUES (7, 'Annabel', 'Elm Street')");
     administer(
         &server,
@@ -264,7 +260,8 @@ fn a_decision_stays_masked_when_its_column_is_read_no_more_or_is_dropped() {
         for path in ["decisions", "decisions/o2", "decisions/about/7", "packs/shop/policies/orders/reviews"] {
             let [masked, whole] = ["clerk", "officer"]
                 .map(|name| server.request(&user(name), "GET", &format!("/api/v1/{path}"), "").unwrap().body);
-            assert!(whole.contains("Annabel of Elm Street"), "{change}, {path}: {whole}");
+            assert!(whole.contains("Elm Street has"), "{change}, {path}: {whole}");
+            assert_eq!(whole.contains("Annabel"), path == "decisions/o2", "only a rule has seen it");
             assert!(!masked.contains("Annabel") && !masked.contains("Elm"), "{change}, {path}: {masked}");
         }
     }

@@ -114,10 +114,15 @@ pub fn mask(registry: &Registry, former: &[Arc<Exposure>], answer: &mut Json) ->
 
 /// The same for the entries of ledgers or lists that those policies write. One that a rule has made keeps its
 /// reason, whatever has become of that rule. Without any such policy, it may be about any table.
-pub fn mask_entries(registry: &Registry, writes: impl Fn(&Policy) -> bool, answer: &mut Json) -> bool {
+pub fn mask_entries<'a>(registry: &'a Registry, writes: impl Fn(&Policy) -> bool, answer: &mut Json) -> bool {
     let (catalog, mut walk) = (registry.catalog(), Walk::new(registry, &[]));
     let writers = registry.policies().iter().filter(|policy| writes(policy));
-    let read = Vec::from_iter(writers.flat_map(|policy| tables_of(policy, catalog)));
+    // The rule that has read a history may be gone, so all count that it could have.
+    let tables_in_reach = |policy: &'a Arc<Policy>| {
+        let histories = policy.entities.iter().flat_map(|entity| &entity.histories);
+        tables_of(policy, catalog).chain(histories.map(|history| catalog.table(history.table)))
+    };
+    let read = Vec::from_iter(writers.flat_map(tables_in_reach));
     let tables = if read.is_empty() { Vec::from_iter(catalog.tables.iter()) } else { read };
     if tables.into_iter().any(has_personal_column) {
         walk.entries(answer);

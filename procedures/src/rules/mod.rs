@@ -182,9 +182,16 @@ pub(crate) fn over_tables_of(pack: &PackDef, in_force: Option<&PackDef>) -> Pack
     pack
 }
 
-/// What a pack in force has done to the data, and the next version does not do again.
-pub(crate) fn declarations_in_force(data: &Catalog, pack: &PackDef) -> Declarations {
-    declarations(data, tables_schema_of(pack), schema_of(pack))
+/// Whether a version of a pack says nothing new of its tables and topics.
+pub(crate) fn has_same_schema(pack: &PackDef, in_force: &PackDef) -> bool {
+    schema_of(pack) == schema_of(in_force)
+}
+
+/// What the version in force has done to the data, and the next one does not do again.
+pub(crate) fn declarations_in_force(data: &Catalog, in_force: &PackDef, next: &PackDef) -> Declarations {
+    // Whoever changes only rules after a rollback does not mean the tables, and may not be allowed to.
+    let tables = if has_same_schema(next, in_force) { "" } else { tables_schema_of(in_force) };
+    declarations(data, tables, schema_of(in_force))
 }
 
 /// What is not done when only the rules of a pack take the place of those in force.
@@ -196,25 +203,48 @@ pub(crate) fn declarations_beside_rules(
     declarations(data, schema_of(pack), in_force.map_or("", schema_of))
 }
 
-/// What two schemas declare, as far as the data still has it. Topics that execute a procedure are the way to
-/// the rules, so they go by the schema that is beside those.
+/// What two schemas declare, as far as the data still has it. The first one counts where both do, but for
+/// topics that execute a procedure: those are the way to the rules.
 fn declarations(data: &Catalog, of_tables: &str, of_rules: &str) -> Declarations {
-    let [mut declared, mut beside_rules] = [of_tables, of_rules]
-        .map(|text| ddl::parse(text).map(|it| ddl::declarations(&it)).unwrap_or_default());
+    let (mut first, mut declared) = (declarations_of(of_tables), declarations_of(of_rules));
     for topic in data.topics.iter().filter(|topic| matches!(topic.source, TopicSource::Procedure(_))) {
-        let key = format!("topic {}", topic.name);
-        declared.remove(&key);
-        declared.extend(beside_rules.remove_entry(&key));
+        first.remove(&format!("topic {}", topic.name));
     }
+    declared.extend(first);
     let present = ddl::declarations(data);
     declared.retain(|name, _| present.contains_key(name));
     declared
 }
 
+fn declarations_of(schema: &str) -> Declarations {
+    ddl::parse(schema).map(|catalog| ddl::declarations(&catalog)).unwrap_or_default()
+}
+
+/// A warning for each table that a version has changed which was rolled back since. A TTL that it has made
+/// shorter goes on deleting rows that the rules of today count.
+pub fn rollback_warnings(data: &Catalog, pack: &str) -> Vec<String> {
+    let pack = data.packs.iter().find(|known| known.name == pack);
+    let Some((pack, undone)) = pack.and_then(|pack| Some((pack, pack.text(TABLES_FILE)?))) else {
+        return Vec::new();
+    };
+    let (undone, present) = (declarations_of(undone), ddl::declarations(data));
+    let is_left = |(key, own): &(String, String)| {
+        key.starts_with("table ")
+            && [&undone, &present].iter().all(|it| it.get(key).is_some_and(|text| text != own))
+    };
+    let left = declarations_of(schema_of(pack)).into_iter().filter(is_left);
+    let warning = |(key, _)| {
+        format!(
+            "the {key} has the columns and the TTL of a version that was rolled back, and not those of this \
+             {SCHEMA_FILE}: change them by ALTER TABLE, or deploy a {SCHEMA_FILE} that differs"
+        )
+    };
+    left.map(warning).collect()
+}
+
 /// The keys, among [`Declarations`], of what comes with a pack: its tables and topics, and all else.
 pub(crate) fn declaration_keys(pack: &PackDef) -> impl Iterator<Item = String> {
-    let declared = ddl::parse(schema_of(pack)).map(|schema| ddl::declarations(&schema)).unwrap_or_default();
-    declared.into_keys().chain(topic_keys(pack))
+    declarations_of(schema_of(pack)).into_keys().chain(topic_keys(pack))
 }
 
 /// Those of the topics that its policies name.

@@ -47,6 +47,19 @@ impl Node {
         change.run(&mut [&mut self.store]).expect("it can be done");
     }
 
+    fn roll_back(&mut self, pack: &PackDef) {
+        let described = |registry: &Registry, pack: &PackDef, now_us| {
+            let (mut change, warnings) = SchemaChange::by_rules(registry, pack, now_us)?;
+            change.describe(&deployments::Deployment::new(pack, deployments::DeploymentKind::Rollback));
+            Ok((change, warnings))
+        };
+        self.change(described, pack);
+    }
+
+    fn is_warned(&self) -> bool {
+        !rollback_warnings(self.store.catalog(), "things").is_empty()
+    }
+
     fn has(&self, pack: &PackDef) -> bool {
         self.store.catalog().packs.iter().any(|known| ruleset(known) == ruleset(pack))
     }
@@ -81,16 +94,32 @@ fn new_files_are_compared_with_what_was_deployed_since_the_last_start() {
 }
 
 #[test]
-fn a_rollback_takes_topics_back_and_the_next_deployment_finds_the_tables_as_they_were_left() {
+fn a_rollback_takes_topics_back_and_the_next_schema_finds_the_tables_as_they_were_left() {
     let (first, second) = (version(5, 60, "First"), version(5, 1, "Second"));
-    for (next, days, procedure) in [(&first, 60, "First"), (&second, 1, "Second")] {
+    let (other_rule, other_topic) = (version(6, 60, "First"), version(5, 60, "Third"));
+    for (next, days, procedure) in
+        [(&other_rule, 1, "First"), (&other_topic, 60, "Third"), (&second, 1, "Second")]
+    {
         let mut node = Node::with(&first);
         node.change(SchemaChange::by_pack, &second);
-        node.change(SchemaChange::by_rules, &first);
-        assert!(node.topics_execute("First") && node.days() == 1);
+        node.roll_back(&first);
+        assert!(node.topics_execute("First") && node.days() == 1 && node.is_warned());
         node.change(SchemaChange::by_pack, next);
         assert!(node.topics_execute(procedure) && node.days() == days, "{procedure}: {}", node.days());
+        assert_eq!(node.is_warned(), next == &other_rule);
     }
+}
+
+#[test]
+fn a_ttl_that_was_set_by_hand_outlives_a_version_that_does_not_declare_its_table() {
+    let (first, mut second) = (version(5, 30, "First"), version(6, 30, "First"));
+    second.files[0].1.clear();
+    let mut node = Node::with(&first);
+    node.change(SchemaChange::by_ddl, "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at");
+    node.change(SchemaChange::by_pack, &second);
+    node.roll_back(&first);
+    node.change(SchemaChange::by_pack, &version(5, 30, "Third"));
+    assert_eq!(node.days(), 400);
 }
 
 #[test]
@@ -98,7 +127,7 @@ fn a_start_does_not_bring_back_files_that_were_tried_and_taken_back() {
     let [good, bad, better] = [5, 0, 7].map(|limit| version(limit, 30, "Judge"));
     let mut node = Node::with(&good);
     node.change(SchemaChange::by_pack, &bad);
-    node.change(SchemaChange::by_rules, &good);
+    node.roll_back(&good);
     assert_eq!(node.start(&bad), ["things"]);
     assert!(node.has(&good) && node.start(&bad).is_empty() && node.has(&good));
     for files in [&better, &bad] {
