@@ -5,7 +5,7 @@ import { address } from "./casework.js";
 import { h } from "./dom.js";
 import { clock, count, time, value } from "./format.js";
 import { tally } from "./history.js";
-import { decision as readDecision, histories } from "./http.js";
+import { decisionThat, histories } from "./http.js";
 import * as links from "./links.js";
 import { badge, groundsOf, remember, scoreText } from "./outcomes.js";
 import { section } from "./parts.js";
@@ -54,9 +54,10 @@ async function read({ kind, key, policy, before, show }) {
   const telling = refusal?.events[0] ?? held?.events[0];
   const id = telling?.id;
   const outcome = show === "refused" ? REFUSALS : null;
+  const orNothing = (failure) => (failure.kind === "missing" ? null : Promise.reject(failure));
   const [[history], decision] = await Promise.all([
     histories(key, { kind, policy: latest.policy, before, outcome, limit: EVENTS_SHOWN }),
-    id && readDecision(id).catch((failure) => (failure.kind === "missing" ? null : Promise.reject(failure))),
+    id && decisionThat(id, (one) => String(one.about[kind]) === key).catch(orNothing),
   ]);
   const events = history?.events ?? [];
   remember([...events, ...(decision?.history ?? [])].filter((event) => event.outcome));

@@ -1,7 +1,7 @@
 // The newest decisions of the live page, with what filters them.
 
 import { h } from "./dom.js";
-import { GROUPS, ROWS_MAX } from "./feed.js";
+import { GROUPS, ROWS_MAX, keyOf } from "./feed.js";
 import { count, time } from "./format.js";
 import * as links from "./links.js";
 import { actions, badge, groundsOf, scoreText } from "./outcomes.js";
@@ -22,7 +22,7 @@ export function decisionList({ filter, feed, rows, totals }) {
 /** How many came while the shown ones stand still. */
 function newer(newest, shown) {
   if (!shown?.length) return null;
-  const place = newest.findIndex((row) => row.id === shown[0].id);
+  const place = newest.findIndex((row) => keyOf(row) === keyOf(shown[0]));
   const number = place < 0 ? newest.length : place;
   return number > 0 && h("p.newer", `${count(number)} newer wait while you are among these.`);
 }
@@ -74,7 +74,7 @@ function line(row, filter) {
   const rules = row.rules.map((name) => [links.rule(name, { ...filter, show: "all" }), " "]);
   return h(
     "tr",
-    { "data-key": row.id },
+    { "data-key": keyOf(row) },
     h("td", h("a", { href, tabindex: -1 }, time(row.at))),
     h("td", h("a", { href, "data-row": true }, links.nameOf(row))),
     h("td", links.about(row.about)),

@@ -14,6 +14,9 @@ export const GROUPS = {
   all: { label: "All decisions", outcome: "" },
 };
 
+/** Events of several customers may have one id, and ids may be masked. */
+export const keyOf = ({ id, at }) => `${id} ${at}`;
+
 export class Feed {
   #filter;
   #cursor = null;
@@ -41,7 +44,7 @@ export class Feed {
     const all = [...(others?.decisions ?? []), ...answer.decisions];
     remember(all);
     this.isAnyKept ||= all.length > 0;
-    const rows = new Map([...answer.decisions, ...(this.rows ?? [])].map((row) => [row.id, row]));
+    const rows = new Map([...answer.decisions, ...(this.rows ?? [])].map((row) => [keyOf(row), row]));
     this.rows = [...rows.values()]
       .sort((a, b) => (a.at < b.at ? 1 : a.at > b.at ? -1 : 0))
       .slice(0, ROWS_MAX);

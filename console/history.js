@@ -31,8 +31,8 @@ export function counted(rule, decision) {
   if (start === null || !decision.history) return [];
   // A row that leads to no decision is known by its time alone.
   const isThis = (event) => (event.id ? event.id === decision.id : Date.parse(event.at) === at);
-  const isEarlier = (event) => !isThis(event) && !isUndecided(event) && isInside(event);
-  return decision.history.filter(isEarlier).reverse();
+  const earlier = decision.history.slice(decision.history.findIndex(isThis) + 1);
+  return earlier.filter((event) => !isUndecided(event) && isInside(event)).reverse();
 }
 
 export function history(decision, hits) {

@@ -81,6 +81,14 @@ export const remove = (path) => json(path, { method: "DELETE" });
 export const summary = () => get("/api/v1/decisions/summary");
 export const decisions = (parameters) => get("/api/v1/decisions", parameters);
 export const decision = (id, number) => get(`/api/v1/decisions/${encodeURIComponent(id)}`, { number });
+
+/** Events of several customers may have one id, and the server tells of the strictest. */
+export async function decisionThat(id, isMeant) {
+  const strictest = await decision(id);
+  const place = isMeant(strictest) ? -1 : (strictest.same_id?.findIndex(isMeant) ?? -1);
+  return place < 0 ? strictest : decision(id, place + 1);
+}
+
 export const histories = async (key, parameters) =>
   (await get(`/api/v1/decisions/about/${encodeURIComponent(key)}`, parameters)).histories;
 

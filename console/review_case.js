@@ -4,7 +4,7 @@ import { fullName } from "./casework.js";
 import { h } from "./dom.js";
 import { span, time } from "./format.js";
 import { history } from "./history.js";
-import { decision as readDecision, decisions } from "./http.js";
+import { decisionThat, decisions } from "./http.js";
 import { holderAddress, holding, statement } from "./ledgers.js";
 import * as links from "./links.js";
 import { remember } from "./outcomes.js";
@@ -26,7 +26,7 @@ export function dueIn({ due }) {
 
 /** The decision of a review, what those it is about have in ledgers, and the lists that its values fit. */
 export async function readCase(queue, id, declared) {
-  const decision = await readDecision(id);
+  const decision = await decisionThat(id, (one) => one.outcome === "review" && one.policy === queue.policy);
   const [entity] = Object.values(decision.about);
   const holderOf = (ledger) => ledger.pack === queue.pack && String(decision.about[ledger.of] ?? "");
   const ledgers = declared.ledgers.filter(holderOf).map((ledger) => statement(ledger, holderOf(ledger)));

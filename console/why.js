@@ -59,7 +59,8 @@ async function read(id, which) {
   // The page is good without them, so it does not wait for a server that is busy.
   const [totals, found] = await Promise.allSettled([summary(), others]);
   remember([...(found.value?.decisions ?? []), decision]);
-  return { decision, policy: totals.value?.policies.find((policy) => policy.policy === decision.policy) };
+  const isIts = ({ pack, policy }) => pack === decision.pack && policy === decision.policy;
+  return { decision, policy: totals.value?.policies.find(isIts) };
 }
 
 function view(state) {

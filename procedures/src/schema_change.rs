@@ -2,6 +2,8 @@
 //! because its schemas declare something new when it starts. What they declared last is kept in rows, so that
 //! a start undoes nothing that was changed since.
 
+mod start;
+
 use crate::{
     abort::Abort,
     builtin::logs,
@@ -16,12 +18,9 @@ use crate::{
     },
     tasks::Task,
 };
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tollgate_schema::{
-    catalog::{Catalog, PackDef, TableDef, TableId},
+    catalog::{Catalog, PackDef, TableId},
     ddl::{self, DdlError, DdlWarning, Declarations},
     dynamic,
     record::decode_row,
@@ -74,9 +73,6 @@ pub enum SchemaChangeError {
 
 /// The table of what was declared last.
 const DECLARATIONS: &str = "TOLLGATE_DECLARATIONS";
-
-/// A row of it has this name while the server leaves out the schemas that it was built with.
-const NO_COMPILED_SCHEMAS: &str = "no compiled schemas";
 
 /// The table of rules that were in force.
 const RULESETS: &str = "TOLLGATE_RULESETS";
@@ -191,77 +187,6 @@ impl SchemaChange {
         })?;
         let (prepared, emptied_logs, kept_packs) = Default::default();
         Ok(SchemaChange { before, after, next, declared, now_us, prepared, rules, emptied_logs, kept_packs })
-    }
-
-    /// What the registry's schemas declare and the data does not have yet; `None` if there is nothing.
-    /// `store`: the first partition's.
-    ///
-    /// A member of a cluster brings its schemas in when it leads, which may be long after it was given them
-    /// at `given_us`. A pack that was deployed since then stays, and its tables only get what they lack.
-    /// Files that were deployed, proposed or put in the shadow after the ones before them are not new.
-    pub fn by_schemas(
-        registry: &Registry,
-        store: &Store,
-        given_us: i64,
-        now_us: i64,
-    ) -> Result<Option<SchemaChange>, SchemaChangeError> {
-        let (mut declared, mut known) = (ddl::declarations(registry.declared()), declared_last(store));
-        if registry.lacks_compiled_schemas() {
-            declared.insert(NO_COMPILED_SCHEMAS.to_string(), String::new());
-        } else if known.contains_key(NO_COMPILED_SCHEMAS) {
-            refuse_namesakes(registry.declared(), store.catalog())?;
-        }
-        if declared == known {
-            return Ok(None);
-        }
-        let before = store.catalog().clone();
-        // What a deployment has brought since the last start is not new.
-        let deployed = before.packs.iter().flat_map(|pack| rules::declarations_in_force(&before, pack, pack));
-        known.extend(deployed.filter(|(name, text)| declared.get(name) == Some(text)));
-        let (mut later, mut kept_packs, present) = (BTreeSet::new(), Vec::new(), ddl::declarations(&before));
-        for pack in &registry.declared().packs {
-            let key = format!("pack {}", pack.name);
-            if known.get(&key) == declared.get(&key) {
-                continue;
-            }
-            let in_force = before.packs.iter().find(|known| known.name == pack.name);
-            let (keys, ruleset) = (rules::declaration_keys(pack), rules::ruleset(pack));
-            let lines = deployments::lines_of(store, &pack.name);
-            let last_files =
-                known.get(&key).and_then(|text| ddl::parse(text).ok()?.packs.first().map(rules::ruleset));
-            let is_kept = if last_files
-                .is_some_and(|last| deployments::was_tried_since(&lines, ruleset, last))
-            {
-                // Somebody has tried these very files meanwhile, and a start must not undo what became of
-                // them.
-                known.extend(
-                    keys.chain([key]).filter_map(|key| Some((key.clone(), declared.get(&key)?.clone()))),
-                );
-                true
-            } else if in_force.is_some()
-                && lines.iter().any(|line| line.at_us > given_us && line.puts_in_force())
-            {
-                later.extend(keys.chain([key]));
-                true
-            } else {
-                // It is new beside the version in force, as for a deployment. These rules may also need what
-                // a deployment has taken out, or kept from being made.
-                let lacking = keys.filter(|key| !present.contains_key(key));
-                lacking.chain(rules::topic_keys(pack)).for_each(|key| drop(known.remove(&key)));
-                known.extend(in_force.iter().flat_map(|it| rules::declarations_in_force(&before, it, pack)));
-                false
-            };
-            if is_kept && in_force.is_none_or(|it| rules::ruleset(it) != ruleset) {
-                kept_packs.push(pack.name.clone());
-            }
-        }
-        let after = ddl::declare_beside(&before, registry.declared(), &known, &later)?;
-        let change = SchemaChange::new(registry, before, after, Some(declared), now_us)?;
-        let is_known = |pack: &PackDef| {
-            change.before.packs.iter().any(|known| rules::ruleset(known) == rules::ruleset(pack))
-        };
-        conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
-        Ok(Some(SchemaChange { kept_packs, ..change }))
     }
 
     /// The packs that [`SchemaChange::by_schemas`] leaves as they are, though their files say otherwise.
@@ -479,23 +404,6 @@ impl Task for Replaced {
         self.0.extend(stores.iter_mut().filter_map(|store| store.take_replaced()));
         Ok(Vec::new())
     }
-}
-
-/// A compiled table must not be taken for a new version of a user's own, which would be given its columns.
-/// One that has only got more columns is the same.
-fn refuse_namesakes(declared: &Catalog, data: &Catalog) -> Result<(), SchemaChangeError> {
-    let differs = |table: &&TableDef| {
-        let stored = data.find(&table.name).map(|id| data.table(id));
-        !table.is_internal()
-            && stored.is_some()
-            && crate::registry::compiled::difference(table, stored).is_some()
-    };
-    declared.tables.iter().find(differs).map_or(Ok(()), |table| {
-        Err(SchemaChangeError::Declaration(format!(
-            "the data was last served with `compiled_schemas = false`, and has another {} than is declared now: set that again",
-            table.name
-        )))
-    })
 }
 
 /// What the schemas declared when that was last brought into the data.

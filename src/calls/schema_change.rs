@@ -318,6 +318,9 @@ impl SchemaChanges {
         for pack in catalog.packs.iter().filter(|pack| !before.packs.contains(pack)) {
             let (ruleset, former) =
                 (rules::ruleset(pack), before.packs.iter().find(|known| known.name == pack.name));
+            rules::rollback_warnings(&catalog, &pack.name)
+                .iter()
+                .for_each(|warning| tracing::warn!("{warning}"));
             if let Some(former) = former.map(rules::ruleset).filter(|former| *former != ruleset) {
                 tracing::warn!(
                     "this node's files of pack {} replace ruleset {former} by {ruleset}",

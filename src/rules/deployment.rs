@@ -243,13 +243,13 @@ impl Order {
         let (granted, mut warnings) =
             request.map(|it| it.grant(pack, [before, after], now_us)).unwrap_or_default();
         guards.extend(granted);
-        for (policy, rules) in guards::inherited(pack, before, after) {
+        for (policy, rules) in guards::inherited(pack, [before, after], now_us) {
             for (rule, guard) in rules {
                 if guard.is_demoted && self.terms.reinstates {
                     let news = format!("{policy}.{rule} counts again");
                     self.note = Some(self.note.take().map_or(news.clone(), |note| format!("{note}; {news}")));
                     warnings.push(news);
-                } else if guard.is_demoted || now_us < guard.until_us {
+                } else {
                     guards.entry(policy.clone()).or_default().insert(rule, guard);
                 }
             }

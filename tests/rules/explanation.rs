@@ -226,3 +226,36 @@ fn a_loaded_row_of_the_same_customer_and_time_is_not_taken_for_an_event() {
     let verified = ask(&server, &["rules", "verify", "uses"]);
     assert!(verified.contains("1 decisions, 0 differ"), "{verified}");
 }
+
+#[test]
+fn whoever_follows_the_cursor_misses_no_decision_while_all_partitions_decide() {
+    const CALLERS: usize = 6;
+    const EVENTS: usize = 100;
+    let server = Server::with(&Settings::default());
+    deploy_uses(&server, "size > 5");
+    let (mut listed, mut cursor) = (std::collections::BTreeSet::new(), "0".to_string());
+    let address = server.http;
+    let mut poll = || {
+        let page = http::get(address, &format!("/api/v1/decisions?limit=1000&after={cursor}"))
+            .expect("an answer")
+            .json();
+        listed.extend(page["decisions"].as_array().expect("a list").iter().map(|one| text(one, "event")));
+        cursor = text(&page, "cursor");
+    };
+    let send = move |caller: usize| {
+        for who in caller * EVENTS..(caller + 1) * EVENTS {
+            let event = json!({ "who": who, "id": who.to_string() }).to_string();
+            assert_eq!(
+                http::post(address, "/uses", "application/json", &event).expect("an answer").status,
+                200
+            );
+        }
+    };
+    let callers = Vec::from_iter((0..CALLERS).map(|caller| std::thread::spawn(move || send(caller))));
+    while !callers.iter().all(|caller| caller.is_finished()) {
+        poll();
+    }
+    callers.into_iter().for_each(|caller| caller.join().expect("all are answered"));
+    poll();
+    assert_eq!(listed.len(), CALLERS * EVENTS);
+}

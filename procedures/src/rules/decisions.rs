@@ -27,7 +27,7 @@ own_call! {
 
 own_call! {
     /// The latest decisions of a partition before a moment, the newest first.
-    DecisionsLatest("@Decisions") -> Vec<KeptDecision> {
+    DecisionsLatest("@Decisions") -> DecisionsPage {
         before_us: i64,
         limit: i64,
     }
@@ -46,6 +46,14 @@ message! {
     struct KeptRow {
         fixed: Bytes,
         tail: Bytes,
+    }
+}
+
+message! {
+    struct DecisionsPage {
+        decisions: Vec<KeptDecision>,
+        /// When it was read, by the partition's own time: whatever is decided there next is later.
+        read_us: i64,
     }
 }
 
@@ -100,7 +108,7 @@ pub(super) fn made_in(store: &Store, table: TableId, times_us: Range<i64>) -> Ve
     rows.map(TollgateDecisionsRef::from).collect()
 }
 
-fn latest(tx: &mut Tx<'_>, call: DecisionsLatest) -> Result<Vec<KeptDecision>, Abort> {
+fn latest(tx: &mut Tx<'_>, call: DecisionsLatest) -> Result<DecisionsPage, Abort> {
     // An index is read forwards, so it is read in pieces that reach back further and further.
     const FIRST_PIECE_US: i64 = 10_000;
     let limit = usize::try_from(call.limit).unwrap_or(0).min(DECISIONS_MAX);
@@ -114,7 +122,7 @@ fn latest(tx: &mut Tx<'_>, call: DecisionsLatest) -> Result<Vec<KeptDecision>, A
         found.extend(newest.map(|row| kept(&row)));
         (before_us, width_us) = (from_us, width_us.saturating_mul(4));
     }
-    Ok(found)
+    Ok(DecisionsPage { decisions: found, read_us: tx.now_us() })
 }
 
 fn ruleset(

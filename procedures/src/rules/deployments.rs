@@ -200,16 +200,6 @@ pub fn ruleset_before(history: &[Deployment]) -> Option<Ruleset> {
     versions.iter().rev().nth(1).copied().map(Ruleset)
 }
 
-/// Whether a history has a line of a ruleset behind the last one that brought `earlier`, other than by a
-/// rollback.
-pub(crate) fn was_tried_since(history: &[Deployment], ruleset: Ruleset, earlier: Ruleset) -> bool {
-    let brings = |line: &Deployment| {
-        line.ruleset == earlier.0 && !matches!(line.kind, DeploymentKind::Rollback | DeploymentKind::Demotion)
-    };
-    let since = history.iter().rposition(brings).map_or(&[][..], |place| &history[place + 1..]);
-    since.iter().any(|line| line.ruleset == ruleset.0)
-}
-
 /// The guards that a ruleset had when it was last in force.
 pub fn last_guards(history: &[Deployment], ruleset: Ruleset) -> ByRule<Guard> {
     let mut lines =

@@ -167,11 +167,12 @@ impl Policy {
 
 /// The guards that go on when a pack is deployed anew: those of the rules that stay as they are. A change of
 /// another rule must not bring back one that was demoted.
-pub fn inherited(pack: &str, before: &Policies, after: &Policies) -> ByRule<Guard> {
+pub fn inherited(pack: &str, [before, after]: [&Policies; 2], now_us: i64) -> ByRule<Guard> {
     let mut guards: ByRule<Guard> = ByRule::new();
     for old in before.of_pack(pack) {
         let Some(new) = after.get(pack, &old.name) else { continue };
-        for (rule, guard) in old.rules.iter().filter_map(|rule| Some((rule, rule.guard?))) {
+        let guarded = old.rules.iter().filter_map(|rule| Some((rule, rule.guard?)));
+        for (rule, guard) in guarded.filter(|(_, guard)| guard.is_demoted || now_us < guard.until_us) {
             if new.rules.iter().any(|known| known.name == rule.name && new.gist(known) == old.gist(rule)) {
                 guards.entry(old.name.clone()).or_default().insert(rule.name.clone(), guard);
             }

@@ -190,8 +190,21 @@ pub(crate) fn has_same_schema(pack: &PackDef, in_force: &PackDef) -> bool {
 /// What the version in force has done to the data, and the next one does not do again.
 pub(crate) fn declarations_in_force(data: &Catalog, in_force: &PackDef, next: &PackDef) -> Declarations {
     // Whoever changes only rules after a rollback does not mean the tables, and may not be allowed to.
-    let tables = if has_same_schema(next, in_force) { "" } else { tables_schema_of(in_force) };
-    declarations(data, tables, schema_of(in_force))
+    let Some(undone) = in_force.text(TABLES_FILE).filter(|_| !has_same_schema(next, in_force)) else {
+        return declarations(data, Declarations::new(), schema_of(in_force));
+    };
+    let [undone, own, wanted] =
+        [undone, schema_of(in_force), schema_of(next)].map(|it| ddl::parse(it).unwrap_or_default());
+    let mut settled = ddl::declarations(&undone);
+    for table in &undone.tables {
+        let ttl_in =
+            |catalog: &Catalog| Some(catalog.table(catalog.find(&table.name)?).ttl.as_ref()?.period_us);
+        // Somebody has set the TTL by hand, and the next version says of it what the one in force does.
+        if ttl_in(data) != ttl_in(&undone) && ttl_in(&wanted) == ttl_in(&own) {
+            settled.remove(&format!("table {}", table.name));
+        }
+    }
+    declarations(data, settled, schema_of(in_force))
 }
 
 /// What is not done when only the rules of a pack take the place of those in force.
@@ -200,13 +213,13 @@ pub(crate) fn declarations_beside_rules(
     pack: &PackDef,
     in_force: Option<&PackDef>,
 ) -> Declarations {
-    declarations(data, schema_of(pack), in_force.map_or("", schema_of))
+    declarations(data, declarations_of(schema_of(pack)), in_force.map_or("", schema_of))
 }
 
 /// What two schemas declare, as far as the data still has it. The first one counts where both do, but for
 /// topics that execute a procedure: those are the way to the rules.
-fn declarations(data: &Catalog, of_tables: &str, of_rules: &str) -> Declarations {
-    let (mut first, mut declared) = (declarations_of(of_tables), declarations_of(of_rules));
+fn declarations(data: &Catalog, mut first: Declarations, of_rules: &str) -> Declarations {
+    let mut declared = declarations_of(of_rules);
     for topic in data.topics.iter().filter(|topic| matches!(topic.source, TopicSource::Procedure(_))) {
         first.remove(&format!("topic {}", topic.name));
     }
@@ -235,8 +248,8 @@ pub fn rollback_warnings(data: &Catalog, pack: &str) -> Vec<String> {
     let left = declarations_of(schema_of(pack)).into_iter().filter(is_left);
     let warning = |(key, _)| {
         format!(
-            "the {key} has the columns and the TTL of a version that was rolled back, and not those of this \
-             {SCHEMA_FILE}: change them by ALTER TABLE, or deploy a {SCHEMA_FILE} that differs"
+            "the {key} is not as this {SCHEMA_FILE} says, for a version that was rolled back has changed it: look at \
+             its TTL and its columns, and if they are not meant, change them by ALTER TABLE"
         )
     };
     left.map(warning).collect()

@@ -71,12 +71,16 @@ pub(super) async fn list(
     let (mut found, mut newest_us, mut looked_at) = (Vec::new(), wanted.after.unwrap_or(0), 0);
     // These are read first, so that their times never move the cursor past a decision that is kept.
     outcomes.retain(|outcome| wanted.action.as_ref().is_none_or(|action| action == action_of(*outcome)));
+    // Only those that were refused tell their rules.
+    outcomes.retain(|outcome| wanted.rule.is_none() || *outcome != Outcome::Accept);
     let mut recorded =
         histories::newest(&shared, &caller, wanted.about.as_deref(), newest_us, limit, &outcomes).await?;
     recorded.retain(|(_, summary)| wanted.passes(summary));
-    let mut before_us = i64::MAX;
+    let (mut before_us, mut complete_us) = (i64::MAX, i64::MAX);
     while found.len() < limit && looked_at < LOOKED_AT_MAX {
-        let (page, next_us) = page_before(&shared, before_us, limit.max(LIMIT)).await?;
+        let Page { decisions: page, next_us, read_us } =
+            page_before(&shared, before_us, limit.max(LIMIT)).await?;
+        complete_us = complete_us.min(read_us);
         looked_at += page.len();
         for (id, decision) in page {
             newest_us = newest_us.max(decision.decided_us);
@@ -100,13 +104,15 @@ pub(super) async fn list(
     found.extend(recorded);
     found.sort_by_key(|(at_us, _)| std::cmp::Reverse(*at_us));
     let newest_us = found.first().map_or(newest_us, |(at_us, _)| newest_us.max(*at_us));
+    // A partition that was read early may yet make decisions that are older than the newest one here.
+    let cursor = newest_us.min(complete_us).max(wanted.after.unwrap_or(0));
     let found: Vec<_> = found.into_iter().take(limit).map(|(_, summary)| summary).collect();
     let mut found = view_of(&shared, &registry, &caller, found.into(), "the newest decisions").await?;
     // What he asks for has to match what he sees, or he could try every key.
     if let Json::Array(all) = &mut found {
         all.retain(|summary| summary.as_object().is_some_and(|summary| wanted.passes(summary)));
     }
-    ok(&json!({ "as_of": iso(now_us), "cursor": newest_us.to_string(), "decisions": found }))
+    ok(&json!({ "as_of": iso(now_us), "cursor": cursor.to_string(), "decisions": found }))
 }
 
 /// The outcomes that a request names, with commas between them; all if it names none.
@@ -147,20 +153,27 @@ impl Wanted {
     }
 }
 
-/// The newest decisions of all partitions before a moment, and the moment before which there may be more.
-async fn page_before(
-    shared: &Shared,
-    before_us: i64,
-    limit: usize,
-) -> Result<(Vec<(DecisionId, StoredDecision<'static>)>, Option<i64>), ApiError> {
+/// Decisions of all partitions, the newest first.
+struct Page {
+    decisions: Vec<Found>,
+    /// There may be more before this moment.
+    next_us: Option<i64>,
+    /// The earliest moment at which a partition was read.
+    read_us: i64,
+}
+
+/// The newest ones before a moment.
+async fn page_before(shared: &Shared, before_us: i64, limit: usize) -> Result<Page, ApiError> {
     let mut calls = Calls::new(&shared.router);
     let wanted = DecisionsLatest { before_us, limit: limit as i64 };
     let places = (0..shared.router.ring().partitions()).map(|partition| calls.add(Some(partition), &wanted));
     let places = places.collect::<Result<Vec<_>, _>>()?;
     let mut answers = calls.run().await?;
-    let (mut page, mut from_us) = (Vec::new(), None);
+    let (mut page, mut from_us, mut read_us) = (Vec::new(), None, i64::MAX);
     for place in places {
-        let of_partition = answers.take(place)?.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        let answer = answers.take(place)?;
+        read_us = read_us.min(answer.read_us);
+        let of_partition = answer.decisions.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
         // This partition has more behind its last one, so nobody's older ones are complete.
         if let Some((_, oldest)) = of_partition.last().filter(|_| of_partition.len() == limit) {
             from_us = from_us.max(Some(oldest.decided_us));
@@ -169,7 +182,7 @@ async fn page_before(
     }
     page.retain(|(_, decision)| Some(decision.decided_us) >= from_us);
     page.sort_by_key(|(_, decision)| std::cmp::Reverse(decision.decided_us));
-    Ok((page, from_us))
+    Ok(Page { decisions: page, next_us: from_us, read_us })
 }
 
 fn read(kept: KeptDecision) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {

@@ -136,7 +136,32 @@ fn a_start_does_not_bring_back_files_that_were_tried_and_taken_back() {
             "nobody has tried them since the last start"
         );
     }
+    // To deploy the former files again takes the new ones back, too.
     node.change(SchemaChange::by_pack, &better);
+    node.change(SchemaChange::by_pack, &bad);
+    assert!(node.start(&better) == ["things"] && node.has(&bad));
+    node.change(SchemaChange::by_pack, &good);
     node.change(SchemaChange::by_ddl, "DROP PACK things");
-    assert!(node.start(&better) == ["things"] && !node.has(&better));
+    assert!(node.start(&good) == ["things"] && !node.has(&good));
+}
+
+#[test]
+fn new_rules_in_the_folder_keep_a_demotion_and_what_a_rollback_has_left() {
+    let (first, mut commented) = (version(5, 60, "Judge"), version(5, 60, "Judge"));
+    commented.files[1].1 += "# Only this is new.";
+    let guard = guards::Guard { per_million: 1, until_us: 0, is_demoted: true };
+    let demoted = guards::ByRule::from([("things".to_string(), [("r0".to_string(), guard)].into())]);
+    let [index, ttl] =
+        ["CREATE INDEX by_size ON things (size)", "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at"];
+    for (by_hand, wanted, days) in [(index, 60, 60), (ttl, 60, 400), (ttl, 1, 400)] {
+        let mut node = Node::with(&first);
+        node.change(SchemaChange::by_pack, &version(5, 1, "Judge"));
+        node.roll_back(&guards::with(first.clone(), &demoted));
+        node.start(&commented);
+        assert!(node.has(&commented) && node.is_warned() && node.days() == 1);
+        assert_eq!(guards::of(&node.store.catalog().packs[0]), demoted);
+        node.change(SchemaChange::by_ddl, by_hand);
+        node.start(&version(5, wanted, "Renamed"));
+        assert_eq!(node.days(), days, "{by_hand}, then {wanted} days");
+    }
 }
