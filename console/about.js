@@ -5,7 +5,7 @@ import { address } from "./casework.js";
 import { h } from "./dom.js";
 import { clock, count, time, value } from "./format.js";
 import { tally } from "./history.js";
-import { decisionThat, histories } from "./http.js";
+import { decisionThat, histories, orNothing } from "./http.js";
 import * as links from "./links.js";
 import { badge, groundsOf, remember, scoreText } from "./outcomes.js";
 import { section } from "./parts.js";
@@ -54,7 +54,6 @@ async function read({ kind, key, policy, before, show }) {
   const telling = refusal?.events[0] ?? held?.events[0];
   const id = telling?.id;
   const outcome = show === "refused" ? REFUSALS : null;
-  const orNothing = (failure) => (failure.kind === "missing" ? null : Promise.reject(failure));
   const [[history], decision] = await Promise.all([
     histories(key, { kind, policy: latest.policy, before, outcome, limit: EVENTS_SHOWN }),
     id && decisionThat(id, (one) => String(one.about[kind]) === key).catch(orNothing),
@@ -97,7 +96,7 @@ function view(page, state) {
 
 function answer({ name, latest, telling: event, searchedTo, decision }) {
   if (event) {
-    const when = event.id ? h("a", { href: links.why(event.id) }, time(event.at)) : time(event.at);
+    const when = links.toDecision(event.id, time(event.at));
     const what = event.what && ` (${event.what})`;
     const verb = event.outcome === "review" ? "held for review" : "refused";
     return [`${name} was last ${verb} at `, when, what, decision ? `: ${because(decision)}.` : "."];
@@ -167,7 +166,7 @@ function eventTable({ key, events, decision }) {
     h(
       "tr",
       { "aria-current": id !== null && id === decision?.id && "true" },
-      h("td", id ? h("a", { href: links.why(id), "data-row": true }, time(at)) : time(at)),
+      h("td", links.toDecision(id, time(at), { "data-row": true })),
       names.map((name) => h("td", values[name] === null ? "–" : value(values[name]))),
       h(
         "td.decision",

@@ -70,13 +70,12 @@ function content(rows, filter) {
 }
 
 function line(row, filter) {
-  const href = links.why(row.id);
   const rules = row.rules.map((name) => [links.rule(name, { ...filter, show: "all" }), " "]);
   return h(
     "tr",
     { "data-key": keyOf(row) },
-    h("td", h("a", { href, tabindex: -1 }, time(row.at))),
-    h("td", h("a", { href, "data-row": true }, links.nameOf(row))),
+    h("td", links.toDecision(row.id, time(row.at), { tabindex: -1 })),
+    h("td", links.toDecision(row.id, links.nameOf(row), { "data-row": true })),
     h("td", links.about(row.about)),
     h(
       "td",

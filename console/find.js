@@ -3,7 +3,7 @@
 
 import { address } from "./casework.js";
 import { h, patch } from "./dom.js";
-import { ask, decision, get, histories, summary } from "./http.js";
+import { ask, decision, get, histories, orNothing, summary } from "./http.js";
 import * as links from "./links.js";
 import { loading, notice } from "./parts.js";
 import { may } from "./session.js";
@@ -11,7 +11,6 @@ import { tables } from "./sql_calls.js";
 
 /** What is known by a text: `{ label, href }` for each. */
 async function places(text) {
-  const orNothing = (failure) => (failure.kind === "missing" ? null : Promise.reject(failure));
   const [{ policies }, about, decided] = await Promise.all([
     summary(),
     histories(text, { limit: 1 }),

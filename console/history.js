@@ -51,7 +51,7 @@ export function history(decision, hits) {
     h(
       "tr",
       { "aria-current": isThis && "true" },
-      h("td", id ? h("a", { href: links.why(id), "data-row": true }, time(at)) : time(at)),
+      h("td", links.toDecision(id, time(at), { "data-row": true })),
       h("td", action ? badge(action, outcome) : "–"),
       hasScores && h("td", scoreText(score) ?? "–"),
       names.map((name) => h("td", values[name] == null ? "–" : value(values[name]))),

@@ -26,6 +26,9 @@ export class Failure extends Error {
   }
 }
 
+/** For `catch`, where it is no failure that something is not there. */
+export const orNothing = (failure) => (failure.kind === "missing" ? null : Promise.reject(failure));
+
 /** The answer, if it is a good one; else a `Failure` is thrown. `options` are those of `fetch`. */
 export async function request(address, options = {}) {
   let response;

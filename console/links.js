@@ -8,6 +8,13 @@ const FILTERS = ["show", "policy", "rule", "about"];
 export const why = (id, number) =>
   `/console/why/${encodeURIComponent(id)}${number ? `?number=${number}` : ""}`;
 
+/** Whether the server has put stars in the place of a personal value. Nothing is found by those. */
+export const isMasked = (value) => String(value).startsWith("****");
+
+/** A link to a decision, or only its words if there is no id to go by. */
+export const toDecision = (id, words, attributes = {}) =>
+  id && !isMasked(id) ? h("a", { href: why(id), ...attributes }, words) : words;
+
 /** The page of one card, account or whatever else decisions are about. */
 export const entity = (kind, id) => `/console/about/${encodeURIComponent(kind)}/${encodeURIComponent(id)}`;
 
@@ -44,8 +51,6 @@ export const keysOf = (entities) => Object.entries(entities ?? {}).filter(([, id
 
 /** The entities that a decision is about, `{ user: "u1" }`, each leading to all that was decided about it. */
 export function about(entities) {
-  // Nothing is found by a key that is masked.
-  const isMasked = (id) => String(id).startsWith("****");
   return keysOf(entities).flatMap(([kind, id], index) => [
     index > 0 && " ",
     isMasked(id) ? id : h("a", { href: entity(kind, id), title: `All about ${kind} ${id}` }, id),

@@ -22,7 +22,9 @@ export function badge(action, outcome = outcomeOf(action)) {
 }
 
 /** The server tells -1 where too little was known for a score. */
-export const scoreText = (score) => (score === -1 ? "no score" : score);
+export const NO_SCORE = -1;
+export const isScore = (score) => score !== null && score !== NO_SCORE;
+export const scoreText = (score) => (score === NO_SCORE ? "no score" : score);
 
 /** What speaks for a decision: its reasons, without those of rules that have lost. */
 export const groundsOf = ({ grounds, reasons }) => grounds ?? reasons ?? [];

@@ -9,7 +9,7 @@ import { appeals } from "./ledgers.js";
 import * as links from "./links.js";
 import { listing, listingFields } from "./lists.js";
 import { loading, notice, section } from "./parts.js";
-import { caseOf, dueIn, fraudLabel, nameOf, readCase } from "./review_case.js";
+import { caseOf, dueIn, fraudLabel, isOf, nameOf, readCase } from "./review_case.js";
 import { PAGE, noQueue, queueChoice, queueOf, results } from "./review_results.js";
 import { noteOf, verdicts } from "./review_verdict.js";
 import { userName } from "./session.js";
@@ -157,11 +157,12 @@ class QueuePage {
     const read = async () => {
       const found = await readCase(shift.queue, this.#wanted.id, shift.declared);
       const mayTake = author() && !this.#page.signal.aborted;
-      return {
-        ...found,
-        ...(mayTake && (await this.#take(found.decision.id))),
-        note: shift.notes.get(found.decision.id),
-      };
+      const { id } = found.decision;
+      const taken = mayTake ? await this.#take(id) : {};
+      // The verdict goes to the review that was taken, so that is the one to show.
+      const isOther = taken.review && !isOf(taken.review, found.decision);
+      const shown = isOther ? await readCase(shift.queue, id, shift.declared, taken.review) : found;
+      return { ...shown, ...taken, note: shift.notes.get(id) };
     };
     const show = (opened, failure) => {
       [this.#opened, this.#failure] = [opened, failure];

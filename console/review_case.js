@@ -7,14 +7,11 @@ import { history } from "./history.js";
 import { decisionThat, decisions } from "./http.js";
 import { holderAddress, holding, statement } from "./ledgers.js";
 import * as links from "./links.js";
-import { remember } from "./outcomes.js";
+import { isScore, remember } from "./outcomes.js";
 import { section } from "./parts.js";
 import { REASONS } from "./review_verdict.js";
 import { known, reason, sentence } from "./why.js";
 import { button, command, joined, money } from "./work_page.js";
-
-/** What the server shows in the place of a personal value begins so. */
-const MASK = "****";
 
 export const nameOf = (review) => links.nameOf(review.decision ?? review);
 export const fraudLabel = (queue) => queue.fraud[0] ?? "fraud";
@@ -24,9 +21,17 @@ export function dueIn({ due }) {
   return ms > 0 ? `due in ${span(ms)}` : `${span(-ms)} overdue`;
 }
 
-/** The decision of a review, what those it is about have in ledgers, and the lists that its values fit. */
-export async function readCase(queue, id, declared) {
-  const decision = await decisionThat(id, (one) => one.outcome === "review" && one.policy === queue.policy);
+/** Whether a decision is that of a review. Events of several customers may wait under one id. */
+export const isOf = ({ decision: own }, { at, about }) =>
+  !own || (own.at === at && JSON.stringify(own.about) === JSON.stringify(about));
+
+/**
+ * The decision of a review, what those it is about have in ledgers, and the lists that its values fit.
+ * `review`: the one that is meant by the id, if that is known.
+ */
+export async function readCase(queue, id, declared, review = {}) {
+  const isMeant = (one) => one.outcome === "review" && one.policy === queue.policy && isOf(review, one);
+  const decision = await decisionThat(id, isMeant);
   const [entity] = Object.values(decision.about);
   const holderOf = (ledger) => ledger.pack === queue.pack && String(decision.about[ledger.of] ?? "");
   const ledgers = declared.ledgers.filter(holderOf).map((ledger) => statement(ledger, holderOf(ledger)));
@@ -35,7 +40,7 @@ export async function readCase(queue, id, declared) {
   const lists = declared.lists
     .filter((list) => fullName(list) === fullName(queue))
     .map(({ list, of }) => ({ list, entry: String(decision.values[of.toLowerCase()] ?? "") }))
-    .filter(({ entry }) => entry !== "" && !entry.startsWith(MASK));
+    .filter(({ entry }) => entry !== "" && !links.isMasked(entry));
   return { decision, statements, lists };
 }
 
@@ -45,13 +50,13 @@ export function caseOf(queue, opened, me) {
   const hits = rules.filter((rule) => rule.hit).sort((a, b) => (b.points ?? 0) - (a.points ?? 0));
   // A rule that only writes something, such as a reward, has hit without being a reason.
   const causes = hits.filter((rule) => rule.action || rule.points);
-  const whom = Object.entries(decision.about).filter(([, key]) => key !== null);
+  const whom = links.keysOf(decision.about);
   const held = statements.filter(({ balance }) => balance > 0);
   const ledger = (one) => h("a", { href: holderAddress(one.holder) }, holding(one));
   const facts = [
     [h("a", { href: links.why(decision.id) }, links.nameOf(decision)), " at ", time(decision.at)],
     queue.money && [`${queue.money} `, h("b", money(decision.values[queue.money]))],
-    decision.score >= 0 && decision.score !== null && ["score ", h("b", decision.score)],
+    isScore(decision.score) && ["score ", h("b", decision.score)],
     ...whom.map(([kind, key]) => [`${kind} `, links.about({ [kind]: key })]),
     statements.length > 0 &&
       (held.length > 0 ? ["has ", joined(held.map(ledger))] : "no penalty, reward or tag"),

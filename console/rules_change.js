@@ -53,9 +53,10 @@ export function shadow(pack, { files }, changed) {
 }
 
 /** What a guard expects of each changed rule is what a back-test over all that is kept says of it. */
-async function guardOf(pack, files, lasts, { signal, progressed }) {
+async function guardOf(pack, files, { guard: lasts, reinstate }, { signal, progressed }) {
   progressed(undefined);
-  const { guards } = await job(packPath(pack, "backtest"), { files }, signal, progressed);
+  const body = { files, reinstate: Boolean(reinstate) };
+  const { guards } = await job(packPath(pack, "backtest"), body, signal, progressed);
   if (Object.keys(guards).length > 0) return { lasts, rules: guards };
   throw new Failure(
     "refused",
@@ -87,7 +88,7 @@ export function deployment(pack, { files }, changed) {
         ...signature(values),
       }),
     async act(values, work) {
-      const guard = values.guard && (await guardOf(pack.pack, files, values.guard, work));
+      const guard = values.guard && (await guardOf(pack.pack, files, values, work));
       if (!work.signal.aborted)
         changed(
           receipt(await send(pack, [], { files, guard, reinstate: Boolean(values.reinstate) }, values)),
@@ -118,7 +119,7 @@ export function approval(pack, { files, ruleset }, { author, terms }, changed) {
     submit: "Approve",
     command: (values) => approvalCommand(pack, ruleset, terms, signature(values)),
     async act(values, work) {
-      const guard = terms.guard && (await guardOf(pack.pack, files, terms.guard, work));
+      const guard = terms.guard && (await guardOf(pack.pack, files, terms, work));
       const [what, body] = terms.rollback
         ? [["rollback"], { to: ruleset }]
         : [[], { files, guard, reinstate: terms.reinstate }];

@@ -6,7 +6,7 @@ import { number, plural, time, value } from "./format.js";
 import { counted, history } from "./history.js";
 import { ask, decision as readDecision, decisions, summary } from "./http.js";
 import * as links from "./links.js";
-import { badge, groundsOf, remember } from "./outcomes.js";
+import { NO_SCORE, badge, groundsOf, isScore, remember } from "./outcomes.js";
 import { LOADING_AFTER_MS, copy, loading, notice, section, table } from "./parts.js";
 
 /** So many rules that did not hit are shown until somebody asks for all. */
@@ -169,8 +169,8 @@ function facts({ policy, isCopied }, decision) {
     h(
       "p",
       badge(decision.action, decision.outcome),
-      score === -1 && " without a score",
-      score !== null && score >= 0 && [" score ", h("b", score), level && `, ${level}`],
+      score === NO_SCORE && " without a score",
+      isScore(score) && [" score ", h("b", score), level && `, ${level}`],
       coverage < 100 && `, ${number(coverage)} % of the rules could be judged`,
     ),
     h(
@@ -226,7 +226,7 @@ function events(all) {
   const event = ({ id, at, action, outcome, what }) =>
     h(
       "li",
-      id ? h("a", { href: links.why(id) }, time(at)) : time(at),
+      links.toDecision(id, time(at)),
       " ",
       what && `${what} `,
       action && badge(action, outcome),

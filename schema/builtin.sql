@@ -209,8 +209,8 @@ CREATE INDEX TOLLGATE_TIMERS_IN_ORDER ON TOLLGATE_TIMERS (DUE);
 -- The last period in which each scheduled policy ran to its end, and the time that the schedule of each task
 -- counts from; in partition 0. A run that has not ended has a second row, with its last turn.
 CREATE TABLE TOLLGATE_RUNS (
-  POLICY         VARCHAR(512 BYTES)  NOT NULL,  -- pack.name, task NAME, or pack.name so far
-  PERIOD_START   TIMESTAMP           NOT NULL,  -- as clocks in its zone show it
+  POLICY         VARCHAR(512 BYTES)  NOT NULL,  -- pack.name every …, pack.name so far, or task NAME
+  PERIOD_START   TIMESTAMP           NOT NULL,  -- of more than an hour: as clocks in its zone show it
   PRIMARY KEY (POLICY)
 );
 

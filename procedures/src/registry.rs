@@ -303,11 +303,11 @@ impl Registry {
     /// Adds a pack of rules: the tables of its `schema.sql`, and a procedure for each policy.
     pub fn pack(self, pack: &PackDef) -> Result<Registry, RegistryError> {
         // An error of the schema has its place in the pack's own file.
-        rules::declare(pack)?;
-        let ddl_text = rules::ddl_of(pack);
+        rules::pack_schema::declare(pack)?;
+        let ddl_text = rules::pack_schema::ddl_of(pack);
         let mut registry = self.schema(&pack.name, &ddl_text, [])?;
         if registry.schemas.last_mut().and_then(|schema| schema.source.take()).is_some() {
-            registry.warnings.push(format!("pack {}: {}", pack.name, rules::NO_ROWS));
+            registry.warnings.push(format!("pack {}: {}", pack.name, rules::pack_schema::NO_ROWS));
         }
         Ok(registry)
     }

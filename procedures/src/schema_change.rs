@@ -1,6 +1,6 @@
 //! A change of the data's catalogue as a transaction over all partitions: by DDL while the server runs, or
 //! because its schemas declare something new when it starts. What they declared last is kept in rows, so that
-//! a start undoes nothing that was changed since.
+//! a start does only what is new in them.
 
 mod start;
 
@@ -13,8 +13,9 @@ use crate::{
     rules::{
         self, CompiledCatalog, conflicts,
         deployments::{self, Deployment, DeploymentKind},
-        lists, paths,
+        lists, pack_schema, paths,
         policy::{ListUse, Ruleset},
+        shadow,
     },
     tasks::Task,
 };
@@ -101,12 +102,12 @@ impl SchemaChange {
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let in_force = registry.catalog().packs.iter().find(|known| known.name == pack.name);
         let (change, warnings) = match in_force {
-            Some(known) if rules::has_same_schema(pack, known) => {
+            Some(known) if pack_schema::has_same_schema(pack, known) => {
                 SchemaChange::by_rules(registry, pack, now_us)?
             }
             _ => {
                 let known =
-                    in_force.map(|known| rules::declarations_in_force(registry.catalog(), known, pack));
+                    in_force.map(|known| pack_schema::declarations_in_force(registry.catalog(), known, pack));
                 SchemaChange::by_pack_over(registry, pack, &known.unwrap_or_default(), now_us)?
             }
         };
@@ -121,8 +122,20 @@ impl SchemaChange {
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let in_force = registry.catalog().packs.iter().find(|known| known.name == pack.name);
-        let known = rules::declarations_beside_rules(registry.catalog(), pack, in_force);
-        SchemaChange::by_pack_over(registry, &rules::over_tables_of(pack, in_force), &known, now_us)
+        let known = pack_schema::declarations_beside_rules(registry.catalog(), pack, in_force);
+        SchemaChange::by_pack_over(registry, &pack_schema::over_tables_of(pack, in_force), &known, now_us)
+    }
+
+    /// Puts those files in the shadow of a pack in force. Without any, its shadow ends.
+    pub fn by_shadow(
+        registry: &Registry,
+        in_force: &PackDef,
+        files: &[(String, String)],
+        now_us: i64,
+    ) -> Result<SchemaChange, SchemaChangeError> {
+        let (change, _) = SchemaChange::by_rules(registry, &shadow::with(in_force, files), now_us)?;
+        conflicts::check_shadow(&change.after, &in_force.name)?;
+        Ok(change)
     }
 
     /// Says what the pack's history is to tell of this change, if it changes the pack.
@@ -149,7 +162,7 @@ impl SchemaChange {
         known: &Declarations,
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
-        let (declared, warnings) = rules::declare(pack)?;
+        let (declared, warnings) = pack_schema::declare(pack)?;
         let before = registry.catalog().clone();
         let after = ddl::declare(&before, &declared, known)?;
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
@@ -166,7 +179,7 @@ impl SchemaChange {
         declared: Option<Declarations>,
         now_us: i64,
     ) -> Result<SchemaChange, SchemaChangeError> {
-        rules::drop_former_topics(&before, &mut after);
+        pack_schema::drop_former_topics(&before, &mut after);
         let after = CompiledCatalog::from(Arc::new(after));
         registry.check(&after)?;
         check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;

@@ -50,6 +50,12 @@ impl Type {
         matches!(self, Type::TinyInt | Type::SmallInt | Type::Integer | Type::BigInt)
     }
 
+    /// Whether a column of this integer type can have the number. The smallest of its width is its NULL.
+    #[inline]
+    pub fn holds(self, number: i64) -> bool {
+        self.fixed_width().is_some_and(|width| number.unsigned_abs() < 1 << (8 * width - 1))
+    }
+
     /// Whether keys of the two types find each other, and lead to the same partition. The text `7` does not
     /// lead where the number does.
     pub fn is_key_like(self, other: Type) -> bool {

@@ -5,11 +5,7 @@
 use crate::{
     Constraint, Datum, Environment, ErrorKind, Partitions, Reach, SqlError,
     error::Result,
-    execute::{
-        Context, Flow, Frame,
-        scan::{StoredRow, fits},
-        sort,
-    },
+    execute::{Context, Flow, Frame, scan::StoredRow, sort},
     expression::Expr,
     limits::{CHANGED_BYTES_MAX, CHANGED_ROWS_MAX},
     plan::{Load, Node, Path, Placement, Scan, SortKey, visit_scans, visit_scans_in},
@@ -440,7 +436,7 @@ fn put_number(datum: &Datum, column: &Load, fixed: &mut [u8]) -> bool {
         _ => return false,
     };
     let (row::Slot::Fixed { offset }, Some(width), true) =
-        (column.place, column_type.fixed_width(), fits(number, column_type))
+        (column.place, column_type.fixed_width(), column_type.holds(number))
     else {
         return false;
     };

@@ -36,7 +36,8 @@ pub(crate) struct Profile {
     /// What Kafka clients are told.
     pub(crate) kafka_advertised: Endpoint,
     pub(crate) settings: DataSettings,
-    /// Grows whenever a node starts with other schemas or packs than it had, beyond that of all others.
+    /// Grows whenever a node starts with other schemas or packs than it had, beyond that of all others
+    /// that it knows of.
     pub(crate) schemas_edition: u64,
     /// When the first node that it knew of started with these schemas and packs, in microseconds since 1970.
     /// `None` if it got them under a program that did not note that.

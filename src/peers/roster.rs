@@ -36,7 +36,10 @@ impl Roster {
             Some((before, _)) if is_same(&before) => (before.schemas_edition, before.schemas_given_us),
             Some((_, newest)) => {
                 // Nodes get their files one after the other, and those are as old as the first one's.
-                let of_first = Some(newest).filter(is_same).and_then(|newest| self.given_us(newest));
+                // That one may have been down, and so have an edition that is too low.
+                let newest_us = self.given_us(newest);
+                let alike = self.all().filter(is_same).map(|other| self.given_us(other));
+                let of_first = alike.filter(|given_us| *given_us >= newest_us).min().flatten();
                 (newest.schemas_edition.saturating_add(1), of_first.or(started_us))
             }
             None => (0, started_us),
@@ -127,5 +130,18 @@ mod tests {
         start(&mut without, 3, 9, 40);
         without.forget(3);
         assert_eq!(newest_given_ms(&without), Some(10));
+    }
+
+    #[test]
+    fn the_files_of_a_node_that_was_down_count_when_another_gets_them_and_from_its_own_start() {
+        let mut roster = Roster::default();
+        (1..=3).for_each(|member| start(&mut roster, member, 7, 1));
+        let mut of_third = roster.clone();
+        [1, 2].into_iter().for_each(|member| start(&mut roster, member, 8, 10));
+        start(&mut of_third, 3, 9, 30);
+        roster.learn(of_third.get(3).expect("its own").clone(), Vec::new());
+        assert_eq!(newest_given_ms(&roster), Some(10), "they may be what the others had long ago");
+        start(&mut roster, 1, 9, 40);
+        assert_eq!(newest_given_ms(&roster), Some(30));
     }
 }

@@ -299,8 +299,7 @@ impl Order {
                 Some(former) => self.line(&former, DeploymentKind::EndOfShadow),
                 None => return Err(SchemaRefusal::Unknown(format!("{} has no shadow", pack.name))),
             };
-            let (mut change, _) =
-                SchemaChange::by_rules(registry, &shadow::with(pack, &candidate.files), now_us)?;
+            let mut change = SchemaChange::by_shadow(registry, pack, &candidate.files, now_us)?;
             change.describe(&line);
             Ok((change, Vec::new()))
         };

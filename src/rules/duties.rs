@@ -33,12 +33,15 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
+fn policies_now(shared: &Shared, is_so: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
+    shared.router.registry().policies().iter().filter(|policy| is_so(policy)).cloned().collect()
+}
+
 /// Waits until some policies are so, and returns them: a server without any is never woken.
 async fn policies_with(shared: &Shared, is_so: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
     loop {
         let next_change = shared.schema_changes.next();
-        let found: Vec<_> =
-            shared.router.registry().policies().iter().filter(|policy| is_so(policy)).cloned().collect();
+        let found = policies_now(shared, &is_so);
         if !found.is_empty() {
             return found;
         }
@@ -47,15 +50,17 @@ async fn policies_with(shared: &Shared, is_so: impl Fn(&Policy) -> bool) -> Vec<
 }
 
 async fn fire_timers(shared: &Shared) {
-    let (mut next_us, mut seen) = (None, Vec::<(u64, Arc<Policy>)>::new());
+    // Timers may outlive their rules, and are deleted all the same; an earlier leader may have left some.
+    let (mut next_us, mut seen) = (Some(0), Vec::<(u64, Arc<Policy>)>::new());
     loop {
         let is_due = |next_us: Option<i64>| next_us.is_some_and(|next_us| next_us <= clock::wall_us());
-        // Timers may outlive their rules, and are deleted all the same.
-        let policies = policies_with(shared, |policy| policy.has_follow_ups() || next_us.is_some()).await;
+        let setting = match next_us {
+            None if seen.is_empty() => policies_with(shared, Policy::has_follow_ups).await,
+            _ => policies_now(shared, Policy::has_follow_ups),
+        };
         // Only decisions set timers, so the partitions are left alone while there are none.
-        let setting = policies.into_iter().filter(|policy| policy.has_follow_ups());
-        let counts: Vec<_> =
-            setting.map(|policy| (policy.counters.decisions.load(Ordering::Relaxed), policy)).collect();
+        let count = |policy: Arc<Policy>| (policy.counters.decisions.load(Ordering::Relaxed), policy);
+        let counts = Vec::from_iter(setting.into_iter().map(count));
         let is_same =
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
         if is_due(next_us) || counts.len() != seen.len() || !is_same {

@@ -171,14 +171,14 @@ impl Job {
     }
 
     /// A candidate without files stands for the rules of each event's time.
-    pub(crate) fn backtest(&mut self, candidate: &PackDef, period: Period) -> Result<Json> {
+    pub(crate) fn backtest(&mut self, candidate: &PackDef, reinstates: bool, period: Period) -> Result<Json> {
         let (views, registry) = self.freeze()?;
         self.place_beside_calls();
         let change = (!candidate.files.is_empty())
             .then(|| SchemaChange::by_pack(&registry, candidate, 0))
             .transpose()?;
         let (pack, candidate) = (&candidate.name, change.as_ref().map(|(change, _)| change.after()));
-        Ok(Backtest { pack, in_force: registry.policies(), candidate, period }
+        Ok(Backtest { pack, in_force: registry.policies(), candidate, reinstates, period }
             .run(&Past::new(&views), self)?)
     }
 

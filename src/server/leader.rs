@@ -37,6 +37,8 @@ pub(super) struct LeaderDuties {
     exports: Mutex<Option<Exports>>,
     /// The files' configuration could not be stored in this tenure, and another would do no better.
     is_config_refused: AtomicBool,
+    /// Another node had newer schemas or packs when this tenure began, so this one's were not brought in.
+    had_older_files: AtomicBool,
 }
 
 /// Finds out at a follower's start what would else show only when it has to take over.
@@ -84,6 +86,7 @@ impl LeaderDuties {
             shared,
             exports: Mutex::default(),
             is_config_refused: AtomicBool::new(false),
+            had_older_files: AtomicBool::new(false),
         })
     }
 
@@ -108,7 +111,9 @@ impl LeaderDuties {
     async fn take_over(&self, tenure: Tenure) -> Result<()> {
         let shared = &self.shared;
         self.wait_for_partitions().await?;
-        let brought_in = shared.schema_changes.by_schemas(schemas_given_us(shared)).await;
+        let given_us = schemas_given_us(shared);
+        self.had_older_files.store(given_us.is_none(), Relaxed);
+        let brought_in = shared.schema_changes.by_schemas(given_us).await;
         if !self.tolerate(tenure, "the schema stays as it was", brought_in.context(UNFIT_SCHEMAS))? {
             shared.schema_changes.by_schemas(None).await.context(UNFIT_SCHEMAS)?;
         }
@@ -162,13 +167,14 @@ impl LeaderDuties {
         Ok(())
     }
 
-    /// Has another tenure begin if the nodes' files have come to agree on a new configuration.
+    /// Has another tenure begin if the nodes' files have come to agree on a new configuration, or
+    /// this node's schemas and packs have become the newest.
     pub(super) async fn follow_files(&self) {
         if let Leadership { tenure: Some(tenure), is_serving: true, .. } =
             self.shared.replication.leadership()
             && let Some(cluster) = &self.shared.cluster
-            && !self.is_config_refused.load(Relaxed)
-            && cluster.agreed_config().is_some()
+            && (!self.is_config_refused.load(Relaxed) && cluster.agreed_config().is_some()
+                || self.had_older_files.load(Relaxed) && cluster.schemas_given_us().is_some())
         {
             cluster.renew(tenure).await;
         }

@@ -138,6 +138,15 @@ fn files_that_wait_for_their_node_to_lead_replace_no_later_deployment() {
 
     give(&mut cluster, 1, "REJECT");
     assert_eq!(action_under(&mut cluster, "1"), "REJECT");
+
+    // The leader's files are the older ones until the other node is given them again.
+    assert_eq!(action_under(&mut cluster, "0"), "REJECT");
+    give(&mut cluster, 1, "PASS");
+    let passes = || {
+        let reply = http::post(cluster.nodes[0].http, "/visit", "application/json", r#"{ "k": 1 }"#).ok()?;
+        (reply.json()["action"] == "PASS").then_some(())
+    };
+    wait::until(passes).expect("they come into force without a failover");
 }
 
 #[test]

@@ -40,8 +40,8 @@ function packFolder() {
   return `packs = [${JSON.stringify(folder)}]`;
 }
 
-function spend(to, wallet, number, cents) {
-  const event = { wallet_id: wallet, spend_id: `${wallet}-${number}`, cents, payee_id: `shop-${number}` };
+function spend(to, wallet, number, cents, id = `${wallet}-${number}`) {
+  const event = { wallet_id: wallet, spend_id: id, cents, payee_id: `shop-${number}` };
   // The times are given, so that a slow machine has four events in a minute too.
   const at = new Date(spend.start + 5000 * number).toISOString();
   return to.post("/api/v1/wallet/spends", { ...event, device_id: `phone-of-${wallet}`, at });
@@ -196,6 +196,25 @@ const checks = {
     await told(page, "The verdict on cem-4 was not taken");
     await linkOf(page, /^cem-4.*yours/).waitFor();
     await close(["503"]);
+  },
+
+  async "of two reviews under one id, the one that is taken is shown"() {
+    const two = await tollgate({ keys: packFolder() });
+    const inState = async (state) => (await two.get(`${REVIEWS}?state=${state}`)).reviews;
+    // Customers of one partition can't share an id, so some are tried.
+    for (const [wallet] of HELD) {
+      for (const number of [1, 2, 3]) await spend(two, wallet, number, 450);
+      await spend(two, wallet, 4, 900, "shared").catch(() => {});
+    }
+    const [oldest, ...others] = await inState("open");
+    assert.ok(others.length > 0 && others.every(({ id }) => id === oldest.id));
+    const { page, close } = await open(`${two.base}/console/review?id=shared`, named("ann"));
+    await page.locator(".verdict .facts", { hasText: `wallet ${oldest.decision.about.wallet}` }).waitFor();
+    assert.deepEqual(
+      (await inState("claimed")).map(({ at }) => at),
+      [oldest.at],
+    );
+    await close();
   },
 
   async "a penalty is given, appealed, upheld and revoked"() {

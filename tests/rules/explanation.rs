@@ -8,12 +8,16 @@ use tollgate_schema::value::Value;
 
 /// Everything about a decision but what happened to its customer since.
 fn explain(server: &Server, id: &str) -> String {
+    let mut explained = explanation(server, id);
+    let history = explained.as_object_mut().expect("an object").remove("history");
+    assert!(history.is_some_and(|history| history.is_array()), "{explained}");
+    explained.to_string()
+}
+
+fn explanation(server: &Server, id: &str) -> Json {
     let reply = http::get(server.http, &format!("/api/v1/decisions/{id}")).expect("an answer");
     assert_eq!(reply.status, 200, "{id}: {}", reply.body);
-    let mut explained = reply.json();
-    let history = explained.as_object_mut().expect("an object").remove("history");
-    assert!(history.is_none_or(|history| history.is_array()), "{}", reply.body);
-    explained.to_string()
+    reply.json()
 }
 
 fn post(server: &Server, path: &str, body: &Json) -> Json {
@@ -94,7 +98,8 @@ fn a_decision_is_explained_by_the_rules_and_facts_of_its_time() {
     check(&server, "a kill");
     sql(&server, "DROP PACK payments");
     for place in [1, 3] {
-        assert_eq!(explain(&server, &ids[place]), before[place], "after the pack was taken out");
+        let explained = explanation(&server, &ids[place]).to_string();
+        assert_eq!(explained, before[place], "the pack is gone, and with it the history");
     }
 }
 
@@ -193,6 +198,12 @@ fn a_history_ends_at_its_decision_and_a_list_is_of_one_rule_and_has_its_grounds(
         json!([listed[0]["reasons"], listed[0]["grounds"], listed[1]]),
         json!([["Large", "Known"], ["Large"], null])
     );
+    // Some of these lie in the partition of the decision.
+    for who in 8..24 {
+        sql(&server, &format!("INSERT INTO uses VALUES ({who}, NOW, 'b', 1)"));
+        let event = &get(&format!("/about/{who}"))["histories"][0]["events"][0];
+        assert_eq!(json!([event["values"]["id"], event["action"]]), json!(["b", null]), "it was only loaded");
+    }
 }
 
 #[test]

@@ -95,6 +95,8 @@ fn a_change_is_tried_deployed_demoted_and_taken_back() {
     server.kill();
     server.restart();
     analyst.edit(&[("50000", "39000"), ("a_day = 200", "a_day = 100")]);
+    analyst.rules(&server, "backtest ~/wallet", "BLOCK would be PASS");
+    analyst.rules(&server, "backtest ~/wallet --reinstate", "PASS would be BLOCK");
     analyst.rules(&server, "deploy ~/wallet", "in the place of");
     assert_eq!(large(&server), "PASS", "neither a restart nor another change brings it back");
     analyst.rules(&server, "history wallet", "spends.over_limit declined");

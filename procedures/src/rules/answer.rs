@@ -17,26 +17,56 @@ impl Policy {
     /// # Panics
     /// If the row has other columns: see [`Policy::answers_with`].
     pub fn write_json(&self, values: &[Value], reply_ms: f64, out: &mut Vec<u8>) {
-        let mut values = values.iter();
-        for (position, (name, told)) in self.answer.iter().enumerate() {
-            out.push(if position == 0 { b'{' } else { b',' });
-            write(name, out);
-            out.push(b':');
-            if *told == Told::ReplyMillis {
-                write(&reply_ms, out);
-                continue;
-            }
-            match values.next().expect("the row has what the policy tells") {
-                // It is JSON already, unless a version of the policy wrote it that tells a text there.
-                Value::Varchar(list) if told.is_list() && list.starts_with('[') => {
-                    out.extend_from_slice(list.as_bytes())
-                }
-                Value::Timestamp(micros) => write(&iso(*micros), out),
-                value => write_value(value, out),
-            }
-        }
-        out.extend_from_slice(if self.answer.is_empty() { b"{}" } else { b"}" });
+        let members = self.answer.iter().map(|(name, told)| (name.as_str(), *told));
+        write_members(members, values, reply_ms, out);
     }
+}
+
+/// The answer of a version that is not at hand, by the names of its row's columns. Lists are known by their
+/// looks.
+pub fn former_json(names: &[String], values: &[Value]) -> Vec<u8> {
+    let told = |(position, value): (usize, &Value)| match value {
+        Value::Varchar(text) if serde_json::from_str::<Vec<String>>(text).is_ok() => Told::Reasons,
+        _ => Told::Value(position),
+    };
+    let mut out = Vec::new();
+    write_members(
+        names.iter().map(String::as_str).zip(values.iter().enumerate().map(told)),
+        values,
+        0.0,
+        &mut out,
+    );
+    out
+}
+
+fn write_members<'a>(
+    members: impl Iterator<Item = (&'a str, Told)>,
+    values: &[Value],
+    reply_ms: f64,
+    out: &mut Vec<u8>,
+) {
+    let mut values = values.iter();
+    out.push(b'{');
+    for (position, (name, told)) in members.enumerate() {
+        if position > 0 {
+            out.push(b',');
+        }
+        write(&name, out);
+        out.push(b':');
+        if told == Told::ReplyMillis {
+            write(&reply_ms, out);
+            continue;
+        }
+        match values.next().expect("the row has what the policy tells") {
+            // It is JSON already, unless a version of the policy wrote it that tells a text there.
+            Value::Varchar(list) if told.is_list() && list.starts_with('[') => {
+                out.extend_from_slice(list.as_bytes())
+            }
+            Value::Timestamp(micros) => write(&iso(*micros), out),
+            value => write_value(value, out),
+        }
+    }
+    out.push(b'}');
 }
 
 /// A value as JSON; a TIMESTAMP as text.

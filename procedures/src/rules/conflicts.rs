@@ -6,8 +6,9 @@ use super::{
     CompiledCatalog, Finding, PackProcedures, Policy, SCHEMA_FILE,
     compile::{definitions_of, fit::ordering_time},
     finding::Findings,
+    pack_schema::schema_of,
     policy::{EntityPath, Fill, NO_LEVEL, Told},
-    schema_of, tokens,
+    shadow, tokens,
 };
 use crate::registry::RegistryError;
 use std::{cell::LazyCell, sync::Arc};
@@ -57,6 +58,15 @@ pub(crate) fn check_mistakes(
         }
     }
     Ok(())
+}
+
+/// Refuses the shadow of a pack if it has a mistake: a day of watching it would end in a refused deployment.
+/// Those of the rules in force are no reason, for the shadow may be what mends them.
+pub(crate) fn check_shadow(after: &CompiledCatalog, name: &str) -> Result<(), RegistryError> {
+    let mut packs = after.packs().filter(|(pack, _)| pack.name == name);
+    packs.try_for_each(|(pack, compiled)| {
+        refuse(pack, mistakes(compiled).filter(shadow::is_about_it).collect())
+    })
 }
 
 /// Refuses a change of tables after which a pack that stays as it is has a mistake that it did not have,

@@ -53,10 +53,18 @@ impl Policy {
     pub(super) fn uses_ledgers_of(&self, entity: usize) -> bool {
         self.consequences()
             .any(|it| matches!(it, Consequence::Give { entity: holder, .. } if *holder == entity))
-            || self
-                .program
-                .reads_of(self.rules.iter().map(|rule| rule.condition))
-                .contains(&Read::Ledger(entity))
+            || self.reads_ledgers_of(entity)
+    }
+
+    pub(super) fn reads_ledgers_of(&self, entity: usize) -> bool {
+        self.program.reads_of(self.rules.iter().map(|rule| rule.condition)).contains(&Read::Ledger(entity))
+    }
+
+    pub(super) fn gives_rewards(&self) -> bool {
+        self.consequences().any(|it| {
+            matches!(*it, Consequence::Give { entity, ledger, .. }
+                if self.entities[entity].ledgers[ledger].kind == LedgerKind::Reward)
+        })
     }
 
     /// Does what the rules at these positions say. Whether that has changed anything.

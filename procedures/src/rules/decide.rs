@@ -118,6 +118,11 @@ impl Policy {
         Ok(self.answer_columns().map(|(_, told)| value(told)).collect())
     }
 
+    /// Whether the parameters are an event, at whatever time they may come.
+    pub(super) fn check_event(&self, parameters: &[u8]) -> Result<(), ParameterError> {
+        self.read_event(parameters, 0, Vec::new()).map(drop)
+    }
+
     /// `answer` is shown the decision, which is too large to be passed around.
     fn decide_here(
         &self,
@@ -127,7 +132,7 @@ impl Policy {
         answer: impl FnOnce(&Decided<'_>, &mut String),
     ) -> Result<(), Abort> {
         let event = self.read_event(parameters, tx.now_us(), take(&mut buffers.event))?;
-        if let Some(known) = self.repeated(tx, &event, parameters)? {
+        if let Some(known) = self.repeated(tx, &event)? {
             answer(&known, &mut buffers.text);
             return Ok(());
         }
@@ -160,7 +165,7 @@ impl Policy {
             return Err(ParameterError::value(name, home, "must not be NULL".to_string()).into());
         };
         let home = usize::from(home);
-        if let Some(known) = self.repeated(&mut tx.partition(home), &event, parameters)? {
+        if let Some(known) = self.repeated(&mut tx.partition(home), &event)? {
             answer(&known, &mut buffers.text);
             return Ok(());
         }
@@ -270,20 +275,14 @@ impl Policy {
 
     /// The decision about the same event, if it came before.
     #[inline]
-    fn repeated(
-        &self,
-        tx: &mut Tx<'_>,
-        event: &Event,
-        parameters: &[u8],
-    ) -> Result<Option<Box<Decided<'static>>>, Abort> {
-        event.id.map_or(Ok(None), |id| self.decided_before(tx, event, parameters, id))
+    fn repeated(&self, tx: &mut Tx<'_>, event: &Event) -> Result<Option<Box<Decided<'static>>>, Abort> {
+        event.id.map_or(Ok(None), |id| self.decided_before(tx, event, id))
     }
 
     fn decided_before(
         &self,
         tx: &mut Tx<'_>,
         event: &Event,
-        parameters: &[u8],
         id: DecisionId,
     ) -> Result<Option<Box<Decided<'static>>>, Abort> {
         let read = tx.read();
@@ -298,8 +297,6 @@ impl Policy {
                 // The first call may have had it, too, when no column took it yet.
                 && known.had(&self.event, *position)
                 && !(self.event.now_values.contains(position) && is_now())
-                // The column may have had another default then.
-                && !(known.ruleset != self.ruleset && self.has_got_default(parameters, *position))
         };
         if let Some(position) = (0..given).find(differs) {
             let (name, id) = (&self.event.names[position], self.event.id.expect("it is identified"));
@@ -310,13 +307,6 @@ impl Policy {
         }
         known.event = values;
         Ok(Some(Box::new(Decided { id, decision: known })))
-    }
-
-    /// Whether a call, whose parameters have been read once, has left that position to its `DEFAULT`.
-    fn has_got_default(&self, parameters: &[u8], position: usize) -> bool {
-        let is_null = |raw| value_of(&raw, self.event.parameters[position].column_type) == Ok(Value::Null);
-        let raw = ParamReader::new(parameters).ok().and_then(|mut reader| reader.nth(position)?.ok());
-        raw.is_none_or(is_null) && !self.event.defaults[position].is_null()
     }
 
     #[inline(always)]

@@ -183,10 +183,11 @@ fn enclosed(text: impl Into<String>) -> String {
     }
 }
 
-/// The same for a column's heading. A cell that is a truth is about all of `a && b`; any other can only be
+/// The same for a column's heading. A cell of truths is about all of `a && b`; any other can only be
 /// about `b`.
 fn operand(subject: &str, cell: &str) -> String {
-    let is_truth = matches!(cell.trim_start_matches(['=', '!', ' ']), "true" | "false");
+    let values = cell.strip_prefix("in ").unwrap_or(cell).split(['=', '!', ' ', '[', ',', ']']);
+    let is_truth = values.filter(|value| !value.is_empty()).all(|value| matches!(value, "true" | "false"));
     match enclosed(subject) {
         text if is_truth && text == subject && text.contains("&&") => format!("({text})"),
         text => text,
@@ -251,6 +252,7 @@ mod tests {
         let rules = read("km,a || b\n> 100 // far,false").expect("a table");
         assert_eq!(rules[0].when, "(km > 100 // far\n) && ((a || b) == false)");
         assert_eq!(read("a && b,action\nfalse,STOP").expect("a table")[0].when, "(a && b) == false");
+        assert_eq!(read("a && b,action\nin [false],STOP").expect("a table")[0].when, "(a && b) in [false]");
         assert_eq!(read("a && km,action\n> 5,STOP").expect("a table")[0].when, "a && km > 5");
     }
 

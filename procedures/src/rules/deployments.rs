@@ -249,28 +249,27 @@ fn propose(tx: &mut Tx<'_>, call: Propose) -> Result<(), Abort> {
     record(tx.store_mut(), &call.proposal, at)
 }
 
-fn lines<'t>(tx: &'t Tx<'_>, pack: &str) -> Vec<TollgateDeploymentsRef<'t>> {
-    let table = tx.tables()[usize::from(TollgateDeployments::ID)];
-    IndexKey::of(pack).rows(tx.store(), table, 0, 0).map(TollgateDeploymentsRef::from).collect()
+/// A pack's rows, the oldest first; none in data that has no table for them yet. `store`: partition 0.
+fn rows<'s>(store: &'s Store, pack: &str) -> Vec<TollgateDeploymentsRef<'s>> {
+    let Some(table) = store.catalog().find("TOLLGATE_DEPLOYMENTS") else { return Vec::new() };
+    IndexKey::of(pack).rows(store, table, 0, 0).map(TollgateDeploymentsRef::from).collect()
 }
 
 fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Vec<Deployment>, Abort> {
-    let lines = lines(tx, &pack);
-    Ok(lines[lines.len().saturating_sub(HISTORY_MAX)..].iter().filter_map(Deployment::from_row).collect())
+    let rows = rows(tx.store(), &pack);
+    Ok(rows[rows.len().saturating_sub(HISTORY_MAX)..].iter().filter_map(Deployment::from_row).collect())
 }
 
-/// A pack's whole history, also in data that has no table for it yet. `store`: partition 0.
-pub(crate) fn lines_of(store: &Store, pack: &str) -> Vec<Deployment> {
-    let Some(table) = store.catalog().find("TOLLGATE_DEPLOYMENTS") else { return Vec::new() };
-    let history = IndexKey::of(pack).rows(store, table, 0, 0).map(TollgateDeploymentsRef::from);
-    history.filter_map(|line| Deployment::from_row(&line)).collect()
+/// A pack's whole history. `store`: partition 0.
+pub(crate) fn history(store: &Store, pack: &str) -> Vec<Deployment> {
+    rows(store, pack).iter().filter_map(Deployment::from_row).collect()
 }
 
 /// Writes the line of the rules that are in force, if the history has none.
 pub(crate) fn begin_history(store: &mut Store, in_force: &Deployment) -> Result<(), Abort> {
     let tables = OwnTables::new(store.catalog());
     let tx = tables.tx(store, 0);
-    let is_new = lines(&tx, &in_force.pack)
+    let is_new = rows(tx.store(), &in_force.pack)
         .iter()
         .all(|line| line.kind() == KINDS[DeploymentKind::Proposal as usize].1);
     let since_us = tx.read().tollgate_rulesets().get(&in_force.pack, in_force.ruleset).map(|kept| kept.at());
@@ -281,7 +280,7 @@ pub(crate) fn begin_history(store: &mut Store, in_force: &Deployment) -> Result<
 pub(crate) fn record(store: &mut Store, line: &Deployment, now_us: i64) -> Result<(), Abort> {
     let tables = OwnTables::new(store.catalog());
     let tx = &mut tables.tx(store, now_us);
-    let serial = lines(tx, &line.pack).last().map_or(1, |last| last.serial() + 1);
+    let serial = rows(tx.store(), &line.pack).last().map_or(1, |last| last.serial() + 1);
     Ok(tx.tollgate_deployments().insert(TollgateDeployments {
         pack: &line.pack,
         serial,

@@ -1,11 +1,14 @@
 //! What one version of a pack says otherwise than another: by rule and key, whatever the layout and the
 //! comments.
 
-use super::{TEST_SUFFIX, hex, is_attachment, models::is_model};
+use super::{TEST_SUFFIX, definition::Members, hex, is_attachment, models::is_model};
 use rustc_hash::FxHashSet;
-use serde::Serialize;
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use sha2::{Digest, Sha256};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::Hash,
+};
 use tollgate_schema::catalog::PackDef;
 
 /// Something that was added, taken out or changed.
@@ -32,7 +35,8 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
             _ if is_model(file) => {
                 texts.map(|text| summary(text).map(|it| (String::new(), it)).into_iter().collect())
             }
-            _ => lines(texts).map(|lines| lines.map(|lines| (String::new(), lines)).into_iter().collect()),
+            _ => lines(texts, file.ends_with(".csv"))
+                .map(|lines| lines.map(|lines| (String::new(), lines)).into_iter().collect()),
         };
         for key in before.keys().chain(after.keys()).cloned().collect::<BTreeSet<_>>() {
             let (before, after) = (before.remove(&key), after.remove(&key));
@@ -40,6 +44,7 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
                 found.push(Difference { file: file.clone(), key, before, after });
             }
         }
+        found.extend(other_orders(file, texts));
     }
     found
 }
@@ -74,12 +79,76 @@ fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) 
     }
 }
 
-/// Of each text the lines that the other lacks; all of them if only their order differs.
-fn lines([before, after]: [&str; 2]) -> [Option<String>; 2] {
+/// The keys of a policy whose order counts: it is that of the procedure's parameters, or says which entity
+/// is the first.
+fn other_orders(file: &str, texts: [&str; 2]) -> Vec<Difference> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Door {
+        #[serde(alias = "record")]
+        body: Members<IgnoredAny>,
+    }
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Orders {
+        entities: Members<IgnoredAny>,
+        http: Door,
+        kafka: Door,
+    }
+    let [before, after] = texts.map(|text| {
+        let Orders { entities, http, kafka } = toml::from_str(text).unwrap_or_default();
+        [entities, http.body, kafka.body]
+            .map(|members| Vec::from_iter(members.0.into_iter().map(|(name, _)| name)))
+    });
+    let orders = ["entities", "http.body", "kafka.record"].into_iter().zip(before.iter().zip(&after));
+    let difference = |(key, (before, after)): (&str, (&Vec<String>, &Vec<String>))| Difference {
+        file: file.to_string(),
+        key: format!("{key} order"),
+        before: Some(before.join(", ")),
+        after: Some(after.join(", ")),
+    };
+    orders.filter(|(_, (before, after))| has_moved(before, after)).map(difference).collect()
+}
+
+/// Whether what both have stands in another order.
+fn has_moved<T: Eq + Hash>(before: &[T], after: &[T]) -> bool {
+    let [in_before, in_after] = [before, after].map(FxHashSet::from_iter);
+    before.iter().filter(|it| in_after.contains(it)).ne(after.iter().filter(|it| in_before.contains(it)))
+}
+
+/// Of each text the lines that the other lacks. All of them if only their order differs, or that of a table's
+/// rows does, of which the first may count.
+fn lines([before, after]: [&str; 2], is_table: bool) -> [Option<String>; 2] {
     let own = [(before, after), (after, before)].map(|(text, other)| {
         let other: FxHashSet<&str> = other.lines().collect();
         let own: Vec<&str> = text.lines().filter(|line| !other.contains(line)).collect();
         (!own.is_empty()).then(|| own.join("\n"))
     });
-    if own == [None, None] { [before, after].map(|text| Some(text.to_string())) } else { own }
+    let has_other_order =
+        is_table && has_moved(&Vec::from_iter(before.lines()), &Vec::from_iter(after.lines()));
+    if own == [None, None] || has_other_order {
+        [before, after].map(|text| Some(text.to_string()))
+    } else {
+        own
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_order_is_told_where_it_counts() {
+        let told = |file: &str, texts: [&str; 2]| {
+            let [before, after] =
+                texts.map(|text| PackDef { name: "p".into(), files: vec![(file.into(), text.into())] });
+            Vec::from_iter(
+                between(&before, &after).into_iter().map(|it| format!("{}: {}", it.key, it.after.unwrap())),
+            )
+        };
+        let [one, other] = ["http.body = { a = 'a', b = 'b' }", "http.body = { b = 'b', a = 'a' }"];
+        assert_eq!(told("p.toml", [one, other]), ["http.body order: b, a"]);
+        assert_eq!(told("t.csv", ["km\n1\n2", "km\n1\n3\n2"]), [": 3"]);
+        assert_eq!(told("t.csv", ["km\n1\n2", "km\n2\n1\n3"]), [": km\n2\n1\n3"]);
+    }
 }

@@ -92,9 +92,8 @@ pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Poli
     let seen = Observations::decode(&policy.program, &decision.seen);
     let case = seen.as_ref().map(|seen| Case { event: &event, at_us: decision.at_us, seen });
     let judgement = &decision.judgement;
-    let hits: Vec<&Rule> = policy.rules.iter().filter(|rule| has_hit(rule, judgement)).collect();
-    let ruling = policy.ruling(hits.iter().copied(), judgement.outcome);
-    let grounds = case.as_ref().ok().and_then(|case| grounds(policy, case, judgement, &hits));
+    let (hits, ruling) = hits_of(policy, judgement);
+    let grounds = case.as_ref().ok().and_then(|case| grounds(policy, case, judgement, &hits, ruling));
     explained.extend(grounds.as_ref().map(|grounds| ("grounds".to_string(), json!(grounds))));
     explained.insert("sentence".to_string(), sentence(decision, grounds).into());
     match case {
@@ -260,6 +259,13 @@ fn has_hit(rule: &Rule, judgement: &Judgement<'_>) -> bool {
     judgement.rules.iter().any(|hit| *hit == rule.name)
 }
 
+/// The rules that hit, and who of them has lost.
+fn hits_of<'p>(policy: &'p Policy, judgement: &Judgement<'_>) -> (Vec<&'p Rule>, Ruling<'p>) {
+    let hits = Vec::from_iter(policy.rules.iter().filter(|rule| has_hit(rule, judgement)));
+    let ruling = policy.ruling(hits.iter().copied(), judgement.outcome);
+    (hits, ruling)
+}
+
 /// The grounds of a decision that has some, if that very policy has made it.
 pub fn grounds_by(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Texts> {
     let judgement = &decision.judgement;
@@ -269,14 +275,19 @@ pub fn grounds_by(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Text
     }
     let (event, seen) =
         (decision.event_for(&policy.event), Observations::decode(&policy.program, &decision.seen).ok()?);
-    let hits: Vec<&Rule> = policy.rules.iter().filter(|rule| has_hit(rule, judgement)).collect();
-    grounds(policy, &Case { event: &event, at_us: decision.at_us, seen: &seen }, judgement, &hits)
+    let (hits, ruling) = hits_of(policy, judgement);
+    grounds(policy, &Case { event: &event, at_us: decision.at_us, seen: &seen }, judgement, &hits, ruling)
 }
 
 /// What speaks for a decision, where its reasons would mislead: some are of rules that do not, or a rule with
 /// an action has none. A rule without a reason is named.
-fn grounds(policy: &Policy, case: &Case<'_>, judgement: &Judgement<'_>, hits: &[&Rule]) -> Option<Texts> {
-    let ruling = policy.ruling(hits.iter().copied(), judgement.outcome);
+fn grounds(
+    policy: &Policy,
+    case: &Case<'_>,
+    judgement: &Judgement<'_>,
+    hits: &[&Rule],
+    ruling: Ruling<'_>,
+) -> Option<Texts> {
     let (standing, others): (Vec<&Rule>, _) = hits.iter().partition(|rule| ruling.speaks_for_it(rule));
     let lacks_one = standing.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());
     if others.is_empty() && (!lacks_one || judgement.reasons.is_empty()) {

@@ -12,7 +12,7 @@ use tollgate_schema::catalog::{Catalog, TableDef, TableId};
 /// In lower case.
 type Names = BTreeSet<String>;
 
-fn names_in(text: &str) -> impl Iterator<Item = String> {
+fn lower_case_words(text: &str) -> impl Iterator<Item = String> {
     words(text).map(str::to_ascii_lowercase)
 }
 
@@ -76,8 +76,10 @@ impl Exposure {
         let columns = |table: &TableDef| {
             Vec::from_iter(table.visible().iter().map(|it| (it.name.to_ascii_lowercase(), it.personal)))
         };
-        let lets =
-            policy.lets.iter().map(|(name, text)| (name.to_ascii_lowercase(), names_in(text).collect()));
+        let lets = policy
+            .lets
+            .iter()
+            .map(|(name, text)| (name.to_ascii_lowercase(), lower_case_words(text).collect()));
         let severities = Vec::from_iter(
             policy.rules.iter().filter_map(|rule| Some(program.value_as_written(rule.severity?))),
         );
@@ -91,8 +93,8 @@ impl Exposure {
             ruleset: policy.ruleset,
             tables: tables_of(policy, catalog).map(|table| (table.name.clone(), columns(table))).collect(),
             lets: lets.collect(),
-            in_reasons: program.placeholders().flat_map(names_in).collect(),
-            in_severities: severities.iter().flat_map(|text| names_in(text)).collect(),
+            in_reasons: program.placeholders().flat_map(lower_case_words).collect(),
+            in_severities: severities.iter().flat_map(|text| lower_case_words(text)).collect(),
             text_columns: text_columns.map(|(name, _)| name.clone()).collect(),
             keys: policy.entities.iter().map(|entity| (entity.name.clone(), name(entity.value))).collect(),
             id: event.id.map(name),
@@ -165,6 +167,6 @@ impl PersonalNames {
     /// Whether a word of an expression is one of the names.
     pub(super) fn is_in(&self, expression: &str) -> bool {
         self.has_any_name
-            || !self.names.is_empty() && names_in(expression).any(|name| self.names.contains(&name))
+            || !self.names.is_empty() && lower_case_words(expression).any(|name| self.names.contains(&name))
     }
 }

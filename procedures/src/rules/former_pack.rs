@@ -1,5 +1,5 @@
 //! A pack as it was when it made some decision, compiled again over the tables of its time. Explanations
-//! judge by it, and masks learn from it what its texts show. Never knows: the tables of today.
+//! judge by it, and masks learn from it what its texts show. Never knows: where rulesets are kept.
 
 use super::{Policy, compile, decisions::KeptRuleset, exposure::Exposure, stored::StoredDecision};
 use tollgate_schema::{catalog::Catalog, ddl};

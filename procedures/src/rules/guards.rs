@@ -152,6 +152,17 @@ impl Policy {
         self.rules.iter().filter(is_open).map(|rule| rule.name.as_str()).collect()
     }
 
+    /// Its rules that another version has, too, and has demoted: the position of each, and its guard there.
+    pub(super) fn demoted_in(&self, other: &Policy) -> Vec<(usize, Guard)> {
+        let demoted = other.rules.iter().filter(|rule| rule.is_demoted());
+        demoted.filter_map(|rule| self.position_of_same(other, rule).zip(rule.guard)).collect()
+    }
+
+    /// Where it has a rule of another version unchanged.
+    fn position_of_same(&self, other: &Policy, rule: &Rule) -> Option<usize> {
+        self.rules.iter().position(|own| own.name == rule.name && self.gist(own) == other.gist(rule))
+    }
+
     /// What decides how much a rule declines: its points, its action, its condition and the definitions in
     /// that.
     fn gist<'p>(&'p self, rule: &'p Rule) -> (i64, Option<&'p str>, Vec<&'p str>) {
@@ -173,7 +184,7 @@ pub fn inherited(pack: &str, [before, after]: [&Policies; 2], now_us: i64) -> By
         let Some(new) = after.get(pack, &old.name) else { continue };
         let guarded = old.rules.iter().filter_map(|rule| Some((rule, rule.guard?)));
         for (rule, guard) in guarded.filter(|(_, guard)| guard.is_demoted || now_us < guard.until_us) {
-            if new.rules.iter().any(|known| known.name == rule.name && new.gist(known) == old.gist(rule)) {
+            if new.position_of_same(old, rule).is_some() {
                 guards.entry(old.name.clone()).or_default().insert(rule.name.clone(), guard);
             }
         }

@@ -386,7 +386,13 @@ impl Events<'_> {
         let own = own.map(|id| self.policy.decision_id(&id.to_string()));
         let id = own.or_else(|| parse_id(&self.column(row, Fill::Told(Told::Id))?.to_string()));
         let Some(id) = id else { return self.made_at_its_time(row) };
-        Ok(self.policy.own_tables.decision(self.store, &id)?.map(|decision| (id, decision)))
+        // A row that was loaded may have the id of another customer's event.
+        let (home, key) = (self.policy.home(), self.column(row, Fill::Value(self.policy.home())));
+        let is_its = |decision: &StoredDecision<'_>| {
+            !decision.had(&self.policy.event, home)
+                || decision.event_for(&self.policy.event).get(home) == key.as_ref()
+        };
+        Ok(self.policy.own_tables.decision(self.store, &id)?.filter(is_its).map(|decision| (id, decision)))
     }
 
     /// A row without any id leads to its decision if its time is that of the decision.

@@ -152,12 +152,22 @@ impl Policy {
         })
     }
 
-    pub(super) fn has_label(&self, store: &Store, id: &DecisionId, column: usize) -> Result<bool, Abort> {
-        let Some(known) = self.decision_in(store, id)? else { return Ok(false) };
+    /// What an event's row has in that column, unless that is NULL or its default.
+    pub(super) fn label_of(
+        &self,
+        store: &Store,
+        id: &DecisionId,
+        column: usize,
+    ) -> Result<Option<String>, Abort> {
+        let Some(known) = self.decision_in(store, id)? else { return Ok(None) };
         let (table, row) = (store.catalog().table(self.event.table), self.event_row(store, &known.decision)?);
-        Ok(row.is_some_and(|row| {
-            record::column_value(table, row.as_ref(), column) != table.columns[column].default
-        }))
+        let label = row.map(|row| record::column_value(table, row.as_ref(), column));
+        Ok(label.filter(|it| !it.is_null() && *it != table.columns[column].default).map(|it| it.to_string()))
+    }
+
+    pub(super) fn is_labelled_as_fraud(&self, store: &Store, id: &DecisionId) -> Result<bool, Abort> {
+        let Some(column) = self.event.label else { return Ok(false) };
+        Ok(self.is_fraud(self.label_of(store, id, column)?.as_deref()))
     }
 
     /// An event of another customer may have that id, too. To call both a fraud would refuse an honest one's
@@ -223,7 +233,7 @@ impl Policy {
         let Some(old) = self.event_row(store, decision)? else { return Ok(None) };
         let table = store.catalog().table(self.event.table);
         let mut values = record::decode_row(table, old.as_ref());
-        values[column] = label.map_or(Value::Null, Value::from);
+        values[column] = label.map_or_else(|| table.columns[column].default.clone(), Value::from);
         let mut new = RowBuf::default();
         record::encode_row(table, &values, decision.decided_us, &mut new.fixed, &mut new.tail)
             .map_err(|error| Abort::Row(error.to_string()))?;
@@ -241,6 +251,8 @@ impl Policy {
         let id = self.event.id.and_then(|id| Some((self.event.column_of(id)?, value(id))));
         let is_it =
             |row: RowRef<'_>| id.is_none_or(|(column, id)| record::column_value(table, row, column) == *id);
+        // An UPDATE may have given it another time.
+        let moved = |rows: Timeline<'_>| id.and_then(|_| newest_row(rows, is_it));
         let mut found = None;
         match RowPath::of(&self.event, table) {
             Some(RowPath::PrimaryKey(values)) => {
@@ -251,26 +263,35 @@ impl Policy {
                 })?;
             }
             Some(RowPath::Timeline { key, path: HistoryPath { table, index, time_offset, .. } }) => {
-                Timeline { stores: &[store], table, index, key: value(key) }.visit(decision.at_us, |row| {
+                let rows = Timeline { stores: &[store], table, index, key: value(key) };
+                rows.visit(decision.at_us, |row| {
                     let is_then = row.integer(time_offset, 8) == decision.at_us;
                     found = (is_then && is_it(row)).then(|| row.to_buf());
                     is_then && found.is_none()
                 });
+                found = found.or_else(|| moved(rows));
             }
             Some(RowPath::History { key }) => {
                 let rows =
                     Timeline { stores: &[store], table: self.event.table, index: None, key: value(key) };
                 let (time, at) = (self.event.column_of(self.event.time), Value::Timestamp(decision.at_us));
-                rows.visit(i64::MAX, |row| {
-                    let is_then = time.is_none_or(|time| record::column_value(table, row, time) == at);
-                    found = (is_then && is_it(row)).then(|| row.to_buf());
-                    found.is_none()
-                });
+                let is_then =
+                    |row: RowRef<'_>| time.is_none_or(|time| record::column_value(table, row, time) == at);
+                found = newest_row(rows, |row| is_then(row) && is_it(row)).or_else(|| moved(rows));
             }
             None => {}
         }
         Ok(found)
     }
+}
+
+fn newest_row(rows: Timeline<'_>, is_wanted: impl Fn(RowRef<'_>) -> bool) -> Option<RowBuf> {
+    let mut found = None;
+    rows.visit(i64::MAX, |row| {
+        found = is_wanted(row).then(|| row.to_buf());
+        found.is_none()
+    });
+    found
 }
 
 /// How an event's row is found by the event's values, each named by its position.

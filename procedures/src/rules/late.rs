@@ -23,7 +23,8 @@ const DECISIONS_MAX: usize = 32;
 /// A decision about a younger event.
 pub(super) struct Overtaker {
     decided: Decided<'static>,
-    row: RowBuf,
+    /// Its own row, and those of its time that came after it.
+    unseen: Vec<RowBuf>,
 }
 
 impl Policy {
@@ -46,17 +47,18 @@ impl Policy {
         };
         let key = encoded(&late.event[self.home()], self.entities[0].key_type);
         let rows = store.history_bytes(self.event.table, &key).take(DECISIONS_MAX);
-        let mut found = Vec::new();
-        for row in rows.take_while(
-            |row| matches!(value(*row, self.event.time), Value::Timestamp(at_us) if at_us > late.at_us),
-        ) {
+        let time = |row| value(row, self.event.time);
+        let is_younger = |row| matches!(time(row), Value::Timestamp(at_us) if at_us > late.at_us);
+        let (younger, mut found) = (Vec::from_iter(rows.take_while(|row| is_younger(*row))), Vec::new());
+        for (place, &row) in younger.iter().enumerate() {
             let id = value(row, self.event.id.expect("it was checked"));
             let Some(decided) =
                 self.decision_in(store, &self.decision_id(&text_of(&id).unwrap_or_default()))?
             else {
                 continue;
             };
-            let overtaker = Overtaker { decided, row: row.to_buf() };
+            let unseen = younger[..=place].iter().filter(|other| time(**other) == time(row));
+            let overtaker = Overtaker { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
             if self.judge_again(partitions, home, &overtaker).action
                 == overtaker.decided.decision.judgement.action
             {
@@ -99,7 +101,7 @@ impl Policy {
     ) -> Judgement<'_> {
         let (stores, decision) = (partitions.stores(), &overtaker.decided.decision);
         let facts = StoredFacts::new(self, stores[home], &stores, &decision.event, partitions.now_us);
-        let facts = WithoutRow { facts, row: overtaker.row.as_ref() };
+        let facts = WithoutRows { facts, rows: &overtaker.unseen };
         self.evaluate(
             &decision.event,
             decision.at_us,
@@ -111,13 +113,13 @@ impl Policy {
     }
 }
 
-/// An event is not among those before it.
-struct WithoutRow<'a> {
+/// An event has seen neither itself nor what came after it.
+struct WithoutRows<'a> {
     facts: StoredFacts<'a>,
-    row: RowRef<'a>,
+    rows: &'a [RowBuf],
 }
 
-impl Facts for WithoutRow<'_> {
+impl Facts for WithoutRows<'_> {
     fn is_known(&self, entity: usize) -> bool {
         self.facts.is_known(entity)
     }
@@ -137,7 +139,8 @@ impl Facts for WithoutRow<'_> {
         until_us: i64,
         mut visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        self.facts.visit_history(entity, history, until_us, |row| row == self.row || visit(row));
+        let is_unseen = |row| self.rows.iter().any(|unseen| unseen.as_ref() == row);
+        self.facts.visit_history(entity, history, until_us, |row| is_unseen(row) || visit(row));
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {

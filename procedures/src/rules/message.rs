@@ -93,7 +93,7 @@ fn value_of(raw: &str, reading: Reading, parameter: &Parameter) -> Result<Value,
 
 /// Who issued a card. NULL for what is no card's number: a token, or so short that six digits give it away.
 pub(super) fn bin(number: &str) -> Value {
-    let digits = number.replace([' ', '-'], "");
+    let digits = number.replace(super::tokens::SEPARATORS, "");
     let is_card = digits.len() >= 12 && digits.bytes().all(|byte| byte.is_ascii_digit());
     if is_card { Value::from(&digits[..6]) } else { Value::Null }
 }

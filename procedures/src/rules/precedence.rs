@@ -49,8 +49,7 @@ impl Ruling<'_> {
     }
 
     /// Whether a rule that hit writes what it says. Who is allowed past a rule is not punished by it, and
-    /// whom a final rule stops gains nothing; a plain rule that another one overrules still counts its
-    /// points.
+    /// whom a final rule stops gains nothing; a plain rule that another one overrules still writes.
     pub(super) fn lets_write(self, rule: &Rule) -> bool {
         match rule.precedence {
             Precedence::Plain => !self.is_waived(rule),
@@ -69,6 +68,7 @@ impl Ruling<'_> {
 }
 
 impl Policy {
+    /// Of a decision with that outcome, in which those rules have hit.
     pub(super) fn ruling<'r>(&self, hits: impl Iterator<Item = &'r Rule>, outcome: Outcome) -> Ruling<'_> {
         Ruling {
             policy: self,

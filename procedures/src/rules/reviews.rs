@@ -218,7 +218,7 @@ impl<'a, 's> Queue<'a, 's> {
         })?;
         // A chargeback that has come meanwhile knows better than a reviewer.
         if let (Some(verdict), Ok(column)) = (&call.verdict, self.policy.label_column(None))
-            && !self.policy.has_label(self.partitions.store(partition), &id, column)?
+            && self.policy.label_of(self.partitions.store(partition), &id, column)?.is_none()
         {
             self.policy.label_in(&mut self.partitions, partition, &id, column, Some(verdict))?;
         }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateRuns},
+    builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef, TollgateRuns},
     own_call::own_call,
     transaction::{MultiTx, Outcome},
 };
@@ -23,13 +23,26 @@ pub struct Schedule {
     /// From midnight.
     pub(super) offset_us: i64,
     pub(super) zone: Option<Zone>,
+    /// The three in words: `every 1d at 3h Europe/Vienna`. A run counts only for the times that it was made
+    /// by.
+    pub(super) times: String,
 }
 
+/// What clocks are put back by in autumn.
+const HOUR_US: i64 = 3_600_000_000;
+
 impl Schedule {
-    /// The start of the period that a moment is in, as clocks in the zone show it.
+    /// The start of the period that a moment is in. That of a long period is as clocks in the zone show it,
+    /// so that a day has one run however long it is. A short one's is in UTC, for the hour that comes twice
+    /// has its runs both times.
     pub fn period_us(&self, now_us: i64) -> i64 {
         let local_us = now_us + self.zone.as_ref().map_or(0, |zone| zone.offset_us(now_us));
-        local_us - (local_us - self.offset_us).rem_euclid(self.every_us)
+        (if self.is_short() { now_us } else { local_us })
+            - (local_us - self.offset_us).rem_euclid(self.every_us)
+    }
+
+    fn is_short(&self) -> bool {
+        self.every_us <= HOUR_US
     }
 
     /// An entity's *turn*: a moment of the period that follows from its key alone. Nobody waits for it, but
@@ -52,7 +65,8 @@ own_call! {
 }
 
 own_call! {
-    /// Answers whether the run of that period is still to be done. A new policy waits for its next period.
+    /// Answers whether the run of that period is still to be done. A policy that is new, or whose
+    /// times have changed, waits for its next period.
     ScheduleRecord("@ScheduleRecord") -> bool {
         policy: PolicyName,
         period_us: i64,
@@ -61,8 +75,8 @@ own_call! {
 }
 
 impl Policy {
-    /// The entities that have a row, or events that the rules read. `views`: of this policy's catalogue.
-    /// `pause` is called for each row.
+    /// The entities that have a row, or events or entries of ledgers that the rules read. `views`: of this
+    /// policy's catalogue. `pause` is called for each row.
     pub fn keys(&self, views: &[Frozen], pause: &mut dyn FnMut()) -> Result<Vec<String>, Abort> {
         self.own_schedule()?;
         let read = self.entities[0].histories_read(0, &self.program);
@@ -74,6 +88,16 @@ impl Policy {
             for row in view.scan(id) {
                 pause();
                 keys.extend(text_of(&column_value(table, row.row(), column)).map(String::from));
+            }
+        }
+        if self.reads_ledgers_of(0) {
+            let (table, ledgers) = (self.own_tables.number(TollgateLedgers::ID), &self.entities[0].ledgers);
+            for row in views.iter().flat_map(|view| view.scan(table)) {
+                pause();
+                let entry = TollgateLedgersRef::from(row.row());
+                if ledgers.iter().any(|ledger| ledger.full_name == entry.ledger()) {
+                    keys.insert(entry.holder().to_string());
+                }
             }
         }
         Ok(keys.into_iter().collect())
@@ -136,14 +160,21 @@ pub(super) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
 
 pub(super) fn record(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleRecord) -> Result<bool, Abort> {
     let (policy, tx) = (policies.find(&call.policy)?, &mut tx.partition(0));
-    if call.is_done {
-        tx.tollgate_runs().delete(&policy.progress_name())?;
+    let schedule = policy.own_schedule()?;
+    let name = &format!("{} {}", policy.full_name, schedule.times);
+    let last_run = |name: &str| tx.read().tollgate_runs().get(name).map(|run| run.period_start());
+    // An earlier release has kept no times, and all periods by the zone's clocks.
+    let last_us = last_run(name).or_else(|| last_run(&policy.full_name).filter(|_| !schedule.is_short()));
+    if !call.is_done && last_us.is_some() {
+        return Ok(last_us < Some(call.period_us));
     }
-    let policy = &policy.full_name;
-    let last_us = tx.read().tollgate_runs().get(policy).map(|run| run.period_start());
-    if call.is_done || last_us.is_none() {
-        tx.tollgate_runs().upsert(TollgateRuns { policy, period_start: call.period_us })?;
-        return Ok(false);
+    let is_its = |row: &&str| row.split(' ').next() == Some(&policy.full_name);
+    let rows = Vec::from_iter(
+        tx.read().tollgate_runs().scan().map(|run| run.policy()).filter(is_its).map(String::from),
+    );
+    for row in rows {
+        tx.tollgate_runs().delete(&row)?;
     }
-    Ok(last_us < Some(call.period_us))
+    tx.tollgate_runs().insert(TollgateRuns { policy: name, period_start: call.period_us })?;
+    Ok(false)
 }

@@ -57,22 +57,14 @@ impl Scoring {
     /// No event gets a higher score by these rules: a group has its limit, and of a table's rows only the
     /// first may count.
     pub(super) fn highest_score(&self, rules: &[Rule]) -> i16 {
-        let of_group = |group: Option<usize>| {
-            let (mut points, mut of_tables) = (0, BTreeMap::new());
-            for rule in rules.iter().filter(|rule| rule.group == group && rule.points > 0) {
-                match rule.first_of {
-                    Some(table) => {
-                        let most = of_tables.entry(table).or_insert(0);
-                        *most = rule.points.max(*most);
-                    }
-                    None => points += rule.points,
-                }
-            }
-            points + of_tables.values().sum::<i64>()
-        };
-        let grouped =
-            self.groups.iter().enumerate().map(|(group, (_, most))| of_group(Some(group)).min(*most));
-        let points = grouped.fold(of_group(None), i64::saturating_add).max(self.points_min);
+        let mut best_rows: BTreeMap<_, &Rule> = BTreeMap::new();
+        let giving = || rules.iter().filter(|rule| rule.points > 0);
+        for row in giving().filter(|rule| rule.first_of.is_some()) {
+            let best = best_rows.entry((row.first_of, row.group)).or_insert(row);
+            *best = std::cmp::max_by_key(*best, row, |row| row.points);
+        }
+        let alone = giving().filter(|rule| rule.first_of.is_none());
+        let points = self.points(alone.chain(best_rows.into_values())).max(self.points_min);
         // The score need not rise with the points.
         self.scores[..=(points - self.points_min) as usize].iter().copied().max().unwrap_or(0)
     }

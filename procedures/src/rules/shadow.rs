@@ -2,7 +2,8 @@
 //! it would have done is kept with the decision. It is given no way to write.
 
 use super::{
-    Finding, Policy, buffers::Buffers, compile, facts::StoredFacts, is_attachment, stored::ShadowJudgement,
+    CompiledPack, Finding, Policy, buffers::Buffers, compile, facts::StoredFacts, is_attachment,
+    stored::ShadowJudgement,
 };
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
@@ -67,17 +68,14 @@ pub fn with(pack: &PackDef, files: &[(String, String)]) -> PackDef {
     PackDef { name: pack.name.clone(), files }
 }
 
-/// Gives the policies of a pack their shadows. What is found on the way.
+/// Gives the policies of a pack their shadows. The shadow's errors and mistakes are answered.
 pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy]) -> Vec<Finding> {
-    let shadows = match pack_of(pack).map(|shadow| compile(catalog, &shadow)) {
+    let of_shadow = |found: Finding| Finding { file: format!("{PREFIX}{}", found.file), ..found };
+    let CompiledPack { policies: shadows, warnings, .. } = match pack_of(pack).map(|it| compile(catalog, &it))
+    {
         None => return Vec::new(),
-        Some(Ok(compiled)) => compiled.policies,
-        Some(Err(found)) => {
-            return found
-                .into_iter()
-                .map(|found| Finding { file: format!("{PREFIX}{}", found.file), ..found })
-                .collect();
-        }
+        Some(Ok(compiled)) => compiled,
+        Some(Err(found)) => return found.into_iter().map(of_shadow).collect(),
     };
     let refusal = |message| vec![Finding::of_file(PREFIX, 1, 1, message)];
     for mut shadow in shadows.into_iter().filter(Policy::keeps_decisions) {
@@ -94,6 +92,10 @@ pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
         }
         policy.is_local &= !super::policy::reads_elsewhere(&shadow.entities, &shadow.program);
         shadow.lists.iter_mut().for_each(|list| list.is_provisional = true);
+        // Its deployment would leave them so.
+        for (rule, guard) in shadow.demoted_in(policy) {
+            shadow.rules[rule].guard = Some(guard);
+        }
         policy.shadow = Some(Shadow(Box::new(shadow)));
     }
     if policies.iter().all(|policy| policy.shadow.is_none()) {
@@ -101,5 +103,10 @@ pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
             "none of its policies is called like one in force that keeps its decisions".to_string(),
         );
     }
-    Vec::new()
+    warnings.into_iter().filter(|found| found.is_mistake).map(of_shadow).collect()
+}
+
+/// Whether something was found in the shadow, and not in the pack in force.
+pub(super) fn is_about_it(found: &Finding) -> bool {
+    found.file.starts_with(PREFIX)
 }

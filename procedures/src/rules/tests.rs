@@ -1,5 +1,7 @@
 //! The packs that come with the server, as their users have them.
 
+mod behind;
+mod erasure;
 mod lifecycle;
 mod lifetimes;
 mod noon;

@@ -11,7 +11,7 @@ use crate::{
     abort::Abort,
     builtin::tables::{Tables, TollgateTimers, TollgateTimersRef},
     own_call::{message, own_call},
-    transaction::{MultiTx, Tx},
+    transaction::{MultiTx, Outcome, Tx},
 };
 use std::ops::Bound;
 use tollgate_schema::value::Value;
@@ -86,16 +86,19 @@ pub(super) fn fire(policies: &Policies, tx: &mut MultiTx<'_>, _: TimersFire) -> 
         tx.partition(partition).tollgate_timers().delete(&id, delay_us)?;
         // The event may have been erased since, or the rules taken out.
         let Some(decision) = tables.decision(tx.stores()[partition], &id)? else { continue };
-        let mut follow_ups =
-            policies.get(&decision.pack, &decision.policy).into_iter().flat_map(|policy| &policy.follow_ups);
-        let Some(FollowUp { rules, .. }) = follow_ups.find(|known| known.delay_us == delay_us) else {
+        let Some(policy) = policies.get(&decision.pack, &decision.policy) else { continue };
+        let Some(FollowUp { rules, .. }) = policy.follow_ups.iter().find(|known| known.delay_us == delay_us)
+        else {
             continue;
         };
         let (mut values, judgement) = (decision.event_for(&rules.event), &decision.judgement);
         values.push(Value::from(&*judgement.action));
         let at_us = decision.at_us.saturating_add(delay_us);
+        // What has turned out to be fraud meanwhile earns as little as what was refused.
+        let is_fraud = rules.gives_rewards() && policy.is_labelled_as_fraud(tx.stores()[partition], &id)?;
+        let outcome = if is_fraud { Outcome::Reject } else { judgement.outcome };
         let done = Partitions::all(tx, rules)
-            .attempt(|partitions| rules.judge_unasked(partitions, id, values, at_us, judgement.outcome));
+            .attempt(|partitions| rules.judge_unasked(partitions, id, values, at_us, outcome));
         report.failures.extend(
             done.err().map(|error| format!("{} after decision {}: {error}", rules.full_name, hex(&id))),
         );

@@ -29,6 +29,9 @@ const PREFIX: &str = "tok_";
 /// The length of every token: the prefix, and 128 bits in hexadecimal.
 pub(super) const TOKEN_BYTES: usize = PREFIX.len() + 32;
 
+/// What people group digits by. It is no part of a number.
+pub(super) const SEPARATORS: [char; 7] = [' ', '+', '-', '.', '/', '(', ')'];
+
 /// There are few card numbers, so a token is only as hard to reverse as its key is to guess.
 const KEY_BYTES_MIN: usize = 32;
 
@@ -68,7 +71,7 @@ impl TokenKey {
         if number.len() > TOKEN_BYTES {
             return None;
         }
-        let plain = number.replace([' ', '+', '-', '.', '/', '(', ')'], "").to_ascii_uppercase();
+        let plain = number.replace(SEPARATORS, "").to_ascii_uppercase();
         let is_number = !plain.is_empty() && plain.bytes().all(|byte| byte.is_ascii_alphanumeric());
         is_number.then(|| format!("{PREFIX}{}", self.digest(&plain)))
     }

@@ -1,16 +1,17 @@
 //! What a start makes of the schemas and packs that it is given as files. It does what they say anew, as a
-//! deployment would, and undoes nothing that people have done to the running server. Never knows: files.
+//! deployment would; what people have done to the running server stays unless they say something new of that
+//! very thing. Never knows: files.
 
 use super::{SchemaChange, SchemaChangeError, declared_last};
 use crate::{
     registry::Registry,
     rules::{
         self, CompiledCatalog, conflicts,
-        deployments::{self, DeploymentKind},
-        guards,
+        deployments::{self, Deployment, DeploymentKind},
+        guards, pack_schema,
     },
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TableDef},
     ddl::{self, Declarations},
@@ -30,7 +31,8 @@ impl SchemaChange {
     ///
     /// A member of a cluster brings its schemas in when it leads, which may be long after it was given them
     /// at `given_us`. A pack that was deployed since then stays, and its tables only get what they lack. One
-    /// whose files somebody has tried since a start last found them changed stays altogether.
+    /// whose files somebody has tried since a start last found them changed, or that wait as a proposal,
+    /// stays altogether.
     pub fn by_schemas(
         registry: &Registry,
         store: &Store,
@@ -81,7 +83,7 @@ struct Start<'a> {
     present: Declarations,
     /// What is not done again, if the files say the same.
     settled: Declarations,
-    /// The keys of what a younger deployment has settled.
+    /// The keys of what is not done, except that tables get what they lack.
     later: BTreeSet<String>,
     /// What the next start finds as its `last`.
     record: Declarations,
@@ -93,7 +95,8 @@ impl<'a> Start<'a> {
     fn new(store: &'a Store, declared: &'a Declarations, last: &'a Declarations) -> Start<'a> {
         let (data, mut settled) = (store.catalog(), last.clone());
         // What a deployment has brought since the last start is not new.
-        let deployed = data.packs.iter().flat_map(|pack| rules::declarations_in_force(data, pack, pack));
+        let deployed =
+            data.packs.iter().flat_map(|pack| pack_schema::declarations_in_force(data, pack, pack));
         settled.extend(deployed.filter(|(key, text)| declared.get(key) == Some(text)));
         let (present, record) = (ddl::declarations(data), declared.clone());
         Start {
@@ -115,18 +118,22 @@ impl<'a> Start<'a> {
         }
         let data = self.store.catalog();
         let in_force = data.packs.iter().find(|known| known.name == pack.name);
-        let (ruleset, lines) = (rules::ruleset(pack), deployments::lines_of(self.store, &pack.name));
+        let (ruleset, lines) = (rules::ruleset(pack), deployments::history(self.store, &pack.name));
         let differs = in_force.is_none_or(|known| rules::ruleset(known) != ruleset);
-        // An earlier release has not kept the moment; its files were there when they were last deployed.
-        let deployed_us = || {
-            let earlier = rules::ruleset(ddl::parse(self.last.get(&key)?).ok()?.packs.first()?);
-            let mut deployments = lines.iter().filter(|line| line.kind == DeploymentKind::Deployment);
-            deployments.rfind(|line| line.ruleset == earlier.0).map(|line| line.at_us)
+        let since_us = match self.last.get(&key) {
+            Some(files) => self
+                .last
+                .get(&since)
+                .and_then(|text| text.parse().ok())
+                .or_else(|| deployed_us(files, &lines)),
+            // The configuration names a pack that was only deployed so far.
+            None => in_force.map(|_| i64::MIN),
         };
-        let since_us = self.last.get(&since).and_then(|text| text.parse().ok()).or_else(deployed_us);
-        let is_tried =
-            lines.iter().any(|line| line.ruleset == ruleset.0 && line.at_us > since_us.unwrap_or(i64::MAX));
-        let keys = Vec::from_iter(rules::declaration_keys(pack).chain([key]));
+        let waiting = lines.iter().rev().take_while(|line| !line.puts_in_force());
+        let proposals = waiting.filter(|line| line.kind == DeploymentKind::Proposal);
+        let recent = lines.iter().filter(|line| since_us.is_some_and(|since_us| line.at_us > since_us));
+        let is_tried = recent.chain(proposals).any(|line| line.ruleset == ruleset.0);
+        let keys = Vec::from_iter(pack_schema::declaration_keys(pack).chain([key]));
         self.record.insert(since, now_us.to_string());
         if is_tried {
             self.settled
@@ -139,34 +146,54 @@ impl<'a> Start<'a> {
         } else {
             // They are new beside the version in force. Their rules may also need what a deployment has
             // taken out, or kept from being made.
-            let lacking = keys.into_iter().filter(|key| !self.present.contains_key(key));
-            for key in lacking.chain(rules::topic_keys(pack)) {
+            let (present, lacking): (Vec<_>, _) =
+                keys.into_iter().partition(|key| self.present.contains_key(key));
+            for key in lacking.into_iter().chain(pack_schema::topic_keys(pack)) {
                 self.settled.remove(&key);
             }
-            self.settled
-                .extend(in_force.iter().flat_map(|known| rules::declarations_in_force(data, known, pack)));
+            if in_force.is_none() {
+                present.into_iter().for_each(|key| self.complete(key));
+            }
+            self.settled.extend(
+                in_force.iter().flat_map(|known| pack_schema::declarations_in_force(data, known, pack)),
+            );
         }
     }
+
+    /// Gives a table the columns and indexes that it lacks, if the files say nothing new of it: a start that
+    /// has held their pack back has recorded the table without changing it.
+    fn complete(&mut self, key: String) {
+        if key.starts_with("table ") && self.settled.get(&key) == self.declared.get(&key) {
+            self.settled.remove(&key);
+            self.later.insert(key);
+        }
+    }
+}
+
+/// When the pack that a declaration has was last deployed. An earlier release has not kept since when it had
+/// those files, but they were there then.
+fn deployed_us(declaration: &str, history: &[Deployment]) -> Option<i64> {
+    let ruleset = rules::ruleset(ddl::parse(declaration).ok()?.packs.first()?);
+    let mut deployments = history.iter().filter(|line| line.kind == DeploymentKind::Deployment);
+    deployments.rfind(|line| line.ruleset == ruleset.0).map(|line| line.at_us)
 }
 
 /// Packs that files replace keep what a deployment would leave them: the guards of the rules that stay as
 /// they are, and what a rollback has left of their tables.
 fn keep_attachments(before: &Arc<Catalog>, after: &mut Catalog, now_us: i64) {
-    for place in 0..after.packs.len() {
-        let mut pack = after.packs[place].clone();
-        let replaced =
-            before.packs.iter().find(|known| known.name == pack.name).filter(|known| **known != pack);
+    // Few packs have guards, and to compile takes long.
+    let unguarded = Arc::new(after.clone());
+    let policies =
+        LazyCell::new(|| [before.clone(), unguarded].map(|it| CompiledCatalog::from(it).policies()));
+    for pack in &mut after.packs {
+        let replaced = before.packs.iter().find(|known| known.name == pack.name && *known != pack);
         let Some(replaced) = replaced else { continue };
-        if rules::has_same_schema(&pack, replaced) {
-            pack = rules::over_tables_of(&pack, Some(replaced));
+        if pack_schema::has_same_schema(pack, replaced) {
+            *pack = pack_schema::over_tables_of(pack, Some(replaced));
         }
         if !guards::of(replaced).is_empty() {
-            let [old, new] =
-                [before.clone(), Arc::new(after.clone())].map(|it| CompiledCatalog::from(it).policies());
-            let guards = guards::inherited(&pack.name, [&old, &new], now_us);
-            pack = guards::with(pack, &guards);
+            *pack = guards::with(pack.clone(), &guards::inherited(&pack.name, policies.each_ref(), now_us));
         }
-        after.packs[place] = pack;
     }
 }
 

@@ -114,9 +114,8 @@ impl<'a> Timeline<'a> {
         let mut encoded = Vec::new();
         match (self.key, column_type.fixed_width()) {
             (Value::Varchar(text), None) => key::push_text(Some(text.as_bytes()), &mut encoded),
-            (value, Some(width)) if column_type.is_integer() => {
-                let unused = 64 - 8 * width;
-                let number = value.as_integer().filter(|number| number << unused >> unused == *number)?;
+            (value, Some(_)) if column_type.is_integer() => {
+                let number = value.as_integer().filter(|number| column_type.holds(*number))?;
                 key::push_integer(number, column_type, &mut encoded);
             }
             _ => return None,

@@ -112,12 +112,6 @@ pub(crate) fn partition_of(key: &Datum, ring: &Ring) -> Option<u16> {
     }
 }
 
-/// Whether a column of that integer type can hold the number.
-#[inline]
-pub(crate) fn fits(number: i64, column_type: Type) -> bool {
-    column_type.fixed_width().is_some_and(|width| number.unsigned_abs() < 1 << (8 * width - 1))
-}
-
 /// Appends a value to a key. False: no row has it in a column of that type.
 #[inline]
 fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> bool {
@@ -130,7 +124,7 @@ fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> bool {
         (Datum::Float(number), Type::Float) if *number > NULL_FLOAT => push_fixed(&number.to_le_bytes()),
         (Datum::Decimal(number), Type::Decimal) => push_fixed(&number.0.to_le_bytes()),
         (Datum::Timestamp(micros), Type::Timestamp) => key::push_integer(*micros, column_type, key),
-        (Datum::Integer(number), _) if column_type.is_integer() && fits(*number, column_type) => {
+        (Datum::Integer(number), _) if column_type.is_integer() && column_type.holds(*number) => {
             key::push_integer(*number, column_type, key);
         }
         (Datum::Text(text), Type::Varchar { .. }) => key::push_text(Some(text.as_bytes()), key),
@@ -334,7 +328,7 @@ impl Scan {
             && column_type.is_integer()
         {
             let Datum::Integer(key) = key.value(context)? else { return Ok(Flow::More) };
-            for partition in partitions.filter(|_| fits(key, *column_type)) {
+            for partition in partitions.filter(|_| column_type.holds(key)) {
                 if let Some(id) = stores[partition].find_int(self.table, key) {
                     pass!(visit(
                         context,

@@ -29,6 +29,9 @@ pub(super) enum Change {
         folder: Folder,
         #[command(flatten)]
         period: Period,
+        /// Let demoted rules count, as `deploy --reinstate` would
+        #[arg(long)]
+        reinstate: bool,
     },
     /// Judge the past again, each event by the rules of its time; fails if a decision differs
     Verify {
@@ -144,7 +147,11 @@ impl Change {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self {
             Change::Diff(folder) => folder.api.print(&folder.post(&["diff"], json!({}))?, differences),
-            Change::Backtest { folder, period } => folder.api.print(&folder.post(&["backtest"], period.body())?, figures::backtest),
+            Change::Backtest { folder, period, reinstate } => {
+                let mut body = period.body();
+                body["reinstate"] = json!(reinstate);
+                folder.api.print(&folder.post(&["backtest"], body)?, figures::backtest)
+            }
             Change::Verify { pack, period } => {
                 let result = pack.api.post(&pack.path("backtest"), &period.body())?;
                 pack.api.print(&result, figures::verification)?;
@@ -180,7 +187,7 @@ impl Deploy {
         let mut body = signed(&self.signature);
         body["reinstate"] = json!(self.reinstate);
         if let Some(lasts) = self.guard {
-            let result = self.folder.post(&["backtest"], json!({}))?;
+            let result = self.folder.post(&["backtest"], json!({ "reinstate": self.reinstate }))?;
             let has_past = items(&result["policies"]).iter().any(|policy| policy["after"]["decisions"] != 0);
             ensure!(has_past, "there is no decision yet, so a guard would not know what to expect");
             ensure!(

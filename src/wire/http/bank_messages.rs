@@ -4,7 +4,7 @@
 use super::{
     call,
     error::ApiError,
-    policies::{self, Answer, PAST_DEADLINE},
+    policies::{self, Answer, Members, PAST_DEADLINE},
 };
 use crate::{
     calls::{router::Refusal, single::OneCall},
@@ -18,6 +18,9 @@ use std::{
 };
 use tollgate_procedures::{registry::ProcedureId, rules::Policy};
 
+const CHANGED_TWICE: &str =
+    "the event was decided, and its rules were changed twice meanwhile: send it again";
+
 pub(super) async fn decide(
     shared: &Shared,
     uri: &Uri,
@@ -28,13 +31,11 @@ pub(super) async fn decide(
     let door = policy.http.as_ref().expect("it was found by its path");
     let message = door.format.read(body, &door.inputs, &policy.event.parameters);
     let message = message.map_err(|error| policies::unreadable(policy, error))?;
-    // Making the fallbacks checks every event before the first is judged.
-    let (mut events, mut rows) = (Vec::new(), Vec::new());
-    for event in &message.events {
-        let event = policy.tokenize(shared.router.token_key(), event).map_err(Refusal::from)?;
-        let fallback = policy.fallback_answer(&event, clock::wall_us(), PAST_DEADLINE);
+    let events = message.events_for(policy, shared.router.token_key()).map_err(Refusal::from)?;
+    let mut rows = Vec::new();
+    for event in &events {
+        let fallback = policy.fallback_answer(event, clock::wall_us(), PAST_DEADLINE);
         rows.push((policy.clone(), fallback.map_err(Refusal::from)?));
-        events.push(event);
     }
     let (procedure, mut calls) = (shared.router.admit_id(procedure)?, Vec::new());
     let patience =
@@ -50,14 +51,21 @@ pub(super) async fn decide(
             None => Some(call::reply(pending).await),
         };
         match reply {
-            Some(reply) => *row = policies::row_of(shared, uri, policy.clone(), &reply?)?,
+            Some(reply) => match policies::row_of(shared, uri, policy.clone(), &reply?)? {
+                (Members::Of(policy), values) => *row = (policy, values),
+                (Members::Former(_), _) => return Err(ApiError::internal(CHANGED_TWICE)),
+            },
             None => status = StatusCode::ACCEPTED,
         }
     }
     let rows: Vec<_> = rows.iter().map(|(policy, row)| (&**policy, &row[..])).collect();
     let answer = message.answer(door, &rows, clock::wall_us());
-    if answer.is_empty() && status == StatusCode::OK {
-        return Ok(Answer { status: StatusCode::NO_CONTENT, media_type: None, body: answer });
-    }
-    Ok(Answer { status, media_type: Some(door.format.media_type()), body: answer })
+    let is_silent = answer.is_empty() && status == StatusCode::OK;
+    let status = if is_silent { StatusCode::NO_CONTENT } else { status };
+    Ok(Answer {
+        status,
+        media_type: (!is_silent).then(|| door.format.media_type()),
+        body: answer,
+        is_replayed: false,
+    })
 }

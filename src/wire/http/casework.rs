@@ -2,7 +2,7 @@
 
 use super::{
     arguments::{JsonBody, Length, Moment, Options, Person, author_of, ok},
-    decisions::view_of,
+    decisions::masked_for,
     error::ApiError,
     procedures,
 };
@@ -69,7 +69,7 @@ async fn answer_about_reviews(
     call: impl OwnCall<Answer = Json>,
 ) -> Result<Response, ApiError> {
     let reviews = own::call(&shared.router, None, call).await?;
-    ok(&view_of(&shared, &shared.router.registry(), caller, reviews, "reviews").await?)
+    ok(&masked_for(&shared, &shared.router.registry(), caller, reviews, "reviews").await?)
 }
 
 async fn answer_about_ledger(

@@ -107,7 +107,7 @@ pub(super) async fn list(
     // A partition that was read early may yet make decisions that are older than the newest one here.
     let cursor = newest_us.min(complete_us).max(wanted.after.unwrap_or(0));
     let found: Vec<_> = found.into_iter().take(limit).map(|(_, summary)| summary).collect();
-    let mut found = view_of(&shared, &registry, &caller, found.into(), "the newest decisions").await?;
+    let mut found = masked_for(&shared, &registry, &caller, found.into(), "the newest decisions").await?;
     // What he asks for has to match what he sees, or he could try every key.
     if let Json::Array(all) = &mut found {
         all.retain(|summary| summary.as_object().is_some_and(|summary| wanted.passes(summary)));
@@ -217,7 +217,7 @@ pub(super) async fn explain(
 ) -> Result<Response, ApiError> {
     let registry = shared.router.registry();
     if let Some(explained) = histories::explain(&shared, &caller, &id).await? {
-        return ok(&view_of(&shared, &registry, &caller, explained.into(), "decision").await?);
+        return ok(&masked_for(&shared, &registry, &caller, explained.into(), "decision").await?);
     }
     let mut found = find(&shared, &registry, &id).await?;
     let summary =
@@ -237,11 +237,11 @@ pub(super) async fn explain(
         let history = histories::up_to(&shared, &registry, &now, &key, decision.at_us).await?;
         explained.insert("history".to_string(), history);
     }
-    ok(&view_of(&shared, &registry, &caller, explained.into(), "decision").await?)
+    ok(&masked_for(&shared, &registry, &caller, explained.into(), "decision").await?)
 }
 
 /// An answer about decisions as a caller may see it. `source`: what the audit trail calls it.
-pub(super) async fn view_of(
+pub(super) async fn masked_for(
     shared: &Shared,
     registry: &Registry,
     caller: &Caller,

@@ -116,8 +116,7 @@ struct Output {
 
 impl Output {
     fn put_answer(&mut self, answer: &Answer) {
-        let media_type = answer.media_type.map(|media_type| ("content-type", media_type.as_bytes()));
-        self.put(answer.status, media_type, &answer.body);
+        self.put(answer.status, answer.headers().map(|(name, value)| (name, value.as_bytes())), &answer.body);
     }
 
     async fn put_refusal(&mut self, refusal: Response) -> io::Result<()> {

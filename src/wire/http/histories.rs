@@ -3,7 +3,7 @@
 
 use super::{
     arguments::{Moment, Options, ok},
-    decisions::{outcomes_of, view_of},
+    decisions::{masked_for, outcomes_of},
     error::ApiError,
 };
 use crate::{
@@ -91,7 +91,7 @@ pub(super) async fn show(
         as_token.map_err(ApiError::malformed)?;
     }
     let answer = json!({ "as_of": iso(clock::wall_us()), "key": key, "histories": histories });
-    ok(&view_of(&shared, &registry, &caller, answer, "the history of").await?)
+    ok(&masked_for(&shared, &registry, &caller, answer, "the history of").await?)
 }
 
 fn is_known(history: &EntityHistory) -> bool {

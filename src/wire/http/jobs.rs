@@ -51,6 +51,8 @@ fn period(since: Option<Moment>, until: Option<Moment>) -> Period {
 struct Backtest {
     #[serde(default)]
     files: Files,
+    #[serde(default)]
+    reinstate: bool,
     since: Option<Moment>,
     until: Option<Moment>,
 }
@@ -64,7 +66,8 @@ async fn backtest(
     let pack = candidate(known(&shared, &pack)?.name, wanted.files)?;
     // Its rules may ask for any column.
     caller.note_personal_read(format_args!("a back-test of {}", pack.name));
-    answer(&shared, &one, move |job| job.backtest(&pack, period(wanted.since, wanted.until))).await
+    let period = period(wanted.since, wanted.until);
+    answer(&shared, &one, move |job| job.backtest(&pack, wanted.reinstate, period)).await
 }
 
 #[derive(Deserialize)]

@@ -6,7 +6,7 @@ use super::{
     bank_messages,
     call::{self, Reply},
     error::ApiError,
-    procedures::identity,
+    procedures::{IDEMPOTENT_REPLAYED, identity},
 };
 use crate::{
     calls::{router::Refusal, single::OneCall},
@@ -16,7 +16,7 @@ use crate::{
 };
 use axum::{
     body::Body,
-    http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header, request::Parts},
+    http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, request::Parts},
     response::{IntoResponse, Response},
 };
 use std::{
@@ -26,7 +26,7 @@ use std::{
 use tollgate_procedures::{
     registry::ProcedureId,
     rules::{
-        Policy,
+        Policy, answer,
         formats::Format,
         message::{self, MessageError},
     },
@@ -44,12 +44,26 @@ pub(super) struct Answer {
     /// `None`: there is no body.
     pub(super) media_type: Option<&'static str>,
     pub(super) body: Vec<u8>,
+    /// It was kept for the request's `Idempotency-Key`.
+    pub(super) is_replayed: bool,
+}
+
+impl Answer {
+    fn json(status: StatusCode, body: Vec<u8>) -> Answer {
+        Answer { status, media_type: Some("application/json"), body, is_replayed: false }
+    }
+
+    /// Its own, as names and values.
+    pub(super) fn headers(&self) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
+        let media_type = self.media_type.map(|media_type| ("content-type", media_type));
+        media_type.into_iter().chain(self.is_replayed.then_some((IDEMPOTENT_REPLAYED, "true")))
+    }
 }
 
 impl IntoResponse for Answer {
     fn into_response(self) -> Response {
-        let headers = self.media_type.map(|it| [(header::CONTENT_TYPE, HeaderValue::from_static(it))]);
-        (self.status, headers, Body::from(self.body)).into_response()
+        let header = |(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value));
+        (self.status, HeaderMap::from_iter(self.headers().map(header)), Body::from(self.body)).into_response()
     }
 }
 
@@ -85,8 +99,13 @@ pub(super) async fn decide(
         }
         let error = match judge(shared, &policy, procedure, body, identity, deadline).await {
             Ok(Some(reply)) => {
-                let (policy, row) = row_of(shared, uri, policy, &reply)?;
-                return Ok(respond(StatusCode::OK, &policy, &row, began));
+                let answer = match row_of(shared, uri, policy, &reply)? {
+                    (Members::Of(policy), row) => respond(StatusCode::OK, &policy, &row, began),
+                    (Members::Former(names), row) => {
+                        Answer::json(StatusCode::OK, answer::former_json(&names, &row))
+                    }
+                };
+                return Ok(Answer { is_replayed: reply.is_repeated, ..answer });
             }
             Ok(None) => {
                 return fallback(shared, &policy, body, began).map_err(|error| as_member(&policy, error));
@@ -170,32 +189,36 @@ fn fallback(shared: &Shared, policy: &Policy, body: &[u8], began: Instant) -> Re
     Ok(respond(StatusCode::ACCEPTED, policy, &row.map_err(Refusal::Parameter)?, began))
 }
 
-/// The one row of the reply, behind its policy. `policy`: as it was when the call was made; the one that
-/// decided may have taken its place since, with other members.
+/// What says which members the values of a reply are.
+pub(super) enum Members {
+    Of(Arc<Policy>),
+    /// Their names. The version that gave them is gone: the reply may have been kept for its key.
+    Former(Vec<String>),
+}
+
+/// The one row of the reply. `policy`: as it was when the call was made; the one that decided may have taken
+/// its place since, with other members.
 pub(super) fn row_of(
     shared: &Shared,
     uri: &Uri,
-    mut policy: Arc<Policy>,
+    policy: Arc<Policy>,
     reply: &Reply,
-) -> Result<(Arc<Policy>, Vec<Value>), ApiError> {
+) -> Result<(Members, Vec<Value>), ApiError> {
     let response = reply.success()?;
     let broken = || ApiError::internal("the procedure's answer is no policy's");
     let table = response.tables.iter().next().and_then(Result::ok).ok_or_else(broken)?;
-    if !policy.answers_with(table.columns().map(|(name, _)| name)) {
-        (_, policy) = policy_at(shared, uri)?;
-        if !policy.answers_with(table.columns().map(|(name, _)| name)) {
-            let text = "the event was decided, and its rules were changed twice meanwhile: send it again with its id";
-            return Err(ApiError::internal(text));
-        }
-    }
+    let names = || table.columns().map(|(name, _)| name);
+    let fits = |policy: &Arc<Policy>| policy.answers_with(names());
+    let policy = Some(policy).filter(fits).or_else(|| Some(policy_at(shared, uri).ok()?.1).filter(fits));
+    let members = policy.map_or_else(|| Members::Former(names().map(String::from).collect()), Members::Of);
     let row = table.rows().next().and_then(|row| row.ok()?.to_values().ok()).ok_or_else(broken)?;
-    Ok((policy, row))
+    Ok((members, row))
 }
 
 fn respond(status: StatusCode, policy: &Policy, row: &[Value], began: Instant) -> Answer {
     let mut json = Vec::with_capacity(512);
     policy.write_json(row, began.elapsed().as_micros() as f64 / 1000.0, &mut json);
-    Answer { status, media_type: Some("application/json"), body: json }
+    Answer::json(status, json)
 }
 
 /// Callers know members of their JSON, not parameters.

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use std::sync::Arc;
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-const IDEMPOTENT_REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
+pub(super) const IDEMPOTENT_REPLAYED: &str = "idempotent-replayed";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -25,7 +25,7 @@ use crate::{
         ledgers::{self, EntryState},
         lists,
         own_tables::{Partitions, id_of},
-        policy::Ruleset,
+        policy::{Rule, Ruleset},
         stored::StoredDecision,
     },
 };
@@ -40,7 +40,7 @@ use tollgate_schema::{
     dynamic,
     record::{column_value, default_value},
     row::RowRef,
-    store::{Extent, RowPrefetch, Store, prefetch_bytes},
+    store::{Extent, RowPrefetch, Store, WriteError, prefetch_bytes},
     typed::Access,
     value::Value,
 };
@@ -51,29 +51,21 @@ pub struct Backtest<'a> {
     pub in_force: &'a Policies,
     /// The catalogue with the new rules. `None`: each event is judged by the rules of its time.
     pub candidate: Option<&'a CompiledCatalog>,
+    /// Demoted rules count again, as in a deployment that asks for that.
+    pub reinstates: bool,
     pub period: Period,
 }
 
 /// What has come of one policy so far.
 struct Trial<'a> {
     policy: &'a Policy,
+    /// The rules that a deployment would leave demoted.
+    demoted: Vec<&'a str>,
     labels: Labels,
     comparison: Comparison,
     /// Decisions in which anything differs: a score, a reason, a rule that hit.
     differing: u64,
     buffers: Buffers,
-}
-
-impl Trial<'_> {
-    fn new(policy: &Policy) -> Trial<'_> {
-        Trial {
-            policy,
-            labels: Labels::default(),
-            comparison: Comparison::default(),
-            differing: 0,
-            buffers: Buffers::default(),
-        }
-    }
 }
 
 /// Nobody notices the time that so many take to be copied.
@@ -85,7 +77,7 @@ impl Backtest<'_> {
         let all = self.candidate.map_or_else(|| self.in_force.clone(), CompiledCatalog::policies);
         let policies = deciding(&all, self.pack)?;
         let common = CommonPast::new(past, &policies, &self.period, progress)?;
-        let mut trials: Vec<_> = policies.iter().map(|policy| Trial::new(policy)).collect();
+        let mut trials: Vec<_> = policies.iter().map(|policy| self.trial(policy)).collect();
         if self.goes_by_partition(past, &policies, &common) {
             progress.begin("judging", Some(past.decisions() as u64));
             for partition in past.partitions() {
@@ -99,6 +91,16 @@ impl Backtest<'_> {
             replay.run(&mut trials, progress)?;
         }
         Ok(self.result(trials))
+    }
+
+    fn trial<'p>(&self, policy: &'p Policy) -> Trial<'p> {
+        let in_force = self.in_force.get(self.pack, &policy.name).filter(|_| !self.reinstates);
+        let demoted = in_force
+            .iter()
+            .flat_map(|known| policy.demoted_in(known))
+            .map(|(rule, _)| &*policy.rules[rule].name);
+        let (labels, comparison, buffers) = Default::default();
+        Trial { policy, demoted: demoted.collect(), labels, comparison, differing: 0, buffers }
     }
 
     /// Whether partitions can be replayed apart, and that pays: each needs all lists and replicated tables.
@@ -150,12 +152,15 @@ impl Backtest<'_> {
         policies: &[&Policy],
         chronology: &Chronology<'_>,
     ) -> Vec<rules::policy::ListUse> {
-        let was_listed = |name: &str, wanted: &str| {
-            chronology.changes.iter().any(|(_, change)| matches!(change, Change::List { list, entry, .. } if *list == name && *entry == wanted))
+        let listed_us = |name: &str, wanted: &str| {
+            let is_it = |change: &Change<'_>| matches!(*change, Change::List { list, entry, .. } if (list, entry) == (name, wanted));
+            chronology.changes.iter().find(|(_, change)| is_it(change)).map(|(at_us, _)| *at_us)
         };
         let mut lists: Vec<_> = policies.iter().flat_map(|policy| policy.lists.clone()).collect();
-        for list in lists.iter_mut().filter(|list| was_listed(&list.name, lists::MADE)) {
-            list.first.retain(|entry| was_listed(&list.name, entry));
+        for list in &mut lists {
+            if let Some(made_us) = listed_us(&list.name, lists::MADE) {
+                list.first.retain(|entry| listed_us(&list.name, entry) == Some(made_us));
+            }
         }
         lists
     }
@@ -368,7 +373,11 @@ impl Sandbox {
                 Some(_) => {
                     policy.evaluate(event, at_us, &facts, |rule| decision.has_muted(&rule.name), buffers)
                 }
-                None => policy.evaluate(event, at_us, &facts, policy.muting(store, event, now_us), buffers),
+                None => {
+                    let mut is_suppressed = policy.muting(store, event, now_us);
+                    let is_muted = |rule: &Rule| trial.demoted.contains(&&*rule.name) || is_suppressed(rule);
+                    policy.evaluate(event, at_us, &facts, is_muted, buffers)
+                }
             };
             self.store.rollback_to(mark);
             let sample = Sample::new(policy, &decided.id, decision, &trial.labels);
@@ -378,13 +387,12 @@ impl Sandbox {
         }
         let store = &mut [&mut self.store];
         let partitions = &mut Partitions::one(store, policy, now_us);
-        policy.insert(
-            &mut partitions.at(0),
-            policy.event.table,
-            &policy.event.fills,
-            &decided,
-            &mut trial.buffers.text,
-        )?;
+        let (table, fills) = (policy.event.table, &policy.event.fills);
+        match policy.insert(&mut partitions.at(0), table, fills, &decided, &mut trial.buffers.text) {
+            // SQL has changed the event's row, or deleted an earlier one of its key. That one stands for it.
+            Err(Abort::Write(WriteError::Duplicate { .. })) => {}
+            written => written?,
+        }
         if let Some(hits) = hits {
             policy.draw_consequences(partitions, &decided, &hits)?;
             trial.buffers.reclaim(&mut decided);

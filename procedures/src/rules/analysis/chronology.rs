@@ -19,6 +19,7 @@ use crate::{
     },
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
+use smallvec::SmallVec;
 use std::{
     cmp::Ordering,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
@@ -189,20 +190,31 @@ impl<'v> Chronology<'v> {
     }
 
     fn add_labels(&mut self, past: &Past<'v>, progress: &mut dyn Progress) {
-        let labels = || past.own_rows(TollgateLabels::ID).map(TollgateLabelsRef::from);
-        let mut positions: FxHashMap<_, _> = labels().map(|label| (id_of(label.id()), None)).collect();
+        let [labels, decisions] =
+            [TollgateLabels::ID, TollgateDecisions::ID].map(|id| past.tables.number(id));
+        let ids = past.rows(labels).map(|row| id_of(TollgateLabelsRef::from(row).id()));
+        let mut positions: FxHashMap<_, SmallVec<[usize; 2]>> = ids.map(|id| (id, SmallVec::new())).collect();
         if positions.is_empty() {
             return;
         }
         for (position, decision) in self.with_prefetch() {
             progress.pace();
-            if let Some(known) = positions.get_mut(&decision.id()) {
-                *known = Some(position);
+            positions.get_mut(&decision.id()).into_iter().for_each(|known| known.push(position));
+        }
+        // Customers of several partitions may have one id. A label lies beside its own decision.
+        let is_shared = |row: &RowRef<'_>| {
+            positions.get(TollgateDecisionsRef::from(*row).id()).is_some_and(|all| all.len() > 1)
+        };
+        let has_shared_ids = positions.values().any(|all| all.len() > 1);
+        for view in past.views {
+            let own = rows_of(view, decisions).take_while(|_| has_shared_ids).inspect(|_| progress.pace());
+            let own: FxHashSet<&[u8]> = own.filter(is_shared).map(|row| row.tail).collect();
+            for label in rows_of(view, labels).map(TollgateLabelsRef::from) {
+                let all = &positions[label.id()];
+                let its = all.iter().find(|at| all.len() == 1 || own.contains(self.decisions[**at].strings));
+                self.changes.extend(its.map(|position| (label.at(), Change::Label(label, *position))));
             }
         }
-        self.changes.extend(
-            labels().filter_map(|label| Some((label.at(), Change::Label(label, positions[label.id()]?)))),
-        );
     }
 
     fn add_ledgers(&mut self, past: &Past<'v>, common: &CommonPast<'_>, pack: &str) {

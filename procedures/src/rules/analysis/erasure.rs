@@ -7,17 +7,16 @@ use crate::{
     builtin::exports,
     builtin::tables::{
         TollgateAudit, TollgateAuditRef, TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries,
-        TollgateLabels, TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateReviews,
-        TollgateSessions, TollgateSessionsRef, TollgateTimers,
+        TollgateFormerEntriesRef, TollgateLabels, TollgateLedgers, TollgateLedgersRef, TollgateLists,
+        TollgateListsRef, TollgateReviews, TollgateSessions, TollgateSessionsRef, TollgateTimers,
     },
     own_call::{message, own_call},
     rules::{
-        self, Policies, Policy,
-        compile::definitions_of,
+        self, Policies, Policy, lists,
         own_tables::{id_of, text_of},
         parse_id,
-        policy::EntityPath,
-        stored::DecisionHead,
+        policy::{EntityPath, ListUse},
+        stored::{DecisionHead, DecisionId},
     },
     transaction::MultiTx,
 };
@@ -100,6 +99,12 @@ pub struct Traces {
     pub in_audit_trail: u64,
 }
 
+type DecisionIds = FxHashSet<DecisionId>;
+
+/// Two events with one id get two decisions of one id if they come to different partitions, so a decision is
+/// known by both.
+type DecisionPlaces = FxHashSet<(u16, DecisionId)>;
+
 struct Search<'a, 'v> {
     past: &'a Past<'v>,
     progress: &'a mut dyn Progress,
@@ -133,8 +138,12 @@ pub fn search(
     let mut search = Search { past, progress, key: first.key(key)?.to_string(), traces };
     let columns = paths.iter().map(|(policy, path)| policy.event.names[path.value].as_str()).collect();
     search.tables(pack, &paths, &columns)?;
-    search.lists(pack, &columns)?;
-    search.decisions(policies, pack, &paths)?;
+    let decisions = search.find_decisions(policies, pack, &paths)?;
+    let ids = decisions.iter().map(|(_, id)| *id).collect();
+    search.lists(policies.of_pack(&pack.name).flat_map(|policy| &policy.lists), &columns, &ids)?;
+    search.ledgers(policies, pack, &paths, &ids)?;
+    search.replies(&paths, &ids)?;
+    search.decisions(&decisions)?;
     search.audit_trail()?;
     Ok(search.traces)
 }
@@ -148,19 +157,27 @@ impl Search<'_, '_> {
         columns: &BTreeSet<&str>,
     ) -> Result<(), Abort> {
         let (catalog, key) = (self.past.catalog(), self.key.clone());
-        let declared = rules::declare(pack).map_err(|error| Abort::Internal(error.to_string()))?.0.tables;
-        let written = paths.iter().flat_map(|(policy, path)| {
+        let declared =
+            rules::pack_schema::declare(pack).map_err(|error| Abort::Internal(error.to_string()))?.0.tables;
+        let mut own_columns: BTreeMap<TableId, BTreeSet<&str>> = BTreeMap::new();
+        for (policy, path) in paths {
             let streams = policy.publish.iter().chain(&policy.alerts).map(|(stream, _)| *stream);
-            streams.chain(path.row).chain([policy.event.table])
-        });
-        for id in declared
-            .iter()
-            .filter_map(|table| catalog.find(&table.name))
-            .chain(written)
-            .collect::<BTreeSet<_>>()
-        {
+            for id in streams.chain(path.row).chain([policy.event.table]) {
+                own_columns.entry(id).or_default().insert(&policy.event.names[path.value]);
+            }
+        }
+        let declared = declared.iter().filter_map(|table| catalog.find(&table.name));
+        for id in declared.chain(own_columns.keys().copied()).collect::<BTreeSet<_>>() {
             let table = catalog.table(id);
-            let columns: Vec<usize> = columns.iter().filter_map(|name| table.column(name)).collect();
+            let names = own_columns.get(&id).unwrap_or(columns);
+            let mut columns: Vec<usize> = names.iter().filter_map(|name| table.column(name)).collect();
+            // An account is the payer in one policy and the payee in another. A row that has both belongs to
+            // the one that it lies with.
+            if let Some(home) =
+                table.partition_column.filter(|home| !own_columns.contains_key(&id) && columns.contains(home))
+            {
+                columns = vec![home];
+            }
             // The reasons of an alert may tell of an entity for which its stream has no column.
             let texts =
                 if table.is_stream() && key.len() >= WORD_BYTES_MIN { table.columns.len() } else { 0 };
@@ -169,7 +186,7 @@ impl Search<'_, '_> {
                     let value = |column| column_value(table, row, column);
                     columns.iter().any(|column| is_key(&value(*column), &key))
                         || (0..texts)
-                            .any(|at| matches!(value(at), Value::Varchar(text) if has_word(&text, &key)))
+                            .any(|at| matches!(value(at), Value::Varchar(text) if tells_of(&text, &key)))
                 })?;
                 if table.is_stream() {
                     self.groups(id, &columns)?;
@@ -195,43 +212,54 @@ impl Search<'_, '_> {
         Ok(())
     }
 
-    fn lists(&mut self, pack: &PackDef, columns: &BTreeSet<&str>) -> Result<(), Abort> {
-        let lists = definitions_of(pack).flat_map(|(_, _, policy)| policy.lists.0);
-        let lists: Vec<_> = lists
-            .filter(|(_, list)| columns.contains(list.get_ref().0.of.as_str()))
-            .map(|(name, _)| name)
-            .collect();
-        let key = self.key.clone();
-        for table in [TollgateLists::ID, TollgateFormerEntries::ID] {
-            // Both begin with the list and the entry.
-            self.table(self.past.tables.number(table), |row| {
-                row.tail_value(1) == Some(key.as_bytes())
-                    && lists.iter().any(|list| row.tail_value(0) == Some(list.as_bytes()))
-            })?;
+    /// The entries that are the key, and those that its decisions have made with a reason that names it.
+    fn lists<'l>(
+        &mut self,
+        lists: impl Iterator<Item = &'l ListUse>,
+        columns: &BTreeSet<&str>,
+        decisions: &DecisionIds,
+    ) -> Result<(), Abort> {
+        let (key, mut entries) = (self.key.clone(), Vec::new());
+        for list in lists.filter(|list| columns.iter().any(|column| column.eq_ignore_ascii_case(&list.of))) {
+            let forms = list.matching.entry_of_event(&key).into_iter().chain([key.clone()]);
+            entries.extend(forms.map(|entry| (&list.name, entry)));
         }
-        Ok(())
+        let is_key = |list: &str, entry: &str| entries.iter().any(|(its, own)| *its == list && own == entry);
+        self.table(self.past.tables.number(TollgateLists::ID), |row| {
+            let row = TollgateListsRef::from(row);
+            let is_by_decision =
+                || lists::decision_of(row.author()).is_some_and(|id| decisions.contains(&id));
+            is_key(row.list(), row.entry())
+                || row.reason().is_some_and(|text| tells_of(text, &key)) && is_by_decision()
+        })?;
+        self.table(self.past.tables.number(TollgateFormerEntries::ID), |row| {
+            let row = TollgateFormerEntriesRef::from(row);
+            is_key(row.list(), row.entry())
+        })
     }
 
-    /// Two events with one id get two decisions of one id if they come to different partitions, so a decision
-    /// is known by both.
-    fn decisions(
+    fn find_decisions(
         &mut self,
         policies: &Policies,
         pack: &PackDef,
         paths: &[(&Policy, &EntityPath)],
-    ) -> Result<(), Abort> {
-        let (mut decisions, key) = (FxHashSet::default(), self.key.clone());
+    ) -> Result<DecisionPlaces, Abort> {
+        let mut decisions = DecisionPlaces::default();
         for (partition, view) in (0..).zip(self.past.views) {
             for row in
                 rows_of(view, self.past.tables.number(TollgateDecisions::ID)).map(TollgateDecisionsRef::from)
             {
                 self.progress.step()?;
                 let decision = DecisionHead::read(row.decision())?;
-                // The pack may have had another name.
+                // The pack or the policy may have had another name.
                 let is_own = decision.pack == pack.name;
                 let is_orphan = !is_own && policies.of_pack(&decision.pack).next().is_none();
-                for (policy, path) in paths.iter().filter(|_| is_own || is_orphan) {
-                    if is_key(&decision.value_at(&policy.event, path.value)?, &key)
+                let is_known = is_own && paths.iter().any(|(policy, _)| policy.name == decision.policy);
+                let may_be_by = |policy: &Policy| {
+                    if is_known { policy.name == decision.policy } else { is_own || is_orphan }
+                };
+                for (policy, path) in paths.iter().filter(|(policy, _)| may_be_by(policy)) {
+                    if is_key(&decision.value_at(&policy.event, path.value)?, &self.key)
                         && (is_own || policy.has_event_of(row.id(), &decision))
                     {
                         decisions.insert((partition, id_of(row.id())));
@@ -239,7 +267,17 @@ impl Search<'_, '_> {
                 }
             }
         }
-        let ids: FxHashSet<_> = decisions.iter().map(|(_, id)| *id).collect();
+        Ok(decisions)
+    }
+
+    fn ledgers(
+        &mut self,
+        policies: &Policies,
+        pack: &PackDef,
+        paths: &[(&Policy, &EntityPath)],
+        ids: &DecisionIds,
+    ) -> Result<(), Abort> {
+        let key = self.key.clone();
         let suppressions =
             paths.iter().filter(|(_, path)| path.is_home).map(|(policy, _)| policy.suppressions.clone());
         let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
@@ -252,7 +290,7 @@ impl Search<'_, '_> {
         self.table(self.past.tables.number(TollgateLedgers::ID), |row| {
             let entry = TollgateLedgersRef::from(row);
             let tells = || {
-                entry.counterpart() == Some(&key) || entry.reason().is_some_and(|text| has_word(text, &key))
+                entry.counterpart() == Some(&key) || entry.reason().is_some_and(|text| tells_of(text, &key))
             };
             let (ledger, is_by_decision) =
                 (entry.ledger(), entry.decision().is_some_and(|id| ids.contains(id)));
@@ -263,14 +301,23 @@ impl Search<'_, '_> {
             let was_own =
                 || !in_use.contains(ledger) && (is_by_decision || is_distinctive && !is_of_other_pack());
             entry.holder() == key && (ledgers.contains(ledger) || was_own()) || is_by_decision && tells()
-        })?;
+        })
+    }
+
+    /// Those that are kept for idempotency keys.
+    fn replies(&mut self, paths: &[(&Policy, &EntityPath)], ids: &DecisionIds) -> Result<(), Abort> {
+        let key = self.key.clone();
         self.table(self.past.tables.number(TollgateSessions::ID), |row| {
             let session = TollgateSessionsRef::from(row);
             let procedure = session.identity().split(|byte| *byte == 0).next();
             let names_it = |text: &str| text == key || parse_id(text).is_some_and(|id| ids.contains(&id));
             paths.iter().any(|(policy, _)| procedure == Some(policy.procedure.as_bytes()))
                 && texts_of(session.reply()).any(names_it)
-        })?;
+        })
+    }
+
+    /// With all that is kept beside them.
+    fn decisions(&mut self, decisions: &DecisionPlaces) -> Result<(), Abort> {
         for table in [TollgateLabels::ID, TollgateTimers::ID, TollgateReviews::ID, TollgateDecisions::ID] {
             // All begin with the decision's id.
             self.table_by_partition(self.past.tables.number(table), |partition, row| {
@@ -341,6 +388,11 @@ fn texts_of(reply: &[u8]) -> impl Iterator<Item = &str> {
         let (length, rest) = reply[at..].split_first_chunk()?;
         str::from_utf8(rest.get(..u32::from_be_bytes(*length) as usize)?).ok()
     })
+}
+
+/// Whether a text that rules have written names the key.
+fn tells_of(text: &str, key: &str) -> bool {
+    key.len() >= WORD_BYTES_MIN && has_word(text, key)
 }
 
 /// Whether a text has the word, and not only as a part of a longer one.

@@ -41,7 +41,7 @@ impl<'a> Sample<'a> {
         decision: &'a StoredDecision<'a>,
         labels: &'a Labels,
     ) -> Sample<'a> {
-        let label = labels.get(id).map(String::as_str);
+        let label = labels.get(id, &decision.event[policy.home()]);
         let money = match policy.event.money.map(|money| convert(&decision.event[money], Type::Decimal)) {
             Some(Ok(Value::Decimal(money))) => money,
             _ => Decimal(0),

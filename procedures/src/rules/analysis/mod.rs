@@ -22,13 +22,15 @@ use crate::{
     abort::Abort,
     builtin::tables::{TollgateDecisions, TollgateRulesets, TollgateRulesetsRef},
 };
-use rustc_hash::FxHashMap;
-use std::sync::Arc;
+use rustc_hash::{FxBuildHasher, FxHashMap};
+use smallvec::SmallVec;
+use std::{hash::BuildHasher, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     record::column_value,
     row::RowRef,
     store::{Frozen, RowCow, prefetch_bytes},
+    value::Value,
 };
 
 /// Whoever waits for long work.
@@ -63,8 +65,26 @@ impl Progress for Interlude<'_> {
 /// Which decisions count, by their events' own times: from the first moment on, and before the second.
 pub type Period = std::ops::Range<i64>;
 
-/// The label that each event has now.
-type Labels = FxHashMap<DecisionId, String>;
+/// The label that each event has now. Events of several customers may have one id, so each comes with a hash
+/// of its customer's key.
+#[derive(Default)]
+struct Labels(FxHashMap<DecisionId, SmallVec<[(u64, String); 1]>>);
+
+impl Labels {
+    fn add(&mut self, id: DecisionId, customer: &Value, label: String) {
+        self.0.entry(id).or_default().push((FxBuildHasher.hash_one(text_of(customer)), label));
+    }
+
+    fn get(&self, id: &DecisionId, customer: &Value) -> Option<&str> {
+        let (all, customer) = (self.0.get(id)?, FxBuildHasher.hash_one(text_of(customer)));
+        all.iter().find(|(its, _)| *its == customer).map(|(_, label)| label.as_str())
+    }
+
+    /// Of whatever customer.
+    fn all(&self, id: &[u8]) -> impl Iterator<Item = &str> + use<'_> {
+        self.0.get(id).into_iter().flatten().map(|(_, label)| label.as_str())
+    }
+}
 
 /// Partitions at one moment: all of them, or one of its [`Past::partitions`].
 pub struct Past<'v> {
@@ -154,15 +174,16 @@ impl<'v> Past<'v> {
         let (event, mut labels) = (&policy.event, Labels::default());
         let found = event.label.and(self.catalog().find(&event.table_name)).and_then(|number| {
             let table = self.catalog().table(number);
-            Some((number, table, table.column(&event.names[event.id?])?, table.column(&event.later[0].0)?))
+            let [id, home] = [event.id?, policy.home()].map(|value| table.column(&event.names[value]));
+            Some((number, table, id?, home?, table.column(&event.later[0].0)?))
         });
-        let Some((number, table, id, label)) = found else { return Ok(labels) };
+        let Some((number, table, id, home, label)) = found else { return Ok(labels) };
         progress.begin("reading labels", None);
         self.visit(number, true, progress, |row| {
             if let Some(label) = text_of(&column_value(table, row, label))
                 && let Some(id) = text_of(&column_value(table, row, id))
             {
-                labels.insert(policy.decision_id(&id), label.into());
+                labels.add(policy.decision_id(&id), &column_value(table, row, home), label.into());
             }
             Ok(())
         })?;

@@ -145,13 +145,14 @@ fn queue(past: &Past<'_>, policy: &Policy, labels: &Labels) -> Json {
         let (reviewer, is_fraud) = (reviewers.entry(name).or_default(), policy.is_fraud(review.verdict()));
         reviewer.closed += 1;
         reviewer.frauds += u64::from(is_fraud);
-        reviewer.overturned +=
-            u64::from(labels.get(review.id()).is_some_and(|label| policy.is_fraud(Some(label)) != is_fraud));
+        let agreements = labels.all(review.id()).map(|label| policy.is_fraud(Some(label)) == is_fraud);
+        reviewer.overturned += u64::from(agreements.max() == Some(false));
         reviewer.took_us.extend(review.claimed_at().map(|claimed_us| closed_us - claimed_us));
     }
     let reviewers = reviewers.into_iter().map(|(name, Reviewer { closed, frauds, overturned, mut took_us })| {
         took_us.sort_unstable();
-        let median = took_us.get(took_us.len() / 2).map(|took_us| took_us / 1_000_000);
+        let upper = took_us.get(took_us.len() / 2);
+        let median = upper.map(|upper| upper.midpoint(took_us[(took_us.len() - 1) / 2]) / 1_000_000);
         json!({ "reviewer": name, "closed": closed, "frauds": frauds, "overturned": overturned, "median_seconds": median })
     });
     let [open, claimed, closed] = states;

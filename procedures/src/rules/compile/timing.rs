@@ -3,7 +3,7 @@
 use super::{
     super::{
         definition::{Members, RuleDefinition, words},
-        language::{Zone, span_us},
+        language::{Zone, span_text, span_us},
         policy::{EventTable, Fill, Policy, Ruleset},
         schedules::Schedule,
         timers::FollowUp,
@@ -175,7 +175,9 @@ impl<'a> PolicyCompiler<'a> {
             Some(zone) => Some(self.read(zone, "time zone such as Europe/Vienna", Zone::find)?),
             None => None,
         };
-        Some(Schedule { every_us, offset_us, zone })
+        let zone_name = policy.zone.as_ref().map_or("UTC", |zone| zone.get_ref());
+        let times = format!("every {} at {} {zone_name}", span_text(every_us), span_text(offset_us));
+        Some(Schedule { every_us, offset_us, zone, times })
     }
 
     /// A review is due in a day unless the policy says otherwise.

@@ -51,26 +51,44 @@ struct Group {
 
 type Element<'a> = Node<'a, 'a>;
 
+/// Those of another namespace are somebody's additions, and belong in the envelope of supplementary data.
 fn children<'a>(parent: Element<'a>, name: &str) -> impl Iterator<Item = Element<'a>> {
-    parent.children().filter(move |child| child.tag_name().name() == name)
+    let own = parent.tag_name();
+    let is_in_place =
+        move |child: &Element<'_>| child.tag_name().namespace() == own.namespace() || own.name() == "Envlp";
+    parent.children().filter(move |child| child.tag_name().name() == name).filter(is_in_place)
 }
 
-/// The text of the first element at a path, or of its `@attribute`.
-fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Option<String> {
-    let bounded = |text: &str| text.trim().chars().take(TEXT_CHARS_MAX).collect();
+/// The text of the first element at a path, or of its `@attribute`. Rules must see what the bank behind them
+/// will, so a text that could be read in two ways is an error.
+fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<String>, String> {
+    let bounded = |text: &str| match text.trim() {
+        text if text.chars().nth(TEXT_CHARS_MAX).is_some() => {
+            Err(format!("has more than {TEXT_CHARS_MAX} characters"))
+        }
+        text => Ok(text.to_string()),
+    };
     for name in path.iter().map(AsRef::as_ref) {
         if let Some(attribute) = name.strip_prefix('@') {
-            return element.attribute(attribute).map(bounded);
+            return element.attribute(attribute).map(bounded).transpose();
         }
-        element = children(element, name).next()?;
+        let Some(child) = children(element, name).next() else { return Ok(None) };
+        element = child;
     }
     // A comment within an amount must not hide its last digits from the rules.
     let parts = element.children().filter(Node::is_text).filter_map(|part| part.text());
-    Some(bounded(&parts.collect::<String>()))
+    let text = bounded(&parts.collect::<String>())?;
+    if !text.is_empty() && element.children().any(|child| child.is_element()) {
+        return Err("has an element within its text".to_string());
+    }
+    Ok(Some(text))
 }
 
 fn reference(element: Element<'_>, path: &[&str]) -> Result<Option<String>, MessageError> {
-    match find(element, path).filter(|text| !text.is_empty()) {
+    match find(element, path)
+        .map_err(|reason| refusal(path.join("."), reason))?
+        .filter(|text| !text.is_empty())
+    {
         Some(text) if text.chars().count() > REFERENCE_CHARS_MAX => {
             Err(refusal(path.join("."), format!("has more than {REFERENCE_CHARS_MAX} characters")))
         }
@@ -128,13 +146,18 @@ pub(super) fn read(
         for transaction in transactions {
             let number = events.len() + 1;
             let member = |position: usize, input: &Input| match input.path[0].as_str() {
-                "message" => Some(name.to_string()),
-                "id" => Some(format!("{message}/{created}/{number}")),
-                "amount" => amount(transaction, &[]),
-                "currency" => amount(transaction, &["@Ccy"]),
+                "message" => Ok(Some(name.to_string())),
+                "id" => Ok(Some(format!("{message}/{created}/{number}"))),
+                "amount" => amount(kind, transaction, &[]),
+                "currency" => amount(kind, transaction, &["@Ccy"]),
+                "GrpHdr" => of_message[position].clone(),
+                // A pain.001 has these once for many transactions, and a bank looks nowhere else.
+                "Dbtr" | "DbtrAcct" | "DbtrAgt" if kind == Kind::Initiation => of_group[position].clone(),
                 _ => find(transaction, &input.path)
-                    .or_else(|| of_group[position].clone())
-                    .or_else(|| of_message[position].clone()),
+                    .transpose()
+                    .or_else(|| of_group[position].clone().transpose())
+                    .or_else(|| of_message[position].clone().transpose())
+                    .transpose(),
             };
             events.push(event_of(inputs, parameters, member).map_err(|error| match error {
                 MessageError::Member { member, reason } => {
@@ -162,7 +185,7 @@ fn transactions<'a>(
     let parents = if kind == Kind::Initiation { children(root, "PmtInf").collect() } else { vec![root] };
     let groups = parents.into_iter().map(|parent| (parent, children(parent, name).collect::<Vec<_>>()));
     let groups: Vec<_> = groups.filter(|(_, transactions)| !transactions.is_empty()).collect();
-    let announced = find(root, &["GrpHdr", "NbOfTxs"]);
+    let announced = reference(root, &["GrpHdr", "NbOfTxs"])?;
     match groups.iter().map(|(_, transactions)| transactions.len()).sum::<usize>() {
         // A report may speak of a whole message only.
         0 if kind == Kind::Status => Ok(vec![(root, vec![root])]),
@@ -178,14 +201,22 @@ fn transactions<'a>(
 }
 
 /// Each kind of message has the amount in a place of its own.
-fn amount(transaction: Element<'_>, within: &[&str]) -> Option<String> {
-    let places: [&[&str]; 4] = [
-        &["IntrBkSttlmAmt"],
-        &["Amt", "InstdAmt"],
-        &["Amt", "EqvtAmt", "Amt"],
-        &["OrgnlTxRef", "IntrBkSttlmAmt"],
-    ];
-    places.into_iter().find_map(|place| find(transaction, &[place, within].concat()))
+fn amount(kind: Kind, transaction: Element<'_>, within: &[&str]) -> Result<Option<String>, String> {
+    let places: &[&[&str]] = match kind {
+        Kind::Initiation => &[&["Amt", "InstdAmt"], &["Amt", "EqvtAmt", "Amt"]],
+        Kind::Transfer => &[&["IntrBkSttlmAmt"]],
+        Kind::Status => &[&["OrgnlTxRef", "IntrBkSttlmAmt"]],
+    };
+    let all_at = |place: &&[&str]| {
+        let step =
+            |parents: Vec<_>, name: &&str| parents.into_iter().flat_map(|it| children(it, name)).collect();
+        place.iter().fold(vec![transaction], step)
+    };
+    match Vec::from_iter(places.iter().flat_map(all_at))[..] {
+        [] => Ok(None),
+        [amount] => find(amount, within),
+        _ => Err("is there more than once".to_string()),
+    }
 }
 
 /// Why a column can't come from there.

@@ -13,8 +13,13 @@ use super::{
     input::{Input, Reading},
     message::{self, MessageError},
     policy::{HttpDoor, Told},
+    tokens::TokenKey,
 };
-use crate::{json, parameter::Parameter, transaction::Outcome};
+use crate::{
+    json,
+    parameter::{Parameter, ParameterError},
+    transaction::Outcome,
+};
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter},
     types::Type,
@@ -75,7 +80,7 @@ impl Format {
             Format::Json => message::read(bytes, inputs, parameters, &mut event).map(|()| Origin::Json)?,
             Format::Iso8583(dialect) => {
                 let request = dialect.read(bytes)?;
-                event = event_of(inputs, parameters, |_, input| request.member(&input.path[0]))?;
+                event = event_of(inputs, parameters, |_, input| Ok(request.member(&input.path[0])))?;
                 Origin::Iso8583(request)
             }
             Format::Iso20022 => {
@@ -88,6 +93,27 @@ impl Format {
 }
 
 impl Message<'_> {
+    /// Its events with tokens for their numbers. Where there are several, the policy takes all or none.
+    pub fn events_for(
+        &self,
+        policy: &Policy,
+        key: Option<&TokenKey>,
+    ) -> Result<Vec<Vec<u8>>, ParameterError> {
+        let tokenized = |(event, number): (&Vec<u8>, usize)| {
+            let event = policy.tokenize(key, event);
+            if self.events.len() == 1 {
+                return event;
+            }
+            event.and_then(|event| policy.check_event(&event).map(|()| event)).map_err(|mut error| {
+                if let ParameterError::Value { reason, .. } = &mut error {
+                    *reason = format!("{reason}, in transaction {number}");
+                }
+                error
+            })
+        };
+        self.events.iter().zip(1..).map(tokenized).collect()
+    }
+
     /// The answer in the message's own form; nothing if it is one that is not answered. `rows`: for each
     /// event, the version of the policy that decided it, and what its procedure answered.
     pub fn answer(&self, door: &HttpDoor, rows: &[(&Policy, &[Value])], now_us: i64) -> Vec<u8> {
@@ -139,12 +165,12 @@ impl Policy {
 fn event_of(
     inputs: &[Input],
     parameters: &[Parameter],
-    mut find: impl FnMut(usize, &Input) -> Option<String>,
+    mut find: impl FnMut(usize, &Input) -> Result<Option<String>, String>,
 ) -> Result<Vec<u8>, MessageError> {
     let mut out = Vec::with_capacity(256);
     let mut writer = ParamWriter::new(&mut out);
     for (position, (input, parameter)) in inputs.iter().zip(parameters).enumerate() {
-        let text = find(position, input);
+        let text = find(position, input).map_err(|reason| refusal(input.member(), reason))?;
         let value = match (input.reading, text.as_deref()) {
             (Reading::Given, text) => Ok(Value::from(text.is_some())),
             (_, None | Some("")) if parameter.nullable => Ok(Value::Null),

@@ -170,9 +170,42 @@ fn hostile_xml_is_refused_with_its_element() {
         ("<NbOfTxs>2", "<NbOfTxs>1", "GrpHdr.NbOfTxs: must be 2"),
         ("</PmtInf>", &("<CdtTrfTxInf/>".repeat(999) + "</PmtInf>"), "CdtTrfTxInf: is there more"),
         (">4000.00<", "><", "amount: is missing, in transaction 2"),
+        (">4000.00<", &format!(">{}4000.00<", "0".repeat(2047)), "amount: has more than 2048 characters"),
+        (">4000.00<", ">4<b>000</b><", "amount: has an element within its text"),
+        ("<Amt>", "<Amt><InstdAmt>1</InstdAmt></Amt><Amt>", "amount: is there more than once"),
     ] {
         let error = bank.send(xml.replace(from, to).as_bytes()).unwrap_err().to_string();
         assert!(error.starts_with(expected), "{error}");
+    }
+}
+
+#[test]
+fn rules_see_nothing_that_a_bank_would_pass_over() {
+    let xml = fixture("pain.001.001.03.xml");
+    let events = |xml: &str| Bank::new(&pack("bank"), "ScreenTransfer").send(xml.as_bytes()).unwrap().0;
+    for addition in [
+        "<IntrBkSttlmAmt Ccy='JPY'>1</IntrBkSttlmAmt>",
+        "<Amt xmlns='urn:other'><InstdAmt>1</InstdAmt></Amt>",
+        "<DbtrAcct><Id><IBAN>DE00</IBAN></Id></DbtrAcct>",
+    ] {
+        assert_eq!(events(&xml.replace("<Amt>", &format!("{addition}<Amt>"))), events(&xml), "{addition}");
+    }
+}
+
+#[test]
+fn one_transaction_beyond_its_bounds_refuses_its_message() {
+    let xml = fixture("pain.001.001.03.xml").replace(">4000.00<", ">0<");
+    let policy = Bank::new(&pack("bank"), "ScreenTransfer").policy;
+    let door = policy.http.as_ref().unwrap();
+    let message = door.format.read(xml.as_bytes(), &door.inputs, &policy.event.parameters).unwrap();
+    let error = message.events_for(&policy, Some(&TokenKey::of_cases())).unwrap_err().to_string();
+    assert!(error.contains("in transaction 2"), "{error}");
+}
+
+#[test]
+fn spellings_of_a_card_that_have_one_token_have_one_issuer() {
+    for number in ["4111 1111-1111 1111", "4111.1111.1111.1111", "(+4111)111111111111/"] {
+        assert_eq!((token(number), message::bin(number)), (token(PAN), "411111".into()));
     }
 }
 

@@ -99,8 +99,9 @@ impl Model {
         Ok(result)
     }
 
-    /// The score, to six places: 32-bit floats hold little more of a probability. `None`: an input is missing
-    /// that the model has no way for, or a number overflowed.
+    /// The score, to six places: 32-bit floats hold little more of a probability. One beyond
+    /// ±10^12 is that, so that no enormous input switches a rule off. `None`: an input is missing that the
+    /// model has no way for, or infinities have cancelled each other.
     pub(in crate::rules) fn score(&self, inputs: impl Iterator<Item = Option<f32>>) -> Option<Decimal> {
         let mut numbers: SmallVec<[f32; 128]> = SmallVec::from_elem(f32::NAN, self.length);
         fill(&mut numbers[..self.inputs], inputs.map(|input| input.unwrap_or(f32::NAN)));
@@ -109,7 +110,7 @@ impl Model {
             step.compute(known, &mut open[..result.width]);
         }
         let millionths = (f64::from(*numbers.last()?) * 1e6).round();
-        (millionths.abs() < 1e18).then(|| Decimal::new(millionths as i64, 6))
+        (!millionths.is_nan()).then(|| Decimal::new(millionths.clamp(-1e18, 1e18) as i64, 6))
     }
 }
 
@@ -137,4 +138,20 @@ impl Step {
 
 fn fill(places: &mut [f32], numbers: impl IntoIterator<Item = f32>) {
     places.iter_mut().zip(numbers).for_each(|(place, number)| *place = number);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_enormous_score_is_the_greatest_and_not_a_missing_one() {
+        let (mut model, inputs) = Model::new(1).unwrap();
+        model.push(Step::Dense(inputs, [1e9].into())).unwrap();
+        let scores = [Some(1e9), Some(f32::MIN), None].map(|input| model.score([input].into_iter()));
+        assert_eq!(
+            scores,
+            [Some(1), Some(-1), None].map(|sign| Some(Decimal::new(sign? * 10_i64.pow(12), 0)))
+        );
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::{surprises::edited, *};
 use crate::{schema_change::GIVEN_AT_START, tasks::Task as _};
-use tollgate_schema::{store::Store, timestamp::MICROS_PER_DAY};
+use tollgate_schema::{catalog::TopicSource, ddl::DdlWarning, store::Store, timestamp::MICROS_PER_DAY};
 
 /// Its rule has that limit, its table keeps rows for so many days, and two topics execute that procedure.
 fn version(limit: u32, days: u32, procedure: &str) -> PackDef {
@@ -28,8 +28,11 @@ impl Node {
 
     /// The packs that the log says stay as they are.
     fn start(&mut self, files: &PackDef) -> Vec<String> {
+        self.start_with(Registry::new().pack(files).expect("a sound pack"))
+    }
+
+    fn start_with(&mut self, registry: Registry) -> Vec<String> {
         self.now_us += 1;
-        let registry = Registry::new().pack(files).expect("a sound pack");
         let change = SchemaChange::by_schemas(&registry, &self.store, GIVEN_AT_START, self.now_us);
         let Some(mut change) = change.expect("it starts") else { return Vec::new() };
         change.run(&mut [&mut self.store]).expect("it can be done");
@@ -54,6 +57,16 @@ impl Node {
             Ok((change, warnings))
         };
         self.change(described, pack);
+    }
+
+    fn shadow(&mut self, pack: &PackDef) -> Result<(), SchemaChangeError> {
+        self.now_us += 1;
+        let registry = Registry::new().over(self.store.catalog().clone());
+        let in_force = &registry.catalog().packs[0];
+        let mut change = SchemaChange::by_shadow(&registry, in_force, &pack.files, self.now_us)?;
+        change.describe(&deployments::Deployment::new(pack, deployments::DeploymentKind::Shadow));
+        change.run(&mut [&mut self.store]).expect("it can be done");
+        Ok(())
     }
 
     fn is_warned(&self) -> bool {
@@ -164,4 +177,52 @@ fn new_rules_in_the_folder_keep_a_demotion_and_what_a_rollback_has_left() {
         node.start(&version(5, wanted, "Renamed"));
         assert_eq!(node.days(), days, "{by_hand}, then {wanted} days");
     }
+}
+
+#[test]
+fn files_that_were_held_back_get_their_columns_when_they_follow_a_dropped_pack() {
+    let (first, mut wider) = (version(5, 30, "Judge"), version(6, 30, "Judge"));
+    wider.files[0].1 = wider.files[0].1.replacen(") USING", ", weight INTEGER) USING", 1);
+    let mut node = Node::with(&first);
+    node.change(SchemaChange::by_ddl, "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at");
+    node.shadow(&wider).expect("it fits");
+    assert_eq!(node.start(&wider), ["things"]);
+    node.change(SchemaChange::by_ddl, "DROP TOPIC side; DROP PACK things");
+    wider.files[1].1 = wider.files[1].1.replace("size > 6", "weight > 6");
+    node.start(&wider);
+    assert!(node.has(&wider));
+    assert_eq!(node.days(), 400, "the file says nothing new of it");
+}
+
+#[test]
+fn a_shadow_is_refused_for_what_its_deployment_would_be() {
+    let (first, mut mistaken) = (version(5, 30, "Judge"), version(5, 30, "Judge"));
+    mistaken.files[1].1 = mistaken.files[1].1.replace("size > 5", "at > now - duration('1y')");
+    let told = Node::with(&first).shadow(&mistaken).expect_err("it has a mistake").to_string();
+    let deployed = check(&Registry::new(), &mistaken).map(drop).expect_err("so it has").remove(0);
+    assert!(told.contains(&format!("@shadow/{deployed}")), "{told}");
+}
+
+#[test]
+fn a_pack_that_the_configuration_comes_to_name_keeps_what_was_deployed_after_its_files() {
+    let [good, bad, better] = [5, 0, 7].map(|limit| version(limit, 30, "Judge"));
+    for (files, in_force) in [(&bad, &good), (&better, &better)] {
+        let mut node = Node::with(&bad);
+        node.change(SchemaChange::by_pack, &good);
+        node.start_with(Registry::new());
+        node.start(files);
+        assert!(node.has(in_force));
+    }
+}
+
+#[test]
+fn no_start_puts_a_waiting_proposal_in_force() {
+    let [first, one, other] = [5, 6, 7].map(|limit| version(limit, 30, "Judge"));
+    let mut node = Node::with(&first);
+    for proposal in [&one, &other] {
+        let line = deployments::Deployment::new(proposal, deployments::DeploymentKind::Proposal);
+        node.now_us += 1;
+        deployments::record(&mut node.store, &line, node.now_us).expect("it is written");
+    }
+    assert!([&one, &other].map(|files| node.start(files)) == [["things"]; 2] && node.has(&first));
 }

@@ -6,14 +6,13 @@ use crate::{
     Abort, Registry,
     rules::{
         self, PolicyName,
-        analysis::{Past, Progress, backtest::Backtest, erasure, report},
+        analysis::{Past, Progress, backtest::Backtest, report},
         guards::{self, Guard, Watch},
         labels::{EventLabel, Label},
         ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
         links::LinksFind,
         lists::{ListChange, ListEntry},
         reviews::{ReviewState, ReviewWork},
-        schedules::ScheduleStep,
         shadow,
         suppression::Suppress,
         timers::TimersFire,
@@ -25,10 +24,10 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value as Json, json};
 use tollgate_schema::{catalog::PackDef, typed::Access as _, value::Value};
 
-const MINUTE_US: i64 = 60_000_000;
-const DAY_US: i64 = 1440 * MINUTE_US;
+pub(super) const MINUTE_US: i64 = 60_000_000;
+pub(super) const DAY_US: i64 = 1440 * MINUTE_US;
 
-struct Nobody;
+pub(super) struct Nobody;
 
 impl Progress for Nobody {
     fn begin(&mut self, _: &'static str, _: Option<u64>) {}
@@ -38,7 +37,7 @@ impl Progress for Nobody {
     }
 }
 
-fn wallet_with(changes: &[(&str, &str)]) -> PackDef {
+pub(super) fn wallet_with(changes: &[(&str, &str)]) -> PackDef {
     let mut pack = pack("wallet");
     pack.files.retain(|(name, _)| !name.ends_with(rules::TEST_SUFFIX));
     for (from, to) in changes {
@@ -48,7 +47,7 @@ fn wallet_with(changes: &[(&str, &str)]) -> PackDef {
     pack
 }
 
-fn spends() -> PolicyName {
+pub(super) fn spends() -> PolicyName {
     PolicyName { pack: "wallet".to_string(), policy: "spends".to_string() }
 }
 
@@ -56,25 +55,25 @@ fn heat(holder: &str) -> Holding {
     Holding { pack: "wallet".to_string(), ledger: "heat".to_string(), holder: holder.to_string() }
 }
 
-struct World(Database);
+pub(super) struct World(pub(super) Database);
 
 impl World {
-    fn new(pack: &PackDef) -> World {
+    pub(super) fn new(pack: &PackDef) -> World {
         let mut world = World(Database::new(Registry::new()));
         world.deploy(pack);
         world
     }
 
-    fn deploy(&mut self, pack: &PackDef) {
+    pub(super) fn deploy(&mut self, pack: &PackDef) {
         self.0.change(SchemaChange::by_pack(self.0.registry(), pack, self.0.now_us).unwrap().0);
     }
 
-    fn spend(&mut self, wallet: &str, id: &str, cents: i64, device: &str) -> String {
+    pub(super) fn spend(&mut self, wallet: &str, id: &str, cents: i64, device: &str) -> String {
         self.0.now_us += MINUTE_US;
         self.0.call("Spend", (wallet, id, cents, Value::Null, device)).unwrap().get("action")
     }
 
-    fn label(&mut self, column: &str, id: String, label: &str) {
+    pub(super) fn label(&mut self, column: &str, id: String, label: &str) {
         let labels = vec![EventLabel { id, label: Some(label.to_string()) }];
         self.0.call_own(&Label { policy: spends(), column: Some(column.to_string()), labels }).unwrap();
     }
@@ -89,7 +88,7 @@ impl World {
         })
     }
 
-    fn suppress(&mut self, holder: &str, rules: &[&str]) -> Result<Json, Abort> {
+    pub(super) fn suppress(&mut self, holder: &str, rules: &[&str]) -> Result<Json, Abort> {
         let (holder, rules) = (holder.to_string(), rules.iter().map(|rule| rule.to_string()).collect());
         self.0.call_own(&Suppress {
             policy: spends(),
@@ -103,7 +102,7 @@ impl World {
 
     /// Events, and all that people do. Timers and pardons depend on what was decided, so they come only where
     /// two worlds need not go the same way.
-    fn live(&mut self, seed: u64, steps: std::ops::Range<u32>, reacts: bool) {
+    pub(super) fn live(&mut self, seed: u64, steps: std::ops::Range<u32>, reacts: bool) {
         let random = &mut StdRng::seed_from_u64(seed);
         for step in steps {
             self.0.now_us += [1_000, MINUTE_US / 10, MINUTE_US, 120 * MINUTE_US][random.random_range(0..4)];
@@ -158,14 +157,15 @@ impl World {
         }
     }
 
-    fn backtest(&self, candidate: Option<&PackDef>, since_us: i64) -> Json {
+    pub(super) fn backtest(&self, candidate: Option<&PackDef>, since_us: i64) -> Json {
         let change = candidate.map(|pack| SchemaChange::by_pack(self.0.registry(), pack, 0).unwrap().0);
         let (in_force, candidate) = (self.0.registry().policies(), change.as_ref().map(SchemaChange::after));
-        let backtest = Backtest { pack: "wallet", in_force, candidate, period: since_us..i64::MAX };
+        let backtest =
+            Backtest { pack: "wallet", in_force, candidate, reinstates: false, period: since_us..i64::MAX };
         backtest.run(&Past::new(&self.0.freeze()), &mut Nobody).unwrap()["policies"][0].take()
     }
 
-    fn report(&self) -> Json {
+    pub(super) fn report(&self) -> Json {
         let (views, policies) = (self.0.freeze(), self.0.registry().policies());
         report::run(&Past::new(&views), policies, "wallet", &(0..i64::MAX), &mut Nobody).unwrap()["policies"]
             [0]
@@ -327,6 +327,57 @@ fn a_suppression_is_for_one_customer_for_a_while_and_not_for_what_is_final() {
 }
 
 #[test]
+fn a_rule_that_would_stay_demoted_counts_neither_in_a_back_test_nor_in_the_shadow() {
+    let guard = Guard { per_million: 0, until_us: 0, is_demoted: true };
+    let guards = [("spends".to_string(), [("over_limit".to_string(), guard)].into())].into();
+    for (change, changed) in
+        [(("a_day = 200", "a_day = 100"), json!(null)), (("50000", "40000"), json!("BLOCK"))]
+    {
+        let (in_force, candidate) = (guards::with(wallet_with(&[]), &guards), wallet_with(&[change]));
+        let mut world = World::new(&shadow::with(&in_force, &candidate.files));
+        assert_eq!(world.spend("w", "1", 90_000, "d"), "PASS");
+        assert_eq!(world.report()["shadows"][0]["changes"][0]["to"], changed);
+        assert_eq!(world.backtest(Some(&candidate), 0)["changes"][0]["to"], changed);
+    }
+}
+
+#[test]
+fn a_label_stays_with_its_event_when_other_customers_come_with_that_id() {
+    let mut world = World::new(&wallet_with(&[("s.challenge == \"failed\"", "s.label == \"fraud\"")]));
+    world.spend("crook", "x", 1, "d");
+    world.label("label", "x".to_string(), "fraud");
+    let spend = |wallet: &i32| world.0.call("Spend", (wallet.to_string(), "x", 1)).is_ok();
+    assert!((0..20).filter(spend).count() > 0);
+    assert_eq!(world.spend("crook", "y", 1, "d"), "REVIEW");
+    assert_eq!([&world.report()["all"]["frauds"], &world.backtest(None, 0)["differing"]], [1, 0]);
+}
+
+#[test]
+fn a_back_test_goes_on_where_a_key_was_deleted_and_came_again() {
+    let mut world = World::new(&wallet_with(&[
+        (
+            "payee_id        VARCHAR(64 BYTES),",
+            "payee_id VARCHAR(64) NOT NULL, PRIMARY KEY (wallet_id, payee_id),",
+        ),
+        ("alert_if_late = true", ""),
+    ]));
+    for id in ["1", "2"] {
+        world.0.call("SPENDS.delete", ("w", "shop")).unwrap();
+        world.0.call("Spend", ("w", id, 1, "shop")).unwrap();
+    }
+    assert_eq!(world.backtest(None, 0)["after"]["decisions"], 2);
+}
+
+#[test]
+fn an_entry_that_the_pack_comes_to_name_counts_from_when_it_was_listed() {
+    let mut world = World::new(&wallet_with(&[]));
+    assert_eq!(world.spend("w", "1", 1, "d"), "PASS");
+    world.0.put_on_list("crowded_devices", &["d".to_string()]).unwrap();
+    let first = ("crowded_devices = \"device_id\"", "crowded_devices = { of = 'device_id', first = ['d'] }");
+    assert_eq!(world.backtest(Some(&wallet_with(&[first])), 0)["changes"], json!([]));
+}
+
+#[test]
 fn a_few_customers_can_not_have_a_rule_demoted() {
     let guard = Guard { per_million: 0, until_us: i64::MAX, is_demoted: false };
     let guards = [("spends".to_string(), [("over_limit".to_string(), guard)].into())].into();
@@ -383,19 +434,16 @@ fn events_of_two_customers_with_one_id_have_their_own_reviews_labels_and_penalti
 }
 
 #[test]
-fn a_repetition_gets_its_answer_although_a_default_has_changed() {
-    let with_default = |payee: &str| {
-        let column = "payee_id        VARCHAR(64 BYTES)";
-        wallet_with(&[(column, &format!("{column} DEFAULT '{payee}'"))])
-    };
-    let mut world = World::new(&with_default("a"));
+fn a_value_that_is_left_out_is_its_default_in_a_repetition_too() {
+    let column = "payee_id        VARCHAR(64 BYTES)";
+    let with_default = (column, &*format!("{column} DEFAULT 'a'"));
+    let mut world = World::new(&wallet_with(&[with_default]));
     let first = world.spend("w", "1", 1, "d");
-    world.deploy(&with_default("b"));
+    world.0.call("Spend", ("w", "2", 1, "b", "d")).unwrap();
+    world.deploy(&wallet_with(&[with_default, ("50000", "40000")]));
     assert_eq!(world.spend("w", "1", 1, "d"), first);
-    assert!(world.0.call("Spend", ("w", "1", 1, "b", "d")).is_err(), "it names another payee");
-    let without_device = ("w", "1", 1, Value::Null, Value::Null);
-    assert!(world.0.call("Spend", without_device).is_err(), "no default stands for the device");
-    assert_eq!(world.0.table("spends").rows.len(), 1);
+    assert!(world.0.call("Spend", ("w", "2", 1, Value::Null, "d")).is_err(), "it is for another payee");
+    assert_eq!(world.0.table("spends").rows.len(), 2);
 }
 
 #[test]
@@ -502,63 +550,6 @@ fn links_are_followed_to_a_depth_of_two() {
 }
 
 #[test]
-fn an_erasure_leaves_the_key_in_no_table_and_others_as_they_were() {
-    erase_after(|_| ());
-}
-
-#[test]
-fn an_erasure_finds_what_was_kept_under_other_names() {
-    erase_after(|pack| {
-        for (_, text) in &mut pack.files {
-            *text = text.replace("heat", "warmth").replace("policy = \"spends\"", "policy = \"pays\"");
-        }
-    });
-}
-
-/// Erases a wallet after the pack was changed so.
-fn erase_after(change: impl FnOnce(&mut PackDef)) {
-    const OF_DEPLOYMENTS: [&str; 2] = ["TOLLGATE_DEPLOYMENTS", "TOLLGATE_RULESETS"];
-    let end = "  reasons         VARCHAR(1024)      NOT NULL\n);";
-    let view =
-        "CREATE VIEW alerted (who, n) AS SELECT wallet_id, COUNT(*) FROM wallet_alerts GROUP BY wallet_id;";
-    let mut pack = wallet_with(&[(end, &format!("{end} {view}"))]);
-    let mut world = World::new(&pack);
-    world.live(1, 0..100, true);
-    let tables = |world: &World| -> Vec<_> {
-        world
-            .0
-            .catalog()
-            .tables
-            .iter()
-            .filter(|table| !table.is_stream() && !OF_DEPLOYMENTS.contains(&&*table.name))
-            .map(|table| world.0.table(&table.name))
-            .collect()
-    };
-    let before = tables(&world);
-    world.0.call("WALLETS.upsert", ("janet", 2)).unwrap();
-    for (id, cents) in [("a", 90_000), ("b", 90_000), ("c", 90_000), ("d", 1)] {
-        world.spend("janet", id, cents, "d");
-        world.label("challenge", id.to_string(), "failed");
-    }
-    world.suppress("janet", &[]).unwrap();
-    world.0.call("WALLET_ALERTS.insert", ("janet", "a", "rule", "reason")).unwrap();
-    change(&mut pack);
-    world.0.change(SchemaChange::by_pack(world.0.registry(), &pack, world.0.now_us).unwrap().0);
-    let views = world.0.freeze();
-    let found = erasure::search(
-        &Past::new(&views),
-        world.0.registry().policies(),
-        &pack,
-        ("wallet", "janet"),
-        &mut Nobody,
-    )
-    .unwrap();
-    assert_eq!(found.in_tables.len(), 8, "{:?}", found.in_tables);
-    world.0.call_own(&erasure::Erase { fingerprint: found.fingerprint, traces: found.rows }).unwrap();
-    assert!(tables(&world) == before);
-}
-
-#[test]
 fn a_deployment_that_leaves_timers_or_entries_behind_is_warned_of() {
     let policies =
         |changes: &[(&str, &str)]| World::new(&wallet_with(changes)).0.registry().policies().clone();
@@ -573,32 +564,6 @@ fn a_deployment_that_leaves_timers_or_entries_behind_is_warned_of() {
             "{warnings:?}"
         );
     }
-}
-
-#[test]
-fn a_night_begins_at_its_hour_in_its_zone() {
-    let world = World::new(&wallet_with(&[]));
-    let schedule = world.0.registry().policies().get("wallet", "nightly").unwrap().schedule.as_ref().unwrap();
-    for night in ["2026-01-10 02:00:00", "2026-07-10 01:00:00"] {
-        let night_us = tollgate_schema::value::timestamp::parse_moment(night).unwrap();
-        assert_eq!(schedule.period_us(night_us) - schedule.period_us(night_us - 1), DAY_US);
-    }
-}
-
-#[test]
-fn a_run_that_was_cut_short_judges_nobody_twice() {
-    let steps_down = "when = 'wallet.tier == 3'\nset = { \"wallet.tier\" = 2 }
-        [[rule]]\nname = 'further'\nwhen = 'wallet.tier == 2'\nset = { \"wallet.tier\" = 1 }";
-    let known_fraud = "when = 'wallet.spends.exists(s, s.label == \"fraud\")'\nset = { \"wallet.tier\" = 0 }";
-    let World(mut database) = World::new(&wallet_with(&[(known_fraud, steps_down)]));
-    (0..50).for_each(|wallet| drop(database.call("WALLETS.upsert", (wallet.to_string(), 3)).unwrap()));
-    let nightly = database.registry().policies().get("wallet", "nightly").unwrap().clone();
-    let mut run = |period_us, steps_max| {
-        let steps = nightly.steps(nightly.keys(&database.freeze(), &mut || ()).unwrap(), 10).unwrap();
-        let step = |keys| ScheduleStep { policy: (&*nightly).into(), period_us, keys, is_due: true };
-        steps.into_iter().take(steps_max).map(|keys| database.call_own(&step(keys)).unwrap()).sum::<u64>()
-    };
-    assert_eq!([run(0, 2), run(0, 5), run(0, 5), run(DAY_US, 5)], [20, 30, 0, 50]);
 }
 
 #[test]

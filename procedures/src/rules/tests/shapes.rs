@@ -5,6 +5,12 @@ use crate::{
     rules::labels::{EventLabel, Label},
     schema_change::SchemaChange,
 };
+use tollgate_schema::{
+    dynamic::{self, RowChange},
+    record,
+    row::RowBuf,
+    typed::Access as _,
+};
 
 /// A pack with those tables, whose policy has these lines for its event, its entity and its one rule.
 fn pack_over(schema: &str, event: &str, entity: &str, when: &str) -> PackDef {
@@ -43,6 +49,18 @@ fn a_history_that_is_partitioned_by_somebody_else_is_read_in_all_partitions() {
     let mut asked = pack_over(&[EVENTS, transfers].concat(), "", "", "u.t.size() > 5");
     asked.files[0].1.insert_str(0, "asked_by = 'Compiled'\n");
     assert!(refusal(&asked).contains("what is known of u lies in all"), "{}", refusal(&asked));
+}
+
+#[test]
+fn a_key_that_is_the_null_of_a_narrower_column_finds_no_row() {
+    let transfers = "CREATE TABLE t (payer BIGINT NOT NULL, k INTEGER, at TIMESTAMP NOT NULL);
+        PARTITION TABLE t ON COLUMN payer; CREATE INDEX t_from ON t (payer, at); CREATE INDEX t_to ON t (k, at);";
+    let mut database = running(&pack_over(&[EVENTS, transfers].concat(), "", "", "u.t.size() > 0"));
+    for payee in [Value::Null, Value::from(7)] {
+        database.call("T.insert", (1, payee, Value::Timestamp(database.now_us))).expect("a row");
+    }
+    let mut decide = |key: i64| database.call("p", (key, Value::Null)).expect("a decision");
+    assert_eq!([7, i32::MIN.into()].map(|key| decide(key).get::<String>("action")), ["STOP", "PASS"]);
 }
 
 #[test]
@@ -96,6 +114,19 @@ fn a_key_of_another_kind_is_refused_in_a_pack_and_in_later_ddl() {
     assert!(alter("VARCHAR(8)").expect_err("no row would be found").contains("no row of R"));
 }
 
+/// Gives the events of the key 1 another time, as an UPDATE would.
+fn move_events(database: &mut Database, at_us: i64) {
+    let (catalog, mut tx) = (database.catalog(), database.partition_of(1));
+    let id = catalog.find("e").expect("the table");
+    let changes = Vec::from_iter(tx.store().scan(id).map(|row| {
+        let (mut values, mut new) = (record::decode_row(catalog.table(id), row.row()), RowBuf::default());
+        values[1] = Value::Timestamp(at_us);
+        record::encode_row(catalog.table(id), &values, 0, &mut new.fixed, &mut new.tail).expect("a row");
+        RowChange { old: row.row().to_buf(), new: Some(new) }
+    }));
+    dynamic::change_rows(tx.store_mut(), id, &changes).expect("they move");
+}
+
 #[test]
 fn a_label_finds_its_event_by_any_key_or_index_and_its_id_in_any_spelling() {
     let schema = |id: &str, rest: &str| {
@@ -118,6 +149,9 @@ fn a_label_finds_its_event_by_any_key_or_index_and_its_id_in_any_spelling() {
         let mut database = running(&pack_over(&schema(id_type, &rest), event, "", when));
         let mut decide = |id: &str| database.call("p", (1, Value::Timestamp(5), id)).expect("a decision");
         assert_eq!([id, "11"].map(|id| decide(id).get::<String>("action")), ["PASS"; 2]);
+        if id_type != "VARBINARY(4)" {
+            move_events(&mut database, 4);
+        }
         let policy = PolicyName { pack: "p".to_string(), policy: "p".to_string() };
         let labels = vec![EventLabel { id: id.to_string(), label: Some("fraud".to_string()) }];
         let report = database.call_own(&Label { policy, column: None, labels });

@@ -59,6 +59,23 @@ fn answers_and_refusals_are_those_of_any_connection() {
 }
 
 #[test]
+fn an_answer_that_was_kept_for_its_key_outlives_its_members() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::with_payments(directory.path());
+    let keyed = payment("u1", 50_000).replace("Host", "Idempotency-Key: once\r\nHost");
+    let first = ask(&mut server.connect(), &keyed);
+    let renamed = |(name, text): &(&'static str, &str)| {
+        (*name, text.replace("reasons = \"decision", "why = \"decision"))
+    };
+    let files = serde_json::Value::from_iter(tollgate_procedures::packs::PAYMENTS.iter().map(renamed));
+    assert_eq!(server.post("/api/v1/packs/payments", &json!({ "files": files }).to_string()).status, 200);
+    let again = ask(&mut server.connect(), &keyed);
+    assert_eq!([&first, &again].map(|answer| answer.header("idempotent-replayed")), [None, Some("true")]);
+    assert_eq!(timeless(&again)[2], timeless(&first)[2]);
+    assert!(ask(&mut server.connect(), &payment("u2", 50_000)).json()["why"].is_array());
+}
+
+#[test]
 fn requests_are_answered_in_their_order_wherever_they_are_cut() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with_payments(directory.path());

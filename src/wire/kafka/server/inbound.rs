@@ -261,15 +261,19 @@ impl<'a> RecordReader<'a> {
         key: Option<&[u8]>,
         value: Option<&[u8]>,
     ) -> Result<Vec<Event>, DecodeError> {
-        let mut sets = vec![Vec::new()];
-        match &policy.kafka {
+        let token_key = self.router.token_key();
+        let sets = match &policy.kafka {
             Some(door) => {
                 let message =
                     door.format.read(value.unwrap_or_default(), &door.inputs, &policy.event.parameters);
-                sets = message?.events;
+                message?.events_for(policy, token_key)
             }
-            None => self.decoder.decode(key, value, &mut sets[0])?,
-        }
+            None => {
+                let mut set = Vec::new();
+                self.decoder.decode(key, value, &mut set)?;
+                policy.tokenize(token_key, &set).map(|set| vec![set])
+            }
+        };
         let malformed = |reason| DecodeError::Malformed { reason };
         let of_member = |error| match (error, &policy.kafka) {
             (ParameterError::Value { position, reason, .. }, Some(door)) => {
@@ -277,11 +281,8 @@ impl<'a> RecordReader<'a> {
             }
             (error, _) => malformed(error.to_string()),
         };
-        let event = |set: &Vec<u8>| {
-            let set = policy.tokenize(self.router.token_key(), set).map_err(of_member)?;
-            Ok((self.partition_of(&set).map_err(malformed)?, set))
-        };
-        sets.iter().map(event).collect()
+        let event = |set: Vec<u8>| Ok((self.partition_of(&set).map_err(malformed)?, set));
+        sets.map_err(of_member)?.into_iter().map(event).collect()
     }
 
     /// Where a parameter set's row belongs.

@@ -75,7 +75,7 @@ fn rules_decide_by_the_score_of_the_event_and_its_history() {
             assert_eq!(pay(&mut database, customer, *row), action, "{file}, {row:?}");
             expected.push(Some(*score));
         }
-        let explanations = explanations(&database, rules::ddl_of(&pack));
+        let explanations = explanations(&database, rules::pack_schema::ddl_of(&pack));
         assert_eq!(explanations.len(), expected.len());
         for (explanation, expected) in explanations.iter().zip(expected) {
             let Some(expected) = expected else { continue };
@@ -93,7 +93,7 @@ fn an_explanation_has_the_scores_that_were_kept() {
     let mut database = Database::new(Registry::new().pack(&first).unwrap());
     let row = [Some(18_000.0), None, None, Some(1.0)];
     pay(&mut database, 1, row);
-    let then = explanations(&database, rules::ddl_of(&first)).remove(0);
+    let then = explanations(&database, rules::pack_schema::ddl_of(&first)).remove(0);
     expect![[r#"
         [{"text":"fraud > 0.4","holds":true,"seen":[["fraud","0.759096"]]}]
         {"name":"fraud","score":"0.759096","inputs":[["cents","18000"],["past.size()","0"],["drift","?"],["country != 'DE'","true"]]}
@@ -114,7 +114,7 @@ fn a_personal_input_is_masked() {
     let registry = database.registry();
     // Without the rules at hand, nothing says which input is harmless.
     for (registry, size) in [(registry.over(registry.catalog().clone()), "0"), (Registry::new(), "****")] {
-        let mut explained = explanations(&database, rules::ddl_of(&pack)).remove(0);
+        let mut explained = explanations(&database, rules::pack_schema::ddl_of(&pack)).remove(0);
         assert!(rules::masking::mask(&registry, &[], &mut explained));
         let inputs = &explained["models"][0]["inputs"];
         assert_eq!([&inputs[0], &inputs[1]], [&json!(["cents", "****"]), &json!(["past.size()", size])]);
