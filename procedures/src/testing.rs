@@ -248,7 +248,10 @@ impl Database {
         let stores = &mut self.stores[partitions];
         let marks: Vec<Mark> = stores.iter().map(Store::mark).collect();
         let scope = if procedure.kind == Kind::Multi { Scope::All } else { Scope::One };
-        stores.iter_mut().for_each(|store| store.guard(scope));
+        for store in stores.iter_mut() {
+            store.guard(scope);
+            store.guard_tokens(registered.token_columns.as_ref());
+        }
         let mut tables = Vec::new();
         let mut results = Results::new(&mut tables);
         let outcome = catch_unwind(AssertUnwindSafe(|| match &procedure.code {

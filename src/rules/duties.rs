@@ -106,17 +106,19 @@ async fn watch_guards(shared: &Shared) {
 }
 
 async fn run_schedules(shared: &Arc<Shared>) {
-    let mut done: FxHashMap<String, i64> = FxHashMap::default();
+    let mut done = FxHashMap::default();
     loop {
         let mut pause = SCHEDULE_TICK;
         for policy in policies_with(shared, |policy| policy.schedule.is_some()).await {
-            let period_us =
-                policy.schedule.as_ref().expect("it was chosen for that").period_us(clock::wall_us());
-            if done.get(&policy.full_name) == Some(&period_us) || shared.router.is_refusing() {
+            let schedule = policy.schedule.as_ref().expect("it was chosen for that");
+            let period_us = schedule.period_us(clock::wall_us());
+            // New times have to be recorded at once, also if their period is that of the former ones.
+            let run = (schedule.times.clone(), period_us);
+            if done.get(&policy.full_name) == Some(&run) || shared.router.is_refusing() {
                 continue;
             }
             match run_if_due(shared, PolicyName::from(&*policy), period_us).await {
-                Ok(()) => _ = done.insert(policy.full_name.clone(), period_us),
+                Ok(()) => _ = done.insert(policy.full_name.clone(), run),
                 Err(error) => {
                     tracing::warn!(policy = policy.full_name, "a scheduled run will begin again: {error}");
                     pause = RETRY;

@@ -107,7 +107,8 @@ pub fn run(registry: &Registry, pack: &PackDef) -> Result<Vec<CaseOutcome>, Case
         for case in cases {
             let policy_file = format!("{}.toml", file.trim_end_matches(TEST_SUFFIX));
             let policy = policy_of(registry, pack, &policy_file);
-            let policy = policy.ok_or_else(|| wrong(format!("the pack has no policy in {policy_file}")))?;
+            let policy =
+                policy.ok_or_else(|| wrong(format!("{policy_file} has no policy that takes events")))?;
             let failure = run_case(registry.over(data.clone()), &policy, &case).err();
             outcomes.push(CaseOutcome { file: file.clone(), name: case.name, failure });
         }
@@ -125,11 +126,13 @@ fn policy_of(registry: &Registry, pack: &PackDef, file: &str) -> Option<Arc<Poli
 fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), String> {
     let mut database = Database::new(registry);
     // Time never goes back, so what is there before has to be earlier than the first event.
-    let first_us = case.events.first().and_then(|first| timestamp::parse_moment(&first.at));
-    database.now_us = first_us.map_or(database.now_us, |first_us| first_us - 1_000_000);
+    let first = case.events.first().ok_or("it has no event")?;
+    database.now_us =
+        timestamp::parse_moment(&first.at).map_or(database.now_us, |first_us| first_us - 1_000_000);
     for (list, entries) in &case.lists {
-        let form = database.registry().policies().entry_form(list);
-        let entries: Vec<String> = entries.iter().map(|entry| form(entry)).collect::<Result<_, _>>()?;
+        let (key, policies) = (TokenKey::of_cases(), database.registry().policies());
+        let entries = entries.iter().map(|entry| policies.entry_form(list, Some(&key))(entry));
+        let entries: Vec<String> = entries.collect::<Result<_, _>>()?;
         database.put_on_list(list, &entries).map_err(|error| error.to_string())?;
     }
     for (table, rows) in &case.rows {
@@ -137,7 +140,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
             insert(&mut database, table, row)?;
         }
     }
-    let (mut latest_us, mut bodies) = (i64::MIN, BTreeSet::new());
+    let (mut latest_us, mut ids) = (i64::MIN, BTreeSet::new());
     for (number, event) in case.events.iter().enumerate() {
         let at_us = timestamp::parse_moment(&event.at)
             .ok_or_else(|| format!("event {}: '{}' is no time: 2026-03-02 10:00:00", number + 1, event.at))?;
@@ -151,12 +154,12 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
                 return Err(format!("{place}: it cannot come late, for callers give this policy no time"));
             }
             latest_us = latest_us.max(at_us);
-            prepare(&mut database, policy, event, at_us).map_err(|error| format!("{place}: {error}"))?;
-            // The clock neither stands still nor goes back, so such an event has to bring its time. One that
-            // comes again has that of the first call.
-            let is_retry = !bodies.insert(event.body.to_string()) && policy.event.id.is_some();
-            let own_us = Some(at_us).filter(|_| database.next_us() != at_us && !is_retry);
-            let answer = answer(&mut database, policy, &event.body, own_us)
+            fire_timers(&mut database, policy, at_us).map_err(|error| format!("{place}: {error}"))?;
+            if time == 0 {
+                prepare(&mut database, policy, event, at_us).map_err(|error| format!("{place}: {error}"))?;
+            }
+            database.now_us = at_us;
+            let answer = answer(&mut database, policy, &event.body, &mut ids)
                 .map_err(|error| format!("{place}: {error}"))?;
             for (member, expected) in &event.expect {
                 let Some(got) = answer.get(member) else {
@@ -172,11 +175,8 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
     Ok(())
 }
 
-/// Does what happens until an event comes.
+/// Does what an event says is to happen before it.
 fn prepare(database: &mut Database, policy: &Policy, event: &Event, at_us: i64) -> Result<(), Abort> {
-    if policy.has_follow_ups() {
-        fire_timers(database, at_us)?;
-    }
     // Each call takes a microsecond, and the event is to have its own time.
     database.now_us = at_us - 1000;
     for (column, labels) in &event.labels {
@@ -195,17 +195,21 @@ fn prepare(database: &mut Database, policy: &Policy, event: &Event, at_us: i64) 
     }
     if let Some(expected) = event.alerts {
         let rows = |stream| database.table(&database.catalog().table(stream).name).rows.len();
-        let alerts = policy.alerts.as_ref().map_or(0, |(stream, _)| rows(*stream));
+        let of_pack = database.registry().policies().of_pack(&policy.pack);
+        let streams = BTreeSet::from_iter(of_pack.filter_map(|policy| Some(policy.alerts.as_ref()?.0)));
+        let alerts: usize = streams.into_iter().map(rows).sum();
         if alerts != expected {
             return Err(Abort::user(format!("there are {alerts} alerts, not {expected}")));
         }
     }
-    database.now_us = at_us;
     Ok(())
 }
 
 /// Fires each timer at its time, up to that one.
-fn fire_timers(database: &mut Database, at_us: i64) -> Result<(), Abort> {
+fn fire_timers(database: &mut Database, policy: &Policy, at_us: i64) -> Result<(), Abort> {
+    if !policy.has_follow_ups() {
+        return Ok(());
+    }
     loop {
         let fired = database.call_own(&TimersFire {})?;
         if let Some(failure) = fired.failures.first() {
@@ -220,6 +224,8 @@ fn fire_timers(database: &mut Database, at_us: i64) -> Result<(), Abort> {
 fn insert(database: &mut Database, table: &str, row: &BTreeMap<String, Json>) -> Result<(), String> {
     let catalog = database.catalog();
     let id = catalog.find(table).ok_or_else(|| format!("there is no table {table}"))?;
+    let procedure = format!("{table}.insert");
+    database.registry().find(&procedure).ok_or_else(|| format!("no row can be inserted into {table}"))?;
     let columns = catalog.table(id).visible();
     let is_column = |name: &String| columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
     if let Some(unknown) = row.keys().find(|name| !is_column(name)) {
@@ -234,7 +240,7 @@ fn insert(database: &mut Database, table: &str, row: &BTreeMap<String, Json>) ->
             None => default_value(column, database.now_us),
         });
     }
-    database.call(&format!("{table}.insert"), values).map(drop).map_err(|error| error.to_string())
+    database.call(&procedure, values).map(drop).map_err(|error| error.to_string())
 }
 
 /// Numbers are the same in whatever form, but to their last digit. TOML keeps only those of a FLOAT, so a
@@ -265,12 +271,13 @@ fn check_spelling(object: &Json, paths: &[&[String]]) -> Result<(), String> {
     Ok(())
 }
 
-/// `own_us`: the event's time, unless its body or the clock gives that.
+/// To an event at the database's time, unless its body has one. `ids`: those of the events so far, each with
+/// its first entity.
 fn answer(
     database: &mut Database,
     policy: &Policy,
     body: &Json,
-    own_us: Option<i64>,
+    ids: &mut BTreeSet<[String; 2]>,
 ) -> Result<BTreeMap<String, Box<RawValue>>, String> {
     let inputs = policy.http.as_ref().map(|http| &http.inputs);
     let inputs = inputs.or(policy.kafka.as_ref().map(|kafka| &kafka.inputs));
@@ -283,6 +290,11 @@ fn answer(
     let parameters = ParamReader::new(&parameters).expect("it was written just now");
     let parameters = parameters.map(|value| value.ok().and_then(|value| value.to_value()));
     let mut parameters = Vec::from_iter(parameters.map(|value| value.expect("it was written just now")));
+    // The clock neither stands still nor goes back, so such an event has to bring its time. One that comes
+    // again has that of the first call.
+    let id = policy.event.id.filter(|id| !parameters[*id].is_null());
+    let is_retry = id.is_some_and(|id| !ids.insert([id, policy.home()].map(|it| parameters[it].to_string())));
+    let own_us = Some(database.now_us).filter(|at_us| database.next_us() != *at_us && !is_retry);
     if let Some((time @ Value::Null, own_us)) = parameters.get_mut(policy.event.time).zip(own_us) {
         *time = Value::Timestamp(own_us);
     }

@@ -10,7 +10,11 @@ use super::{
     own_tables::{Partitions, clip, text_of},
     policy::{EntityPath, Policy, Rule},
 };
-use crate::{abort::Abort, builtin::tables::TollgateLists, transaction::Outcome};
+use crate::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateLists},
+    transaction::Outcome,
+};
 use smallvec::SmallVec;
 use std::{borrow::Cow, cmp::Reverse};
 use tollgate_schema::{
@@ -61,10 +65,12 @@ impl Policy {
     }
 
     pub(super) fn gives_rewards(&self) -> bool {
-        self.consequences().any(|it| {
-            matches!(*it, Consequence::Give { entity, ledger, .. }
-                if self.entities[entity].ledgers[ledger].kind == LedgerKind::Reward)
-        })
+        self.consequences().any(|consequence| self.is_reward(consequence))
+    }
+
+    pub(super) fn is_reward(&self, consequence: &Consequence) -> bool {
+        matches!(*consequence, Consequence::Give { entity, ledger, .. }
+            if self.entities[entity].ledgers[ledger].kind == LedgerKind::Reward)
     }
 
     /// Does what the rules at these positions say. Whether that has changed anything.
@@ -113,9 +119,7 @@ impl Policy {
         let otherwise = self.otherwise_consequences.iter().filter(|_| hits.is_empty()).map(|one| (None, one));
         let mut columns = Vec::new();
         of_rules.chain(otherwise).filter(move |(_, consequence)| match **consequence {
-            Consequence::Give { entity, ledger, .. } => {
-                outcome == Outcome::Accept || self.entities[entity].ledgers[ledger].kind != LedgerKind::Reward
-            }
+            Consequence::Give { .. } => outcome == Outcome::Accept || !self.is_reward(consequence),
             Consequence::List { .. } => true,
             Consequence::Set { entity, column, .. } => {
                 let is_first = !columns.contains(&(entity, column));
@@ -177,8 +181,13 @@ impl Policy {
                     true => format!("{} {name} {home}", hex(&decided.id)),
                     false => format!("{} {name} in {}", hex(&decided.id), partitions.place_of(home)),
                 };
+                let (tx, mut id) = (&mut partitions.of(key), decision_id(&ledger.full_name, &cause));
+                // Entries outlive events, whose ids may come again then. A schedule's cause is its period.
+                if self.schedule.is_none() && tx.read().tollgate_ledgers().find(&id).is_some() {
+                    id = decision_id(&ledger.full_name, &format!("{cause} at {now_us}"));
+                }
                 let entry = NewEntry {
-                    id: decision_id(&ledger.full_name, &cause),
+                    id,
                     holder: &holder,
                     points,
                     lasts_us: ledger.lasts_us,
@@ -188,7 +197,7 @@ impl Policy {
                     reason: reason.as_deref(),
                     author: None,
                 };
-                ledger.give(&mut partitions.of(key), entry)
+                ledger.give(tx, entry)
             }
             Consequence::List { list, lasts_us, .. } => {
                 let list = &self.lists[list];

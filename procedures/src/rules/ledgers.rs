@@ -235,7 +235,7 @@ impl Ledger {
         let (store, now_us) = (tx.store(), tx.now_us());
         let beyond = |time_us| entries(store, self.table, &self.full_name, new.holder, time_us);
         let is_farmed = new.counterpart.is_some_and(|other| {
-            let is_same = |known: &str| known.trim().eq_ignore_ascii_case(clip(other).trim());
+            let is_same = |known: &str| known.trim().to_lowercase() == clip(other).trim().to_lowercase();
             is_same("")
                 || is_same(new.holder)
                 || beyond(now_us).any(|entry| entry.counterpart().is_some_and(is_same))

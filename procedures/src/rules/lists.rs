@@ -62,8 +62,11 @@ impl Matching {
             Matching::Network => {
                 let (address, bits) =
                     text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
+                // An address of IPv4 may be written as one of IPv6, and so have more bits.
+                let written_bits = if address.contains(':') { Ipv6Addr::BITS } else { Ipv4Addr::BITS };
                 let network = address_of(address).and_then(|(address, all)| {
-                    let bits = bits.map_or(Some(all), |bits| bits.trim().parse().ok())?;
+                    let bits = bits.map_or(Some(written_bits), |bits| bits.trim().parse().ok())?;
+                    let bits = bits.checked_sub(written_bits - all)?;
                     (bits <= all).then(|| network_of(address, bits))
                 });
                 network.ok_or_else(|| format!("'{text}' is no network, such as 10.0.0.0/8"))
@@ -299,4 +302,16 @@ fn names(tx: &mut Tx<'_>, _: ListNames) -> Result<Vec<String>, Abort> {
     let mut names: Vec<String> = made.map(|row| row.list().to_string()).collect();
     names.sort_unstable();
     Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_of_ipv4_may_be_written_as_ipv6() {
+        let entries = ["::ffff:11.2.0.0/104", "::ffff:11.0.0.1", "::ffff:11.0.0.0/8", "2001:db8::1/32"];
+        let entries = entries.map(|text| Matching::Network.entry(text).unwrap_or_default());
+        assert_eq!(entries, ["11.0.0.0/8", "11.0.0.1/32", "", "2001:db8::/32"]);
+    }
 }

@@ -12,6 +12,7 @@ use super::{
     lists::Matching,
     policy::EventTable,
     reviews, schedules, suppression, timers,
+    tokens::{NO_NUMBER, TokenKey},
 };
 use crate::{
     abort::Abort,
@@ -221,9 +222,18 @@ impl Policies {
     }
 
     /// What puts an entry of a list into the one form in which rules find it. Its error: none would.
-    pub fn entry_form(&self, list: &str) -> impl Fn(&str) -> Result<String, String> + use<> {
+    /// `key` makes those of a list of tokens.
+    pub fn entry_form<'k>(
+        &self,
+        list: &str,
+        key: Option<&'k TokenKey>,
+    ) -> impl Fn(&str) -> Result<String, String> + use<'k> {
         let (matching, number_type) = self.list_form(list).unwrap_or_default();
-        move |entry| matching.typed_entry(entry, number_type)
+        let key = key.filter(|_| self.has_tokens_on(list));
+        move |entry| match key {
+            Some(key) => key.token(entry).ok_or_else(|| NO_NUMBER.to_string()),
+            None => matching.typed_entry(entry, number_type),
+        }
     }
 
     /// How a list's entries match, and their type if they are numbers. `None`: no policy asks it.
@@ -238,12 +248,9 @@ impl Policies {
     }
 
     /// Whether a list is of a value that is kept as a token.
-    pub fn has_tokens_on(&self, list: &str) -> bool {
+    fn has_tokens_on(&self, list: &str) -> bool {
         self.iter().any(|policy| {
-            let is_token = |of: &str| {
-                policy.event.tokens.iter().any(|value| policy.event.names[*value].eq_ignore_ascii_case(of))
-            };
-            policy.lists.iter().any(|known| known.name == list && is_token(&known.of))
+            policy.lists.iter().any(|known| known.name == list && policy.event.is_token(&known.of))
         })
     }
 

@@ -80,7 +80,10 @@ impl Policy {
     /// To mute a rule must not make a decision stricter, nor let through what is final.
     pub(super) fn may_mute(&self, rule: &Rule) -> bool {
         let accepts = rule.action.as_ref().is_some_and(|action| self.outcome(action) == Outcome::Accept);
-        rule.precedence == Precedence::Plain && rule.points >= 0 && !accepts
+        let only_rewards = !self.is_against(rule)
+            && !rule.consequences.is_empty()
+            && rule.consequences.iter().all(|consequence| self.is_reward(consequence));
+        rule.precedence == Precedence::Plain && rule.points >= 0 && !accepts && !only_rewards
     }
 
     /// Whether a rule speaks against the events that it hits; others only allow, or keep a ledger.

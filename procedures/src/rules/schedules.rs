@@ -25,7 +25,7 @@ pub struct Schedule {
     pub(super) zone: Option<Zone>,
     /// The three in words: `every 1d at 3h Europe/Vienna`. A run counts only for the times that it was made
     /// by.
-    pub(super) times: String,
+    pub times: String,
 }
 
 /// What clocks are put back by in autumn.
@@ -149,7 +149,7 @@ pub(super) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
     }
     let (now_us, mut changed) = (tx.now_us(), 0);
     for key in &call.keys {
-        let id = decision_id(&policy.full_name, &format!("{} {key}", call.period_us));
+        let id = decision_id(&policy.full_name, &format!("{} {} {key}", schedule.times, call.period_us));
         // A history may take wider keys than the entity's row does.
         let Ok(key) = policy.entities[0].key(key) else { continue };
         let (partitions, values) = (&mut Partitions::all(tx, policy), vec![key, Value::Timestamp(now_us)]);

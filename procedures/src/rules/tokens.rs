@@ -133,6 +133,11 @@ impl Policy {
 }
 
 impl EventTable {
+    /// Whether the value of that name is kept as a token.
+    pub(super) fn is_token(&self, name: &str) -> bool {
+        self.tokens.iter().any(|value| self.names[*value].eq_ignore_ascii_case(name))
+    }
+
     /// Refuses a number where its token belongs.
     pub(super) fn check_tokens(&self, values: &[Value]) -> Result<(), ParameterError> {
         let is_clear =
@@ -153,7 +158,8 @@ fn mask(reason: &str) -> String {
 
 /// A file of test cases with the tokens that `token(4111111111111111)` stands for.
 pub(super) fn expand(cases: &str) -> String {
-    let (call, key) = (Regex::new(r"\btoken\(([^()]*)\)").expect("it is a pattern"), TokenKey::of_cases());
+    let (call, key) =
+        (Regex::new(r"\btoken\(((?:[^()]|\([^()]*\))*)\)").expect("it is a pattern"), TokenKey::of_cases());
     let token = |call: &Captures<'_>| key.token(&call[1]).unwrap_or_else(|| call[0].to_string());
     call.replace_all(cases, token).into_owned()
 }

@@ -11,6 +11,7 @@ use super::{
     masking,
     policy::{Fill, Policy, Told},
     scoring::SCORE_MAX,
+    tokens::is_token,
 };
 use crate::transaction::Outcome;
 use std::{collections::BTreeSet, sync::Arc};
@@ -78,6 +79,7 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
             for rules in policy.with_follow_ups() {
                 about_windows(catalog, rules, &mut warn_once);
                 about_operands(catalog, rules, policies, &mut warn_once);
+                about_tokens(catalog, rules, &mut warn_once);
             }
         }
     }
@@ -296,6 +298,26 @@ fn about_operands(
         };
         if told.insert((written.clone(), text)) {
             warn(&written, format!("`{written}`: {message}"));
+        }
+    }
+}
+
+/// A token has nothing of its number, so a rule that looks for the number never hits.
+fn about_tokens(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, String)) {
+    if !policy.has_tokens() {
+        return;
+    }
+    let comparisons =
+        policy.program.text_comparisons().into_iter().filter(|it| !it.text.is_empty() && !is_token(it.text));
+    let uses = comparisons.map(|it| (it.operand, it.written)).chain(policy.program.arguments());
+    for (operand, written) in uses.take(COMPARISONS_MAX) {
+        let name = policy.column_of(catalog, operand).filter(|(table, _)| *table == policy.event.table);
+        let name = name.map(|(_, column)| &policy.event.column_names[column]);
+        if let Some(name) = name.filter(|name| policy.event.is_token(name)) {
+            warn(
+                &written,
+                format!("`{written}` sees a token, and not the number in {name}: ask a list instead"),
+            );
         }
     }
 }

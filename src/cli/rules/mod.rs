@@ -108,13 +108,17 @@ fn check(registry: &Registry, folder: &Path) -> Result<Option<(Registry, PackDef
 }
 
 fn test(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> {
-    let (mut with_packs, mut outcomes) = (None, Vec::new());
+    let (mut with_packs, mut packs, mut outcomes) = (None, Vec::new(), Vec::new());
     for folder in folders {
         let Some((checked, pack)) = check(with_packs.as_ref().unwrap_or(registry), folder)? else {
             return Ok(ExitCode::FAILURE);
         };
-        outcomes.extend(cases::run(&checked, &pack)?);
+        packs.push(pack);
         with_packs = Some(checked);
+    }
+    // Packs may share lists, so each is tested beside all.
+    for pack in &packs {
+        outcomes.extend(cases::run(with_packs.as_ref().unwrap_or(registry), pack)?);
     }
     if let ([], [.., folder]) = (&outcomes[..], folders) {
         bail!("{} has no test case: assess.test.toml has those of assess.toml", folder.display());

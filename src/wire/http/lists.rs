@@ -17,7 +17,6 @@ use tollgate_procedures::rules::{
     answer::iso,
     lists::{ENTRIES_MAX, ListChange, ListEntry, ListNames, ListRead},
     masking,
-    tokens::NO_NUMBER,
 };
 use tollgate_schema::value::timestamp::parse_moment;
 
@@ -91,12 +90,7 @@ pub(super) async fn change(
         return Err(ApiError::malformed(format!("more than {ENTRIES_MAX} entries at once")));
     }
     let registry = shared.router.registry();
-    let (form, has_tokens) =
-        (registry.policies().entry_form(&list), registry.policies().has_tokens_on(&list));
-    let stored = |entry: &str| match shared.router.token_key().filter(|_| has_tokens) {
-        Some(key) => key.token(entry).ok_or_else(|| NO_NUMBER.to_string()),
-        None => form(entry),
-    };
+    let stored = registry.policies().entry_form(&list, shared.router.token_key());
     // An entry may have been put there before the list was matched so.
     let remove = remove.into_iter().flat_map(|entry| stored(&entry).into_iter().chain([entry])).collect();
     let entry = |put: Put| -> Result<ListEntry, ApiError> {

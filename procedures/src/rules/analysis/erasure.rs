@@ -12,7 +12,7 @@ use crate::{
     },
     own_call::{message, own_call},
     rules::{
-        self, Policies, Policy, lists,
+        self, Policies, Policy, is_attachment, lists,
         own_tables::{id_of, text_of},
         parse_id,
         policy::{EntityPath, ListUse},
@@ -24,7 +24,7 @@ use bytes::Bytes;
 use rustc_hash::FxHashSet;
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_schema::{
-    catalog::{GroupExpr, PackDef, TableId, TableKind},
+    catalog::{GroupExpr, PackDef, TableDef, TableId, TableKind},
     dynamic,
     fingerprint::fingerprint,
     nearest::did_you_mean,
@@ -109,7 +109,38 @@ struct Search<'a, 'v> {
     past: &'a Past<'v>,
     progress: &'a mut dyn Progress,
     key: String,
+    /// The same, unless the reasons of its decisions may have that word without meaning it: a short number,
+    /// or one that stands in the rules.
+    word: Option<String>,
     traces: Traces,
+}
+
+/// The columns that have the entity's key. It may be the payer in one policy and the payee in another.
+struct KeyColumns<'p> {
+    all: BTreeSet<&'p str>,
+    /// By the tables that its policies write.
+    of_tables: BTreeMap<TableId, BTreeSet<&'p str>>,
+}
+
+impl<'p> KeyColumns<'p> {
+    fn new(paths: &[(&'p Policy, &EntityPath)]) -> KeyColumns<'p> {
+        let mut of_tables: BTreeMap<TableId, BTreeSet<&str>> = BTreeMap::new();
+        for (policy, path) in paths {
+            let streams = policy.publish.iter().chain(&policy.alerts).map(|(stream, _)| *stream);
+            for id in streams.chain(path.row).chain([policy.event.table]) {
+                of_tables.entry(id).or_default().insert(&policy.event.names[path.value]);
+            }
+        }
+        KeyColumns { all: of_tables.values().flatten().copied().collect(), of_tables }
+    }
+
+    /// Their positions in a table. Where no policy says which it is, the row is of the key that it lies with.
+    fn positions(&self, id: TableId, table: &TableDef) -> Vec<usize> {
+        let names = self.of_tables.get(&id);
+        let found = Vec::from_iter(names.unwrap_or(&self.all).iter().filter_map(|name| table.column(name)));
+        let home = table.partition_column.filter(|home| names.is_none() && found.contains(home));
+        home.map_or(found, |home| vec![home])
+    }
 }
 
 /// All that a pack has about the entity of that name and key.
@@ -135,12 +166,15 @@ pub fn search(
     }
     progress.begin("searching", None);
     let traces = Traces { fingerprint: fingerprint(past.catalog()), ..Traces::default() };
-    let mut search = Search { past, progress, key: first.key(key)?.to_string(), traces };
-    let columns = paths.iter().map(|(policy, path)| policy.event.names[path.value].as_str()).collect();
-    search.tables(pack, &paths, &columns)?;
-    let decisions = search.find_decisions(policies, pack, &paths)?;
+    let key = first.key(key)?.to_string();
+    let is_by_chance = key.len() < WORD_BYTES_MIN && key.parse::<i64>().is_ok()
+        || pack.files.iter().any(|(name, text)| !is_attachment(name) && has_word(text, &key));
+    let mut search = Search { past, progress, word: (!is_by_chance).then(|| key.clone()), key, traces };
+    let columns = KeyColumns::new(&paths);
+    search.tables(pack, &columns)?;
+    let decisions = search.find_decisions(policies, pack, &paths, &columns)?;
     let ids = decisions.iter().map(|(_, id)| *id).collect();
-    search.lists(policies.of_pack(&pack.name).flat_map(|policy| &policy.lists), &columns, &ids)?;
+    search.lists(policies.of_pack(&pack.name).flat_map(|policy| &policy.lists), &columns.all, &ids)?;
     search.ledgers(policies, pack, &paths, &ids)?;
     search.replies(&paths, &ids)?;
     search.decisions(&decisions)?;
@@ -150,34 +184,14 @@ pub fn search(
 
 impl Search<'_, '_> {
     /// Tables of other packs may have a column of the same name for somebody else, so they are left alone.
-    fn tables(
-        &mut self,
-        pack: &PackDef,
-        paths: &[(&Policy, &EntityPath)],
-        columns: &BTreeSet<&str>,
-    ) -> Result<(), Abort> {
+    fn tables(&mut self, pack: &PackDef, key_columns: &KeyColumns<'_>) -> Result<(), Abort> {
         let (catalog, key) = (self.past.catalog(), self.key.clone());
         let declared =
             rules::pack_schema::declare(pack).map_err(|error| Abort::Internal(error.to_string()))?.0.tables;
-        let mut own_columns: BTreeMap<TableId, BTreeSet<&str>> = BTreeMap::new();
-        for (policy, path) in paths {
-            let streams = policy.publish.iter().chain(&policy.alerts).map(|(stream, _)| *stream);
-            for id in streams.chain(path.row).chain([policy.event.table]) {
-                own_columns.entry(id).or_default().insert(&policy.event.names[path.value]);
-            }
-        }
         let declared = declared.iter().filter_map(|table| catalog.find(&table.name));
-        for id in declared.chain(own_columns.keys().copied()).collect::<BTreeSet<_>>() {
+        for id in declared.chain(key_columns.of_tables.keys().copied()).collect::<BTreeSet<_>>() {
             let table = catalog.table(id);
-            let names = own_columns.get(&id).unwrap_or(columns);
-            let mut columns: Vec<usize> = names.iter().filter_map(|name| table.column(name)).collect();
-            // An account is the payer in one policy and the payee in another. A row that has both belongs to
-            // the one that it lies with.
-            if let Some(home) =
-                table.partition_column.filter(|home| !own_columns.contains_key(&id) && columns.contains(home))
-            {
-                columns = vec![home];
-            }
+            let columns = key_columns.positions(id, table);
             // The reasons of an alert may tell of an entity for which its stream has no column.
             let texts =
                 if table.is_stream() && key.len() >= WORD_BYTES_MIN { table.columns.len() } else { 0 };
@@ -186,7 +200,7 @@ impl Search<'_, '_> {
                     let value = |column| column_value(table, row, column);
                     columns.iter().any(|column| is_key(&value(*column), &key))
                         || (0..texts)
-                            .any(|at| matches!(value(at), Value::Varchar(text) if tells_of(&text, &key)))
+                            .any(|at| matches!(value(at), Value::Varchar(text) if has_word(&text, &key)))
                 })?;
                 if table.is_stream() {
                     self.groups(id, &columns)?;
@@ -219,7 +233,7 @@ impl Search<'_, '_> {
         columns: &BTreeSet<&str>,
         decisions: &DecisionIds,
     ) -> Result<(), Abort> {
-        let (key, mut entries) = (self.key.clone(), Vec::new());
+        let (key, word, mut entries) = (self.key.clone(), self.word.clone(), Vec::new());
         for list in lists.filter(|list| columns.iter().any(|column| column.eq_ignore_ascii_case(&list.of))) {
             let forms = list.matching.entry_of_event(&key).into_iter().chain([key.clone()]);
             entries.extend(forms.map(|entry| (&list.name, entry)));
@@ -229,8 +243,7 @@ impl Search<'_, '_> {
             let row = TollgateListsRef::from(row);
             let is_by_decision =
                 || lists::decision_of(row.author()).is_some_and(|id| decisions.contains(&id));
-            is_key(row.list(), row.entry())
-                || row.reason().is_some_and(|text| tells_of(text, &key)) && is_by_decision()
+            is_key(row.list(), row.entry()) || tells_of(row.reason(), word.as_deref()) && is_by_decision()
         })?;
         self.table(self.past.tables.number(TollgateFormerEntries::ID), |row| {
             let row = TollgateFormerEntriesRef::from(row);
@@ -243,7 +256,19 @@ impl Search<'_, '_> {
         policies: &Policies,
         pack: &PackDef,
         paths: &[(&Policy, &EntityPath)],
+        columns: &KeyColumns<'_>,
     ) -> Result<DecisionPlaces, Abort> {
+        // A decision of a policy in force goes if its event's row does.
+        let key_values = |policy: &Policy| {
+            let columns =
+                columns.positions(policy.event.table, self.past.catalog().table(policy.event.table));
+            let is_key =
+                |value: &usize| policy.event.column_of(*value).is_some_and(|at| columns.contains(&at));
+            Vec::from_iter((0..policy.event.names.len()).filter(is_key))
+        };
+        let in_force =
+            Vec::from_iter(policies.of_pack(&pack.name).map(|policy| (&**policy, key_values(policy))));
+        let former = Vec::from_iter(paths.iter().map(|(policy, path)| (*policy, vec![path.value])));
         let mut decisions = DecisionPlaces::default();
         for (partition, view) in (0..).zip(self.past.views) {
             for row in
@@ -251,15 +276,18 @@ impl Search<'_, '_> {
             {
                 self.progress.step()?;
                 let decision = DecisionHead::read(row.decision())?;
-                // The pack or the policy may have had another name.
                 let is_own = decision.pack == pack.name;
-                let is_orphan = !is_own && policies.of_pack(&decision.pack).next().is_none();
-                let is_known = is_own && paths.iter().any(|(policy, _)| policy.name == decision.policy);
-                let may_be_by = |policy: &Policy| {
-                    if is_known { policy.name == decision.policy } else { is_own || is_orphan }
+                let known = in_force.iter().find(|(policy, _)| is_own && policy.name == decision.policy);
+                // The pack or the policy may have had another name.
+                let makers = match known {
+                    Some(known) => std::slice::from_ref(known),
+                    None if is_own || policies.of_pack(&decision.pack).next().is_none() => &former,
+                    None => continue,
                 };
-                for (policy, path) in paths.iter().filter(|(policy, _)| may_be_by(policy)) {
-                    if is_key(&decision.value_at(&policy.event, path.value)?, &self.key)
+                for (policy, value) in
+                    makers.iter().flat_map(|(policy, all)| all.iter().map(move |it| (policy, *it)))
+                {
+                    if is_key(&decision.value_at(&policy.event, value)?, &self.key)
                         && (is_own || policy.has_event_of(row.id(), &decision))
                     {
                         decisions.insert((partition, id_of(row.id())));
@@ -277,7 +305,7 @@ impl Search<'_, '_> {
         paths: &[(&Policy, &EntityPath)],
         ids: &DecisionIds,
     ) -> Result<(), Abort> {
-        let key = self.key.clone();
+        let (key, word) = (self.key.clone(), self.word.clone());
         let suppressions =
             paths.iter().filter(|(_, path)| path.is_home).map(|(policy, _)| policy.suppressions.clone());
         let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
@@ -289,9 +317,7 @@ impl Search<'_, '_> {
         // What others hold stays theirs, unless it tells of the entity.
         self.table(self.past.tables.number(TollgateLedgers::ID), |row| {
             let entry = TollgateLedgersRef::from(row);
-            let tells = || {
-                entry.counterpart() == Some(&key) || entry.reason().is_some_and(|text| tells_of(text, &key))
-            };
+            let tells = || entry.counterpart() == Some(&key) || tells_of(entry.reason(), word.as_deref());
             let (ledger, is_by_decision) =
                 (entry.ledger(), entry.decision().is_some_and(|id| ids.contains(id)));
             let is_of_other_pack = || {
@@ -390,9 +416,8 @@ fn texts_of(reply: &[u8]) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether a text that rules have written names the key.
-fn tells_of(text: &str, key: &str) -> bool {
-    key.len() >= WORD_BYTES_MIN && has_word(text, key)
+fn tells_of(reason: Option<&str>, word: Option<&str>) -> bool {
+    reason.zip(word).is_some_and(|(reason, word)| has_word(reason, word))
 }
 
 /// Whether a text has the word, and not only as a part of a longer one.

@@ -6,10 +6,11 @@
 use super::{
     super::{
         decision_table::TableRule,
-        definition::{RuleDefinition, TableDefinition},
+        definition::{ListDefinition, RuleDefinition, TableDefinition},
         language::Program,
         lists::Matching,
         precedence::Precedence,
+        tokens::is_token,
     },
     PolicyCompiler,
     event::EventColumns,
@@ -59,6 +60,7 @@ impl PolicyCompiler<'_> {
                 .mistake(at, format!("the group {group} has a limit of {most} points: write 0 or more"));
         }
         self.check_first_entries(event);
+        self.check_lists_of_tokens(event);
         self.check_members();
     }
 
@@ -144,6 +146,19 @@ impl PolicyCompiler<'_> {
             self.findings.mistake(at, message);
         } else if policy.score.is_none() && policy.levels.is_empty() && has_points {
             self.findings.mistake(at, format!("the points of {what} count only with a [score] and levels"));
+        }
+    }
+
+    fn check_lists_of_tokens(&mut self, event: &EventColumns) {
+        for (name, list) in &self.definition.lists.0 {
+            let (at, ListDefinition { of, first, matching }) = (list.span().start, &list.get_ref().0);
+            let advice = match matching {
+                _ if !event.table.is_token(of) => continue,
+                Matching::Exact if first.iter().all(|entry| is_token(entry)) => continue,
+                Matching::Exact => "no `first` entry would match: put numbers there by `tollgate rules list`",
+                _ => "no prefix or network would match: give another column a part of the number",
+            };
+            self.findings.mistake(at, format!("{name} is a list of {of}, which is a token, so {advice}"));
         }
     }
 

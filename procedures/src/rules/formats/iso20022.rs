@@ -17,6 +17,9 @@ const TEXT_CHARS_MAX: usize = 2048;
 const REFERENCE_CHARS_MAX: usize = 36;
 const INFORMATION_CHARS_MAX: usize = 105;
 
+const TWICE: &str = "is there more than once";
+const ELEMENT_IN_TEXT: &str = "has an element within its text";
+
 /// The references of a transaction, in the order in which a report repeats them.
 const REFERENCES: [&str; 4] = ["InstrId", "EndToEndId", "TxId", "UETR"];
 
@@ -51,12 +54,22 @@ struct Group {
 
 type Element<'a> = Node<'a, 'a>;
 
-/// Those of another namespace are somebody's additions, and belong in the envelope of supplementary data.
 fn children<'a>(parent: Element<'a>, name: &str) -> impl Iterator<Item = Element<'a>> {
-    let own = parent.tag_name();
-    let is_in_place =
-        move |child: &Element<'_>| child.tag_name().namespace() == own.namespace() || own.name() == "Envlp";
-    parent.children().filter(move |child| child.tag_name().name() == name).filter(is_in_place)
+    parent.children().filter(move |child| child.tag_name().name() == name)
+}
+
+/// One bank would pass over an element of another namespace, and the next would take it by its name. Only
+/// the envelope of supplementary data may have such.
+fn check_namespaces(root: Element<'_>) -> Result<(), MessageError> {
+    let mut open = vec![root];
+    while let Some(element) = open.pop() {
+        let tag = element.tag_name();
+        if tag.namespace() != root.tag_name().namespace() {
+            return Err(refusal(format!("{:.40}", tag.name()), "is of another namespace than its message"));
+        }
+        open.extend(element.children().filter(|child| child.is_element() && tag.name() != "Envlp"));
+    }
+    Ok(())
 }
 
 /// The text of the first element at a path, or of its `@attribute`. Rules must see what the bank behind them
@@ -68,18 +81,25 @@ fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<Str
         }
         text => Ok(text.to_string()),
     };
+    // Much may be there several times, but no party has two accounts.
+    let is_single = path.first().is_some_and(|first| first.as_ref().ends_with("Acct"));
     for name in path.iter().map(AsRef::as_ref) {
-        if let Some(attribute) = name.strip_prefix('@') {
-            return element.attribute(attribute).map(bounded).transpose();
+        if let Some(wanted) = name.strip_prefix('@') {
+            let attribute = element.attributes().find(|it| it.name() == wanted && it.namespace().is_none());
+            return attribute.map(|attribute| bounded(attribute.value())).transpose();
         }
-        let Some(child) = children(element, name).next() else { return Ok(None) };
+        let mut found = children(element, name);
+        let Some(child) = found.next() else { return Ok(None) };
+        if is_single && found.next().is_some() {
+            return Err(TWICE.to_string());
+        }
         element = child;
     }
     // A comment within an amount must not hide its last digits from the rules.
     let parts = element.children().filter(Node::is_text).filter_map(|part| part.text());
     let text = bounded(&parts.collect::<String>())?;
     if !text.is_empty() && element.children().any(|child| child.is_element()) {
-        return Err("has an element within its text".to_string());
+        return Err(ELEMENT_IN_TEXT.to_string());
     }
     Ok(Some(text))
 }
@@ -135,7 +155,10 @@ pub(super) fn read(
     let (document, definition) = document(&xml).ok_or_else(unknown)?;
     let known = KINDS.into_iter().find(|(_, name, ..)| definition.starts_with(name));
     let (kind, name, root, transaction) = known.ok_or_else(unknown)?;
-    let root = children(document, root).next().ok_or_else(|| refusal(root, "is missing"))?;
+    let [root] = Vec::from_iter(children(document, root))[..] else {
+        return Err(refusal(root, "must be there once"));
+    };
+    check_namespaces(root)?;
     let (message, created) = (required(root, &["GrpHdr", "MsgId"])?, required(root, &["GrpHdr", "CreDtTm"])?);
     // What transactions share is looked for once: it stands among all of them.
     let texts_of = |element| inputs.iter().map(|input| find(element, &input.path)).collect::<Vec<_>>();
@@ -214,8 +237,9 @@ fn amount(kind: Kind, transaction: Element<'_>, within: &[&str]) -> Result<Optio
     };
     match Vec::from_iter(places.iter().flat_map(all_at))[..] {
         [] => Ok(None),
+        [amount] if amount.children().any(|child| child.is_element()) => Err(ELEMENT_IN_TEXT.to_string()),
         [amount] => find(amount, within),
-        _ => Err("is there more than once".to_string()),
+        _ => Err(TWICE.to_string()),
     }
 }
 

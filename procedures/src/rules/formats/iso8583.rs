@@ -174,8 +174,13 @@ impl Reader<'_> {
         if self.encoding != Encoding::Bcd {
             return self.text(count);
         }
-        let start = if is_fixed { count % 2 } else { 0 };
-        Ok(hexadecimal(self.take(count.div_ceil(2))?)[start..start + count].to_string())
+        let mut symbols = hexadecimal(self.take(count.div_ceil(2))?);
+        let filling = (count % 2 == 1).then(|| symbols.remove(if is_fixed { 0 } else { count }));
+        // A card's number that is filled up at the other end would be another card's.
+        match filling {
+            None | Some('0' | 'F') => Ok(symbols),
+            Some(_) => Err(misfit("is filled up at its other end, or with neither 0 nor F")),
+        }
     }
 
     fn digits(&mut self, count: usize, is_fixed: bool) -> Result<String, String> {

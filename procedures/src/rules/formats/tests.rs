@@ -124,6 +124,15 @@ fn a_stolen_card_is_declined_and_its_reversal_taken() {
 }
 
 #[test]
+fn a_number_that_is_filled_up_at_the_wrong_end_is_no_other_number() {
+    let with_card = |digits: [u8; 8]| [&[0x01, 0x00, 0x40, 0, 0, 0, 0, 0, 0, 0, 0x15], &digits[..]].concat();
+    let dialect = Dialect::new(Encoding::Bcd);
+    let read = |digits| dialect.read(&with_card(digits)).ok().and_then(|request| request.member("2"));
+    assert_eq!(read([0x37, 0x82, 0x82, 0x24, 0x63, 0x10, 0x00, 0x5F]).as_deref(), Some("378282246310005"));
+    assert_eq!(read([0x03, 0x78, 0x28, 0x22, 0x46, 0x31, 0x00, 0x05]), None);
+}
+
+#[test]
 fn a_repeat_is_the_same_event_and_a_network_lays_out_its_own_fields() {
     let message = String::from_utf8(card_messages("jpos", "iso8583").remove(0)).unwrap();
     let mut bank = Bank::new(&pack("bank"), "Authorize");
@@ -171,7 +180,10 @@ fn hostile_xml_is_refused_with_its_element() {
         ("</PmtInf>", &("<CdtTrfTxInf/>".repeat(999) + "</PmtInf>"), "CdtTrfTxInf: is there more"),
         (">4000.00<", "><", "amount: is missing, in transaction 2"),
         (">4000.00<", &format!(">{}4000.00<", "0".repeat(2047)), "amount: has more than 2048 characters"),
-        (">4000.00<", ">4<b>000</b><", "amount: has an element within its text"),
+        ("</PmtInf>", "<CdtTrfTxInf xmlns='urn:other'/></PmtInf>", "CdtTrfTxInf: is of another namespace"),
+        ("</DbtrAcct>", "</DbtrAcct><DbtrAcct/>", "DbtrAcct.Id.IBAN: is there more than once"),
+        (">4000.00<", "><b>4000</b><", "amount: has an element within its text"),
+        ("</IBAN>", "<b/>0</IBAN>", "DbtrAcct.Id.IBAN: has an element within its text"),
         ("<Amt>", "<Amt><InstdAmt>1</InstdAmt></Amt><Amt>", "amount: is there more than once"),
     ] {
         let error = bank.send(xml.replace(from, to).as_bytes()).unwrap_err().to_string();
@@ -185,11 +197,12 @@ fn rules_see_nothing_that_a_bank_would_pass_over() {
     let events = |xml: &str| Bank::new(&pack("bank"), "ScreenTransfer").send(xml.as_bytes()).unwrap().0;
     for addition in [
         "<IntrBkSttlmAmt Ccy='JPY'>1</IntrBkSttlmAmt>",
-        "<Amt xmlns='urn:other'><InstdAmt>1</InstdAmt></Amt>",
+        "<SplmtryData><Envlp><Risk xmlns='urn:other'><Amt xmlns=''/></Risk></Envlp></SplmtryData>",
         "<DbtrAcct><Id><IBAN>DE00</IBAN></Id></DbtrAcct>",
     ] {
         assert_eq!(events(&xml.replace("<Amt>", &format!("{addition}<Amt>"))), events(&xml), "{addition}");
     }
+    assert_eq!(events(&xml.replace(" Ccy=", " xmlns:x='urn:other' x:Ccy='JPY' Ccy=")), events(&xml));
 }
 
 #[test]
@@ -223,6 +236,8 @@ fn what_would_store_a_number_or_fail_later_is_no_pack() {
         ("\"43\"", "\"043\"", "no response code"),
         ("RJCT/AM02", "RJCT/", "no status"),
         ("{ BLOCK", "{ BLOK", "has the action BLOK"),
+        ("stolen_cards = \"pan\"", "stolen_cards = { of = 'pan', first = ['4111'] }", "no `first` entry"),
+        ("stolen_cards = \"pan\"", "stolen_cards = { of = 'pan', match = 'prefix' }", "no prefix"),
         ("[lists]", "[iso8583.fields]\n41 = 'x'\n[lists]", "no layout"),
     ] {
         let found = rules::check(&Registry::new(), &changed(from, to)).err().unwrap_or_default();
@@ -234,6 +249,43 @@ fn what_would_store_a_number_or_fail_later_is_no_pack() {
     pack.files.push(("second.toml".to_string(), second.to_string()));
     let refusal = tokens::check(&Registry::new().pack(&pack).unwrap(), Some(&TokenKey::of_cases()));
     assert!(refusal.unwrap_err().contains("policy second would not"));
+}
+
+#[test]
+fn a_rule_that_looks_into_a_token_is_warned_of() {
+    for when in ["pan == \"4111\"", "pan.startsWith(\"4\")", "card.messages.exists(m, m.pan == \"4111\")"] {
+        let (_, found) = rules::check(&Registry::new(), &changed("pan in lists.stolen_cards", when)).unwrap();
+        assert!(found.iter().any(|finding| finding.message.contains("sees a token")), "{when}: {found:?}");
+    }
+}
+
+#[test]
+fn a_case_makes_tokens_of_its_entries_and_takes_no_row_in_clear() {
+    let failure = |before: &str| {
+        let mut pack = pack("bank");
+        pack.files.retain(|(name, _)| !name.ends_with(rules::TEST_SUFFIX));
+        let case = format!(
+            "[[case]]\nname = 'it'\n{before}\n[[case.event]]\nat = '2026-03-02 10:00:00'\nexpect.action = 'BLOCK'
+            body = {{ id = 'a', mti = '0100', 2 = '{PAN}', 4 = 1 }}"
+        );
+        pack.files.push(("authorizations.test.toml".to_string(), case));
+        cases::run(&Registry::new().pack(&pack).unwrap(), &pack)
+            .unwrap()
+            .remove(0)
+            .failure
+            .unwrap_or_default()
+    };
+    for entry in [PAN, "token((4111) 1111 1111 1111)"] {
+        assert_eq!(failure(&format!("lists.stolen_cards = ['{entry}']")), "", "{entry}");
+    }
+    let row =
+        "pan = '4111', message_id = 'b', mti = '0100', cents = 1, at = '2026-03-01', action = 'APPROVE'";
+    let told = failure(&format!("rows.authorizations = [{{ {row} }}]"));
+    assert!(told.contains("is kept as a token"), "{told}");
+    assert_eq!(
+        failure("rows.tollgate_lists = [{ list = 'a' }]"),
+        "no row can be inserted into tollgate_lists"
+    );
 }
 
 #[test]

@@ -164,6 +164,19 @@ impl Program {
         }
         found
     }
+
+    /// The operands that functions are given, each with its call as it is written.
+    pub fn arguments(&self) -> Vec<(Operand, String)> {
+        let (code, mut found) = (self.code(), Vec::new());
+        for (aggregate, parts) in parts_by_aggregate(code) {
+            for id in parts {
+                let Node::Call(_, arguments) = code.node(id) else { continue };
+                let operands = arguments.iter().filter_map(|it| Operand::of(code.node(*it), aggregate));
+                found.extend(operands.map(|operand| (operand, self.written(code.facet(id).origin))));
+            }
+        }
+        found
+    }
 }
 
 impl Operand {

@@ -1,14 +1,22 @@
 //! What happens behind a decision, on the pack `wallet`: schedules, timers, late events and verdicts.
 
 use super::noon::{DAY_US, MINUTE_US, World, spends, wallet_with};
-use crate::rules::{
-    labels::{EventLabel, Label},
-    reviews::{ReviewState, ReviewWork},
-    schedules::{ScheduleRecord, ScheduleStep},
-    timers::TimersFire,
+use crate::{
+    Registry,
+    rules::{
+        cases,
+        labels::{EventLabel, Label},
+        reviews::{ReviewState, ReviewWork},
+        schedules::{ScheduleRecord, ScheduleStep},
+        timers::TimersFire,
+    },
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tollgate_schema::value::{Value, timestamp::parse_moment};
+use tollgate_schema::{
+    dynamic,
+    typed::Access as _,
+    value::{Value, timestamp::parse_moment},
+};
 
 const NIGHTLY: &str = "every = \"1d\"\nat = \"03:00\"\nzone = \"Europe/Vienna\"";
 
@@ -150,4 +158,56 @@ fn a_late_event_is_told_of_where_it_would_have_been_the_third_before_another() {
     expected.sort();
     assert!(expected.len() > 20);
     assert_eq!(told, expected);
+}
+
+#[test]
+fn an_id_that_comes_again_after_its_decision_is_gone_earns_its_own_points() {
+    let mut world = World::new(&wallet_with(&[("give = { trust = 1 }", "give = { heat = 10 }")]));
+    for cents in [1000, 2000] {
+        world.spend("w", "1", cents, "d");
+        let id = world.0.registry().policies().get("wallet", "spends").unwrap().decision_id("1");
+        let catalog = world.0.catalog();
+        let (table, id) = (catalog.find("TOLLGATE_DECISIONS").unwrap(), Value::Varbinary(id.to_vec()));
+        dynamic::delete(world.0.partition_of("w").store_mut(), table, &[id]).unwrap();
+    }
+    assert_eq!(world.0.table("TOLLGATE_LEDGERS").column::<i64>("points"), [10, 10]);
+}
+
+#[test]
+fn a_customer_who_is_let_past_the_rules_earns_what_he_would_have() {
+    let mut world = World::new(&wallet_with(&[]));
+    world.suppress("w", &[]).unwrap();
+    for (id, payee) in [("1", "Café"), ("2", "CAFÉ")] {
+        world.0.call("Spend", ("w", id, 1000, payee)).unwrap();
+    }
+    let ledgers = world.0.table("TOLLGATE_LEDGERS").column::<String>("ledger");
+    assert_eq!(ledgers.iter().filter(|ledger| *ledger == "wallet.trust").count(), 1);
+}
+
+#[test]
+fn a_test_case_runs_a_schedule_once_counts_its_alerts_and_knows_a_retry_by_its_id() {
+    let mut pack = wallet_with(&[
+        ("[alerts]\nstream = \"wallet_alerts\"\n\n[review]", "[review]"),
+        ("alert_if_late = true", ""),
+        ("wallet.spends.exists(s, s.label == \"fraud\")", "wallet.spends.size() > 0"),
+        ("set = { \"wallet.tier\" = 0 }", "give = { heat = 1 }"),
+    ]);
+    let event = |hour: u32, id: u32, more: &str| {
+        format!(
+            "[[case.event]]\nat = '2026-03-02 {hour}:00:00'\n{more}
+            body = {{ wallet_id = 'w', spend_id = '{id}', cents = 1, unread = {hour} }}\n"
+        )
+    };
+    let events = [
+        event(10, 1, ""),
+        event(11, 2, "run = ['nightly']\ntimes = 2\nevery = '1h'"),
+        event(12, 1, "alerts = 1"),
+    ];
+    let cases = format!("[[case]]\nname = 'a'\n{}[[case]]\nname = 'b'\nevent = []", events.concat());
+    pack.files.push(("spends.test.toml".to_string(), cases));
+    let outcomes = cases::run(&Registry::new().pack(&pack).unwrap(), &pack).unwrap();
+    assert_eq!(
+        Vec::from_iter(outcomes.iter().map(|it| it.failure.as_deref())),
+        [None, Some("it has no event")]
+    );
 }

@@ -99,14 +99,14 @@ fn what_others_got_goes_only_if_its_reason_surely_names_the_key() {
         ("tag = [\"watched\"]\n", ""),
         (
             "give = { trust = 1 }",
-            "tag = ['watched']\nlist = { crowded_devices = '1d' }\nreason = '{wallet_id} paid 100'",
+            "tag = ['watched']\nlist = { crowded_devices = '1d' }\nreason = '{wallet_id} paid 10000'",
         ),
     ]);
     let mut world = World::new(&pack);
-    for (wallet, device) in [("100", "10.0.0.1"), ("janet", "10.0.0.2"), ("other", "10.0.0.3")] {
+    for (wallet, device) in [("10000", "10.0.0.1"), ("jane", "10.0.0.2"), ("other", "10.0.0.3")] {
         world.spend(wallet, wallet, 1000, device);
     }
-    for whom in [("wallet", "100"), ("wallet", "janet"), ("device", "10.0.0.3")] {
+    for whom in [("wallet", "10000"), ("wallet", "jane"), ("device", "10.0.0.3")] {
         world.erase(&pack, whom);
     }
     assert_eq!(world.0.table("TOLLGATE_LEDGERS").column::<String>("holder"), ["10.0.0.1"]);

@@ -308,7 +308,7 @@ fn entries_of_a_list_of_numbers_are_numbers() {
     for (column, entry) in [("size", " 0042"), ("price", "42.0")] {
         let lists = format!("[lists]\nbad = '{column}'");
         let mut database = running(&edited("size > 5", &format!("{column} in lists.bad"), &lists));
-        let form = database.registry().policies().entry_form("bad");
+        let form = database.registry().policies().entry_form("bad", None);
         assert!(form("abc").is_err_and(|error| error.contains("would match nothing")));
         database.put_on_list("bad", &[form(entry).expect("a number")]).expect("it is put there");
         assert_eq!([42, 43].map(|size| decide(&mut database, size).0), ["STOP", "PASS"], "{column}");
@@ -320,7 +320,7 @@ fn a_list_has_a_number_of_whatever_type() {
     for (asked, of) in [("price", "size"), ("size", "price"), ("double(size)", "size")] {
         let pack = edited("size > 5", &format!("{asked} in lists.l"), &format!("[lists]\nl = '{of}'"));
         let mut database = running(&pack);
-        let entry = database.registry().policies().entry_form("l")("42").expect("a number");
+        let entry = database.registry().policies().entry_form("l", None)("42").expect("a number");
         database.put_on_list("l", &[entry]).expect("it is put there");
         assert_eq!([42, 43].map(|size| decide(&mut database, size).0), ["STOP", "PASS"], "{asked}");
     }
