@@ -33,6 +33,10 @@ impl Interrupt {
 pub(crate) struct Checkpoint<'a>(pub(crate) &'a Interrupt, pub(crate) u64);
 
 impl Checkpoint<'_> {
+    /// Of work that nobody watches.
+    pub(crate) const NEVER: Checkpoint<'static> = Checkpoint(&NEVER, u64::MAX);
+
+    #[inline]
     pub(crate) fn pass(self) {
         self.0.check(self.1);
     }

@@ -11,7 +11,7 @@ use crate::{
     builtin, defaults, loaders,
     procedure::Procedure,
     rights::Permission,
-    rules::{self, CompiledCatalog, Finding, Policies, Policy, conflicts::Conflict},
+    rules::{self, CompiledCatalog, Finding, Policies, Policy, conflicts::Conflict, pack_schema},
     sql,
     tasks::{self, Tasks},
     transaction::RULES_MAX,
@@ -303,13 +303,12 @@ impl Registry {
     /// Adds a pack of rules: the tables of its `schema.sql`, and a procedure for each policy.
     pub fn pack(self, pack: &PackDef) -> Result<Registry, RegistryError> {
         // An error of the schema has its place in the pack's own file.
-        rules::pack_schema::declare(pack)?;
-        let ddl_text = rules::pack_schema::ddl_of(pack);
-        let mut registry = self.schema(&pack.name, &ddl_text, [])?;
+        pack_schema::declare(pack)?;
+        let mut registry = self.schema(&pack.name, pack_schema::schema_of(pack), [])?;
         if registry.schemas.last_mut().and_then(|schema| schema.source.take()).is_some() {
-            registry.warnings.push(format!("pack {}: {}", pack.name, rules::pack_schema::NO_ROWS));
+            registry.warnings.push(format!("pack {}: {}", pack.name, pack_schema::NO_ROWS));
         }
-        Ok(registry)
+        registry.schema(&pack.name, &pack_schema::ddl_of_rules(pack), [])
     }
 
     /// The schemas that write rows and of whose tables that data has none. One without tables goes with the

@@ -126,6 +126,18 @@ impl SchemaChange {
         SchemaChange::by_pack_over(registry, &pack_schema::over_tables_of(pack, in_force), &known, now_us)
     }
 
+    /// Gives a pack in force another shadow or other guards. Nobody has to approve that, so its schema is
+    /// not applied again: it may declare what an administrator has dropped since.
+    pub fn by_attachments(
+        registry: &Registry,
+        pack: &PackDef,
+        now_us: i64,
+    ) -> Result<SchemaChange, SchemaChangeError> {
+        let (before, declared) = (registry.catalog().clone(), ddl::parse(&ddl::pack_text(pack))?);
+        let after = ddl::declare(&before, &declared, &Declarations::new())?;
+        SchemaChange::new(registry, before, after, None, now_us)
+    }
+
     /// Puts those files in the shadow of a pack in force. Without any, its shadow ends.
     pub fn by_shadow(
         registry: &Registry,
@@ -133,7 +145,7 @@ impl SchemaChange {
         files: &[(String, String)],
         now_us: i64,
     ) -> Result<SchemaChange, SchemaChangeError> {
-        let (change, _) = SchemaChange::by_rules(registry, &shadow::with(in_force, files), now_us)?;
+        let change = SchemaChange::by_attachments(registry, &shadow::with(in_force, files), now_us)?;
         conflicts::check_shadow(&change.after, &in_force.name)?;
         Ok(change)
     }

@@ -119,12 +119,13 @@ impl Order {
     /// A pack's DDL could unmask any table, or give its author a topic for any procedure, so it takes what
     /// all DDL takes.
     fn check_schema(&self, before: &Catalog, after: &Catalog, pack: &str) -> Result<(), SchemaRefusal> {
-        let is_same = (&before.tables, &before.topics, &before.procedures)
-            == (&after.tables, &after.topics, &after.procedures);
+        let Catalog { tables, topics, procedures, query_views, tasks, roles, packs: _ } = before;
+        let is_same = (tables, topics, procedures) == (&after.tables, &after.topics, &after.procedures)
+            && (query_views, tasks, roles) == (&after.query_views, &after.tasks, &after.roles);
         let Some(caller) = self.caller.as_ref().filter(|_| !is_same) else { return Ok(()) };
         let allowed = caller.require(
             Permission::Admin,
-            format_args!("change tables or topics, as the schema.sql of {pack} does"),
+            format_args!("change tables, views, topics or procedures, as the schema.sql of {pack} does"),
         );
         allowed.map_err(|denial| SchemaRefusal::Forbidden(denial.to_string()))
     }
@@ -324,7 +325,7 @@ pub(super) async fn demote(
         let mut guards = guards::of(pack);
         guards.entry(policy).or_default().entry(rule).and_modify(|guard| guard.is_demoted = true);
         let pack = &guards::with(pack.clone(), &guards);
-        let (mut change, _) = SchemaChange::by_rules(registry, pack, now_us)?;
+        let mut change = SchemaChange::by_attachments(registry, pack, now_us)?;
         change.describe(&order.line(pack, DeploymentKind::Demotion));
         Ok((change, Vec::new()))
     };

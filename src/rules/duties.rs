@@ -90,8 +90,8 @@ async fn watch_guards(shared: &Shared) {
     let mut watches: FxHashMap<String, Watch> = FxHashMap::default();
     loop {
         for policy in policies_with(shared, |policy| policy.is_guarded(clock::wall_us())).await {
-            let known = watches.remove(&policy.full_name).filter(|watch| Arc::ptr_eq(&watch.policy, &policy));
-            let mut watch = known.unwrap_or_else(|| Watch::new(policy.clone()));
+            let watch = watches.entry(policy.full_name.clone()).or_insert_with(|| Watch::new(policy.clone()));
+            watch.follow(policy.clone());
             if let Some(breach) = watch.look(clock::wall_us()) {
                 tracing::warn!(pack = policy.pack, "a guard demotes a rule: {}", breach.reason);
                 if let Err(error) = deployment::demote(shared, &policy, breach).await {
@@ -99,7 +99,6 @@ async fn watch_guards(shared: &Shared) {
                     sleep(SCHEDULE_TICK).await;
                 }
             }
-            watches.insert(policy.full_name.clone(), watch);
         }
         sleep(GUARD_TICK).await;
     }

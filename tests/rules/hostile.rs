@@ -144,3 +144,23 @@ fn packs_that_are_none() {
     assert!(reply.status == 200 && reply.body.contains("STOP"), "{}", reply.body);
     is_well(&server);
 }
+
+#[test]
+fn rules_that_would_take_hours_are_ended_at_the_limit_of_a_call() {
+    let server = Server::with(&Settings { keys: "procedures.time_limit_ms = 2000", ..Settings::default() });
+    let schema = "CREATE TABLE e (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, n INTEGER);
+        PARTITION TABLE e ON COLUMN k; CREATE INDEX e_of_k ON e (k, at);";
+    let policy = "policy = 'p'\nevent = { table = 'e', time = 'at' }\nentities.u = 'k'\nhttp.path = '/p'
+        otherwise.action = 'PASS'\n[[rule]]\nname = 'r'\naction = 'STOP'
+        when = 'u.e.exists(a, u.e.exists(b, u.e.exists(c, a.n + b.n + c.n < 0)))'";
+    assert_eq!(super::deploy(&server, "p", &[("p.toml", policy), ("schema.sql", schema)], None).status, 200);
+    let post = |path, body: &str| http::post(server.http, path, "application/json", body).unwrap();
+    for text in
+        ["INSERT INTO e VALUES (1, '2026-03-02', 1)"].into_iter().chain(["INSERT INTO e SELECT * FROM e"; 11])
+    {
+        assert_eq!(post("/api/v1/sql", &format!(r#"{{ "sql": "{text}" }}"#)).status, 200);
+    }
+    let ended = post("/p", r#"{ "k": 1 }"#);
+    assert!(ended.status != 200 && ended.body.contains("was ended"), "{}", ended.body);
+    assert_eq!(post("/p", r#"{ "k": 2 }"#).status, 200);
+}

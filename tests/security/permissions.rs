@@ -348,6 +348,12 @@ fn a_pack_gives_its_author_nothing_that_he_may_not_have() {
     let topic = "CREATE TOPIC mine EXECUTE PROCEDURE RechargeCard ALLOW analyst; CREATE TABLE";
     assert_eq!(deploy("ann", "schema.sql", "CREATE TABLE", topic).status, 403);
     assert_eq!(deploy("ann", "schema.sql", "(32 BYTES)", "(40 BYTES)").status, 403);
+    let mut files = bonus_files(&server);
+    files["schema.sql"] =
+        format!("{} CREATE VIEW mine AS SELECT bonus FROM claims;", files["schema.sql"].as_str().unwrap())
+            .into();
+    let body = json!({ "files": files }).to_string();
+    assert_eq!(server.request(&user("ann"), "POST", "/api/v1/packs/bonus", &body).unwrap().status, 403);
     assert_eq!(deploy("ann", "schema.sql", "-- A third", "-- Another").status, 200);
     assert_eq!(deploy("admin", "schema.sql", "(32 BYTES)", "(40 BYTES)").status, 200);
     let accounts = "[entities]\nuser = { column = \"bonus\", row = \"tollgate_accounts\" }";

@@ -5,10 +5,11 @@ use super::{
     decide::Decided,
     decision_id, hex,
     language::{Observations, Read, span_text},
-    ledgers::{LedgerKind, NewEntry},
+    ledgers::{Ledger, LedgerKind, NewEntry},
     lists,
     own_tables::{Partitions, clip, text_of},
     policy::{EntityPath, Policy, Rule},
+    stored::DecisionId,
 };
 use crate::{
     abort::Abort,
@@ -173,21 +174,8 @@ impl Policy {
             Consequence::Give { entity, ledger, points, counterpart } => {
                 let ledger = &self.entities[entity].ledgers[ledger];
                 let counterpart = counterpart.map(|value| text_of(&event[value]).unwrap_or_default());
-                // The same cause makes the same entry, and so makes it once. Events of several customers may
-                // have one id, but not in one partition; and by a customer's key in it, whoever reads the
-                // ledger of a shop could try who that was.
-                let home = &event[self.home()];
-                let cause = match self.entities[entity].is_home {
-                    true => format!("{} {name} {home}", hex(&decided.id)),
-                    false => format!("{} {name} in {}", hex(&decided.id), partitions.place_of(home)),
-                };
-                let (tx, mut id) = (&mut partitions.of(key), decision_id(&ledger.full_name, &cause));
-                // Entries outlive events, whose ids may come again then. A schedule's cause is its period.
-                if self.schedule.is_none() && tx.read().tollgate_ledgers().find(&id).is_some() {
-                    id = decision_id(&ledger.full_name, &format!("{cause} at {now_us}"));
-                }
                 let entry = NewEntry {
-                    id,
+                    id: self.entry_id(partitions, decided, name, entity, ledger)?,
                     holder: &holder,
                     points,
                     lasts_us: ledger.lasts_us,
@@ -197,7 +185,7 @@ impl Policy {
                     reason: reason.as_deref(),
                     author: None,
                 };
-                ledger.give(tx, entry)
+                ledger.give(&mut partitions.of(key), entry)
             }
             Consequence::List { list, lasts_us, .. } => {
                 let list = &self.lists[list];
@@ -212,6 +200,42 @@ impl Policy {
                 set_columns(partitions.of(key).store_mut(), table, key, [(column, value)], now_us)
             }
         }
+    }
+
+    /// The same cause makes the same entry, and so makes it once.
+    fn entry_id(
+        &self,
+        partitions: &mut Partitions<'_, '_>,
+        Decided { id, decision }: &Decided<'_>,
+        rule: &str,
+        entity: usize,
+        ledger: &Ledger,
+    ) -> Result<DecisionId, Abort> {
+        // Events of several customers may have one id, but not in one partition; and by a customer's key in
+        // it, whoever reads the ledger of a shop could try who that was.
+        let (entity, customer) = (&self.entities[entity], &decision.event[self.home()]);
+        let home = partitions.place_of(customer);
+        let cause = match entity.is_home {
+            true => format!("{} {rule} {customer}", hex(id)),
+            false => format!("{} {rule} in {home}", hex(id)),
+        };
+        let entry = decision_id(&ledger.full_name, &cause);
+        let given_us = partitions
+            .of(&decision.event[entity.value])
+            .read()
+            .tollgate_ledgers()
+            .get(&entry)
+            .map(|it| it.at());
+        let Some(given_us) = given_us.filter(|_| self.schedule.is_none()) else { return Ok(entry) };
+        // Entries outlive their events, so an earlier one may have had this id.
+        let kept = self.own_tables.decision(partitions.store(home), id)?;
+        let decided_us = kept.map_or(decision.decided_us, |kept| kept.decided_us);
+        let is_of_this_event = decided_us <= given_us;
+        Ok(if is_of_this_event {
+            entry
+        } else {
+            decision_id(&ledger.full_name, &format!("{cause} at {decided_us}"))
+        })
     }
 
     fn reason(&self, rule: &Rule, Decided { decision, .. }: &Decided<'_>) -> Option<Cow<'_, str>> {

@@ -5,7 +5,7 @@
 use super::{
     buffers::Buffers,
     cells::{Cell, ListForm, push_hex},
-    facts::StoredFacts,
+    facts::{StoredFacts, Stores},
     language::Facts,
     lifetimes::NEVER_US,
     message::YEARS_US,
@@ -82,7 +82,7 @@ impl Policy {
     /// The position of the first rule that hits, for a compiled procedure that asks: it does what follows,
     /// and keeps what it likes. `event`: the values of the event's columns, in the table's order.
     pub fn first_hit(&self, tx: &Tx<'_>, event: &[Value], at_us: i64) -> Option<usize> {
-        let facts = StoredFacts::new(self, tx.store(), &[], event, tx.now_us());
+        let facts = StoredFacts::new(self, Stores::of(tx), event);
         if !self.program.may_hit(at_us, &facts) {
             return None;
         }
@@ -137,14 +137,9 @@ impl Policy {
             return Ok(());
         }
         let (id, now_us, mut hits) = (self.id_for(tx, &event), tx.now_us(), Positions::new());
-        let mut decided =
-            Decided { id, decision: self.assess(tx.store(), &[], event, now_us, &mut hits, buffers) };
-        self.keep(
-            &mut Partitions::one(&mut [tx.store_mut()], self, now_us),
-            &decided,
-            &hits,
-            &mut buffers.text,
-        )?;
+        let mut decided = Decided { id, decision: self.assess(Stores::of(tx), event, &mut hits, buffers) };
+        let (checkpoint, store) = (tx.checkpoint(), &mut [tx.store_mut()]);
+        self.keep(&mut Partitions::one(store, self, now_us, checkpoint), &decided, &hits, &mut buffers.text)?;
         tx.decided(decided.for_counters(&hits));
         answer(&decided, &mut buffers.text);
         buffers.reclaim(&mut decided);
@@ -171,10 +166,11 @@ impl Policy {
         }
         let (id, now_us, mut hits) =
             (self.id_for(&mut tx.partition(home), &event), tx.now_us(), Positions::new());
-        let stores: SmallVec<[&Store; 16]> = tx.stores().iter().map(|store| &**store).collect();
-        let mut decided =
-            Decided { id, decision: self.assess(stores[home], &stores, event, now_us, &mut hits, buffers) };
-        drop(stores);
+        let checkpoint = tx.checkpoint();
+        let all: SmallVec<[&Store; 16]> = tx.stores().iter().map(|store| &**store).collect();
+        let stores = Stores { home: all[home], all: &all, now_us, checkpoint };
+        let mut decided = Decided { id, decision: self.assess(stores, event, &mut hits, buffers) };
+        drop(all);
         self.keep(&mut Partitions::all(tx, self), &decided, &hits, &mut buffers.text)?;
         tx.decision = decided.for_counters(&hits);
         answer(&decided, &mut buffers.text);
@@ -337,23 +333,18 @@ impl Policy {
     #[inline(always)]
     fn assess(
         &self,
-        home: &Store,
-        all: &[&Store],
+        stores: Stores<'_>,
         event: Event,
-        now_us: i64,
         counted: &mut Positions,
         buffers: &mut Buffers,
     ) -> StoredDecision<'_> {
-        let facts = StoredFacts::new(self, home, all, &event.values, now_us);
+        let (facts, Stores { home, now_us, .. }) = (StoredFacts::new(self, stores, &event.values), stores);
         let is_muted = self.muting(home, &event.values, now_us);
         let (judgement, hits) = self.evaluate(&event.values, event.at_us, &facts, is_muted, buffers);
         let circumstances = Circumstances {
             muted: hits.muted.iter().map(|hit| Cow::from(&self.rules[usize::from(*hit)].name)).collect(),
             row_values: self.row_values(home, &facts),
-            shadow: self
-                .shadow
-                .as_ref()
-                .map(|shadow| shadow.judge(home, all, &event.values, event.at_us, now_us)),
+            shadow: self.shadow.as_ref().map(|shadow| shadow.judge(stores, &event.values, event.at_us)),
         };
         buffers.seen_bytes.clear();
         buffers.seen.encode(&mut buffers.seen_bytes);
@@ -371,11 +362,10 @@ impl Policy {
         at_us: i64,
         outcome: Outcome,
     ) -> Result<bool, Abort> {
-        let (home, now_us) = (partitions.place_of(&values[self.home()]), partitions.now_us);
-        let stores = partitions.stores();
+        let (home, all) = (partitions.place_of(&values[self.home()]), partitions.stores());
         let (event, mut hits) = (Event { values, at_us, id: None }, Positions::new());
         let mut decision =
-            self.assess(stores[home], &stores, event, now_us, &mut hits, &mut Buffers::default());
+            self.assess(partitions.seen_from(home, &all), event, &mut hits, &mut Buffers::default());
         decision.judgement.outcome = outcome;
         let decided = Decided { id, decision };
         let has_changed = self.draw_consequences(partitions, &decided, &hits)?;

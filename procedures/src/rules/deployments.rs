@@ -24,7 +24,7 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use tollgate_schema::{catalog::PackDef, ddl, store::Store, typed::Access};
 
-/// How far back an answer goes.
+/// An answer has the newest so many deployments, rollbacks and demotions, and as many other lines.
 const HISTORY_MAX: usize = 500;
 
 /// The name under which the files of proposals are kept, for the second person to read. It is no pack's, so
@@ -52,6 +52,17 @@ const KINDS: [(DeploymentKind, &str); 6] = [
     (DeploymentKind::EndOfShadow, "end of shadow"),
     (DeploymentKind::Demotion, "demotion"),
 ];
+
+impl DeploymentKind {
+    /// `None` for a kind that a later release has written.
+    fn of(line: &TollgateDeploymentsRef<'_>) -> Option<DeploymentKind> {
+        KINDS.into_iter().find(|(_, word)| *word == line.kind()).map(|(kind, _)| kind)
+    }
+
+    fn changes_decisions(self) -> bool {
+        matches!(self, DeploymentKind::Deployment | DeploymentKind::Rollback | DeploymentKind::Demotion)
+    }
+}
 
 message! {
     /// One line of the history.
@@ -148,11 +159,10 @@ impl Deployment {
         }
     }
 
-    /// `None` for a kind that a later release has written.
     fn from_row(line: &TollgateDeploymentsRef<'_>) -> Option<Deployment> {
         Some(Deployment {
             pack: line.pack().to_string(),
-            kind: KINDS.into_iter().find(|(_, word)| *word == line.kind())?.0,
+            kind: DeploymentKind::of(line)?,
             ruleset: line.ruleset(),
             author: line.author().map(str::to_string),
             note: line.note().map(str::to_string),
@@ -202,8 +212,7 @@ pub fn ruleset_before(history: &[Deployment]) -> Option<Ruleset> {
 
 /// The guards that a ruleset had when it was last in force.
 pub fn last_guards(history: &[Deployment], ruleset: Ruleset) -> ByRule<Guard> {
-    let mut lines =
-        history.iter().filter(|line| line.puts_in_force() || line.kind == DeploymentKind::Demotion);
+    let mut lines = history.iter().filter(|line| line.kind.changes_decisions());
     lines.rfind(|line| line.ruleset == ruleset.0).map(Deployment::guards).unwrap_or_default()
 }
 
@@ -256,8 +265,16 @@ fn rows<'s>(store: &'s Store, pack: &str) -> Vec<TollgateDeploymentsRef<'s>> {
 }
 
 fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Vec<Deployment>, Abort> {
-    let rows = rows(tx.store(), &pack);
-    Ok(rows[rows.len().saturating_sub(HISTORY_MAX)..].iter().filter_map(Deployment::from_row).collect())
+    let mut counts = [0; 2];
+    // Anybody can propose without end, and that must not push out what rollbacks go by.
+    let is_recent = |row: &TollgateDeploymentsRef<'_>| {
+        let count =
+            &mut counts[usize::from(DeploymentKind::of(row).is_some_and(DeploymentKind::changes_decisions))];
+        *count += 1;
+        *count <= HISTORY_MAX
+    };
+    let recent = Vec::from_iter(rows(tx.store(), &pack).into_iter().rev().filter(is_recent));
+    Ok(recent.iter().rev().filter_map(Deployment::from_row).collect())
 }
 
 /// A pack's whole history. `store`: partition 0.
@@ -296,6 +313,20 @@ pub(crate) fn record(store: &mut Store, line: &Deployment, now_us: i64) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_flood_of_proposals_hides_a_deployment() {
+        let mut store = Store::new(crate::Registry::new().catalog().clone());
+        let pack = PackDef { name: "wallet".to_string(), files: Vec::new() };
+        for kind in
+            [DeploymentKind::Deployment].into_iter().chain([DeploymentKind::Proposal; HISTORY_MAX + 1])
+        {
+            record(&mut store, &Deployment::new(&pack, kind), 1).unwrap();
+        }
+        let tables = OwnTables::new(store.catalog());
+        let lines = read(&mut tables.tx(&mut store, 2), DeploymentsRead { pack: pack.name }).unwrap();
+        assert_eq!((lines.len(), lines[0].kind), (HISTORY_MAX + 1, DeploymentKind::Deployment));
+    }
 
     #[test]
     fn a_proposal_to_reinstate_does_not_reach_beyond_the_next_demotion() {

@@ -7,34 +7,55 @@ use super::{
     own_tables::{clip, with_text_of},
     policy::{EntityPath, HistoryPath, ListUse, Policy},
 };
+use crate::{interrupt::Checkpoint, transaction::Tx};
 use tollgate_schema::{
     row::RowRef,
     store::{History, Store, Timeline, key},
+    typed::Access,
     types::Type,
     value::{NULL_BIGINT, Value, compare, convert},
 };
 
+/// What a transaction shows to rules.
+#[derive(Clone, Copy)]
+pub(super) struct Stores<'a> {
+    /// The event's partition.
+    pub(super) home: &'a Store,
+    /// All partitions, if entities live in others.
+    pub(super) all: &'a [&'a Store],
+    pub(super) now_us: i64,
+    /// It lets the transaction be ended while rules read: histories in each other may take hours.
+    pub(super) checkpoint: Checkpoint<'a>,
+}
+
+impl<'a> Stores<'a> {
+    /// Those of a transaction in one partition.
+    #[inline(always)]
+    pub(super) fn of(tx: &'a Tx<'_>) -> Stores<'a> {
+        Stores { home: tx.store(), all: &[], now_us: tx.now_us(), checkpoint: tx.checkpoint() }
+    }
+
+    /// For work that is no transaction.
+    pub(super) fn unwatched(home: &'a Store, all: &'a [&'a Store], now_us: i64) -> Stores<'a> {
+        Stores { home, all, now_us, checkpoint: Checkpoint::NEVER }
+    }
+}
+
 /// For one event.
 pub(super) struct StoredFacts<'a> {
     policy: &'a Policy,
-    /// The event's partition.
     home: &'a Store,
-    /// All partitions, if entities live in others.
     all: &'a [&'a Store],
     /// The event's values.
     event: &'a [Value],
     now_us: i64,
+    checkpoint: Checkpoint<'a>,
 }
 
 impl<'a> StoredFacts<'a> {
-    pub(super) fn new(
-        policy: &'a Policy,
-        home: &'a Store,
-        all: &'a [&'a Store],
-        event: &'a [Value],
-        now_us: i64,
-    ) -> StoredFacts<'a> {
-        StoredFacts { policy, home, all, event, now_us }
+    pub(super) fn new(policy: &'a Policy, stores: Stores<'a>, event: &'a [Value]) -> StoredFacts<'a> {
+        let Stores { home, all, now_us, checkpoint } = stores;
+        StoredFacts { policy, home, all, event, now_us, checkpoint }
     }
 
     /// The partitions that may have rows of an entity.
@@ -143,6 +164,8 @@ impl Facts for StoredFacts<'_> {
 
     #[inline(always)]
     fn rows_together(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'_>> {
+        // Each walk begins here.
+        self.checkpoint.pass();
         let path = &self.policy.entities[entity];
         let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
         if !self.stores(path).is_empty() || index.is_some() || is_scattered {

@@ -225,9 +225,11 @@ pub(super) fn attach(pack: &PackDef, policies: &mut [Policy]) {
 
 /// Compares a policy's counters with its guards.
 pub struct Watch {
-    pub policy: Arc<Policy>,
-    /// How many there were when it last began to count.
+    policy: Arc<Policy>,
+    /// How many the policy had made when it last began to count.
     decisions: u64,
+    /// Those that it has counted since then under earlier compilations of the policy.
+    former_decisions: u64,
 }
 
 /// A rule that is to be demoted.
@@ -239,7 +241,27 @@ pub struct Breach {
 
 impl Watch {
     pub fn new(policy: Arc<Policy>) -> Watch {
-        Watch { decisions: 0, policy }
+        Watch { decisions: 0, former_decisions: 0, policy }
+    }
+
+    /// Goes on with the policy as it is now. Any change of the schema compiles it anew, a shadow too, and
+    /// must not spare a rule its guard.
+    pub fn follow(&mut self, policy: Arc<Policy>) {
+        if Arc::ptr_eq(&self.policy, &policy) {
+            return;
+        }
+        let (before, former_decisions) = (&self.policy, self.decisions_counted());
+        let is_same = before.ruleset == policy.ruleset
+            && before.rules.iter().zip(&policy.rules).all(|(old, new)| old.guard == new.guard);
+        for (old, new) in before.counters.declines.iter().zip(&policy.counters.declines).filter(|_| is_same) {
+            let (old, mut new) = (old.counts(), new.counts());
+            old.iter().for_each(|(customer, count)| *new.entry(*customer).or_default() += count);
+        }
+        *self = Watch { former_decisions: if is_same { former_decisions } else { 0 }, ..Watch::new(policy) };
+    }
+
+    fn decisions_counted(&self) -> u64 {
+        self.former_decisions + self.policy.counters.decisions.load(Ordering::Relaxed) - self.decisions
     }
 
     /// The rule that has declined most among those that have exceeded their guards: the others may only have
@@ -247,7 +269,7 @@ impl Watch {
     pub fn look(&mut self, now_us: i64) -> Option<Breach> {
         let (policy, counters) = (&self.policy, &self.policy.counters);
         let declines: Vec<_> = counters.declines.iter().map(Declines::totals).collect();
-        let decisions = counters.decisions.load(Ordering::Relaxed) - self.decisions;
+        let decisions = self.decisions_counted();
         let breaches = policy.rules.iter().enumerate().filter_map(|(position, rule)| {
             let guard = rule.active_guard(now_us)?;
             let (declined, counted) = declines[position];
@@ -263,7 +285,7 @@ impl Watch {
             Breach { rule: name.clone(), reason }
         });
         if breach.is_none() && decisions >= DECISIONS_MAX {
-            self.decisions += decisions;
+            self.decisions += decisions - std::mem::take(&mut self.former_decisions);
             counters.declines.iter().for_each(|declines| declines.counts().clear());
         }
         breach

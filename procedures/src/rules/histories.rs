@@ -9,7 +9,7 @@ use super::{
     Policies, Policy, PolicyName,
     buffers::Buffers,
     decisions::{DECISIONS_MAX, KeptRow, made_in},
-    facts::StoredFacts,
+    facts::{StoredFacts, Stores},
     hex,
     language::Facts,
     own_tables::id_of,
@@ -216,7 +216,7 @@ fn procedure<C: OwnCall>(
                 reader,
                 store,
                 stores: &[store],
-                now_us: tx.now_us(),
+                present: Stores::of(tx),
                 judged_rows: Cell::new(0),
             },
             call,
@@ -232,7 +232,8 @@ struct Events<'a> {
     store: &'a Store,
     /// The same, as timelines take it.
     stores: &'a [&'a Store],
-    now_us: i64,
+    /// The same, as rules take it.
+    present: Stores<'a>,
     judged_rows: Cell<usize>,
 }
 
@@ -247,7 +248,7 @@ impl Events<'_> {
         let path = &self.policy.entities[entity];
         let mut about = vec![Value::Null; self.policy.event.names.len()];
         about[path.value] = key.clone();
-        let facts = StoredFacts::new(self.policy, self.store, &[], &about, self.now_us);
+        let facts = StoredFacts::new(self.policy, self.present, &about);
         history.row = facts.row(entity).map(KeptRow::from);
         history.description =
             self.reader.filter(|_| entity == 0).and_then(|reader| reader.description(self.store, &key));
@@ -298,7 +299,7 @@ impl Events<'_> {
             return Vec::new();
         };
         let (mut found, mut looked_at) = (Vec::new(), 0);
-        let (mut until_us, mut width_us) = (self.now_us, FIRST_PIECE_US);
+        let (mut until_us, mut width_us) = (self.present.now_us, FIRST_PIECE_US);
         while found.len() < limit && looked_at < NEWEST_ROWS_MAX && until_us > call.after_us {
             let after_us = until_us.saturating_sub(width_us).max(call.after_us);
             for key in &sources {
@@ -454,7 +455,7 @@ impl Events<'_> {
         let (mut seen, mut is_judged_otherwise) = (Vec::new(), false);
         let is_worth_it = outcome != Outcome::Accept && self.judged_rows.get() < JUDGED_ROWS_MAX;
         if record.refusal.is_none() && (explains || is_worth_it) {
-            let present = StoredFacts::new(policy, self.store, &[], &event, self.now_us);
+            let present = StoredFacts::new(policy, self.present, &event);
             let facts = FactsBefore { present, events: self, row, at_us };
             let mut buffers = Buffers::default();
             let (again, _) = policy.evaluate(&event, at_us, &facts, |_| false, &mut buffers);
@@ -464,7 +465,7 @@ impl Events<'_> {
             if !is_judged_otherwise {
                 (judgement.rules, judgement.reasons) = (again.rules, again.reasons);
             } else if refuses(outcome) {
-                judgement.reasons.push("By rules, lists or events that have changed since");
+                judgement.reasons.push("By rules, lists or events that were different then");
             }
         }
         let decision = StoredDecision {

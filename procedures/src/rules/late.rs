@@ -100,7 +100,7 @@ impl Policy {
         overtaker: &Overtaker,
     ) -> Judgement<'_> {
         let (stores, decision) = (partitions.stores(), &overtaker.decided.decision);
-        let facts = StoredFacts::new(self, stores[home], &stores, &decision.event, partitions.now_us);
+        let facts = StoredFacts::new(self, partitions.seen_from(home, &stores), &decision.event);
         let facts = WithoutRows { facts, rows: &overtaker.unseen };
         self.evaluate(
             &decision.event,

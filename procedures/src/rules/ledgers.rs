@@ -235,7 +235,8 @@ impl Ledger {
         let (store, now_us) = (tx.store(), tx.now_us());
         let beyond = |time_us| entries(store, self.table, &self.full_name, new.holder, time_us);
         let is_farmed = new.counterpart.is_some_and(|other| {
-            let is_same = |known: &str| known.trim().to_lowercase() == clip(other).trim().to_lowercase();
+            let letters = |text| str::trim(text).chars().flat_map(char::to_lowercase);
+            let is_same = |known| letters(known).eq(letters(clip(other)));
             is_same("")
                 || is_same(new.holder)
                 || beyond(now_us).any(|entry| entry.counterpart().is_some_and(is_same))

@@ -91,7 +91,11 @@ impl Search<'_, '_> {
         let (policy, stores) = (self.policy, self.partitions.stores());
         let mut event = vec![Value::Null; policy.event.names.len()];
         event[policy.entities[entity].value] = key.clone();
-        let facts = StoredFacts::new(policy, stores[self.partitions.place_of(key)], &stores, &event, 0);
+        let facts = StoredFacts::new(
+            policy,
+            self.partitions.seen_from(self.partitions.place_of(key), &stores),
+            &event,
+        );
         let table = stores[0].catalog().table(policy.event.table);
         let column = table.column(&policy.event.names[policy.entities[other].value]).expect("events have it");
         let (mut found, most) = (Vec::new(), EVENTS_MAX.min(self.events + EVENTS_OF_ONE_MAX));

@@ -3,6 +3,7 @@
 
 use super::{
     buffers::with_key,
+    facts::Stores,
     policy::Policy,
     stored::{DecisionId, StoredDecision},
 };
@@ -12,6 +13,7 @@ use crate::{
         self,
         tables::{TollgateDecisions, TollgateDecisionsRef},
     },
+    interrupt::Checkpoint,
     transaction::{MultiTx, Tx},
 };
 use std::{borrow::Cow, ops::Bound, sync::Arc};
@@ -96,16 +98,23 @@ pub(super) struct Partitions<'a, 's> {
     ring: Option<&'a Ring>,
     tables: &'a OwnTables,
     pub(super) now_us: i64,
+    checkpoint: Checkpoint<'a>,
 }
 
 impl<'a, 's> Partitions<'a, 's> {
-    pub(super) fn one(store: &'a mut [&'s mut Store; 1], policy: &'a Policy, now_us: i64) -> Self {
-        Partitions { stores: store, ring: None, tables: &policy.own_tables, now_us }
+    pub(super) fn one(
+        store: &'a mut [&'s mut Store; 1],
+        policy: &'a Policy,
+        now_us: i64,
+        checkpoint: Checkpoint<'a>,
+    ) -> Self {
+        Partitions { stores: store, ring: None, tables: &policy.own_tables, now_us, checkpoint }
     }
 
     pub(super) fn all(tx: &'a mut MultiTx<'s>, policy: &'a Policy) -> Self {
         Partitions {
             now_us: tx.now_us(),
+            checkpoint: tx.checkpoint(),
             ring: Some(tx.ring()),
             stores: tx.stores(),
             tables: &policy.own_tables,
@@ -135,6 +144,11 @@ impl<'a, 's> Partitions<'a, 's> {
 
     pub(super) fn store_mut(&mut self, place: usize) -> &mut Store {
         self.stores[place]
+    }
+
+    /// What rules see of an event at that place. `all`: its [`Partitions::stores`].
+    pub(super) fn seen_from<'v>(&'v self, home: usize, all: &'v [&'v Store]) -> Stores<'v> {
+        Stores { home: all[home], all, now_us: self.now_us, checkpoint: self.checkpoint }
     }
 
     pub(super) fn stores(&self) -> Vec<&Store> {

@@ -5,7 +5,7 @@ use super::{Finding, TEST_SUFFIX, compile};
 use crate::registry::RegistryError;
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicDef, TopicSource},
-    ddl::{self, DdlWarning, Declarations},
+    ddl::{self, DdlError, DdlWarning, Declarations},
 };
 
 /// The file of a pack with the tables that it needs.
@@ -22,20 +22,22 @@ pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), Regi
     if !misnamed.is_empty() {
         return Err(wrong(misnamed));
     }
+    let unreadable =
+        |error: DdlError| wrong(vec![Finding::of_file(SCHEMA_FILE, error.line, error.column, error.message)]);
     let mut declared = Catalog::default();
-    let mut warnings = ddl::extend(&mut declared, &ddl_of(pack)).map_err(|error| {
-        wrong(vec![Finding::of_file(SCHEMA_FILE, error.line, error.column, error.message)])
-    })?;
+    let mut warnings = ddl::extend(&mut declared, schema_of(pack)).map_err(unreadable)?;
+    // Whoever may deploy rules would else get at what only an administrator may do.
+    if !(declared.roles.is_empty() && declared.tasks.is_empty() && declared.packs.is_empty()) {
+        let message =
+            "a pack declares no roles and no tasks, nor other packs: send them to the server as DDL";
+        return Err(wrong(vec![Finding::of_file(SCHEMA_FILE, 1, 1, message.to_string())]));
+    }
+    warnings.extend(ddl::extend(&mut declared, &ddl_of_rules(pack)).map_err(unreadable)?);
     if let Some(table) = declared.tables.iter().find(|table| table.is_internal()) {
         return Err(RegistryError::Reserved { schema: pack.name.clone(), table: table.name.clone() });
     }
     let first_row = ddl::Source::new(SCHEMA_FILE, schema_of(pack)).row_statements().first().map(|row| row.at);
     warnings.extend(first_row.map(|at| DdlWarning { at, message: NO_ROWS.to_string() }));
-    // Whoever may deploy rules would else get at what only an administrator may do.
-    if !declared.roles.is_empty() || !declared.tasks.is_empty() {
-        let message = "a pack declares no roles and no tasks: send them to the server as DDL".to_string();
-        return Err(wrong(vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)]));
-    }
     Ok((declared, warnings))
 }
 
@@ -141,15 +143,16 @@ pub(crate) fn topic_keys(pack: &PackDef) -> impl Iterator<Item = String> {
     compile::topics_of(pack).into_iter().map(|(topic, _)| format!("topic {topic}"))
 }
 
-pub(super) fn schema_of(pack: &PackDef) -> &str {
+pub(crate) fn schema_of(pack: &PackDef) -> &str {
     pack.text(SCHEMA_FILE).unwrap_or_default()
 }
 
-/// What brings a pack into a catalogue: its own tables, then the pack, without test cases.
-pub(crate) fn ddl_of(pack: &PackDef) -> String {
-    let tables = schema_of(pack);
+/// What brings a pack into a catalogue that has its schema: the topics of its policies, and its files without
+/// test cases. It is never joined to the schema's text, for what that leaves open would make DDL of the
+/// files.
+pub(crate) fn ddl_of_rules(pack: &PackDef) -> String {
     let files = pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX)).cloned().collect();
-    let declared = ddl::created_topics(tables);
+    let declared = ddl::created_topics(schema_of(pack));
     let topics = compile::topics_of(pack)
         .into_iter()
         .filter(|(topic, _)| !declared.contains(&topic.to_ascii_uppercase()));
@@ -158,7 +161,7 @@ pub(crate) fn ddl_of(pack: &PackDef) -> String {
             format!("CREATE TOPIC {topic} EXECUTE PROCEDURE {procedure} PROPERTIES (topic.format=json);\n")
         })
         .collect();
-    format!("{tables}\n{topics}{}", ddl::pack_text(&PackDef { name: pack.name.clone(), files }))
+    format!("{topics}{}", ddl::pack_text(&PackDef { name: pack.name.clone(), files }))
 }
 
 /// Takes out the topics that packs had and have no more: nothing would carry out their records.

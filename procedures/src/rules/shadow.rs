@@ -2,12 +2,15 @@
 //! it would have done is kept with the decision. It is given no way to write.
 
 use super::{
-    CompiledPack, Finding, Policy, buffers::Buffers, compile, facts::StoredFacts, is_attachment,
+    CompiledPack, Finding, Policy,
+    buffers::Buffers,
+    compile,
+    facts::{StoredFacts, Stores},
+    is_attachment,
     stored::ShadowJudgement,
 };
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
-    store::Store,
     value::Value,
 };
 
@@ -21,23 +24,11 @@ const SUFFIX: &str = "~";
 pub(super) struct Shadow(Box<Policy>);
 
 impl Shadow {
-    pub(super) fn judge(
-        &self,
-        home: &Store,
-        all: &[&Store],
-        event: &[Value],
-        at_us: i64,
-        now_us: i64,
-    ) -> ShadowJudgement<'_> {
+    pub(super) fn judge(&self, stores: Stores<'_>, event: &[Value], at_us: i64) -> ShadowJudgement<'_> {
         let policy = &self.0;
-        let facts = StoredFacts::new(policy, home, all, event, now_us);
-        let (judgement, ..) = policy.evaluate(
-            event,
-            at_us,
-            &facts,
-            policy.muting(home, event, now_us),
-            &mut Buffers::default(),
-        );
+        let (facts, is_muted) =
+            (StoredFacts::new(policy, stores, event), policy.muting(stores.home, event, stores.now_us));
+        let (judgement, ..) = policy.evaluate(event, at_us, &facts, is_muted, &mut Buffers::default());
         ShadowJudgement {
             ruleset: policy.ruleset,
             outcome: judgement.outcome,

@@ -14,12 +14,13 @@ use super::{
 use crate::{
     abort::Abort,
     builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef, TollgateLists},
+    interrupt::Checkpoint,
     rules::{
         self, CompiledCatalog, Policies, Policy,
         buffers::Buffers,
         consequences::set_columns,
         decide::Decided,
-        facts::StoredFacts,
+        facts::{StoredFacts, Stores},
         guards::ByRule,
         hex,
         ledgers::{self, EntryState},
@@ -368,7 +369,8 @@ impl Sandbox {
             let mark = self.store.mark();
             self.restore_rows(policy, decision);
             let (store, event, at_us) = (&self.store, &decision.event, decision.at_us);
-            let (facts, buffers) = (StoredFacts::new(policy, store, &[], event, now_us), &mut trial.buffers);
+            let (facts, buffers) =
+                (StoredFacts::new(policy, Stores::unwatched(store, &[], now_us), event), &mut trial.buffers);
             let (judgement, found) = match of_its_time {
                 Some(_) => {
                     policy.evaluate(event, at_us, &facts, |rule| decision.has_muted(&rule.name), buffers)
@@ -386,7 +388,7 @@ impl Sandbox {
             (decision.judgement, decision.seen, hits) = (judgement, Cow::default(), Some(found.counted));
         }
         let store = &mut [&mut self.store];
-        let partitions = &mut Partitions::one(store, policy, now_us);
+        let partitions = &mut Partitions::one(store, policy, now_us, Checkpoint::NEVER);
         let (table, fills) = (policy.event.table, &policy.event.fills);
         match policy.insert(&mut partitions.at(0), table, fills, &decided, &mut trial.buffers.text) {
             // SQL has changed the event's row, or deleted an earlier one of its key. That one stands for it.

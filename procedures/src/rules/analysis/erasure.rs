@@ -12,7 +12,9 @@ use crate::{
     },
     own_call::{message, own_call},
     rules::{
-        self, Policies, Policy, is_attachment, lists,
+        self, Policies, Policy,
+        compile::definitions_of,
+        lists,
         own_tables::{id_of, text_of},
         parse_id,
         policy::{EntityPath, ListUse},
@@ -34,7 +36,7 @@ use tollgate_schema::{
     value::Value,
 };
 
-/// A shorter key is not looked for within texts, which would have it by chance.
+/// Texts have a shorter key by chance.
 const WORD_BYTES_MIN: usize = 5;
 
 message! {
@@ -109,8 +111,7 @@ struct Search<'a, 'v> {
     past: &'a Past<'v>,
     progress: &'a mut dyn Progress,
     key: String,
-    /// The same, unless the reasons of its decisions may have that word without meaning it: a short number,
-    /// or one that stands in the rules.
+    /// The same, unless the reasons of its decisions may have that word without meaning it.
     word: Option<String>,
     traces: Traces,
 }
@@ -167,10 +168,9 @@ pub fn search(
     progress.begin("searching", None);
     let traces = Traces { fingerprint: fingerprint(past.catalog()), ..Traces::default() };
     let key = first.key(key)?.to_string();
-    let is_by_chance = key.len() < WORD_BYTES_MIN && key.parse::<i64>().is_ok()
-        || pack.files.iter().any(|(name, text)| !is_attachment(name) && has_word(text, &key));
-    let mut search = Search { past, progress, word: (!is_by_chance).then(|| key.clone()), key, traces };
     let columns = KeyColumns::new(&paths);
+    let word = Some(key.clone()).filter(|key| is_meant_in_reasons(key, pack));
+    let mut search = Search { past, progress, key, word, traces };
     search.tables(pack, &columns)?;
     let decisions = search.find_decisions(policies, pack, &paths, &columns)?;
     let ids = decisions.iter().map(|(_, id)| *id).collect();
@@ -180,6 +180,14 @@ pub fn search(
     search.decisions(&decisions)?;
     search.audit_trail()?;
     Ok(search.traces)
+}
+
+/// A reason that has a short number may mean an amount, and one that has a word for all events means nobody.
+fn is_meant_in_reasons(key: &str, pack: &PackDef) -> bool {
+    let mut reasons =
+        definitions_of(pack).flat_map(|(_, _, policy)| policy.rules).filter_map(|rule| rule.reason);
+    (key.len() >= WORD_BYTES_MIN || key.parse::<i64>().is_err())
+        && !reasons.any(|reason| has_word(reason.get_ref(), key))
 }
 
 impl Search<'_, '_> {

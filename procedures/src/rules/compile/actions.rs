@@ -48,7 +48,23 @@ impl PolicyCompiler<'_> {
                 }
             }
         }
+        self.check_otherwise(otherwise, &actions);
         actions
+    }
+
+    /// A compiled procedure asks only which rule hits.
+    fn check_otherwise(&mut self, otherwise: &str, actions: &[(String, Outcome)]) {
+        let refuses = |(action, outcome): &(String, Outcome)| {
+            action == otherwise && matches!(outcome, Outcome::Reject | Outcome::Block)
+        };
+        if let Some(procedure) = self.definition.asked_by.as_ref().filter(|_| actions.iter().any(refuses)) {
+            let (at, procedure) = (procedure.span().start, procedure.get_ref());
+            let advice = "end with a rule whose `when` is 'true'";
+            self.findings.mistake(
+                at,
+                format!("{procedure} accepts what no rule hits, whatever [otherwise] says: {advice}"),
+            );
+        }
     }
 
     /// `outcome`: what the name suggests.

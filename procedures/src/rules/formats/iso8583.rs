@@ -127,6 +127,11 @@ impl Dialect {
         for number in (2..=128).filter(|number| bitmap & bit(*number) != 0) {
             let before = reader.rest;
             let text = reader.field(self.layouts[number - 1]).map_err(|reason| refusal(number, reason))?;
+            // Filled up in front, it would be read as the number of another card. No card's number begins
+            // with 0.
+            if (self.encoding, number) == (Encoding::Bcd, 2) && text.len() % 2 == 1 && text.starts_with('0') {
+                return Err(refusal(number, misfit("is filled up in front, and not behind")));
+            }
             fields.push(Field { number, bytes: &before[..before.len() - reader.rest.len()], text });
         }
         if !reader.rest.is_empty() {
@@ -174,13 +179,8 @@ impl Reader<'_> {
         if self.encoding != Encoding::Bcd {
             return self.text(count);
         }
-        let mut symbols = hexadecimal(self.take(count.div_ceil(2))?);
-        let filling = (count % 2 == 1).then(|| symbols.remove(if is_fixed { 0 } else { count }));
-        // A card's number that is filled up at the other end would be another card's.
-        match filling {
-            None | Some('0' | 'F') => Ok(symbols),
-            Some(_) => Err(misfit("is filled up at its other end, or with neither 0 nor F")),
-        }
+        let start = if is_fixed { count % 2 } else { 0 };
+        Ok(hexadecimal(self.take(count.div_ceil(2))?)[start..start + count].to_string())
     }
 
     fn digits(&mut self, count: usize, is_fixed: bool) -> Result<String, String> {

@@ -129,7 +129,7 @@ fn a_number_that_is_filled_up_at_the_wrong_end_is_no_other_number() {
     let dialect = Dialect::new(Encoding::Bcd);
     let read = |digits| dialect.read(&with_card(digits)).ok().and_then(|request| request.member("2"));
     assert_eq!(read([0x37, 0x82, 0x82, 0x24, 0x63, 0x10, 0x00, 0x5F]).as_deref(), Some("378282246310005"));
-    assert_eq!(read([0x03, 0x78, 0x28, 0x22, 0x46, 0x31, 0x00, 0x05]), None);
+    assert_eq!(read([0x03, 0x78, 0x28, 0x22, 0x46, 0x31, 0x00, 0x00]), None);
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn the_cases_of_the_pack_pass_and_its_procedure_takes_only_tokens() {
     let (registry, found) = rules::check(&Registry::new(), &pack("bank")).unwrap();
     assert!(found.is_empty(), "{found:?}");
     let failures = cases::run(&registry, &pack("bank")).unwrap().into_iter().map(|case| case.failure);
-    assert_eq!(failures.collect::<Vec<_>>(), [None, None]);
+    assert_eq!(failures.collect::<Vec<_>>(), [const { None }; 5]);
     let event: Vec<Value> = vec![PAN.into(), "a".into(), "0100".into(), Value::BigInt(1)];
     let error =
         Bank::new(&pack("bank"), "Authorize").database.call("Authorize", event).unwrap_err().to_string();

@@ -48,7 +48,7 @@ fn a_night_begins_at_its_hour_in_its_zone() {
 fn a_run_that_was_cut_short_judges_nobody_twice() {
     let steps_down = "when = 'wallet.tier == 3'\nset = { \"wallet.tier\" = 2 }
         [[rule]]\nname = 'further'\nwhen = 'wallet.tier == 2'\nset = { \"wallet.tier\" = 1 }";
-    let known_fraud = "when = 'wallet.spends.exists(s, s.label == \"fraud\")'\nset = { \"wallet.tier\" = 0 }";
+    let known_fraud = "when = 'wallet.spends.exists(s, s.label in [\"fraud\", \"chargeback\"])'\nset = { \"wallet.tier\" = 0 }";
     let World(mut database) = World::new(&wallet_with(&[(known_fraud, steps_down)]));
     (0..50).for_each(|wallet| drop(database.call("WALLETS.upsert", (wallet.to_string(), 3)).unwrap()));
     let nightly = database.registry().policies().get("wallet", "nightly").unwrap().clone();
@@ -89,8 +89,10 @@ fn a_schedule_with_other_times_runs_at_the_next_of_those() {
 
 #[test]
 fn a_schedule_that_reads_a_ledger_judges_its_holders() {
-    let mut world =
-        World::new(&wallet_with(&[("wallet.spends.exists(s, s.label == \"fraud\")", "wallet.heat > 0")]));
+    let mut world = World::new(&wallet_with(&[(
+        "wallet.spends.exists(s, s.label in [\"fraud\", \"chargeback\"])",
+        "wallet.heat > 0",
+    )]));
     for id in ["1", "2", "3"] {
         world.spend("hot", id, 99_000, "d");
     }
@@ -189,7 +191,7 @@ fn a_test_case_runs_a_schedule_once_counts_its_alerts_and_knows_a_retry_by_its_i
     let mut pack = wallet_with(&[
         ("[alerts]\nstream = \"wallet_alerts\"\n\n[review]", "[review]"),
         ("alert_if_late = true", ""),
-        ("wallet.spends.exists(s, s.label == \"fraud\")", "wallet.spends.size() > 0"),
+        ("wallet.spends.exists(s, s.label in [\"fraud\", \"chargeback\"])", "wallet.spends.size() > 0"),
         ("set = { \"wallet.tier\" = 0 }", "give = { heat = 1 }"),
     ]);
     let event = |hour: u32, id: u32, more: &str| {
@@ -210,4 +212,15 @@ fn a_test_case_runs_a_schedule_once_counts_its_alerts_and_knows_a_retry_by_its_i
         Vec::from_iter(outcomes.iter().map(|it| it.failure.as_deref())),
         [None, Some("it has no event")]
     );
+}
+
+#[test]
+fn a_rule_that_is_moved_behind_the_decision_gives_no_event_its_points_twice() {
+    let gives = ("give = { trust = 1 }", "give = { heat = 10 }");
+    let mut world = World::new(&wallet_with(&[gives]));
+    world.spend("w", "1", 1000, "d");
+    world.deploy(&wallet_with(&[gives, ("when = 'cents >= 1000'", "after = '10m'\nwhen = 'cents >= 1000'")]));
+    world.0.now_us += DAY_US;
+    world.0.call_own(&TimersFire {}).unwrap();
+    assert_eq!(world.0.table("TOLLGATE_LEDGERS").column::<i64>("points"), [10]);
 }

@@ -2,7 +2,12 @@
 
 use super::{surprises::edited, *};
 use crate::{schema_change::GIVEN_AT_START, tasks::Task as _};
-use tollgate_schema::{catalog::TopicSource, ddl::DdlWarning, store::Store, timestamp::MICROS_PER_DAY};
+use tollgate_schema::{
+    catalog::TopicSource,
+    ddl::{self, DdlWarning},
+    store::Store,
+    timestamp::MICROS_PER_DAY,
+};
 
 /// Its rule has that limit, its table keeps rows for so many days, and two topics execute that procedure.
 fn version(limit: u32, days: u32, procedure: &str) -> PackDef {
@@ -225,4 +230,31 @@ fn no_start_puts_a_waiting_proposal_in_force() {
         deployments::record(&mut node.store, &line, node.now_us).expect("it is written");
     }
     assert!([&one, &other].map(|files| node.start(files)) == [["things"]; 2] && node.has(&first));
+}
+
+#[test]
+fn a_shadow_brings_back_nothing_that_was_dropped() {
+    let first = version(5, 30, "Judge");
+    let mut node = Node::with(&first);
+    node.change(SchemaChange::by_ddl, "DROP TOPIC side");
+    node.shadow(&version(6, 30, "Judge")).expect("it fits");
+    assert_eq!(Vec::from_iter(node.store.catalog().topics.iter().map(|topic| &topic.name)), ["own"]);
+}
+
+#[test]
+fn a_schema_reaches_neither_other_packs_nor_the_files_behind_it() {
+    let other = PackDef { name: "other".to_string(), files: vec![("@guards.json".into(), "{}".into())] };
+    let with_end = |end: &str| {
+        let mut pack = version(5, 30, "Judge");
+        pack.files[0].1 += end;
+        pack.files.push(("z.txt".to_string(), "*/ \"; CREATE ROLE boss WITH ADMIN; SELECT \"".to_string()));
+        check(&Registry::new(), &pack).map(|(registry, _)| (registry.catalog().clone(), pack))
+    };
+    let found = with_end(&ddl::pack_text(&other)).map(drop).expect_err("it is refused");
+    assert!(found[0].message.contains("nor other packs"), "{found:?}");
+    assert!(with_end("/*").is_err());
+    for end in ["SELECT \"", "INSERT INTO things (owner_id) VALUES (1)"] {
+        let (catalog, pack) = with_end(end).unwrap_or_else(|found| panic!("{found:?}"));
+        assert!(catalog.roles.is_empty() && catalog.packs == [pack], "{end}");
+    }
 }

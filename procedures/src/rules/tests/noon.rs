@@ -394,6 +394,25 @@ fn a_few_customers_can_not_have_a_rule_demoted() {
 }
 
 #[test]
+fn no_shadow_makes_a_guard_begin_again() {
+    let guard = Guard { per_million: 0, until_us: i64::MAX, is_demoted: false };
+    let pack =
+        guards::with(wallet_with(&[]), &[("spends".into(), [("over_limit".into(), guard)].into())].into());
+    let mut world = World::new(&pack);
+    let policy = |world: &World| world.0.registry().policies().get("wallet", "spends").unwrap().clone();
+    let mut watch = Watch::new(policy(&world));
+    let is_demoted = |round: u32| {
+        (0..10).for_each(|number| {
+            drop(world.spend(&format!("w{round}{number}"), &format!("{round}{number}"), 90_000, "d"))
+        });
+        world.0.change(SchemaChange::by_shadow(world.0.registry(), &pack, &pack.files, 0).unwrap());
+        watch.follow(policy(&world));
+        watch.look(world.0.now_us).is_some()
+    };
+    assert!((0..6).any(is_demoted));
+}
+
+#[test]
 fn events_of_two_customers_with_one_id_have_their_own_reviews_labels_and_penalties() {
     let of_device = "heat = { of = \"wallet\", lasts = \"7d\", decays = true }\ncrowd = { of = \"device\", lasts = \"7d\" }";
     let mut world = World::new(&wallet_with(&[

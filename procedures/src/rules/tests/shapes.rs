@@ -52,6 +52,13 @@ fn a_history_that_is_partitioned_by_somebody_else_is_read_in_all_partitions() {
 }
 
 #[test]
+fn a_compiled_procedure_would_not_refuse_what_no_rule_hits() {
+    let mut asked = pack_over(EVENTS, "", "", "k > 5");
+    asked.files[0].1 = format!("asked_by = 'Compiled'\n{}", asked.files[0].1.replace("PASS", "FRAUD"));
+    assert!(refusal(&asked).contains("accepts what no rule hits"), "{}", refusal(&asked));
+}
+
+#[test]
 fn a_key_that_is_the_null_of_a_narrower_column_finds_no_row() {
     let transfers = "CREATE TABLE t (payer BIGINT NOT NULL, k INTEGER, at TIMESTAMP NOT NULL);
         PARTITION TABLE t ON COLUMN payer; CREATE INDEX t_from ON t (payer, at); CREATE INDEX t_to ON t (k, at);";

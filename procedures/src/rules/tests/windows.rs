@@ -19,7 +19,11 @@ use tollgate_schema::{
 };
 
 use crate::Registry;
-use crate::rules::{Policy, compile, facts::StoredFacts, language::Facts};
+use crate::rules::{
+    Policy, compile,
+    facts::{StoredFacts, Stores},
+    language::Facts,
+};
 
 const MINUTE_US: i64 = 60_000_000;
 /// Where rows have their time: behind the user.
@@ -233,7 +237,7 @@ impl Model {
                 .collect::<Vec<_>>()
         });
         let all = stores.each_ref();
-        let stored = StoredFacts::new(policy, all[partition_of(event)], &all, event, 0);
+        let stored = StoredFacts::new(policy, Stores::unwatched(all[partition_of(event)], &all, 0), event);
         let [list, totals] =
             [None, Some(&stored)].map(|stored| ListFacts { rows: &rows, stored, walks: Cell::new(0) });
         let expected = policy.program.observe(event, at_us, &list);

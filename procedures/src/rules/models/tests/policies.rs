@@ -48,8 +48,9 @@ fn pay(database: &mut Database, customer: i64, [cents, _, drift, abroad]: [Optio
     database.call("Pay", event).unwrap().get("action")
 }
 
-/// Every decision, the oldest first, explained by the rules of that catalogue's text.
-fn explanations(database: &Database, ddl: String) -> Vec<Json> {
+/// Every decision, the oldest first, explained by that version of the pack.
+fn explanations(database: &Database, pack: &PackDef) -> Vec<Json> {
+    let ddl = ddl::render(&rules::pack_schema::declare(pack).unwrap().0);
     let rows = database.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let mut decisions: Vec<_> = rows.iter().map(|bytes| StoredDecision::read(bytes).unwrap()).collect();
     decisions.sort_by_key(|decision| decision.decided_us);
@@ -75,7 +76,7 @@ fn rules_decide_by_the_score_of_the_event_and_its_history() {
             assert_eq!(pay(&mut database, customer, *row), action, "{file}, {row:?}");
             expected.push(Some(*score));
         }
-        let explanations = explanations(&database, rules::pack_schema::ddl_of(&pack));
+        let explanations = explanations(&database, &pack);
         assert_eq!(explanations.len(), expected.len());
         for (explanation, expected) in explanations.iter().zip(expected) {
             let Some(expected) = expected else { continue };
@@ -93,7 +94,7 @@ fn an_explanation_has_the_scores_that_were_kept() {
     let mut database = Database::new(Registry::new().pack(&first).unwrap());
     let row = [Some(18_000.0), None, None, Some(1.0)];
     pay(&mut database, 1, row);
-    let then = explanations(&database, rules::pack_schema::ddl_of(&first)).remove(0);
+    let then = explanations(&database, &first).remove(0);
     expect![[r#"
         [{"text":"fraud > 0.4","holds":true,"seen":[["fraud","0.759096"]]}]
         {"name":"fraud","score":"0.759096","inputs":[["cents","18000"],["past.size()","0"],["drift","?"],["country != 'DE'","true"]]}
@@ -101,7 +102,7 @@ fn an_explanation_has_the_scores_that_were_kept() {
         .assert_eq(&format!("{}\n{}\n{}", then["rules"][0]["parts"], then["models"][0], then["models"][1]));
     // Neither later history nor a model that computes otherwise changes it.
     pay(&mut database, 1, row);
-    let later = explanations(&database, format!("{SCHEMA}{}", ddl::pack_text(&other))).remove(0);
+    let later = explanations(&database, &other).remove(0);
     assert_eq!(later.to_string(), then.to_string());
 }
 
@@ -114,7 +115,7 @@ fn a_personal_input_is_masked() {
     let registry = database.registry();
     // Without the rules at hand, nothing says which input is harmless.
     for (registry, size) in [(registry.over(registry.catalog().clone()), "0"), (Registry::new(), "****")] {
-        let mut explained = explanations(&database, rules::pack_schema::ddl_of(&pack)).remove(0);
+        let mut explained = explanations(&database, &pack).remove(0);
         assert!(rules::masking::mask(&registry, &[], &mut explained));
         let inputs = &explained["models"][0]["inputs"];
         assert_eq!([&inputs[0], &inputs[1]], [&json!(["cents", "****"]), &json!(["past.size()", size])]);
