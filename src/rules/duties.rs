@@ -2,15 +2,20 @@
 //! What is still to be done is rows, so a successor goes on where this one was killed.
 
 use super::{deployment, jobs::Job};
-use crate::{calls::own, os::clock, status::node::Shared};
+use crate::{
+    calls::{CallError, own},
+    os::clock,
+    status::node::Shared,
+};
 use rustc_hash::FxHashMap;
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 use tokio::time::sleep;
+use tollgate_engine::failure::FailureKind;
 use tollgate_procedures::rules::{
-    Policy, PolicyName, guards::Watch, schedules::ScheduleRecord, timers::TimersFire,
+    Policy, PolicyName, guards::Watch, schedules::ScheduleRecord, timers::TimerPace,
 };
 
 /// Timers that become due within this time share a transaction.
@@ -52,6 +57,7 @@ async fn policies_with(shared: &Shared, is_so: impl Fn(&Policy) -> bool) -> Vec<
 async fn fire_timers(shared: &Shared) {
     // Timers may outlive their rules, and are deleted all the same; an earlier leader may have left some.
     let (mut next_us, mut seen) = (Some(0), Vec::<(u64, Arc<Policy>)>::new());
+    let mut pace = TimerPace::default();
     loop {
         let is_due = |next_us: Option<i64>| next_us.is_some_and(|next_us| next_us <= clock::wall_us());
         let setting = match next_us {
@@ -64,8 +70,9 @@ async fn fire_timers(shared: &Shared) {
         let is_same =
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
         if is_due(next_us) || counts.len() != seen.len() || !is_same {
-            match own::call(&shared.router, None, TimersFire {}).await {
+            match own::call(&shared.router, None, pace.next_call()).await {
                 Ok(report) => {
+                    pace.note_answer();
                     report
                         .failures
                         .iter()
@@ -73,6 +80,10 @@ async fn fire_timers(shared: &Shared) {
                     (next_us, seen) = (report.next_us, counts);
                 }
                 Err(error) => {
+                    if matches!(&error, CallError::Failed(failure) if failure.kind == FailureKind::Interrupted)
+                    {
+                        pace.note_interruption();
+                    }
                     if !error.is_temporary() {
                         tracing::error!(%error, "timers could not be fired");
                     }

@@ -2,7 +2,7 @@
 //! wrong, and the server goes on.
 
 use super::{deploy, folder};
-use crate::support::{Server, Settings, http};
+use crate::support::{Server, Settings, http, wait};
 use serde_json::{Value as Json, json};
 
 const PATH: &str = "/api/v1/risk/assess";
@@ -147,13 +147,15 @@ fn packs_that_are_none() {
 
 #[test]
 fn rules_that_would_take_hours_are_ended_at_the_limit_of_a_call() {
-    let server = Server::with(&Settings { keys: "procedures.time_limit_ms = 2000", ..Settings::default() });
+    let server = Server::with(&Settings { keys: "procedures.time_limit_ms = 1500", ..Settings::default() });
     let schema = "CREATE TABLE e (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, n INTEGER);
         PARTITION TABLE e ON COLUMN k; CREATE INDEX e_of_k ON e (k, at);";
     let policy = "policy = 'p'\nevent = { table = 'e', time = 'at' }\nentities.u = 'k'\nhttp.path = '/p'
         otherwise.action = 'PASS'\n[[rule]]\nname = 'r'\naction = 'STOP'
         when = 'u.e.exists(a, u.e.exists(b, u.e.exists(c, a.n + b.n + c.n < 0)))'";
-    assert_eq!(super::deploy(&server, "p", &[("p.toml", policy), ("schema.sql", schema)], None).status, 200);
+    let later = policy.replace("action = 'STOP'", "after = '0s'\ntag = ['t']")
+        + "\n[tags]\nt = { of = 'u', lasts = '1d' }";
+    assert_eq!(deploy(&server, "p", &[("p.toml", policy), ("schema.sql", schema)], None).status, 200);
     let post = |path, body: &str| http::post(server.http, path, "application/json", body).unwrap();
     for text in
         ["INSERT INTO e VALUES (1, '2026-03-02', 1)"].into_iter().chain(["INSERT INTO e SELECT * FROM e"; 11])
@@ -163,4 +165,9 @@ fn rules_that_would_take_hours_are_ended_at_the_limit_of_a_call() {
     let ended = post("/p", r#"{ "k": 1 }"#);
     assert!(ended.status != 200 && ended.body.contains("was ended"), "{}", ended.body);
     assert_eq!(post("/p", r#"{ "k": 2 }"#).status, 200);
+
+    assert_eq!(deploy(&server, "p", &[("p.toml", &later), ("schema.sql", schema)], None).status, 200);
+    assert_eq!(post("/p", r#"{ "k": 1 }"#).status, 200);
+    wait::until(|| server.log().contains("r took longer than a call may").then_some(()))
+        .expect("it is given up");
 }

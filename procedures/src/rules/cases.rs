@@ -211,7 +211,7 @@ fn fire_timers(database: &mut Database, policy: &Policy, at_us: i64) -> Result<(
         return Ok(());
     }
     loop {
-        let fired = database.call_own(&TimersFire {})?;
+        let fired = database.call_own(&TimersFire::default())?;
         if let Some(failure) = fired.failures.first() {
             return Err(Abort::user(failure));
         }

@@ -28,7 +28,36 @@ pub(super) struct FollowUp {
 
 own_call! {
     /// Fires the oldest timers that are due.
-    TimersFire("@TimersFire") -> TimerReport {}
+    #[derive(Default)]
+    TimersFire("@TimersFire") -> TimerReport {
+        /// Only the oldest one.
+        is_single: bool,
+        /// Its rules are not run.
+        gives_up: bool,
+    }
+}
+
+/// Finds the timer whose rules take longer than a call may: it would else be tried for ever, and hold up all
+/// partitions each time. After a call that was ended, timers fire one by one, and one that is ended by itself
+/// is given up.
+#[derive(Default)]
+pub struct TimerPace {
+    singles_left: usize,
+    gives_up: bool,
+}
+
+impl TimerPace {
+    pub fn next_call(&self) -> TimersFire {
+        TimersFire { is_single: self.singles_left > 0, gives_up: self.gives_up }
+    }
+
+    pub fn note_answer(&mut self) {
+        *self = TimerPace { singles_left: self.singles_left.saturating_sub(1), gives_up: false };
+    }
+
+    pub fn note_interruption(&mut self) {
+        *self = TimerPace { singles_left: TIMERS_MAX, gives_up: self.singles_left > 0 };
+    }
 }
 
 message! {
@@ -64,7 +93,11 @@ impl Policy {
     }
 }
 
-pub(super) fn fire(policies: &Policies, tx: &mut MultiTx<'_>, _: TimersFire) -> Result<TimerReport, Abort> {
+pub(super) fn fire(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    call: TimersFire,
+) -> Result<TimerReport, Abort> {
     let known = policies.iter().next().map(|policy| policy.own_tables.clone());
     let (tables, now_us) = (known.unwrap_or_else(|| OwnTables::new(tx.stores()[0].catalog())), tx.now_us());
     let mut timers = Vec::new();
@@ -79,7 +112,8 @@ pub(super) fn fire(policies: &Policies, tx: &mut MultiTx<'_>, _: TimersFire) -> 
         }
     }
     timers.sort_unstable();
-    let due = timers.partition_point(|(due_us, ..)| *due_us <= now_us).min(TIMERS_MAX);
+    let most = if call.is_single { 1 } else { TIMERS_MAX };
+    let due = timers.partition_point(|(due_us, ..)| *due_us <= now_us).min(most);
     let mut report =
         TimerReport { next_us: timers.get(due).map(|(due_us, ..)| *due_us), failures: Vec::new() };
     for &(_, partition, id, delay_us) in &timers[..due] {
@@ -97,8 +131,13 @@ pub(super) fn fire(policies: &Policies, tx: &mut MultiTx<'_>, _: TimersFire) -> 
         // What has turned out to be fraud meanwhile earns as little as what was refused.
         let is_fraud = rules.gives_rewards() && policy.is_labelled_as_fraud(tx.stores()[partition], &id)?;
         let outcome = if is_fraud { Outcome::Reject } else { judgement.outcome };
-        let done = Partitions::all(tx, rules)
-            .attempt(|partitions| rules.judge_unasked(partitions, id, values, at_us, outcome));
+        let done = match call.gives_up {
+            true => {
+                Err(Abort::user(format!("{} took longer than a call may", policy.later_rules().join(" or "))))
+            }
+            false => Partitions::all(tx, rules)
+                .attempt(|partitions| rules.judge_unasked(partitions, id, values, at_us, outcome)),
+        };
         report.failures.extend(
             done.err().map(|error| format!("{} after decision {}: {error}", rules.full_name, hex(&id))),
         );

@@ -210,18 +210,21 @@ impl<'a> Tokens<'a> {
         Ok(Name { text, at })
     }
 
-    /// Names joined by points, as written: a class, a default procedure, a property.
+    /// Names joined by points, each as written: a class, a default procedure, a property. Comments between
+    /// them are left out, for the name is written into DDL again.
     pub(super) fn dotted_name(&mut self, of_what: &str) -> Result<Name, DdlError> {
-        let (at, start) = (self.at(), self.start_byte());
+        let (at, mut text) = (self.at(), String::new());
         loop {
             if !matches!(self.peek(), Token::Word(_)) {
                 return Err(self.expected(of_what));
             }
+            let start = self.start_byte();
             self.skip();
+            text.push_str(self.text_from(start));
             if !self.accept(&Token::Period) {
-                let text = self.text_from(start).replace(|c: char| c.is_whitespace(), "");
                 return Ok(Name { text, at });
             }
+            text.push('.');
         }
     }
 

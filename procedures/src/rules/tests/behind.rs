@@ -111,7 +111,7 @@ fn an_event_that_is_known_as_fraud_earns_no_reward_later() {
     assert_eq!(["crook", "honest"].map(|wallet| world.spend(wallet, wallet, 1000, "d")), ["PASS"; 2]);
     world.label("label", "crook".to_string(), "chargeback");
     world.0.now_us += DAY_US;
-    world.0.call_own(&TimersFire {}).unwrap();
+    world.0.call_own(&TimersFire::default()).unwrap();
     assert_eq!(world.0.table("TOLLGATE_LEDGERS").column::<String>("holder"), ["honest"]);
 }
 
@@ -221,6 +221,6 @@ fn a_rule_that_is_moved_behind_the_decision_gives_no_event_its_points_twice() {
     world.spend("w", "1", 1000, "d");
     world.deploy(&wallet_with(&[gives, ("when = 'cents >= 1000'", "after = '10m'\nwhen = 'cents >= 1000'")]));
     world.0.now_us += DAY_US;
-    world.0.call_own(&TimersFire {}).unwrap();
+    world.0.call_own(&TimersFire::default()).unwrap();
     assert_eq!(world.0.table("TOLLGATE_LEDGERS").column::<i64>("points"), [10]);
 }

@@ -143,7 +143,9 @@ impl World {
                         idempotency_key: None,
                     })
                 }
-                11..14 if reacts => assert_eq!(self.0.call_own(&TimersFire {}).unwrap().failures, [""; 0]),
+                11..14 if reacts => {
+                    assert_eq!(self.0.call_own(&TimersFire::default()).unwrap().failures, [""; 0])
+                }
                 _ => {
                     let at = Value::Timestamp(now_us - random.random_range(0..3) * MINUTE_US);
                     self.0

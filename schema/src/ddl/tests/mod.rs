@@ -378,3 +378,9 @@ fn keys_of_long_columns_get_names_that_can_be_read_again() {
     let catalog = parse(&text).unwrap();
     assert_eq!(parse(&render(&catalog)), Ok(catalog));
 }
+
+#[test]
+fn a_comment_within_a_name_does_not_come_back_as_ddl() {
+    let text = "CREATE PROCEDURE p FROM CLASS a /* * /;CREATE/ ** /ROLE/ ** /boss;-- */ . b;";
+    assert_eq!(render(&parse(text).unwrap()).trim(), "CREATE PROCEDURE p FROM CLASS a.b;");
+}
