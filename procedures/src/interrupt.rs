@@ -1,6 +1,6 @@
 //! How a transaction is ended from outside that takes too long. Whoever watches it writes its number here,
-//! and the transaction looks whenever its procedure asks for a table or for the time. A procedure that asks
-//! for neither can't be ended. It never knows: how long is too long.
+//! and the transaction looks whenever its procedure asks for a table or for the time, or its rules for a
+//! history. One that asks for none of them can't be ended. It never knows: how long is too long.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

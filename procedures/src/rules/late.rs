@@ -1,5 +1,5 @@
 //! An event that comes after younger ones of its entity is counted by its own time. Their decisions stay; an
-//! alert tells of each that would have been another.
+//! alert tells of each that would have been another, by the rules, lists and ledgers of the present.
 
 use super::{
     buffers::Buffers,

@@ -1,6 +1,6 @@
 //! Rules that run some time `after` a decision. The decision writes a *timer*, and one transaction deletes it
-//! and writes what its rules find: so no kill loses a finding or tells it twice. Never knows: who calls, or
-//! how often.
+//! and writes what its rules find: so no kill loses a finding or tells it twice. Only one whose rules take
+//! longer than a call may is given up. Never knows: who calls, or when.
 
 use super::{
     Policies, Policy, hex,

@@ -4,7 +4,7 @@
 use super::{
     call,
     error::ApiError,
-    policies::{self, Answer, Members, PAST_DEADLINE},
+    policies::{self, Answer, PAST_DEADLINE, ReplyShape},
 };
 use crate::{
     calls::{router::Refusal, single::OneCall},
@@ -52,8 +52,8 @@ pub(super) async fn decide(
         };
         match reply {
             Some(reply) => match policies::row_of(shared, uri, policy.clone(), &reply?)? {
-                (Members::Of(policy), values) => *row = (policy, values),
-                (Members::Former(_), _) => return Err(ApiError::internal(CHANGED_TWICE)),
+                (ReplyShape::Of(policy), values) => *row = (policy, values),
+                (ReplyShape::Former(_), _) => return Err(ApiError::internal(CHANGED_TWICE)),
             },
             None => status = StatusCode::ACCEPTED,
         }

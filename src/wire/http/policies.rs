@@ -100,8 +100,8 @@ pub(super) async fn decide(
         let error = match judge(shared, &policy, procedure, body, identity, deadline).await {
             Ok(Some(reply)) => {
                 let answer = match row_of(shared, uri, policy, &reply)? {
-                    (Members::Of(policy), row) => respond(StatusCode::OK, &policy, &row, began),
-                    (Members::Former(names), row) => {
+                    (ReplyShape::Of(policy), row) => respond(StatusCode::OK, &policy, &row, began),
+                    (ReplyShape::Former(names), row) => {
                         Answer::json(StatusCode::OK, answer::former_json(&names, &row))
                     }
                 };
@@ -190,7 +190,7 @@ fn fallback(shared: &Shared, policy: &Policy, body: &[u8], began: Instant) -> Re
 }
 
 /// What says which members the values of a reply are.
-pub(super) enum Members {
+pub(super) enum ReplyShape {
     Of(Arc<Policy>),
     /// Their names. The version that gave them is gone: the reply may have been kept for its key.
     Former(Vec<String>),
@@ -203,14 +203,15 @@ pub(super) fn row_of(
     uri: &Uri,
     policy: Arc<Policy>,
     reply: &Reply,
-) -> Result<(Members, Vec<Value>), ApiError> {
+) -> Result<(ReplyShape, Vec<Value>), ApiError> {
     let response = reply.success()?;
     let broken = || ApiError::internal("the procedure's answer is no policy's");
     let table = response.tables.iter().next().and_then(Result::ok).ok_or_else(broken)?;
     let names = || table.columns().map(|(name, _)| name);
     let fits = |policy: &Arc<Policy>| policy.answers_with(names());
     let policy = Some(policy).filter(fits).or_else(|| Some(policy_at(shared, uri).ok()?.1).filter(fits));
-    let members = policy.map_or_else(|| Members::Former(names().map(String::from).collect()), Members::Of);
+    let members =
+        policy.map_or_else(|| ReplyShape::Former(names().map(String::from).collect()), ReplyShape::Of);
     let row = table.rows().next().and_then(|row| row.ok()?.to_values().ok()).ok_or_else(broken)?;
     Ok((members, row))
 }

@@ -111,7 +111,7 @@ struct Search<'a, 'v> {
     past: &'a Past<'v>,
     progress: &'a mut dyn Progress,
     key: String,
-    /// The same, unless the reasons of its decisions may have that word without meaning it.
+    /// The key once more, unless the reasons of its decisions may have that word without meaning it.
     word: Option<String>,
     traces: Traces,
 }

@@ -1,6 +1,6 @@
 //! What compiles, and would not do what it says: points that count for nothing, an action that nobody is
 //! told, a constant without a value. [`super::fit`] has the mistakes that are about tables, and
-//! [`super::actions`] those about names of actions. See
+//! [`super::actions`] those about what actions mean. See
 //! [`Finding::is_mistake`](crate::rules::Finding::is_mistake) for why these are no errors here.
 
 use super::{

@@ -464,6 +464,9 @@ fn a_value_that_is_left_out_is_its_default_in_a_repetition_too() {
     world.deploy(&wallet_with(&[with_default, ("50000", "40000")]));
     assert_eq!(world.spend("w", "1", 1, "d"), first);
     assert!(world.0.call("Spend", ("w", "2", 1, Value::Null, "d")).is_err(), "it is for another payee");
+    assert!(world.0.call("Spend", ("w", "1", 1, "b", "d")).is_err(), "it names another payee");
+    let without_device = ("w", "1", 1, Value::Null, Value::Null);
+    assert!(world.0.call("Spend", without_device).is_err(), "no default stands for the device");
     assert_eq!(world.0.table("spends").rows.len(), 2);
 }
 
