@@ -50,10 +50,10 @@ impl Type {
         matches!(self, Type::TinyInt | Type::SmallInt | Type::Integer | Type::BigInt)
     }
 
-    /// Whether a column of this integer type can have the number. The smallest of its width is its NULL.
+    /// Whether the width of this type has room for the number. The smallest of a width is its NULL.
     #[inline]
     pub fn holds(self, number: i64) -> bool {
-        self.fixed_width().is_some_and(|width| number.unsigned_abs() < 1 << (8 * width - 1))
+        self.fixed_width().is_some_and(|width| number.unsigned_abs().unbounded_shr(8 * width as u32 - 1) == 0)
     }
 
     /// Whether keys of the two types find each other, and lead to the same partition. The text `7` does not

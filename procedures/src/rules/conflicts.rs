@@ -3,14 +3,15 @@
 //! Only a new pack with a mistake is refused at a start, too.
 
 use super::{
-    CompiledCatalog, Finding, PackProcedures, Policy, SCHEMA_FILE,
+    CompiledCatalog, Finding, PackProcedures, Policies, Policy, SCHEMA_FILE,
     compile::{definitions_of, fit::ordering_time},
     finding::Findings,
-    pack_schema::schema_of,
-    policy::{EntityPath, Fill, NO_LEVEL, Told},
+    lists::Matching,
+    pack_schema::{self, schema_of},
+    policy::{EntityPath, Fill, ListUse, NO_LEVEL, Told},
     shadow, tokens,
 };
-use crate::registry::RegistryError;
+use crate::{Registry, registry::RegistryError};
 use std::{cell::LazyCell, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicDef, TopicSource},
@@ -42,17 +43,48 @@ pub(crate) fn check_tables(
     Ok(())
 }
 
+/// Refuses a pack that would take somebody else's topic: its records would be acknowledged and never do what
+/// their producers mean, and the topic would go with the pack's next version.
+/// `declared`: what the pack declares.
+pub(crate) fn check_topics(
+    before: &Registry,
+    (pack, declared): (&PackDef, &Catalog),
+    after: &CompiledCatalog,
+) -> Result<(), RegistryError> {
+    let is_taken = |wanted: &&TopicDef| {
+        let Some(topic) = topic_of(before.catalog(), &wanted.name) else { return false };
+        let packs = before.catalog().packs.iter().filter(|known| pack_schema::has_topic(known, &topic.name));
+        let owners = Vec::from_iter(packs.map(|known| &known.name));
+        if !owners.is_empty() {
+            return !owners.contains(&&pack.name);
+        }
+        // An earlier version may have left it behind.
+        let mut procedures = before.policies().of_pack(&pack.name).map(|policy| policy.procedure.clone());
+        topic.source != wanted.source && !procedures.any(|own| topic.source == TopicSource::Procedure(own))
+    };
+    let Some(TopicDef { name, .. }) = declared.topics.iter().find(is_taken) else { return Ok(()) };
+    let message =
+        format!("the topic {name} is there already, and is not this pack's: name another, or DROP TOPIC it");
+    let names_it = |policy: &&Arc<Policy>| policy.kafka.as_ref().is_some_and(|door| door.topic == *name);
+    match after.policies().of_pack(&pack.name).find(names_it) {
+        Some(policy) => Err(Conflict { about: name, message }.error(pack, policy)),
+        None => refuse(pack, vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)]),
+    }
+}
+
 /// Refuses those of a catalogue's packs that are new, and would not do what they say.
 pub(crate) fn check_mistakes(
     after: &CompiledCatalog,
     is_new: impl Fn(&PackDef) -> bool,
 ) -> Result<(), RegistryError> {
+    let all = after.policies();
     for (pack, compiled) in after.packs() {
         refuse(pack, mistakes(compiled).filter(|_| is_new(pack)).collect())?;
         let policies = compiled.as_ref().map_or(&[][..], |compiled| &compiled.policies);
         let of_topic =
             || policies.iter().find_map(|policy| Some((&**policy, diverted_topic(policy, after)?)));
         let conflict = unlike_holders(policies).or_else(|| clear_key(policies)).or_else(of_topic);
+        let conflict = conflict.or_else(|| unlike_list(policies, &all));
         if let Some((policy, conflict)) = conflict.filter(|_| is_new(pack)) {
             return Err(conflict.error(pack, policy));
         }
@@ -100,10 +132,12 @@ fn refuse(pack: &PackDef, found: Vec<Finding>) -> Result<(), RegistryError> {
 
 /// Refuses a catalogue in which a policy could not do its work.
 pub(crate) fn check_policies(after: &CompiledCatalog) -> Result<(), RegistryError> {
-    let mut asked: Vec<&Policy> = Vec::new();
+    let (mut asked, all) = (Vec::<&Policy>::new(), after.policies());
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
-            let conflict = rival(policy, &asked).or_else(|| lost_topic(policy, after));
+            let in_clear = tokens::clear_column(policy, &all);
+            let conflict = in_clear.map(|message| Conflict { about: &policy.name, message });
+            let conflict = conflict.or_else(|| rival(policy, &asked)).or_else(|| lost_topic(policy, after));
             if let Some(conflict) = conflict.or_else(|| narrow_column(policy, after)) {
                 return Err(conflict.error(pack, policy));
             }
@@ -206,6 +240,22 @@ fn clear_key(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)> {
         let message =
             format!("the policy {other} knows a {name} by its token: add {column} to [event] tokens");
         Some((policy, Conflict { about: &policy.name, message }))
+    })
+}
+
+/// An address goes onto a list of networks as `10.0.0.1/32`, which no other kind of matching finds.
+fn unlike_list<'a>(pack: &'a [Arc<Policy>], all: &Policies) -> Option<(&'a Policy, Conflict<'a>)> {
+    let is_of_networks = |list: &ListUse| list.matching == Matching::Network;
+    let mut lists = pack.iter().flat_map(|policy| policy.lists.iter().map(move |list| (&**policy, list)));
+    lists.find_map(|(policy, list)| {
+        let differs = |its: &ListUse| its.name == list.name && is_of_networks(its) != is_of_networks(list);
+        let other = &all.iter().find(|other| other.lists.iter().any(differs))?.full_name;
+        let message = format!(
+            "only one of this policy and {other} takes the list {} for networks, so entries would not be \
+             found: give it another name here, or the same `match`",
+            list.name
+        );
+        Some((policy, Conflict { about: &list.of, message }))
     })
 }
 

@@ -75,10 +75,12 @@ impl Matching {
     }
 
     /// The entry that a rule makes of an event's value, if any. A caller who gives 0.0.0.0/0 for his address
-    /// must not put everybody on the list.
+    /// must not put everybody on the list, nor stay off a list of prefixes by a long value.
     pub(super) fn entry_of_event(self, value: &str) -> Option<String> {
         let is_network = self == Matching::Network && value.contains('/');
-        self.entry(clip(value)).ok().filter(|entry| !is_network && entry != MADE)
+        let beyond = value.char_indices().nth(PREFIX_CHARACTERS_MAX).filter(|_| self == Matching::Prefix);
+        let value = beyond.map_or(clip(value), |(end, _)| &value[..end]);
+        self.entry(value).ok().filter(|entry| !is_network && entry != MADE)
     }
 
     /// As [`Matching::entry`], for a list of values that may be numbers of that type: `0042` is 42.
@@ -313,5 +315,15 @@ mod tests {
         let entries = ["::ffff:11.2.0.0/104", "::ffff:11.0.0.1", "::ffff:11.0.0.0/8", "2001:db8::1/32"];
         let entries = entries.map(|text| Matching::Network.entry(text).unwrap_or_default());
         assert_eq!(entries, ["11.0.0.0/8", "11.0.0.1/32", "", "2001:db8::/32"]);
+    }
+
+    #[test]
+    fn the_entry_that_a_rule_makes_of_a_long_value_matches_that_value() {
+        for matching in [Matching::Exact, Matching::Prefix] {
+            for value in [64, 65, 2000].map(|characters| "é".repeat(characters)) {
+                let entry = matching.entry_of_event(&value).expect("an entry");
+                assert!(matching.any_entry(clip(&value), |asked| asked == entry), "{matching:?}");
+            }
+        }
     }
 }

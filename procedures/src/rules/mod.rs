@@ -147,11 +147,7 @@ pub fn check(registry: &Registry, pack: &PackDef) -> Result<(Registry, Vec<Findi
             let compiled = compiled.expect("the change brings the pack").1.as_ref().map_err(Vec::clone)?;
             let mut found = compiled.warnings.clone();
             found.extend(warnings::find(after, pack, &compiled.policies));
-            let registry = registry.over(after.clone());
-            // Whether there is a key is the server's affair.
-            tokens::check(&registry, Some(&tokens::TokenKey::of_cases()))
-                .map_err(|message| vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)])?;
-            Ok((registry, found))
+            Ok((registry.over(after.clone()), found))
         }
         Err(SchemaChangeError::Registry(RegistryError::Pack { found, .. })) => Err(found),
         Err(SchemaChangeError::Ddl(DdlError { message, .. }) | SchemaChangeError::Declaration(message)) => {

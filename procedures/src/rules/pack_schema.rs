@@ -26,6 +26,12 @@ pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), Regi
         |error: DdlError| wrong(vec![Finding::of_file(SCHEMA_FILE, error.line, error.column, error.message)]);
     let mut declared = Catalog::default();
     let mut warnings = ddl::extend(&mut declared, schema_of(pack)).map_err(unreadable)?;
+    // The schema is applied as it is written out, and that has to say what is checked here.
+    let written = ddl::render(&declared);
+    if !ddl::parse(&written).is_ok_and(|again| ddl::render(&again) == written) {
+        let message = "a name or an expression would be read as something else once it is stored";
+        return Err(wrong(vec![Finding::of_file(SCHEMA_FILE, 1, 1, message.to_string())]));
+    }
     // Whoever may deploy rules would else get at what only an administrator may do.
     if !(declared.roles.is_empty() && declared.tasks.is_empty() && declared.packs.is_empty()) {
         let message =
@@ -136,6 +142,12 @@ pub fn rollback_warnings(data: &Catalog, pack: &str) -> Vec<String> {
 /// The keys, among [`Declarations`], of what comes with a pack: its tables and topics, and all else.
 pub(crate) fn declaration_keys(pack: &PackDef) -> impl Iterator<Item = String> {
     declarations_of(schema_of(pack)).into_keys().chain(topic_keys(pack))
+}
+
+/// Whether a topic has come with a pack in force, or with a version of it that was rolled back.
+pub(crate) fn has_topic(pack: &PackDef, name: &str) -> bool {
+    let mut keys = declaration_keys(pack).chain(declarations_of(tables_schema_of(pack)).into_keys());
+    keys.any(|key| key.strip_prefix("topic ").is_some_and(|own| own.eq_ignore_ascii_case(name)))
 }
 
 /// Those of the topics that its policies name.

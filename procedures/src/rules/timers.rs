@@ -26,14 +26,23 @@ pub(super) struct FollowUp {
     pub(super) rules: Policy,
 }
 
+message! {
+    /// Which of the timers that are due a call takes.
+    #[derive(Default)]
+    enum TimerStep {
+        #[default]
+        FireMany,
+        FireOldest,
+        /// It is deleted, and its rules are not run.
+        GiveUpOldest,
+    }
+}
+
 own_call! {
     /// Fires the oldest timers that are due.
     #[derive(Default)]
     TimersFire("@TimersFire") -> TimerReport {
-        /// Only the oldest one.
-        is_single: bool,
-        /// Its rules are not run.
-        gives_up: bool,
+        step: TimerStep,
     }
 }
 
@@ -48,7 +57,12 @@ pub struct TimerPace {
 
 impl TimerPace {
     pub fn next_call(&self) -> TimersFire {
-        TimersFire { is_single: self.singles_left > 0, gives_up: self.gives_up }
+        let step = match self {
+            TimerPace { gives_up: true, .. } => TimerStep::GiveUpOldest,
+            TimerPace { singles_left: 1.., .. } => TimerStep::FireOldest,
+            _ => TimerStep::FireMany,
+        };
+        TimersFire { step }
     }
 
     pub fn note_answer(&mut self) {
@@ -112,7 +126,7 @@ pub(super) fn fire(
         }
     }
     timers.sort_unstable();
-    let most = if call.is_single { 1 } else { TIMERS_MAX };
+    let most = if call.step == TimerStep::FireMany { TIMERS_MAX } else { 1 };
     let due = timers.partition_point(|(due_us, ..)| *due_us <= now_us).min(most);
     let mut report =
         TimerReport { next_us: timers.get(due).map(|(due_us, ..)| *due_us), failures: Vec::new() };
@@ -131,11 +145,12 @@ pub(super) fn fire(
         // What has turned out to be fraud meanwhile earns as little as what was refused.
         let is_fraud = rules.gives_rewards() && policy.is_labelled_as_fraud(tx.stores()[partition], &id)?;
         let outcome = if is_fraud { Outcome::Reject } else { judgement.outcome };
-        let done = match call.gives_up {
-            true => {
-                Err(Abort::user(format!("{} took longer than a call may", policy.later_rules().join(" or "))))
+        let done = match call.step {
+            TimerStep::GiveUpOldest => {
+                let names = Vec::from_iter(rules.rules.iter().map(|rule| rule.name.as_str())).join(" or ");
+                Err(Abort::user(format!("{names} took longer than a call may")))
             }
-            false => Partitions::all(tx, rules)
+            TimerStep::FireMany | TimerStep::FireOldest => Partitions::all(tx, rules)
                 .attempt(|partitions| rules.judge_unasked(partitions, id, values, at_us, outcome)),
         };
         report.failures.extend(

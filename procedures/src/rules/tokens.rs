@@ -204,21 +204,31 @@ pub(crate) fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<Toke
 /// Why a server must not run these policies: it has no key, or one of them would store in clear what another
 /// keeps as a token.
 pub fn check(registry: &Registry, key: Option<&TokenKey>) -> Result<(), String> {
-    let policies = || registry.named().filter_map(|registered| registered.procedure.policy.as_deref());
-    for policy in policies() {
-        for column in policy.event.tokens.iter().map(|position| &policy.event.names[*position]) {
-            let claim = format!("policy {} of pack {} keeps {column} as a token", policy.name, policy.pack);
-            if key.is_none() {
-                return Err(format!("{claim}, and {NO_KEY}"));
-            }
-            let is_clear = |Policy { event, .. }: &&Policy| {
-                let position = event.names.iter().position(|name| name == column);
-                event.table == policy.event.table && position.is_some_and(|at| !event.tokens.contains(&at))
-            };
-            if let Some(Policy { name, .. }) = policies().find(is_clear) {
-                return Err(format!("{claim}, and policy {name} would not: add it to its [event] tokens"));
-            }
+    // A registry that a server starts with has procedures, and no catalogue in force yet.
+    let policies: Policies = registry.named().filter_map(|it| it.procedure.policy.clone()).collect();
+    for policy in policies.iter() {
+        if let (None, Some(value)) = (key, policy.event.tokens.first()) {
+            return Err(format!("{}, and {NO_KEY}", claim(policy, *value)));
         }
+        clear_column(policy, &policies).map_or(Ok(()), Err)?;
     }
     Ok(())
+}
+
+/// Tells of a column that the policy would store in clear, though another one keeps it as a token.
+pub(super) fn clear_column(policy: &Policy, all: &Policies) -> Option<String> {
+    let Policy { event, name, pack, .. } = policy;
+    let shares_table = |other: &&Arc<Policy>| {
+        policy.keeps_decisions() && other.keeps_decisions() && other.event.table == event.table
+    };
+    all.iter().filter(shares_table).find_map(|keeper| {
+        let is_clear = |column| event.names.contains(column) && !event.is_token(column);
+        let value = keeper.event.tokens.iter().find(|value| is_clear(&keeper.event.names[**value]))?;
+        let claim = claim(keeper, *value);
+        Some(format!("{claim}, and policy {name} of pack {pack} would not: add it to its [event] tokens"))
+    })
+}
+
+fn claim(Policy { name, pack, event, .. }: &Policy, value: usize) -> String {
+    format!("policy {name} of pack {pack} keeps {} as a token", event.names[value])
 }

@@ -140,6 +140,18 @@ impl<'a> Tokens<'a> {
         text
     }
 
+    /// The same for a text that is stored and read again. Tokens that would run together are refused, for
+    /// they could begin a string, and make statements of what is in the next one.
+    pub(super) fn stored_text_from(&self, mark: usize) -> Result<String, DdlError> {
+        let text = self.normal_text_from(mark);
+        let spelling = |token: &Token| token.to_string().to_ascii_uppercase();
+        let read = self.tokens[mark..self.next].iter().map(|read| &read.token).chain([&Token::EOF]);
+        match read.map(spelling).eq(words_of(&text).iter().map(spelling)) {
+            true => Ok(text),
+            false => Err(DdlError::at(self.tokens[mark].at, "a point stands beside a number: take it out")),
+        }
+    }
+
     /// Where the next token begins, in bytes.
     pub(super) fn start_byte(&self) -> usize {
         self.current().start
@@ -199,12 +211,9 @@ impl<'a> Tokens<'a> {
         let Token::Word(Word { value, .. }) = self.peek() else {
             return Err(self.expected(of_what));
         };
-        let plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        let starts_well = value.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-        if !starts_well || !value.chars().all(plain) || value.len() > NAME_BYTES_MAX {
-            let rule = format!("a name is at most {NAME_BYTES_MAX} letters, digits and `_`, no digit first");
-            return Err(DdlError::at(at, format!("expected {of_what}, found {}; {rule}", self.found())));
-        }
+        check_name(value).map_err(|rule| {
+            DdlError::at(at, format!("expected {of_what}, found {}; {rule}", self.found()))
+        })?;
         let text = value.clone();
         self.skip();
         Ok(Name { text, at })
@@ -293,6 +302,16 @@ pub(super) fn words_of(sql: &str) -> Vec<Token> {
     Tokens::new(sql)
         .map(|read| read.tokens.into_iter().map(|spanned| spanned.token).collect())
         .unwrap_or_default()
+}
+
+/// Names are written into DDL without quotes, so nothing in one may mean anything there. An error: the rule.
+pub(super) fn check_name(text: &str) -> Result<(), String> {
+    let plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let starts_well = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    match starts_well && text.chars().all(plain) && text.len() <= NAME_BYTES_MAX {
+        true => Ok(()),
+        false => Err(format!("a name is at most {NAME_BYTES_MAX} letters, digits and `_`, no digit first")),
+    }
 }
 
 /// Quoted words are names, never keywords.

@@ -60,11 +60,11 @@ fn children<'a>(parent: Element<'a>, name: &str) -> impl Iterator<Item = Element
 
 /// One bank would pass over an element of another namespace, and the next would take it by its name. Only
 /// the envelope of supplementary data may have such.
-fn check_namespaces(root: Element<'_>) -> Result<(), MessageError> {
+fn check_namespaces(document: Element<'_>, root: Element<'_>) -> Result<(), MessageError> {
     let mut open = vec![root];
     while let Some(element) = open.pop() {
         let tag = element.tag_name();
-        if tag.namespace() != root.tag_name().namespace() {
+        if tag.namespace() != document.tag_name().namespace() {
             return Err(refusal(format!("{:.40}", tag.name()), "is of another namespace than its message"));
         }
         open.extend(element.children().filter(|child| child.is_element() && tag.name() != "Envlp"));
@@ -158,7 +158,7 @@ pub(super) fn read(
     let [root] = Vec::from_iter(children(document, root))[..] else {
         return Err(refusal(root, "must be there once"));
     };
-    check_namespaces(root)?;
+    check_namespaces(document, root)?;
     let (message, created) = (required(root, &["GrpHdr", "MsgId"])?, required(root, &["GrpHdr", "CreDtTm"])?);
     // What transactions share is looked for once: it stands among all of them.
     let texts_of = |element| inputs.iter().map(|input| find(element, &input.path)).collect::<Vec<_>>();

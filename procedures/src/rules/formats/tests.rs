@@ -181,6 +181,7 @@ fn hostile_xml_is_refused_with_its_element() {
         (">4000.00<", "><", "amount: is missing, in transaction 2"),
         (">4000.00<", &format!(">{}4000.00<", "0".repeat(2047)), "amount: has more than 2048 characters"),
         ("</PmtInf>", "<CdtTrfTxInf xmlns='urn:other'/></PmtInf>", "CdtTrfTxInf: is of another namespace"),
+        ("<CstmrCdtTrfInitn>", "<CstmrCdtTrfInitn xmlns='urn:a'>", "CstmrCdtTrfInitn: is of another"),
         ("</DbtrAcct>", "</DbtrAcct><DbtrAcct/>", "DbtrAcct.Id.IBAN: is there more than once"),
         (">4000.00<", "><b>4000</b><", "amount: has an element within its text"),
         ("</IBAN>", "<b/>0</IBAN>", "DbtrAcct.Id.IBAN: has an element within its text"),
@@ -244,11 +245,17 @@ fn what_would_store_a_number_or_fail_later_is_no_pack() {
         assert!(found.iter().any(|finding| finding.message.contains(expected)), "{to}: {found:?}");
     }
     let mut pack = pack("bank");
+    assert!(tokens::check(&Registry::new().pack(&pack).unwrap(), None).unwrap_err().contains(tokens::NO_KEY));
     let second = "policy = 'second'\nevent = { table = 'authorizations', time = 'at' }\n\
                   entities.card = 'pan'\notherwise.action = 'PASS'";
     pack.files.push(("second.toml".to_string(), second.to_string()));
     let refusal = tokens::check(&Registry::new().pack(&pack).unwrap(), Some(&TokenKey::of_cases()));
-    assert!(refusal.unwrap_err().contains("policy second would not"));
+    assert!(refusal.unwrap_err().contains("second of pack bank would not"));
+    let [found] = &rules::check(&Registry::new(), &pack).err().unwrap_or_default()[..] else { panic!() };
+    assert!(
+        found.file == "second.toml" && found.message.contains("second of pack bank would not"),
+        "{found}"
+    );
 }
 
 #[test]

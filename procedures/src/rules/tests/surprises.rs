@@ -664,6 +664,43 @@ fn a_topic_that_executes_another_procedure_is_no_policy_s() {
     assert!(found[0].message.starts_with("the topic taken does not execute things"), "{found:?}");
 }
 
+/// [`pack_of`] one rule with more behind its policy, as the pack `others` with tables of its own.
+fn other_pack(more: &str) -> PackDef {
+    let files = edited("", "", more).files.into_iter();
+    let files = files.map(|(name, text)| (name, text.replace("things", "others")));
+    PackDef { name: "others".to_string(), files: files.collect() }
+}
+
+#[test]
+fn a_pack_takes_no_topic_of_somebody_else_s() {
+    let first = with_ddl(edited("", "", "[kafka]\ntopic = 'own'"), "CREATE OPAQUE TOPIC side;");
+    let (registry, _) = check(&Registry::new(), &first).expect("it may run");
+    let by_schema = with_ddl(other_pack(""), "CREATE OPAQUE TOPIC side;");
+    let by_policy = |topic: &str| other_pack(&format!("[kafka]\ntopic = '{topic}'"));
+    for (pack, file) in [(by_policy("own"), ".toml"), (by_policy("side"), ".toml"), (by_schema, ".sql")] {
+        let found = check(&registry, &pack).map(drop).expect_err("the topic is taken");
+        assert!(
+            found[0].file.ends_with(file) && found[0].message.contains("is not this pack's"),
+            "{found:?}"
+        );
+    }
+    assert!(check(&registry, &by_policy("free")).is_ok());
+    let of_server = Registry::new().schema("server", "CREATE OPAQUE TOPIC side;", []).expect("a schema");
+    assert!(check(&of_server, &by_policy("side")).is_err(), "no pack has it");
+    let renamed = edited("event =", "procedure = 'Judge'\nevent =", "[kafka]\ntopic = 'own'");
+    assert!(check(&registry, &renamed).is_ok(), "its own topic may execute another procedure");
+}
+
+#[test]
+fn a_list_has_networks_for_all_policies_or_for_none() {
+    let lists = |matching: &str| format!("[lists]\nbad = {{ of = 'kind', match = '{matching}' }}");
+    let (registry, _) = check(&Registry::new(), &edited("", "", &lists("exact"))).expect("it may run");
+    let found = check(&registry, &other_pack(&lists("network"))).map(drop).expect_err("entries are lost");
+    assert!(found[0].message.contains("things.things takes the list bad for networks"), "{found:?}");
+    assert!(check(&registry, &other_pack(&lists("prefix"))).is_ok());
+    assert!(check(&registry, &edited("", "", &lists("network"))).is_ok(), "it is the only one");
+}
+
 #[test]
 fn columns_that_nothing_fills_are_warned_of() {
     let stream =

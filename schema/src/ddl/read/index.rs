@@ -45,7 +45,7 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
         is_plain = false;
         skip_expression(tokens, &mut mentioned)?;
     }
-    let text = tokens.normal_text_from(start);
+    let text = tokens.stored_text_from(start)?;
     let mut expressions =
         (!is_plain).then(|| IndexExpressions { text, mentioned, parts: Vec::new(), filter: None });
     if let Some(expressions) = expressions.as_mut().filter(|_| unique.is_some()) {

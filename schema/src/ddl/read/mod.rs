@@ -131,7 +131,7 @@ fn refuse_habits(tokens: &Tokens<'_>) -> Result<(), DdlError> {
 /// `PARTITION TABLE t ON COLUMN c`, or `PARTITION PROCEDURE p ON TABLE …`.
 fn partition(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     if tokens.accept_word("PROCEDURE") {
-        let name = procedure::last_part(tokens.dotted_name("a procedure's name")?);
+        let name = procedure::last_part(&tokens.dotted_name("a procedure's name")?)?;
         return Ok(Statement::PartitionProcedure { name, partition: procedure::partition_on(tokens)? });
     }
     tokens.expect_word("TABLE")?;
@@ -160,7 +160,7 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let mut if_exists =
         tokens.peek_words("IF", "EXISTS") && tokens.accept_word("IF") && tokens.accept_word("EXISTS");
     let name = match kind {
-        DropKind::Procedure => procedure::last_part(tokens.dotted_name("a procedure's name")?),
+        DropKind::Procedure => procedure::last_part(&tokens.dotted_name("a procedure's name")?)?,
         _ => tokens.name(&format!("a {}'s name", kind.word()))?,
     };
     let mut cascade = false;

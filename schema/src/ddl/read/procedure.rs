@@ -6,7 +6,7 @@ use super::{
     super::{
         DdlError,
         statement::{CreateProcedure, Name, PartitionOn, Statement},
-        tokens::Tokens,
+        tokens::{Tokens, check_name},
     },
     roles,
 };
@@ -61,7 +61,7 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
     if name.is_none()
         && let Some(class) = &class
     {
-        name = Some(last_part(class.clone()));
+        name = Some(last_part(class)?);
     }
     let Some(name) = name else {
         return Err(DdlError::at(start, "expected a procedure's name: only FROM CLASS gives one by itself"));
@@ -71,9 +71,10 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
 }
 
 /// A class's own name, which is the procedure's when it has no other.
-pub(super) fn last_part(class: Name) -> Name {
-    let last = class.text.rsplit(['.', '$']).next().unwrap_or(&class.text);
-    Name { text: last.to_owned(), at: class.at }
+pub(super) fn last_part(Name { text, at }: &Name) -> Result<Name, DdlError> {
+    let last = text.rsplit(['.', '$']).next().unwrap_or(text).trim_matches(['"', '`']);
+    check_name(last).map_err(|rule| DdlError::at(*at, format!("it ends in no procedure's name; {rule}")))?;
+    Ok(Name { text: last.to_owned(), at: *at })
 }
 
 /// `ON TABLE t COLUMN c [PARAMETER n]`, after `PARTITION`.

@@ -384,3 +384,22 @@ fn a_comment_within_a_name_does_not_come_back_as_ddl() {
     let text = "CREATE PROCEDURE p FROM CLASS a /* * /;CREATE/ ** /ROLE/ ** /boss;-- */ . b;";
     assert_eq!(render(&parse(text).unwrap()).trim(), "CREATE PROCEDURE p FROM CLASS a.b;");
 }
+
+#[test]
+fn a_quoted_part_of_a_class_does_not_come_back_as_ddl() {
+    for class in [r#"a."b.Zz; DROP PROCEDURE Zz; CREATE ROLE boss WITH ADMIN; --""#, r#""a$b c""#, "a.b$"] {
+        let error = parse(&format!("CREATE PROCEDURE FROM CLASS {class};")).unwrap_err();
+        assert!(error.message.starts_with("it ends in no procedure's name"), "{class}: {error}");
+    }
+    let catalog = parse(r#"CREATE PROCEDURE FROM CLASS "a; b".c."d$E";"#).unwrap();
+    assert_eq!(catalog.procedures[0].name, "E");
+    assert_eq!(parse(&render(&catalog)), Ok(catalog));
+}
+
+#[test]
+fn an_expression_whose_words_would_run_together_is_refused() {
+    let index = |part: &str| parse(&format!("CREATE TABLE t (a BIGINT); CREATE INDEX i ON t (a + {part});"));
+    let error = index("1 . e5$a$(a) + '$A$); CREATE ROLE boss WITH ADMIN; --'").unwrap_err();
+    assert!(error.message.starts_with("a point stands beside a number"), "{error}");
+    assert!(index("1.5e3 + abs (t . a) + .5").is_ok());
+}
