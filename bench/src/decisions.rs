@@ -1,7 +1,7 @@
 //! `bench decisions`: how many whole decisions an executor's engine makes in a second.
 
 use std::ops::Range;
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
@@ -122,9 +122,9 @@ impl Trial {
     fn figure(&self, calls: u32) -> anyhow::Result<Figure> {
         let policy =
             self.registry.get(self.procedure).procedure.policy.as_ref().context("it has no policy")?;
-        let decided = policy.counters.decisions.load(Ordering::Relaxed);
+        let decided = policy.counters.decisions();
         ensure!(decided == 2 * u64::from(calls), "{}: only {decided} events were decided", self.title);
-        let hits: u64 = policy.counters.hits.iter().map(|hits| hits.load(Ordering::Relaxed)).sum();
+        let hits: u64 = policy.counters.hits().sum();
         Ok(Figure {
             policy: self.title.to_owned(),
             decisions_per_s: f64::from(calls) * 1e9 / self.timed_ns as f64,

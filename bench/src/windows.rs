@@ -1,6 +1,6 @@
 //! `bench windows`: how the time of a decision depends on the number of events in its entity's windows.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
@@ -103,7 +103,7 @@ fn measure(entity: &str, events: u32, calls: u32) -> anyhow::Result<f64> {
         numbers.clone().step_by(BATCH_CALLS as usize).map(run_from).sum::<f64>()
     });
     let counters = &registry.get(procedure).procedure.policy.as_ref().context("it has no policy")?.counters;
-    let full = counters.hits[0].load(Ordering::Relaxed);
+    let full = counters.hits().next().context("it has no rule")?;
     ensure!(full == u64::from(calls), "{entity}: {full} of {calls} decisions saw {events} events");
     Ok(timed_ns / f64::from(calls))
 }

@@ -8,10 +8,7 @@ use crate::{
     status::node::Shared,
 };
 use rustc_hash::FxHashMap;
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tollgate_engine::failure::FailureKind;
 use tollgate_procedures::rules::{
@@ -65,7 +62,7 @@ async fn fire_timers(shared: &Shared) {
             _ => policies_now(shared, Policy::has_follow_ups),
         };
         // Only decisions set timers, so the partitions are left alone while there are none.
-        let count = |policy: Arc<Policy>| (policy.counters.decisions.load(Ordering::Relaxed), policy);
+        let count = |policy: Arc<Policy>| (policy.counters.decisions(), policy);
         let counts = Vec::from_iter(setting.into_iter().map(count));
         let is_same =
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));

@@ -4,7 +4,6 @@ use super::node::Shared;
 use crate::calls::latency::Interval;
 use hdrhistogram::Histogram;
 use serde::Serialize;
-use std::sync::atomic::Ordering;
 use tollgate_engine::{
     counters::{Counters, ProcedureCounters},
     long_calls::ShortProcedures,
@@ -148,10 +147,8 @@ fn procedure(registered: &Registered, counted: &ProcedureCounters, is_short: boo
 
 /// A policy counts for itself: in the next one that is deployed, another rule may have the same number.
 fn rules_of_policy(policy: &Policy) -> Vec<RuleStatus> {
-    let rules = policy.rules.iter().zip(&policy.counters.hits);
-    let rules =
-        rules.map(|(rule, hits)| RuleStatus { rule: rule.name.clone(), hits: hits.load(Ordering::Relaxed) });
-    rules.collect()
+    let rules = policy.rules.iter().zip(policy.counters.hits());
+    rules.map(|(rule, hits)| RuleStatus { rule: rule.name.clone(), hits }).collect()
 }
 
 fn rules_by_number(names: &[&str], counted: &ProcedureCounters) -> Vec<RuleStatus> {
@@ -259,7 +256,7 @@ mod tests {
         // The first rule hit while another one was the first.
         counters.procedures[usize::from(id)].rules.get_or_insert_default()[2] = 5;
         let policy = registry.get(id).procedure.policy.as_ref().expect("it is a policy's");
-        policy.counters.hits[3].store(7, Ordering::Relaxed);
+        (0..7).for_each(|_| policy.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[3]));
         let found = procedures(&registry, &counters, &ShortProcedures::new(&registry));
         let found = found.iter().find(|status| status.name == "AssessPayment").expect("it has rules");
         let hits = found.rules.iter().filter(|rule| rule.hits > 0);

@@ -18,13 +18,14 @@ pub(super) use actions::misspelt_word;
 pub use models::model_files;
 
 use super::{
+    counters::Counters,
     definition::{HttpDefinition, PolicyDefinition},
     finding::{Finding, Findings},
-    guards, is_attachment,
+    guards,
+    guards::Declines,
+    is_attachment,
     language::Compiler,
-    policy::{
-        Counters, HttpDoor, KafkaDoor, ListUse, Policy, Ruleset, Told, is_server_path, reads_elsewhere,
-    },
+    policy::{HttpDoor, KafkaDoor, ListUse, Policy, Ruleset, Told, is_server_path, reads_elsewhere},
     shadow,
 };
 use event::EventColumns;
@@ -254,6 +255,7 @@ impl PolicyCompiler<'_> {
             event: event.table,
             lists_table: self.surroundings.lists_table(),
             counters: Counters::new(rules.len()),
+            declines: rules.iter().map(|_| Declines::default()).collect(),
             rule_positions: super::policy::rule_positions(&rules),
             rules,
             program,

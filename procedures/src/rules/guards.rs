@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::BuildHasher as _,
-    sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
+    sync::{Arc, Mutex, MutexGuard},
 };
 use tollgate_schema::{catalog::PackDef, value::Value};
 
@@ -253,7 +253,7 @@ impl Watch {
         let (before, former_decisions) = (&self.policy, self.decisions_counted());
         let is_same = before.ruleset == policy.ruleset
             && before.rules.iter().zip(&policy.rules).all(|(old, new)| old.guard == new.guard);
-        for (old, new) in before.counters.declines.iter().zip(&policy.counters.declines).filter(|_| is_same) {
+        for (old, new) in before.declines.iter().zip(&policy.declines).filter(|_| is_same) {
             let (old, mut new) = (old.counts(), new.counts());
             old.iter().for_each(|(customer, count)| *new.entry(*customer).or_default() += count);
         }
@@ -261,14 +261,14 @@ impl Watch {
     }
 
     fn decisions_counted(&self) -> u64 {
-        self.former_decisions + self.policy.counters.decisions.load(Ordering::Relaxed) - self.decisions
+        self.former_decisions + self.policy.counters.decisions() - self.decisions
     }
 
     /// The rule that has declined most among those that have exceeded their guards: the others may only have
     /// hit beside it.
     pub fn look(&mut self, now_us: i64) -> Option<Breach> {
-        let (policy, counters) = (&self.policy, &self.policy.counters);
-        let declines: Vec<_> = counters.declines.iter().map(Declines::totals).collect();
+        let policy = &self.policy;
+        let declines: Vec<_> = policy.declines.iter().map(Declines::totals).collect();
         let decisions = self.decisions_counted();
         let breaches = policy.rules.iter().enumerate().filter_map(|(position, rule)| {
             let guard = rule.active_guard(now_us)?;
@@ -286,7 +286,7 @@ impl Watch {
         });
         if breach.is_none() && decisions >= DECISIONS_MAX {
             self.decisions += decisions - std::mem::take(&mut self.former_decisions);
-            counters.declines.iter().for_each(|declines| declines.counts().clear());
+            self.policy.declines.iter().for_each(|declines| declines.counts().clear());
         }
         breach
     }

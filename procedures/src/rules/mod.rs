@@ -9,7 +9,8 @@
 //!   two packs have the same, and [`conflicts`] finds what else would keep rules from working;
 //! - [`decide`] is the procedure: it looks at the store through [`facts`], judges, and keeps a [`stored`]
 //!   decision for as long as [`lifetimes`] says; [`uncomputable`] says how rules without a result count,
-//!   [`precedence`] who loses where they disagree, and [`scoring`] what their points come to;
+//!   [`precedence`] who loses where they disagree, [`scoring`] what their points come to, and [`counters`]
+//!   how often they hit;
 //! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
 //!   comes of it; [`formats`] does both for the messages of banks, and [`tokens`] hides their numbers;
 //! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, by a [`former_pack`] if
@@ -36,6 +37,7 @@ mod compiled_catalog;
 pub(crate) mod conflicts;
 mod consequences;
 mod costs;
+pub mod counters;
 mod csv_file;
 mod decide;
 mod decision_table;

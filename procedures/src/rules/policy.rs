@@ -5,6 +5,7 @@
 use super::{
     buffers::Buffers,
     consequences::Consequence,
+    counters::Counters,
     formats::Format,
     guards::{Declines, Guard},
     input::{Input, InputBounds, OnError},
@@ -24,12 +25,7 @@ use crate::{
     transaction::Outcome,
 };
 use smallvec::SmallVec;
-use std::{
-    borrow::Cow,
-    fmt,
-    mem::take,
-    sync::atomic::{AtomicU64, Ordering},
-};
+use std::{borrow::Cow, fmt, mem::take};
 use tollgate_schema::{
     catalog::{Catalog, Organisation, TableDef, TableId, TableKind, Ttl},
     codec::ParamReader,
@@ -93,6 +89,8 @@ pub struct Policy {
     pub http: Option<HttpDoor>,
     pub kafka: Option<KafkaDoor>,
     pub counters: Counters,
+    /// For each rule; only those with a guard have any.
+    pub(super) declines: Vec<Declines>,
     /// `pack.name`, as rows have it.
     pub full_name: String,
     /// The name of its ledger of suppressions.
@@ -427,26 +425,6 @@ pub struct KafkaDoor {
     pub inputs: Vec<Input>,
 }
 
-/// How often its rules hit since the server has them.
-#[derive(Debug, Default)]
-pub struct Counters {
-    pub decisions: AtomicU64,
-    pub outcomes: [AtomicU64; 5],
-    pub hits: Vec<AtomicU64>,
-    /// For each rule; only those with a guard have any.
-    pub(super) declines: Vec<Declines>,
-}
-
-impl Counters {
-    pub(super) fn new(rules: usize) -> Counters {
-        Counters {
-            hits: (0..rules).map(|_| AtomicU64::new(0)).collect(),
-            declines: (0..rules).map(|_| Declines::default()).collect(),
-            ..Counters::default()
-        }
-    }
-}
-
 /// The score when too little is known.
 pub const NO_SCORE: i16 = -1;
 
@@ -622,9 +600,10 @@ impl Policy {
             Cow::from(&rule.name)
         }));
         reasons.fill(hit().filter_map(|rule| rule.reason), self.program.text_writer(event, at_us, seen));
-        advice.fill(hit().take_while(|_| has_advice).filter_map(|rule| rule.advise.as_ref()), |text, out| {
-            *out += text
-        });
+        match has_advice {
+            true => advice.fill(hit().filter_map(|rule| rule.advise.as_ref()), |text, out| *out += text),
+            false => advice.clear(),
+        }
         let (mut score, mut level) = (None, None);
         let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&self.otherwise);
         if let Some(scoring) = &self.scoring {
@@ -678,13 +657,10 @@ impl Policy {
 
     /// Counts a decision that was made.
     pub(super) fn count(&self, event: &[Value], now_us: i64, outcome: Outcome, hits: &[u16]) {
-        self.counters.decisions.fetch_add(1, Ordering::Relaxed);
-        self.counters.outcomes[outcome as usize].fetch_add(1, Ordering::Relaxed);
-        for &hit in hits {
-            self.counters.hits[usize::from(hit)].fetch_add(1, Ordering::Relaxed);
-            if outcome != Outcome::Accept && self.rules[usize::from(hit)].active_guard(now_us).is_some() {
-                self.counters.declines[usize::from(hit)]
-                    .add(self.entities.first().map(|first| &event[first.value]));
+        self.counters.add(outcome, hits);
+        for hit in hits.iter().map(|hit| usize::from(*hit)) {
+            if outcome != Outcome::Accept && self.rules[hit].active_guard(now_us).is_some() {
+                self.declines[hit].add(self.entities.first().map(|first| &event[first.value]));
             }
         }
     }

@@ -320,7 +320,7 @@ impl Circumstances<'_> {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn write_texts(writer: &mut ParamWriter<'_>, texts: impl ExactSizeIterator<Item = impl AsRef<str>>) {
     writer.put_i16(texts.len() as i16);
     for text in texts {

@@ -36,8 +36,7 @@ impl Texts {
         sources: impl Iterator<Item = T>,
         mut write: impl FnMut(T, &mut String),
     ) {
-        self.all.clear();
-        self.ends.clear();
+        self.clear();
         let (mut hashes, mut checked) = ([0; 16], 0);
         for source in sources {
             let start = self.all.len();
@@ -58,13 +57,19 @@ impl Texts {
         }
     }
 
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        self.all.clear();
+        self.ends.clear();
+    }
+
     /// Takes out the texts from `place` on that are there already. `hashes` has a bit for each text before
     /// it, which spares most comparisons.
     fn remove_repetitions(&mut self, mut place: usize, hashes: &mut [u64; 16]) {
         let mut start = self.start_of(place);
         while let Some(end) = self.ends.get(place).map(|end| *end as usize) {
             let (text, next) = (&self.all.as_bytes()[start..end], end + SEPARATOR.len());
-            let hash = FxBuildHasher.hash_one(text) as usize;
+            let hash = rough_hash(text) as usize;
             let (word, bit) = (&mut hashes[hash / 64 % 16], 1 << (hash % 64));
             if *word & bit != 0 && self.iter().take(place).any(|known| known.as_bytes() == text) {
                 self.all.drain(start..next);
@@ -124,6 +129,18 @@ impl Texts {
     #[inline]
     pub fn joined(&self) -> &str {
         &self.all[..self.all.len().saturating_sub(SEPARATOR.len())]
+    }
+}
+
+/// Of the length, the beginning, the middle and the end, by which nearly all reasons of a decision differ.
+#[inline]
+fn rough_hash(text: &[u8]) -> u64 {
+    match (text.first_chunk(), text[text.len() / 2..].first_chunk(), text.last_chunk()) {
+        (Some(first), Some(middle), Some(last)) => {
+            let [first, middle, last] = [first, middle, last].map(|word| u64::from_le_bytes(*word));
+            FxBuildHasher.hash_one((text.len(), first, middle, last))
+        }
+        _ => FxBuildHasher.hash_one(text),
     }
 }
 

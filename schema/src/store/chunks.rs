@@ -10,7 +10,7 @@ use std::{ops::Range, sync::Arc};
 use super::{
     cow::{CowPages, DIRECTORY_PAGES, page_bytes},
     pages::PageVisitor,
-    prefetch::{LINE, pages_ahead, prefetch_line, prefetch_lines},
+    prefetch::{LINE, pages_ahead, prefetch_line, prefetch_lines, prefetch_many_lines},
     tails::Tails,
 };
 use crate::{
@@ -365,7 +365,12 @@ impl ChunkPages {
         let (Chunk { older, rows }, count) = (self.chunk_in(bytes), usize::from(bytes[4]));
         let end = rows.as_ptr_range().end;
         let first = end.wrapping_sub(wanted.min(count).wrapping_mul(self.row_width));
-        prefetch_lines(first..end.wrapping_add(self.row_width));
+        let lines = first..end.wrapping_add(self.row_width);
+        if wanted > FEW_ROWS {
+            prefetch_many_lines(lines)
+        } else {
+            prefetch_lines(lines)
+        }
         (wanted > count && older != NO_CHUNK).then(|| {
             self.prefetch_header(older);
             (older, wanted - count)

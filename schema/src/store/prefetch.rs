@@ -195,10 +195,21 @@ pub fn prefetch_bytes(bytes: &[u8]) {
 
 /// Asks for each line that has some of the bytes between two addresses.
 #[inline(always)]
-pub(super) fn prefetch_lines(Range { start, end }: Range<*const u8>) {
+pub(super) fn prefetch_lines(bytes: Range<*const u8>) {
+    for_each_line(bytes, prefetch_line);
+}
+
+/// The same for the second cache: the windows of a group of calls would push all else out of the first.
+#[inline(always)]
+pub(super) fn prefetch_many_lines(bytes: Range<*const u8>) {
+    for_each_line(bytes, prefetch::<SECOND_CACHE>);
+}
+
+#[inline(always)]
+fn for_each_line(Range { start, end }: Range<*const u8>, ask: impl Fn(*const u8)) {
     let mut line = start.map_addr(|address| address & !(LINE - 1));
     while line < end {
-        prefetch_line(line);
+        ask(line);
         line = line.wrapping_add(LINE);
     }
 }
@@ -233,14 +244,22 @@ pub fn prefetch_behind(buffer: &[u8]) {
 /// Asks for the cache line at that address.
 #[inline]
 pub fn prefetch_line<T>(address: *const T) {
+    prefetch::<FIRST_CACHE>(address.cast());
+}
+
+/// How near a line is brought, as `_MM_HINT_T0` and `_MM_HINT_T1` say it.
+const FIRST_CACHE: i32 = 3;
+const SECOND_CACHE: i32 = 2;
+
+#[inline(always)]
+fn prefetch<const CACHE: i32>(address: *const u8) {
     #[cfg(target_arch = "x86_64")]
     {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         #[allow(unsafe_code, reason = "the intrinsic takes any address")]
         // SAFETY: a prefetch reads nothing the program sees and does not fault, whatever the address; every
         // x86_64 has it.
         unsafe {
-            _mm_prefetch::<_MM_HINT_T0>(address.cast());
+            std::arch::x86_64::_mm_prefetch::<CACHE>(address.cast());
         }
     }
     #[cfg(not(target_arch = "x86_64"))]

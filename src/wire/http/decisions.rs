@@ -18,10 +18,7 @@ use axum::{
 };
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+use std::sync::Arc;
 use tollgate_engine::counters::Counters;
 use tollgate_procedures::{
     Registry,
@@ -326,11 +323,7 @@ async fn former_policy(
 pub(super) async fn summary(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {
     let registry = shared.router.registry();
     let policies = registry.named().filter_map(|registered| registered.procedure.policy.as_ref());
-    let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
-    let shown = policies.map(|policy| {
-        let counters = &policy.counters;
-        totals(policy, counters.outcomes.each_ref().map(load), counters.hits.iter().map(load))
-    });
+    let shown = policies.map(|policy| totals(policy, policy.counters.outcomes(), policy.counters.hits()));
     let policies: Vec<Json> = shown.chain(totals_of_compiled(&shared, &registry)).collect();
     let total: u64 = policies.iter().filter_map(|policy| policy["decisions_total"].as_u64()).sum();
     let latency = shared.latency.last_interval(clock::wall_us() / 1000).histogram;

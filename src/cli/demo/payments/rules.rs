@@ -1,10 +1,7 @@
 //! The rules of a pack as the server has them now and had them before: what each came to over all deployments
 //! of a run.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 use tollgate_procedures::{
     Registry,
     rules::{Policy, policy::Ruleset},
@@ -54,8 +51,7 @@ impl RulesInForce {
     pub(super) fn hits(&self) -> Vec<(String, u64)> {
         let mut rules: Vec<(&str, &str, u64)> = Vec::new();
         for policy in &self.versions {
-            for (rule, hits) in policy.rules.iter().zip(&policy.counters.hits) {
-                let hits = hits.load(Ordering::Relaxed);
+            for (rule, hits) in policy.rules.iter().zip(policy.counters.hits()) {
                 let known = rules.iter_mut().find(|(of, name, _)| *of == policy.name && *name == rule.name);
                 match known {
                     Some((.., known)) => *known += hits,
@@ -105,10 +101,10 @@ mod tests {
     fn hits_are_counted_over_deployments() {
         let began = clock::now();
         let mut rules = RulesInForce::new("shop");
-        let hit = |registry: &Registry, rule: usize| {
+        let hit = |registry: &Registry, rule: u16| {
             let id = registry.find("AssessPayment").expect("the pack has it");
             let policy = registry.get(id).procedure.policy.clone().expect("it is a policy's");
-            policy.counters.hits[rule].fetch_add(1, Ordering::Relaxed);
+            policy.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[rule]);
         };
         let first = registry(("", ""));
         hit(&first, 3);

@@ -4,7 +4,7 @@
 //! cases for each segment would take megabytes, only some segments have one. What changes from there to the
 //! segment at hand is a short list.
 
-use std::sync::Arc;
+use std::{slice, sync::Arc};
 
 use tollgate_schema::store::prefetch_line;
 
@@ -181,7 +181,9 @@ impl Feature {
         if !self.segments.is_empty() {
             return None;
         }
-        let set = &self.sets.as_chunks().0[segment * lanes..][..lanes];
+        let sets = self.sets.as_chunks().0;
+        let set =
+            if lanes == 1 { slice::from_ref(&sets[segment]) } else { &sets[segment * lanes..][..lanes] };
         if WORDS > LINE_WORDS {
             [0, LINE_WORDS, WORDS - 1].iter().for_each(|word| prefetch_line(&raw const set[0][*word]));
         }
