@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 const STALL_MIN: Duration = Duration::from_millis(2);
 const STALL_FACTOR: u32 = 4;
 
+/// A host's budget of processor time stops nobody for so long, but a disk's budget of operations may.
+const DISK_STALL_MIN: Duration = Duration::from_millis(25);
+
 /// Stalls that are further apart are accidents, and after so long without one the linger is halved.
 const MEMORY: Duration = Duration::from_secs(1);
 
@@ -31,10 +34,17 @@ pub(super) struct Linger {
 }
 
 impl Linger {
-    /// Learns from a sync, and answers whether it has stalled soon after another.
-    pub(super) fn note_sync(&mut self, began: Instant, ended: Instant) -> bool {
+    /// Learns from a sync, and answers whether it has stalled soon after another, in a way that fewer syncs
+    /// would help against. `has_budget` is asked about the host if a stall is too short to be the disk's.
+    pub(super) fn note_sync(
+        &mut self,
+        began: Instant,
+        ended: Instant,
+        has_budget: impl FnOnce() -> bool,
+    ) -> bool {
         let took = ended - began;
         let is_stall = took >= STALL_MIN.max(self.usual * STALL_FACTOR);
+        let is_stall = is_stall && (took >= DISK_STALL_MIN || has_budget());
         self.usual = (self.usual * 31 + took) / 32;
         let stalls_again = is_stall && self.last_stall.replace(ended).is_some_and(|at| ended - at < MEMORY);
         if stalls_again {
@@ -62,11 +72,15 @@ mod tests {
 
     /// The linger after syncs of so many microseconds, one behind the other.
     fn linger_after(syncs_us: impl Iterator<Item = u64>) -> Duration {
+        linger_on_host(true, syncs_us)
+    }
+
+    fn linger_on_host(has_budget: bool, syncs_us: impl Iterator<Item = u64>) -> Duration {
         let (mut linger, mut now) = (Linger::default(), clock::now());
         let lingers = syncs_us.map(|us| {
             let began = now;
             now += Duration::from_micros(us);
-            linger.note_sync(began, now);
+            linger.note_sync(began, now, || has_budget);
             linger.at(now).unwrap_or_default()
         });
         lingers.last().expect("some syncs")
@@ -83,6 +97,13 @@ mod tests {
         assert_eq!(linger_after(short(2_500)), Duration::ZERO);
         assert_eq!(linger_after(short(6_000)), Duration::from_millis(1));
         assert_eq!(linger_after(stalling(400, 10).chain(short(2_500))), Duration::ZERO);
+    }
+
+    #[test]
+    fn without_a_budget_of_the_host_only_the_long_stalls_of_a_disk_count() {
+        assert_eq!(linger_on_host(false, stalling(400, 10)), Duration::ZERO);
+        let long = stalling(400, 10).map(|us| if us > 200 { 30_000 } else { us });
+        assert_eq!(linger_on_host(false, long), LINGER_MAX);
     }
 
     #[test]

@@ -1,14 +1,15 @@
 //! The log thread: takes every batch that waits, writes them, syncs once, answers. The only thread that waits
-//! for the disk while replies wait for it. On a machine that stalls it lets batches gather first, by a
-//! [linger](super::linger) or by [pacing].
+//! for the disk while replies wait for it. On a machine that stalls for its [budget](super::budget) it lets
+//! batches gather first, by a [linger](super::linger) or by [pacing].
 
 use super::{
+    budget::Budget,
     linger::Linger,
     pacing::{self, Pacing},
     status_board::StatusBoard,
 };
 use crate::os::{
-    clock,
+    clock, process,
     threads::{Affinity, Processors},
 };
 use crossbeam::channel::{Receiver, RecvError, RecvTimeoutError, Select, Sender};
@@ -46,6 +47,7 @@ pub(crate) fn run(
 ) -> Result<(), LogError> {
     let mut due = SyncDue { interval: sync_every, deadline: None };
     let (mut linger, mut affinity) = (Linger::default(), Affinity::new(Processors::Others));
+    let mut budget = Budget::default();
     loop {
         let first = match due.deadline {
             None => sleep_for_next(&requests).map_err(|_| RecvTimeoutError::Disconnected),
@@ -60,7 +62,10 @@ pub(crate) fn run(
                 let (ended, now_us) = (clock::now(), clock::stopwatch_us());
                 due.appended(ended);
                 affinity.keep_if(pacing.wants_net_core(now_us));
-                if sync_every.is_none() && linger.note_sync(began, ended) {
+                // The rounds of a cluster cost so much that fewer of them help on any host.
+                let has_budget =
+                    || pacing.is_in_cluster() || budget.is_likely(ended, process::machine_ticks());
+                if sync_every.is_none() && linger.note_sync(began, ended, has_budget) {
                     pacing.note_stalls(now_us);
                 }
                 // Paced calls have been gathered by the net thread.

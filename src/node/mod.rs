@@ -6,6 +6,7 @@
 //! It never knows: a protocol.
 
 mod backlog;
+mod budget;
 pub(crate) mod directory;
 pub(crate) mod executor;
 pub(crate) mod executors;

@@ -3,7 +3,8 @@
 //! still until the next period. So the net thread pauses after each round of calls, and the log syncs once
 //! for the round. The figures are in docs/DESIGN.md, "Where does the tail come from?".
 //!
-//! In a cluster a round wakes threads and disks on all nodes, so there a much slower stream is paced.
+//! In a cluster a round wakes threads and disks on all nodes, so there a much slower stream is paced, also
+//! on a machine without a [budget](super::budget).
 //! A single node paces a slower stream of many small requests if a [`PacingTrial`] finds that harmless.
 //!
 //! Time is an argument, in microseconds of the stopwatch. It never knows: what the calls are.
@@ -66,7 +67,11 @@ impl Pacing {
         Pacing { is_in_cluster, on_until_us: u64::MAX.into(), ..Pacing::default() }
     }
 
-    /// Syncs have stalled again and again.
+    pub(super) fn is_in_cluster(&self) -> bool {
+        self.is_in_cluster
+    }
+
+    /// Syncs have stalled again and again, in a way that fewer of them would help against.
     pub(super) fn note_stalls(&self, now_us: u64) {
         if self.is_allowed {
             self.stalls_until_us.store(now_us + STALL_MEMORY_US, Relaxed);
