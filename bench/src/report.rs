@@ -60,7 +60,8 @@ Tollgate has its default settings; Apache Kafka is measured after as many record
 const SERVICE_NOTES: &str = "\
 `POST /api/v1/risk/assess`, one request at a time from each caller, over a connection that is kept. Answers a second are
 saturated; the other latencies are of an open loop at half that rate, from each request's intended time. Before that, so
-many random requests got the score, the level, the decision and the number of reasons of the published logic.
+many random requests got the score, the level, the decision and the number of reasons of the published logic. `null` is the
+least that a durable service does, at Tollgate's half rate: its latencies are those of the machine.
 ";
 const ENGINE_NOTES: &str = "\
 In process, one thread each, the fastest pass over all payments. Windows slide: count and sum of what the payment's user
@@ -225,16 +226,17 @@ pub(crate) fn risk(figures: &risk::Figures) -> String {
             "version",
         ]);
         for one in &figures.services {
+            let saturated = |cell: String| if one.answers_per_s > 0.0 { cell } else { "-".to_owned() };
             table.row(vec![
                 one.name.to_owned(),
-                thousands(one.answers_per_s),
-                format!("{:.2}", one.saturated_p99_ms),
+                saturated(thousands(one.answers_per_s)),
+                saturated(format!("{:.2}", one.saturated_p99_ms)),
                 format!("{:.2}", one.p50_ms),
                 format!("{:.2}", one.p99_ms),
                 format!("{:.2}", one.p999_ms),
                 format!("{:.2}", one.max_ms),
                 format!("{:.2}", one.generator_late_ms),
-                format!("{:.0}", one.processor_us_per_answer),
+                saturated(format!("{:.0}", one.processor_us_per_answer)),
                 one.callers.to_string(),
                 one.errors.to_string(),
                 thousands(one.verified as f64),

@@ -1,6 +1,7 @@
 //! A release: the server is built once with counters, run on its own demos, and built again by what was
 //! counted, so that the compiler lays out and inlines for the paths that calls really take. Then it is
-//! packed.
+//! packed. `bench` is built with it and shares its engine: it adds large policies to the profile, and what it
+//! measures in process is the code that users get.
 
 use crate::{
     package::{self, Compression},
@@ -22,6 +23,9 @@ const TRAINING: [&str; 3] = ["--rate 100000 --seconds 15", "--seconds 3", "payme
 const ANALYSES: [&str; 2] = ["rules backtest payments-pack", "rules report payments_pack"];
 const ANALYSES_DEMO: &str = "payments --rate 500 --seconds 15";
 
+/// The demos have neither many rules nor sums over sliding windows, so `bench` runs these in process.
+const RULES_TRAINING: [&str; 2] = ["decisions --calls 200000", "windows --events 10000"];
+
 pub(crate) fn run(steps: &mut Steps<'_>) {
     steps.step("a profile-guided build, and its packages", |workspace, _| {
         let merger = profile_merger()?;
@@ -31,17 +35,21 @@ pub(crate) fn run(steps: &mut Steps<'_>) {
         }
         let (counts, profile) = (directory.join("counts"), directory.join("tollgate.profdata"));
         let counting = build(workspace, &directory, "-Cprofile-generate", &counts)?;
-        train(&counting, &directory.join("data"))?;
+        train(&counting.join("tollgate"), &directory.join("data"))?;
+        for arguments in RULES_TRAINING {
+            succeed(Command::new(counting.join("bench")).args(arguments.split(' ')))?;
+        }
         succeed(Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&counts))?;
-        let server = output.join("tollgate");
+        let guided = build(workspace, &directory, "-Cprofile-use", &profile)?;
+        let (server, bench) = (output.join("tollgate"), guided.join("bench"));
         fs::create_dir_all(&output)?;
-        fs::copy(build(workspace, &directory, "-Cprofile-use", &profile)?, &server)?;
-        println!("the server is {}", server.display());
+        fs::copy(guided.join("tollgate"), &server)?;
+        println!("the server is {}, and {} has its engine", server.display(), bench.display());
         package::build(workspace, &server, &output, Compression::Best)
     });
 }
 
-/// Builds the server with one more option of the compiler; where it is.
+/// Builds the server and `bench` with one more option of the compiler, and answers their directory.
 fn build(workspace: &Workspace, directory: &Path, option: &str, path: &Path) -> Result<PathBuf> {
     // Where a target is named, build scripts and macros do not get the option.
     let target = rustc_says("host-tuple")?;
@@ -49,9 +57,9 @@ fn build(workspace: &Workspace, directory: &Path, option: &str, path: &Path) -> 
     let option = format!("{option}={}", path.display());
     let flags: Vec<&str> = given.split_whitespace().chain([option.as_str()]).collect();
     let mut cargo = cargo(workspace);
-    cargo.args(["build", "--release", "--target", &target]);
+    cargo.args(["build", "--release", "--target", &target, "--package", "tollgate", "--package", "bench"]);
     succeed(cargo.env("CARGO_TARGET_DIR", directory).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
-    Ok(directory.join(target).join("release/tollgate"))
+    Ok(directory.join(target).join("release"))
 }
 
 fn train(server: &Path, data: &Path) -> Result<()> {

@@ -21,7 +21,7 @@ use self::{
 /// What `--contenders` accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
-    /// Tollgate's service over HTTP, and its rules in process.
+    /// Tollgate's service over HTTP, one that only syncs at the same rate, and its rules in process.
     Tollgate,
     /// The published service: FastAPI over Redis and PostgreSQL.
     Fastapi,
@@ -63,8 +63,10 @@ impl Kind {
         match self {
             Kind::Tollgate => {
                 let node = service::tollgate::Tollgate::start(&plan.options)?;
-                figures.services.push(service::run(name, &node, &plan.service)?);
+                let own = service::run(name, &node, &plan.service)?;
                 drop(node);
+                figures.services.push(own.clone());
+                figures.services.push(service::null::run(&own, &plan.service, &plan.options.directory)?);
                 let engine = engines::tollgate::Tollgate::start()?;
                 engines::run(name, &engine, &plan.engines, &mut figures.engines)?;
             }

@@ -2,9 +2,11 @@
 //! many it gives when saturated, and how soon at half of that rate.
 //!
 //! - [`tollgate`]: Tollgate with a pack of rules; [`fastapi`]: the published service, rebuilt;
+//! - [`null`]: what the machine alone makes of the latencies;
 //! - [`verification`]: the comparison.
 
 pub(super) mod fastapi;
+pub(super) mod null;
 pub(super) mod tollgate;
 mod verification;
 
@@ -17,6 +19,7 @@ use crate::{
     load::{
         callers::{self, Calls},
         connection::Connection,
+        tally::Tally,
     },
     machine,
     median::middle,
@@ -28,7 +31,7 @@ use crate::{
 const PATH: &str = "/api/v1/risk/assess";
 
 /// Requests of the timed phases are written beforehand, and come again after so many.
-const DISTINCT_REQUESTS: usize = 100_000;
+const DISTINCT_REQUESTS: usize = if cfg!(test) { 10 } else { 100_000 };
 
 /// Of the timed phases: few of them have paid much today.
 const USERS: u32 = 50_000;
@@ -60,7 +63,8 @@ pub(crate) struct Plan {
     pub(crate) callers: Option<usize>,
 }
 
-/// One service's figures. Latencies are those of the open loop at half the saturated rate.
+/// One service's figures. Latencies are those of the open loop at half the saturated rate. Those of
+/// the saturated phase are 0 for a service that had none.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Figures {
     pub(crate) name: &'static str,
@@ -104,13 +108,7 @@ fn measure(name: &'static str, service: &dyn Service, plan: &Plan) -> anyhow::Re
     let answers_per_s = saturated.per_second();
     let processor_us = (processor_seconds() - before) * 1e6;
     eprintln!("{name}: {answers_per_s:.0} answers/s saturated");
-    let half_rate = Calls { per_second: Some(answers_per_s / 2.0), ..saturation };
-    let half = callers::run(&half_rate, &mut next_call, &mut connections, &mut |_, _| {})?;
-    let tallies = [&saturated.tally, &half.tally];
-    if let Some(text) = tallies.iter().find_map(|tally| tally.first_failure.as_ref()) {
-        eprintln!("{name}: the first failure: {text}");
-    }
-    Ok(Figures {
+    let figures = Figures {
         name,
         version: service.version(),
         callers,
@@ -118,13 +116,37 @@ fn measure(name: &'static str, service: &dyn Service, plan: &Plan) -> anyhow::Re
         answers_per_s,
         saturated_p99_ms: saturated.tally.latency_ms(0.99),
         processor_us_per_answer: processor_us / saturated.tally.counts.total() as f64,
-        p50_ms: half.tally.latency_ms(0.5),
-        p99_ms: half.tally.latency_ms(0.99),
-        p999_ms: half.tally.latency_ms(0.999),
-        max_ms: half.tally.max_latency_ms(),
-        generator_late_ms: half.latest_wake_ns as f64 / 1e6,
-        errors: tallies.iter().map(|tally| tally.counts.failed).sum(),
+        errors: failures(name, &saturated.tally),
+        ..Figures::default()
+    };
+    open_loop(figures, answers_per_s / 2.0, plan, &mut next_call, &mut connections)
+}
+
+/// Adds the latencies at that rate to a service's figures.
+fn open_loop(
+    figures: Figures,
+    per_second: f64,
+    plan: &Plan,
+    next_call: &mut dyn FnMut() -> Vec<u8>,
+    connections: &mut [Connection<Vec<u8>>],
+) -> anyhow::Result<Figures> {
+    let calls = Calls { per_second: Some(per_second), seconds: plan.seconds, max_calls: u64::MAX };
+    let result = callers::run(&calls, next_call, connections, &mut |_, _| {})?;
+    Ok(Figures {
+        p50_ms: result.tally.latency_ms(0.5),
+        p99_ms: result.tally.latency_ms(0.99),
+        p999_ms: result.tally.latency_ms(0.999),
+        max_ms: result.tally.max_latency_ms(),
+        generator_late_ms: result.latest_wake_ns as f64 / 1e6,
+        errors: figures.errors + failures(figures.name, &result.tally),
+        ..figures
     })
+}
+
+/// How many there are. The first is told.
+fn failures(name: &str, tally: &Tally) -> u64 {
+    tally.first_failure.iter().for_each(|text| eprintln!("{name}: the first failure: {text}"));
+    tally.counts.failed
 }
 
 /// Users are equally busy; who is on a blacklist would be busier than anybody.
