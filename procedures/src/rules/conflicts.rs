@@ -58,9 +58,18 @@ pub(crate) fn check_topics(
         if !owners.is_empty() {
             return !owners.contains(&&pack.name);
         }
-        // An earlier version may have left it behind.
-        let mut procedures = before.policies().of_pack(&pack.name).map(|policy| policy.procedure.clone());
-        topic.source != wanted.source && !procedures.any(|own| topic.source == TopicSource::Procedure(own))
+        // An earlier version may have left it behind. One that is only declared again as it is would be the
+        // pack's to change next time.
+        let is_own = match &topic.source {
+            TopicSource::Procedure(name) => {
+                let policies = before.policies().of_pack(&pack.name).map(|policy| &policy.procedure);
+                policies.chain(declared.procedures.iter().map(|own| &own.name)).any(|own| own == name)
+                    || name.split_once('.').is_some_and(|(table, _)| declared.find(table).is_some())
+            }
+            TopicSource::Stream(name) => declared.find(name).is_some(),
+            TopicSource::Opaque { .. } => topic.source == wanted.source,
+        };
+        !is_own
     };
     let Some(TopicDef { name, .. }) = declared.topics.iter().find(is_taken) else { return Ok(()) };
     let message =

@@ -692,6 +692,21 @@ fn a_pack_takes_no_topic_of_somebody_else_s() {
 }
 
 #[test]
+fn a_topic_that_no_pack_has_belongs_to_whoever_declares_what_it_executes() {
+    let own = "CREATE TOPIC rows_in EXECUTE PROCEDURE things.insert;";
+    let ddl = "CREATE TABLE notes (id BIGINT); CREATE PROCEDURE Note AS INSERT INTO notes VALUES (?);";
+    let of_server = "CREATE TOPIC notes_in EXECUTE PROCEDURE Note;";
+    let server = Registry::new().schema("server", &format!("{ddl}{of_server}"), []).expect("a schema");
+    let found = check(&server, &with_ddl(edited("", "", ""), of_server)).map(drop).expect_err("no");
+    assert!(found[0].message.contains("is not this pack's"), "{found:?}");
+    let (first, _) = check(&server, &with_ddl(edited("", "", ""), own)).expect("it may run");
+    let (second, _) = check(&first, &edited("", "", "")).expect("it leaves the topic behind");
+    assert!(second.catalog().topics.iter().any(|topic| topic.name == "rows_in"));
+    assert!(check(&second, &other_pack("[kafka]\ntopic = 'rows_in'")).is_err());
+    assert!(check(&second, &edited("", "", "[kafka]\ntopic = 'rows_in'")).is_ok());
+}
+
+#[test]
 fn a_list_has_networks_for_all_policies_or_for_none() {
     let lists = |matching: &str| format!("[lists]\nbad = {{ of = 'kind', match = '{matching}' }}");
     let (registry, _) = check(&Registry::new(), &edited("", "", &lists("exact"))).expect("it may run");
