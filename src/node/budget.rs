@@ -18,13 +18,13 @@ const STOLEN_TICKS_MIN: u64 = 4;
 const MEMORY: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
-pub(super) struct Budget {
+pub(super) struct HostBudget {
     /// The beginning of the period that runs.
     start: Option<(Instant, MachineTicks)>,
     last_seen: Option<Instant>,
 }
 
-impl Budget {
+impl HostBudget {
     /// To be asked at stalls, with what the system has counted by then. If that can't be read, there may
     /// be a budget.
     pub(super) fn is_likely(&mut self, now: Instant, ticks: Option<MachineTicks>) -> bool {
@@ -50,7 +50,7 @@ mod tests {
     /// How many of the stalls, ten a second on two processors, are put down to a budget. Each phase has so
     /// many of them, and so many milliseconds are stolen for each.
     fn of_budget(phases: &[(u32, u64)]) -> usize {
-        let (mut budget, start, mut stolen_ms) = (Budget::default(), clock::now(), 0);
+        let (mut budget, start, mut stolen_ms) = (HostBudget::default(), clock::now(), 0);
         let stalls = phases.iter().flat_map(|(stalls, ms)| (0..*stalls).map(move |_| ms)).zip(0_u32..);
         let is_likely = |(ms, number): &(&u64, u32)| {
             stolen_ms += *ms;
@@ -67,6 +67,6 @@ mod tests {
         assert_eq!(of_budget(&[(100, 10)]), 96);
         assert_eq!(of_budget(&[(1_001, 0), (10, 10)]), 7, "a calm past hides nothing");
         assert_eq!(of_budget(&[(11, 10), (7_000, 0)]), 7 + 5_999);
-        assert!(Budget::default().is_likely(clock::now(), None));
+        assert!(HostBudget::default().is_likely(clock::now(), None));
     }
 }

@@ -3,7 +3,7 @@
 //! batches gather first, by a [linger](super::linger) or by [pacing].
 
 use super::{
-    budget::Budget,
+    budget::HostBudget,
     linger::Linger,
     pacing::{self, Pacing},
     status_board::StatusBoard,
@@ -47,7 +47,7 @@ pub(crate) fn run(
 ) -> Result<(), LogError> {
     let mut due = SyncDue { interval: sync_every, deadline: None };
     let (mut linger, mut affinity) = (Linger::default(), Affinity::new(Processors::Others));
-    let mut budget = Budget::default();
+    let mut budget = HostBudget::default();
     loop {
         let first = match due.deadline {
             None => sleep_for_next(&requests).map_err(|_| RecvTimeoutError::Disconnected),

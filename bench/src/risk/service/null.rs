@@ -1,6 +1,6 @@
 //! The least that a durable service does: one thread reads what has come, writes it to a file, syncs, and
-//! gives each caller the same answer. Its latencies are the machine's, and no service here can have shorter
-//! ones. It never knows: what a request says.
+//! gives each caller the same answer. Its latencies are what the disk, the scheduler and the generator add.
+//! It never knows: what a request says.
 
 use std::{
     fs::File,
