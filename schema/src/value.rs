@@ -32,6 +32,8 @@ pub struct Decimal(pub i128);
 
 /// A value or NULL.
 #[derive(Clone, Debug, PartialEq)]
+// A tag of its own is read in one step, and takes no more room than one that hides in a text's capacity.
+#[repr(u8)]
 pub enum Value {
     Null,
     TinyInt(i8),

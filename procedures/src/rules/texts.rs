@@ -19,6 +19,10 @@ const TEXT_BYTES_EXPECTED: usize = 48;
 /// wait for its bytes.
 const UNCHECKED_MAX: usize = 16;
 
+/// Of a text's hash. Among fifteen texts, two have the same in one decision of twenty.
+const HASH_BITS: u32 = 11;
+const HASH_WORDS: usize = (1 << HASH_BITS) / 64;
+
 /// Texts for people, in their order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Texts {
@@ -37,7 +41,7 @@ impl Texts {
         mut write: impl FnMut(T, &mut String),
     ) {
         self.clear();
-        let (mut hashes, mut checked) = ([0; 16], 0);
+        let (mut hashes, mut checked) = ([0; HASH_WORDS], 0);
         for source in sources {
             let start = self.all.len();
             write(source, &mut self.all);
@@ -65,12 +69,12 @@ impl Texts {
 
     /// Takes out the texts from `place` on that are there already. `hashes` has a bit for each text before
     /// it, which spares most comparisons.
-    fn remove_repetitions(&mut self, mut place: usize, hashes: &mut [u64; 16]) {
+    fn remove_repetitions(&mut self, mut place: usize, hashes: &mut [u64; HASH_WORDS]) {
         let mut start = self.start_of(place);
         while let Some(end) = self.ends.get(place).map(|end| *end as usize) {
             let (text, next) = (&self.all.as_bytes()[start..end], end + SEPARATOR.len());
-            let hash = rough_hash(text) as usize;
-            let (word, bit) = (&mut hashes[hash / 64 % 16], 1 << (hash % 64));
+            let hash = (rough_hash(text) >> (u64::BITS - HASH_BITS)) as usize;
+            let (word, bit) = (&mut hashes[hash / 64], 1 << (hash % 64));
             if *word & bit != 0 && self.iter().take(place).any(|known| known.as_bytes() == text) {
                 self.all.drain(start..next);
                 self.ends.remove(place);
@@ -138,7 +142,11 @@ fn rough_hash(text: &[u8]) -> u64 {
     match (text.first_chunk(), text[text.len() / 2..].first_chunk(), text.last_chunk()) {
         (Some(first), Some(middle), Some(last)) => {
             let [first, middle, last] = [first, middle, last].map(|word| u64::from_le_bytes(*word));
-            FxBuildHasher.hash_one((text.len(), first, middle, last))
+            let mix = |word: u64| {
+                let product = u128::from(word) * 0x9E37_79B9_7F4A_7C15;
+                (product >> 64) as u64 ^ product as u64
+            };
+            mix(mix(first ^ text.len() as u64) ^ mix(middle).rotate_left(32) ^ last)
         }
         _ => FxBuildHasher.hash_one(text),
     }

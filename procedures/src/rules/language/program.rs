@@ -232,6 +232,7 @@ impl Program {
         let scope = self.judging(event, at_us, seen);
         // Many rules show the same number, such as the amount, so the digits of the last one are kept.
         let (mut shown_node, mut shown) = (None, ArrayString::<20>::new());
+        #[inline(always)]
         move |id, out| {
             let (Template { words, values }, mut written) = (self.template(id), 0);
             for &(place, node) in values {

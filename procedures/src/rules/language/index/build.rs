@@ -69,7 +69,8 @@ impl Index {
             cases.push(Case { condition, others: (first, others.len() as u32) });
         }
         let features = asked.into_iter().map(|(value, constants)| feature(code, value, constants, words));
-        let features = features.collect();
+        let mut features: Vec<_> = features.collect();
+        features.sort_by_key(|feature| !feature.is_at_hand());
         let mut all_cases = vec![0; words];
         (0..cases.len()).for_each(|case| all_cases[case / 64] |= 1 << (case % 64));
         Index { few: Vec::new(), cases, all_cases, others, features }

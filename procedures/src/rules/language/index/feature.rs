@@ -4,15 +4,16 @@
 //! cases for each segment would take megabytes, only some segments have one. What changes from there to the
 //! segment at hand is a short list.
 
-use std::{slice, sync::Arc};
+use std::sync::Arc;
 
-use tollgate_schema::store::prefetch_line;
+use tollgate_schema::value::Value;
 
 use super::thresholds::Thresholds;
 use crate::rules::language::{
     cases::float_key,
     code::{Code, Node, NodeId},
     evaluate::{Outcome, Scope},
+    observed::Observed,
     scalar::Kind,
 };
 
@@ -24,10 +25,32 @@ pub(super) struct Feature {
     /// Cases that compare it with anything.
     cases: Vec<u64>,
     /// Sets of allowed cases, one after another, each of as many words as `cases`.
-    sets: Vec<u64>,
+    sets: AlignedWords,
     /// Empty if each segment has a set of its own.
     segments: Vec<Segment>,
     changes: Vec<Change>,
+}
+
+/// Words that begin where a cache line does: a set of two lines would else lie in three.
+#[derive(Debug)]
+struct AlignedWords {
+    memory: Vec<u64>,
+    first: usize,
+}
+
+impl AlignedWords {
+    fn new(words: &[u64]) -> AlignedWords {
+        let mut memory: Vec<u64> = Vec::with_capacity(words.len() + LINE_WORDS);
+        let first = memory.as_ptr().align_offset(LINE_WORDS * size_of::<u64>()) % LINE_WORDS;
+        memory.resize(first, 0);
+        memory.extend_from_slice(words);
+        AlignedWords { memory, first }
+    }
+
+    #[inline(always)]
+    fn from(&self, place: usize) -> &[u64] {
+        &self.memory[self.first.wrapping_add(place)..]
+    }
 }
 
 /// What the values are compared with.
@@ -43,9 +66,9 @@ pub(super) enum Constants {
 #[derive(Debug)]
 #[repr(u8)]
 enum Keys {
-    /// Of an integer that was observed, as counts and sums are, with its question.
+    /// Of an integer that was observed, as counts and sums are, with its question. Each segment has a set.
     Observed(u16, Thresholds),
-    /// Of an integer that the event has, with its position.
+    /// The same of an integer that the event has, with its position.
     Variable(u16, Thresholds),
     Small(Thresholds),
     Large(Vec<i128>),
@@ -53,7 +76,7 @@ enum Keys {
 }
 
 impl Keys {
-    fn new(code: &Code, value: NodeId, constants: Constants) -> Keys {
+    fn new(code: &Code, value: NodeId, constants: Constants, has_all_sets: bool) -> Keys {
         let keys = match constants {
             Constants::Numbers(keys) => keys,
             Constants::Texts(texts) => return Keys::Texts(texts),
@@ -65,8 +88,8 @@ impl Keys {
         }
         let keys = Thresholds::new(keys.into_iter().map(|key| key as i64).collect());
         match (code.node(value), code.kind(value)) {
-            (Node::Observed(question), Kind::Integer) => Keys::Observed(*question, keys),
-            (Node::Variable(position), Kind::Integer) => Keys::Variable(*position, keys),
+            (Node::Observed(question), Kind::Integer) if has_all_sets => Keys::Observed(*question, keys),
+            (Node::Variable(position), Kind::Integer) if has_all_sets => Keys::Variable(*position, keys),
             _ => Keys::Small(keys),
         }
     }
@@ -88,7 +111,7 @@ pub(super) struct Change {
 }
 
 /// Words of a cache line.
-pub(super) const LINE_WORDS: usize = 8;
+const LINE_WORDS: usize = 8;
 /// More changes than this are not followed: there is a set of its own instead.
 const CHANGES_MAX: usize = 32;
 /// Each segment has a set of its own if all of them together take no more words than this: 128 KiB.
@@ -128,22 +151,35 @@ impl Feature {
                 segments.push(Segment { set, changes: (kept as u32, next as u32) });
             }
         }
-        let (kind, keys) = (code.kind(value), Keys::new(code, value, constants));
-        Feature { value, kind, keys, cases, sets, segments, changes }
+        let (kind, keys) = (code.kind(value), Keys::new(code, value, constants, has_all_sets));
+        Feature { value, kind, keys, cases, sets: AlignedWords::new(&sets), segments, changes }
+    }
+
+    /// Whether its value is mostly an integer that need not be computed, and its set is found by one look.
+    pub(super) fn is_at_hand(&self) -> bool {
+        matches!(self.keys, Keys::Observed(..) | Keys::Variable(..))
+    }
+
+    /// The cases that today's value allows, if they are [at hand](Feature::is_at_hand). It calls nothing, so
+    /// that a loop over features keeps its own set in registers. `WORDS`: those of a set.
+    #[inline(always)]
+    pub(super) fn set_at_hand<const WORDS: usize>(&self, scope: &Scope<'_>) -> Option<&[u64; WORDS]> {
+        let (number, keys) = match &self.keys {
+            Keys::Observed(question, keys) => match scope.observed.get(usize::from(*question))? {
+                Observed::Integer(number) => (*number, keys),
+                _ => return None,
+            },
+            Keys::Variable(position, keys) => match scope.event.get(usize::from(*position))? {
+                Value::BigInt(number) => (*number, keys),
+                other => (other.as_integer()?, keys),
+            },
+            _ => return None,
+        };
+        self.sets.from(keys.reached_by(number).wrapping_mul(WORDS)).first_chunk()
     }
 
     /// The segment that today's value lies in.
-    #[inline(always)]
     pub(super) fn segment(&self, scope: &Scope<'_>) -> Outcome<usize> {
-        match &self.keys {
-            Keys::Observed(question, keys) => Ok(keys.reached_by(scope.observed_integer(*question)?)),
-            Keys::Variable(position, keys) => Ok(keys.reached_by(scope.variable_integer(*position)?)),
-            _ => self.segment_of_any_kind(scope),
-        }
-    }
-
-    #[inline(never)]
-    fn segment_of_any_kind(&self, scope: &Scope<'_>) -> Outcome<usize> {
         match &self.keys {
             Keys::Observed(_, keys) | Keys::Variable(_, keys) | Keys::Small(keys) => {
                 let key = match self.kind {
@@ -170,31 +206,21 @@ impl Feature {
         }
     }
 
-    /// The cases that a segment allows, in so many lanes, if each segment has a set of its own. It is on its
-    /// way to the processor's cache.
+    /// Takes out the cases that a segment does not allow.
     #[inline(always)]
-    pub(super) fn own_set<const WORDS: usize>(
-        &self,
-        segment: usize,
-        lanes: usize,
-    ) -> Option<&[[u64; WORDS]]> {
+    pub(super) fn restrict(&self, segment: usize, cases: &mut [u64]) {
         if !self.segments.is_empty() {
-            return None;
+            return self.restrict_by_changes(segment, cases);
         }
-        let sets = self.sets.as_chunks().0;
-        let set =
-            if lanes == 1 { slice::from_ref(&sets[segment]) } else { &sets[segment * lanes..][..lanes] };
-        if WORDS > LINE_WORDS {
-            [0, LINE_WORDS, WORDS - 1].iter().for_each(|word| prefetch_line(&raw const set[0][*word]));
-        }
-        Some(set)
+        let set = &self.sets.from(segment * cases.len())[..cases.len()];
+        cases.iter_mut().zip(set).for_each(|(cases, allowed)| *cases &= allowed);
     }
 
-    /// Takes out the cases that a segment does not allow, where segments have no sets of their own.
+    /// The same where segments have no sets of their own.
     #[inline(never)]
-    pub(super) fn restrict_by_changes(&self, segment: usize, cases: &mut [u64]) {
+    fn restrict_by_changes(&self, segment: usize, cases: &mut [u64]) {
         let Segment { set, changes: (from, to) } = self.segments[segment];
-        let set = &self.sets[set as usize * cases.len()..];
+        let set = self.sets.from(set as usize * cases.len());
         let changes = &self.changes[from as usize..to as usize];
         // A case that is allowed since then may be in the set or not, whatever the older set says of it.
         let mut kept = 0_u32;

@@ -8,37 +8,50 @@ mod build;
 mod feature;
 mod thresholds;
 
-use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
 use super::{
     code::NodeId,
     evaluate::{Absence, Outcome, Scope},
-    walk::set_bits,
 };
-use feature::{Feature, LINE_WORDS};
+use feature::Feature;
 
 /// Conditions by their places among the program's expressions, in ascending order. Few of many hold.
 type Conditions = SmallVec<[u32; 24]>;
 
-/// The words of a set of so many cases. A set is made of *lanes*, which fit the processor's registers;
-/// code is compiled for each width of them.
+/// The words of a set of so many cases. Up to a thousand fit the processor's registers, and code is compiled
+/// for each of these widths.
 fn words_for(cases: usize) -> usize {
     match cases.div_ceil(64) {
         ..=2 => 2,
         3..=6 => 6,
-        words => words.next_multiple_of(16),
+        words => words.max(16),
     }
 }
 
-/// The cases that two lanes have in common.
+/// Shows the places of the bits that are set, the lowest first, some at a time. The processor can't guess how
+/// many a word has, but few have more than two: those are taken without asking whether they are there.
 #[inline(always)]
-fn both<const WORDS: usize>(one: [u64; WORDS], other: &[u64; WORDS]) -> [u64; WORDS] {
-    std::array::from_fn(|word| one[word] & other[word])
+fn visit_set_bits(words: &[u64], mut visit: impl FnMut(&mut [u32])) {
+    const ROOM: usize = 128;
+    let (mut places, mut count) = ([0; ROOM], 0_usize);
+    for (word, mut bits) in words.iter().copied().enumerate() {
+        let mut take = |bits: &mut u64| {
+            places[count % ROOM] = (word as u32) << 6 | bits.trailing_zeros();
+            count = count.wrapping_add(usize::from(*bits != 0));
+            *bits &= bits.wrapping_sub(1);
+        };
+        take(&mut bits);
+        take(&mut bits);
+        while bits != 0 {
+            take(&mut bits);
+        }
+        if count >= ROOM / 2 {
+            visit(&mut places[..std::mem::take(&mut count)]);
+        }
+    }
+    visit(&mut places[..count]);
 }
-
-/// The sets of so many features are found before the first of them is read.
-const FEATURES_AT_ONCE: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Index {
@@ -50,6 +63,7 @@ pub(super) struct Index {
     all_cases: Vec<u64>,
     /// Conditions that no feature stands for, and whether each has to fail.
     others: Vec<(NodeId, bool)>,
+    /// Those that are at hand come first.
     features: Vec<Feature>,
 }
 
@@ -81,16 +95,6 @@ impl Verdicts {
         outcome.inspect_err(|absence| self.has_overflow |= *absence == Absence::Overflow).ok()
     }
 
-    /// `None`: it is unknown. Those that hold are entered in their order.
-    #[inline(always)]
-    fn enter(&mut self, condition: u32, holds: Option<bool>) {
-        match holds {
-            Some(true) if self.holding.last() != Some(&condition) => self.holding.push(condition),
-            Some(_) => {}
-            None => self.unknown.push(condition),
-        }
-    }
-
     /// A condition is unknown once, and only if none of its cases holds.
     #[cold]
     fn settle_unknown(&mut self) {
@@ -107,57 +111,51 @@ impl Index {
     pub(super) fn judge(&self, scope: &Scope<'_>) -> Verdicts {
         let mut verdicts = Verdicts::default();
         for (condition, node) in &self.few {
-            let holds = verdicts.known(scope.truth(*node));
-            verdicts.enter(*condition, holds);
+            match verdicts.known(scope.truth(*node)) {
+                Some(true) => verdicts.holding.push(*condition),
+                Some(false) => {}
+                None => verdicts.unknown.push(*condition),
+            }
         }
         match self.all_cases.len() {
             0 => {}
-            2 => self.judge_one_lane::<2>(scope, &mut verdicts),
-            6 => self.judge_one_lane::<6>(scope, &mut verdicts),
-            16 => self.judge_one_lane::<16>(scope, &mut verdicts),
-            _ => self.judge_many_lanes(scope, &mut verdicts),
+            2 => self.judge_in_registers::<2>(scope, &mut verdicts),
+            6 => self.judge_in_registers::<6>(scope, &mut verdicts),
+            16 => self.judge_in_registers::<16>(scope, &mut verdicts),
+            _ => self.judge_cases(scope, &self.features, &mut self.all_cases.clone(), &mut verdicts),
         }
         verdicts
     }
 
     #[inline(never)]
-    fn judge_one_lane<const WORDS: usize>(&self, scope: &Scope<'_>, verdicts: &mut Verdicts) {
-        self.judge_cases(scope, &mut [[0; WORDS]], verdicts);
+    fn judge_in_registers<const WORDS: usize>(&self, scope: &Scope<'_>, verdicts: &mut Verdicts) {
+        let mut possible: [u64; WORDS] = *self.all_cases.first_chunk().expect("a set has so many words");
+        let mut rest = &self.features[..];
+        while let [feature, others @ ..] = rest
+            && let Some(set) = feature.set_at_hand::<WORDS>(scope)
+        {
+            (possible, rest) = (std::array::from_fn(|word| possible[word] & set[word]), others);
+        }
+        // Only a copy is lent out.
+        self.judge_cases(scope, rest, &mut { possible }, verdicts);
     }
 
-    #[inline(never)]
-    fn judge_many_lanes(&self, scope: &Scope<'_>, verdicts: &mut Verdicts) {
-        self.judge_cases(scope, &mut vec![[0; 16]; self.all_cases.len() / 16], verdicts);
-    }
-
-    /// `possible`: memory for the set of cases that no value of the event speaks against.
+    /// `possible`: the cases that no value of the event speaks against, but for those of `features`.
     #[inline(always)]
-    fn judge_cases<const WORDS: usize>(
+    fn judge_cases(
         &self,
         scope: &Scope<'_>,
-        possible: &mut [[u64; WORDS]],
+        features: &[Feature],
+        possible: &mut [u64],
         verdicts: &mut Verdicts,
     ) {
-        possible.as_flattened_mut().copy_from_slice(&self.all_cases);
         let mut missing = Vec::new();
-        for features in self.features.chunks(FEATURES_AT_ONCE) {
-            // The sets of many rules outgrow the nearest caches, so all are asked for before any is read.
-            let mut sets = ArrayVec::<&[[u64; WORDS]], FEATURES_AT_ONCE>::new();
-            for feature in features {
-                match verdicts.known(feature.segment(scope)) {
-                    Some(segment) => match feature.own_set(segment, possible.len()) {
-                        Some([set]) if WORDS <= LINE_WORDS => possible[0] = both(possible[0], set),
-                        Some(set) => sets.push(set),
-                        None => feature.restrict_by_changes(segment, possible.as_flattened_mut()),
-                    },
-                    None => missing.push(feature),
-                }
-            }
-            for (lane, cases) in possible.iter_mut().enumerate() {
-                *cases = sets.iter().fold(*cases, |cases, set| both(cases, &set[lane]));
+        for feature in features {
+            match verdicts.known(feature.segment(scope)) {
+                Some(segment) => feature.restrict(segment, possible),
+                None => missing.push(feature),
             }
         }
-        let possible = possible.as_flattened_mut();
         if missing.is_empty() {
             self.decide(scope, possible, true, verdicts);
         } else {
@@ -176,17 +174,38 @@ impl Index {
     /// Enters the conditions that a set of cases speaks for: those that hold, as far as no other part is in
     /// the way, if the cases are certain.
     fn decide(&self, scope: &Scope<'_>, cases: &[u64], are_certain: bool, verdicts: &mut Verdicts) {
-        for (word, bits) in cases.iter().enumerate() {
-            for bit in set_bits(*bits) {
-                let case = &self.cases[word * 64 + bit];
-                if are_certain && case.others.0 == case.others.1 {
-                    verdicts.enter(case.condition, Some(true));
-                } else if !verdicts.holds(case.condition) {
-                    let holds = self.others_hold(scope, case, verdicts);
-                    verdicts.enter(case.condition, holds.filter(|holds| are_certain || !holds));
+        visit_set_bits(cases, |numbers| {
+            // The conditions that hold take the places of the cases, each once.
+            let (mut count, mut last) = (0, verdicts.holding.last().copied());
+            for place in 0..numbers.len() {
+                let case = &self.cases[numbers[place] as usize];
+                let is_settled = are_certain && case.others.0 == case.others.1;
+                if last != Some(case.condition)
+                    && (is_settled || self.holds_by_others(scope, case, are_certain, verdicts))
+                {
+                    (numbers[count], last) = (case.condition, Some(case.condition));
+                    count += 1;
                 }
             }
+            verdicts.holding.extend(numbers[..count].iter().copied());
+        });
+    }
+
+    /// Whether a case makes its condition hold. If that is unknown, it is entered so.
+    #[inline(never)]
+    fn holds_by_others(
+        &self,
+        scope: &Scope<'_>,
+        case: &Case,
+        is_certain: bool,
+        verdicts: &mut Verdicts,
+    ) -> bool {
+        if verdicts.holds(case.condition) {
+            return false;
         }
+        let holds = self.others_hold(scope, case, verdicts).filter(|holds| is_certain || !holds);
+        verdicts.unknown.extend(holds.is_none().then_some(case.condition));
+        holds == Some(true)
     }
 
     /// `None`: it is unknown.
@@ -200,5 +219,23 @@ impl Index {
             }
         }
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn each_set_bit_is_shown_once_and_in_order(
+            words in prop::collection::vec(prop_oneof![0..8_u64, any::<u64>(), Just(u64::MAX)], 0..20),
+        ) {
+            let mut places = Vec::new();
+            visit_set_bits(&words, |some| places.extend_from_slice(some));
+            let is_set = |place: &u32| words[*place as usize / 64] >> (place % 64) & 1 == 1;
+            prop_assert_eq!(places, Vec::from_iter((0..64 * words.len() as u32).filter(is_set)));
+        }
     }
 }
