@@ -19,7 +19,7 @@ use tollgate_schema::{
 
 use crate::engine::{self, ManualLog};
 use crate::transit::random::Random;
-use crate::{clock, many_rules};
+use crate::{clock, machine, many_rules};
 
 /// 2026-03-02 10:00:00 UTC.
 pub(crate) const START_US: i64 = 1_772_445_600_000_000;
@@ -27,6 +27,9 @@ pub(crate) const START_US: i64 = 1_772_445_600_000_000;
 pub(crate) const BATCH_CALLS: u32 = 128;
 /// A machine changes its speed from second to second, so the policies take turns of so many calls.
 const TURN_CALLS: u32 = 200 * BATCH_CALLS;
+
+/// More than a turn of the largest policy stores.
+const TURN_BYTES: usize = 64 << 20;
 
 #[derive(Serialize)]
 pub(crate) struct Figure {
@@ -39,7 +42,9 @@ pub(crate) struct Figure {
 /// Writes the parameters of the event with that number.
 type Events = fn(u32, &mut ParamWriter<'_>);
 
-pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
+/// `counts_host`: whether it is timed how a virtual machine's host finds the memory that decisions take. A
+/// server has a thread that waits for that ahead of its executors.
+pub(crate) fn run(calls: u32, counts_host: bool) -> anyhow::Result<Vec<Figure>> {
     let files = packs::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     let payments = PackDef { name: "payments".to_string(), files: files.collect() };
     let mut trials = [
@@ -49,7 +54,12 @@ pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
     ];
     trials.iter_mut().for_each(|trial| _ = trial.decide(0..calls));
     for turn in pieces(calls..2 * calls, TURN_CALLS) {
-        trials.iter_mut().for_each(|trial| trial.timed_ns += trial.decide(turn.clone()));
+        for trial in &mut trials {
+            if !counts_host {
+                machine::claim_from_host(TURN_BYTES)?;
+            }
+            trial.timed_ns += trial.decide(turn.clone());
+        }
     }
     trials.iter().map(|trial| trial.figure(calls)).collect()
 }
@@ -162,6 +172,6 @@ impl ReplySink for Nobody {
 mod tests {
     #[test]
     fn every_event_of_every_policy_is_decided() {
-        super::run(200).unwrap();
+        super::run(200, false).unwrap();
     }
 }

@@ -53,6 +53,19 @@ pub(crate) fn uncache(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
+/// Touches so much memory and gives it back to the system, which hands out first what it got last. A virtual
+/// machine's host takes away what has been free for some seconds, and to find it again takes far longer than
+/// the system's own work on a new page. That work is still to be done for whoever gets the memory next.
+pub(crate) fn claim_from_host(bytes: usize) -> std::io::Result<()> {
+    const PAGE_BYTES: usize = 4096;
+    let mut memory = memmap2::MmapMut::map_anon(bytes)?;
+    // The allocator asks for huge pages, too. A system without them refuses both.
+    _ = memory.advise(memmap2::Advice::HugePage);
+    memory.iter_mut().step_by(PAGE_BYTES).for_each(|byte| *byte = 1);
+    std::hint::black_box(&memory);
+    Ok(())
+}
+
 /// Waits until the disk has not stalled for some seconds, or a minute has passed. What the contender before
 /// has freed, a virtual machine gives back to its host bit by bit, and its disk may stand still meanwhile:
 /// the next contender must not be blamed for that.

@@ -99,9 +99,9 @@ fn main() -> anyhow::Result<()> {
             publish(&output, "upgrade", &Vec::from_iter(&figures), &cluster::upgrade::text(&figures))
         }
         Command::Risk(args) => run_risk(&args.plan(), &output),
-        Command::Decisions { calls } => {
-            let figures = decisions::run(calls)?;
-            publish(&output, "decisions", &figures.iter().collect::<Vec<_>>(), &report::decisions(&figures))
+        Command::Decisions { calls, count_host } => {
+            let figures = decisions::run(calls, count_host)?;
+            publish(&output, "decisions", &Vec::from_iter(&figures), &report::decisions(&figures, count_host))
         }
         Command::Deployment(tollgate) => {
             let figures = deployment::run(&tollgate.options())?;

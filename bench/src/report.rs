@@ -258,7 +258,7 @@ pub(crate) fn risk(figures: &risk::Figures) -> String {
     text
 }
 
-pub(crate) fn decisions(figures: &[decisions::Figure]) -> String {
+pub(crate) fn decisions(figures: &[decisions::Figure], counts_host: bool) -> String {
     let mut table = Table::new(&["policy", "decisions/s", "rules that hit, each"]);
     for figure in figures {
         table.row(vec![
@@ -268,8 +268,9 @@ pub(crate) fn decisions(figures: &[decisions::Figure]) -> String {
         ]);
     }
     format!(
-        "{}\nOne partition on one core, without sockets and disk: each call is read and judged, its event and its decision are\nstored, its entry for the log and its answer are written.\n",
-        table.text()
+        "{}\nOne partition on one core, without sockets and disk: each call is read and judged, its event and its decision are\nstored, its entry for the log and its answer are written. The system's work on new memory is timed;\nthat of a virtual machine's host {}.\n",
+        table.text(),
+        if counts_host { "is, too" } else { "is not" }
     )
 }
 

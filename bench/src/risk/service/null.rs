@@ -42,7 +42,10 @@ pub(in crate::risk) fn run(beside: &Figures, plan: &Plan, directory: &Path) -> a
         ..Figures::default()
     };
     let mut next_call = || requests.next().expect("a cycle never ends");
-    let figures = open_loop(figures, beside.answers_per_s / 2.0, plan, &mut next_call, &mut connections);
+    let mut pass =
+        || open_loop(figures.clone(), beside.answers_per_s / 2.0, plan, &mut next_call, &mut connections);
+    // The first touches the callers' buffers, as the saturated phase of a service does.
+    let figures = pass().and_then(|_| pass());
     drop(connections);
     server.join().expect("it does not panic")?;
     figures
