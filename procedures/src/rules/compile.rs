@@ -18,7 +18,7 @@ pub(super) use actions::misspelt_word;
 pub use models::model_files;
 
 use super::{
-    counters::Counters,
+    counters::DecisionCounters,
     definition::{HttpDefinition, PolicyDefinition},
     finding::{Finding, Findings},
     guards,
@@ -254,7 +254,7 @@ impl PolicyCompiler<'_> {
             lists: self.lists(&event),
             event: event.table,
             lists_table: self.surroundings.lists_table(),
-            counters: Counters::new(rules.len()),
+            counters: DecisionCounters::new(rules.len()),
             declines: rules.iter().map(|_| Declines::default()).collect(),
             rule_positions: super::policy::rule_positions(&rules),
             rules,

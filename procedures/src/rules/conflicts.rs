@@ -1,6 +1,6 @@
 //! What compiles and yet would not work beside the other packs and tables. A deployment or DDL that brings it
 //! about is refused. A start is not: it has to go on over the data of a version that let it through.
-//! Only a new pack with a mistake is refused at a start, too.
+//! Only a new pack with a mistake, or with somebody else's topic, is refused at a start, too.
 
 use super::{
     CompiledCatalog, Finding, PackProcedures, Policies, Policy, SCHEMA_FILE,
@@ -11,7 +11,7 @@ use super::{
     policy::{EntityPath, Fill, ListUse, NO_LEVEL, Told},
     shadow, tokens,
 };
-use crate::{Registry, registry::RegistryError};
+use crate::registry::RegistryError;
 use std::{cell::LazyCell, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicDef, TopicSource},
@@ -47,22 +47,26 @@ pub(crate) fn check_tables(
 /// their producers mean, and the topic would go with the pack's next version.
 /// `declared`: what the pack declares.
 pub(crate) fn check_topics(
-    before: &Registry,
+    before: &Arc<Catalog>,
     (pack, declared): (&PackDef, &Catalog),
     after: &CompiledCatalog,
 ) -> Result<(), RegistryError> {
+    // Few topics are no pack's, so this is hardly ever compiled.
+    let earlier = LazyCell::new(|| CompiledCatalog::from(before.clone()).policies());
     let is_taken = |wanted: &&TopicDef| {
-        let Some(topic) = topic_of(before.catalog(), &wanted.name) else { return false };
-        let packs = before.catalog().packs.iter().filter(|known| pack_schema::has_topic(known, &topic.name));
-        let owners = Vec::from_iter(packs.map(|known| &known.name));
+        let Some(topic) = topic_of(before, &wanted.name) else { return false };
+        let has_it = |known: &&PackDef| pack_schema::has_topic(known, &topic.name);
+        let owners = Vec::from_iter(before.packs.iter().filter(has_it).map(|known| &known.name));
         if !owners.is_empty() {
-            return !owners.contains(&&pack.name);
+            // A start may bring new files for two packs, of which one gives its topic to the other.
+            let keeps_it = |other: &PackDef| owners.contains(&&other.name) && has_it(&other);
+            return !owners.contains(&&pack.name) && after.packs.iter().any(keeps_it);
         }
         // An earlier version may have left it behind. One that is only declared again as it is would be the
         // pack's to change next time.
         let is_own = match &topic.source {
             TopicSource::Procedure(name) => {
-                let policies = before.policies().of_pack(&pack.name).map(|policy| &policy.procedure);
+                let policies = earlier.of_pack(&pack.name).map(|policy| &policy.procedure);
                 policies.chain(declared.procedures.iter().map(|own| &own.name)).any(|own| own == name)
                     || name.split_once('.').is_some_and(|(table, _)| declared.find(table).is_some())
             }

@@ -10,15 +10,15 @@ const OUTCOMES: usize = Outcome::ALL.len();
 
 /// Anybody may read them at any time.
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct DecisionCounters {
     rules: usize,
     /// A count for each outcome, then one for each rule. Those of a thread that has ended stay.
     threads: ThreadLocal<Box<[AtomicU64]>>,
 }
 
-impl Counters {
-    pub(super) fn new(rules: usize) -> Counters {
-        Counters { rules, threads: ThreadLocal::new() }
+impl DecisionCounters {
+    pub(super) fn new(rules: usize) -> DecisionCounters {
+        DecisionCounters { rules, threads: ThreadLocal::new() }
     }
 
     /// Counts a decision. `hits`: the positions of its rules.
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn nothing_is_lost_among_threads_that_count_at_once_or_one_after_the_other() {
-        let counters = Counters::new(3);
+        let counters = DecisionCounters::new(3);
         for outcome in [Outcome::Accept, Outcome::Block] {
             let count = || (0..10_000).for_each(|_| counters.add(outcome, &[0, 2]));
             std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(count))));

@@ -5,7 +5,7 @@
 use super::{
     buffers::Buffers,
     consequences::Consequence,
-    counters::Counters,
+    counters::DecisionCounters,
     formats::Format,
     guards::{Declines, Guard},
     input::{Input, InputBounds, OnError},
@@ -88,7 +88,7 @@ pub struct Policy {
     pub answer: Vec<(String, Told)>,
     pub http: Option<HttpDoor>,
     pub kafka: Option<KafkaDoor>,
-    pub counters: Counters,
+    pub counters: DecisionCounters,
     /// For each rule; only those with a guard have any.
     pub(super) declines: Vec<Declines>,
     /// `pack.name`, as rows have it.

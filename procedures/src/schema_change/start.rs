@@ -59,6 +59,9 @@ impl SchemaChange {
             let is_known = |pack: &PackDef| {
                 before.packs.iter().any(|known| rules::ruleset(known) == rules::ruleset(pack))
             };
+            for pack in change.after.packs.iter().filter(|pack| !is_known(pack)) {
+                conflicts::check_topics(&before, (pack, &pack_schema::declare(pack)?.0), &change.after)?;
+            }
             conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
             Ok(change)
         };

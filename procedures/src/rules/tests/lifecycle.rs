@@ -1,6 +1,9 @@
 //! A pack that is named in the configuration, and is also deployed, rolled back and altered by hand.
 
-use super::{surprises::edited, *};
+use super::{
+    surprises::{edited, other_pack},
+    *,
+};
 use crate::{schema_change::GIVEN_AT_START, tasks::Task as _};
 use tollgate_schema::{
     catalog::TopicSource,
@@ -257,4 +260,25 @@ fn a_schema_reaches_neither_other_packs_nor_the_files_behind_it() {
         let (catalog, pack) = with_end(end).unwrap_or_else(|found| panic!("{found:?}"));
         assert!(catalog.roles.is_empty() && catalog.packs == [pack], "{end}");
     }
+}
+
+#[test]
+fn a_start_gives_a_pack_only_a_topic_that_nobody_else_keeps() {
+    let with_topic = |topic: &str| edited("", "", &format!("[kafka]\ntopic = '{topic}'"));
+    let both = |things: &PackDef, topic: &str| {
+        let other = other_pack(&format!("[kafka]\ntopic = '{topic}'"));
+        Registry::new().pack(things).and_then(|it| it.pack(&other)).expect("sound packs")
+    };
+    let mut node = Node::with(&with_topic("first"));
+    node.change(SchemaChange::by_ddl, "CREATE OPAQUE TOPIC by_hand");
+    node.change(SchemaChange::by_pack, &with_topic("deployed"));
+    for topic in ["by_hand", "deployed"] {
+        let start =
+            SchemaChange::by_schemas(&both(&with_topic("first"), topic), &node.store, GIVEN_AT_START, 9);
+        let error = start.map(drop).expect_err("the topic is taken").to_string();
+        assert!(error.contains(&format!("the topic {topic} is there already")), "{error}");
+    }
+    node.start_with(both(&with_topic("next"), "deployed"));
+    let topics = &node.store.catalog().topics;
+    assert!(["next", "deployed"].iter().all(|name| topics.iter().any(|topic| topic.name == *name)));
 }

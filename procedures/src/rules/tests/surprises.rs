@@ -665,7 +665,7 @@ fn a_topic_that_executes_another_procedure_is_no_policy_s() {
 }
 
 /// [`pack_of`] one rule with more behind its policy, as the pack `others` with tables of its own.
-fn other_pack(more: &str) -> PackDef {
+pub(super) fn other_pack(more: &str) -> PackDef {
     let files = edited("", "", more).files.into_iter();
     let files = files.map(|(name, text)| (name, text.replace("things", "others")));
     PackDef { name: "others".to_string(), files: files.collect() }
