@@ -71,7 +71,7 @@ pub(crate) enum Command {
         /// Calls that are timed, after as many that fill the windows
         #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
         calls: u32,
-        /// Time also how a virtual machine's host finds new memory, which no executor of a server waits for
+        /// Time also how a virtual machine's host finds new memory; a server has a thread for that
         #[arg(long)]
         count_host: bool,
     },

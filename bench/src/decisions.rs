@@ -37,13 +37,15 @@ pub(crate) struct Figure {
     pub(crate) decisions_per_s: f64,
     /// How many rules hit an event on average: each has a reason to be written.
     pub(crate) hits: f64,
+    /// See [`run`].
+    pub(crate) counts_host: bool,
 }
 
 /// Writes the parameters of the event with that number.
 type Events = fn(u32, &mut ParamWriter<'_>);
 
-/// `counts_host`: whether it is timed how a virtual machine's host finds the memory that decisions take. A
-/// server has a thread that waits for that ahead of its executors.
+/// `counts_host`: whether it is timed how a virtual machine's host finds the memory that decisions take. In
+/// a server another thread waits for that, as long as it stays ahead of the executors.
 pub(crate) fn run(calls: u32, counts_host: bool) -> anyhow::Result<Vec<Figure>> {
     let files = packs::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     let payments = PackDef { name: "payments".to_string(), files: files.collect() };
@@ -61,7 +63,7 @@ pub(crate) fn run(calls: u32, counts_host: bool) -> anyhow::Result<Vec<Figure>> 
             trial.timed_ns += trial.decide(turn.clone());
         }
     }
-    trials.iter().map(|trial| trial.figure(calls)).collect()
+    trials.iter().map(|trial| trial.figure(calls, counts_host)).collect()
 }
 
 fn pieces(numbers: Range<u32>, length: u32) -> impl Iterator<Item = Range<u32>> {
@@ -129,7 +131,7 @@ impl Trial {
         clock::now_ns() - began_ns
     }
 
-    fn figure(&self, calls: u32) -> anyhow::Result<Figure> {
+    fn figure(&self, calls: u32, counts_host: bool) -> anyhow::Result<Figure> {
         let policy =
             self.registry.get(self.procedure).procedure.policy.as_ref().context("it has no policy")?;
         let decided = policy.counters.decisions();
@@ -139,6 +141,7 @@ impl Trial {
             policy: self.title.to_owned(),
             decisions_per_s: f64::from(calls) * 1e9 / self.timed_ns as f64,
             hits: hits as f64 / decided as f64,
+            counts_host,
         })
     }
 }

@@ -101,7 +101,7 @@ fn main() -> anyhow::Result<()> {
         Command::Risk(args) => run_risk(&args.plan(), &output),
         Command::Decisions { calls, count_host } => {
             let figures = decisions::run(calls, count_host)?;
-            publish(&output, "decisions", &Vec::from_iter(&figures), &report::decisions(&figures, count_host))
+            publish(&output, "decisions", &Vec::from_iter(&figures), &report::decisions(&figures))
         }
         Command::Deployment(tollgate) => {
             let figures = deployment::run(&tollgate.options())?;

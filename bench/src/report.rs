@@ -258,7 +258,7 @@ pub(crate) fn risk(figures: &risk::Figures) -> String {
     text
 }
 
-pub(crate) fn decisions(figures: &[decisions::Figure], counts_host: bool) -> String {
+pub(crate) fn decisions(figures: &[decisions::Figure]) -> String {
     let mut table = Table::new(&["policy", "decisions/s", "rules that hit, each"]);
     for figure in figures {
         table.row(vec![
@@ -268,9 +268,13 @@ pub(crate) fn decisions(figures: &[decisions::Figure], counts_host: bool) -> Str
         ]);
     }
     format!(
-        "{}\nOne partition on one core, without sockets and disk: each call is read and judged, its event and its decision are\nstored, its entry for the log and its answer are written. The system's work on new memory is timed;\nthat of a virtual machine's host {}.\n",
+        "{}\nOne partition on one core, without sockets and disk: each call is read and judged, its event and its decision are\nstored, its entry for the log and its answer are written. The system's work on new memory is timed.\n{}.\n",
         table.text(),
-        if counts_host { "is, too" } else { "is not" }
+        match figures.iter().any(|figure| figure.counts_host) {
+            true => "So is the time that a virtual machine's host takes to find that memory",
+            false =>
+                "To leave out a virtual machine's host, memory is touched and freed before each turn; `--count-host` does without",
+        }
     )
 }
 

@@ -1,6 +1,6 @@
 //! What compiles and yet would not work beside the other packs and tables. A deployment or DDL that brings it
 //! about is refused. A start is not: it has to go on over the data of a version that let it through.
-//! Only a new pack with a mistake, or with somebody else's topic, is refused at a start, too.
+//! Only a new pack with a mistake is refused at a start, too, and new files that take somebody else's topic.
 
 use super::{
     CompiledCatalog, Finding, PackProcedures, Policies, Policy, SCHEMA_FILE,
@@ -45,44 +45,61 @@ pub(crate) fn check_tables(
 
 /// Refuses a pack that would take somebody else's topic: its records would be acknowledged and never do what
 /// their producers mean, and the topic would go with the pack's next version.
-/// `declared`: what the pack declares.
+/// `declared`: what the pack declares. `is_free`: whether it may have a topic of no pack in any case.
 pub(crate) fn check_topics(
     before: &Arc<Catalog>,
     (pack, declared): (&PackDef, &Catalog),
     after: &CompiledCatalog,
+    is_free: impl Fn(&TopicDef) -> bool,
 ) -> Result<(), RegistryError> {
     // Few topics are no pack's, so this is hardly ever compiled.
     let earlier = LazyCell::new(|| CompiledCatalog::from(before.clone()).policies());
-    let is_taken = |wanted: &&TopicDef| {
-        let Some(topic) = topic_of(before, &wanted.name) else { return false };
+    let all = after.policies();
+    let remedy = |wanted: &TopicDef| {
+        let topic = topic_of(before, &wanted.name)?;
         let has_it = |known: &&PackDef| pack_schema::has_topic(known, &topic.name);
         let owners = Vec::from_iter(before.packs.iter().filter(has_it).map(|known| &known.name));
         if !owners.is_empty() {
             // A start may bring new files for two packs, of which one gives its topic to the other.
-            let keeps_it = |other: &PackDef| owners.contains(&&other.name) && has_it(&other);
-            return !owners.contains(&&pack.name) && after.packs.iter().any(keeps_it);
+            let keeps_it = |other: &&PackDef| owners.contains(&&other.name) && has_it(other);
+            let owner = &after.packs.iter().find(keeps_it).filter(|_| !owners.contains(&&pack.name))?.name;
+            return Some(format!("deploy pack {owner} without it, or DROP PACK {owner}"));
         }
         // An earlier version may have left it behind. One that is only declared again as it is would be the
         // pack's to change next time.
         let is_own = match &topic.source {
             TopicSource::Procedure(name) => {
-                let policies = earlier.of_pack(&pack.name).map(|policy| &policy.procedure);
-                policies.chain(declared.procedures.iter().map(|own| &own.name)).any(|own| own == name)
+                let policies = all.of_pack(&pack.name).chain(earlier.of_pack(&pack.name));
+                let mut own =
+                    policies.map(|it| &it.procedure).chain(declared.procedures.iter().map(|it| &it.name));
+                own.any(|own| own == name)
                     || name.split_once('.').is_some_and(|(table, _)| declared.find(table).is_some())
             }
             TopicSource::Stream(name) => declared.find(name).is_some(),
             TopicSource::Opaque { .. } => topic.source == wanted.source,
         };
-        !is_own
+        (!is_own && !is_free(topic)).then(|| "DROP TOPIC it with its records".to_string())
     };
-    let Some(TopicDef { name, .. }) = declared.topics.iter().find(is_taken) else { return Ok(()) };
+    let taken = declared.topics.iter().find_map(|wanted| Some((&wanted.name, remedy(wanted)?)));
+    let Some((name, remedy)) = taken else { return Ok(()) };
     let message =
-        format!("the topic {name} is there already, and is not this pack's: name another, or DROP TOPIC it");
+        format!("the topic {name} is there already, and is not this pack's: name another, or {remedy}");
     let names_it = |policy: &&Arc<Policy>| policy.kafka.as_ref().is_some_and(|door| door.topic == *name);
-    match after.policies().of_pack(&pack.name).find(names_it) {
+    match all.of_pack(&pack.name).find(names_it) {
         Some(policy) => Err(Conflict { about: name, message }.error(pack, policy)),
         None => refuse(pack, vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)]),
     }
+}
+
+/// Refuses a change that gives a policy's topic to something else. Where that was so before, it goes on.
+pub(crate) fn check_diversions(before: &Catalog, after: &CompiledCatalog) -> Result<(), RegistryError> {
+    for (pack, compiled) in after.packs() {
+        for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
+            let is_new = |found: &Conflict<'_>| topic_of(before, found.about) != topic_of(after, found.about);
+            diverted_topic(policy, after).filter(is_new).map_or(Ok(()), |it| Err(it.error(pack, policy)))?;
+        }
+    }
+    Ok(())
 }
 
 /// Refuses those of a catalogue's packs that are new, and would not do what they say.

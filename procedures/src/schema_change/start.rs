@@ -4,7 +4,7 @@
 
 use super::{SchemaChange, SchemaChangeError, declared_last};
 use crate::{
-    registry::Registry,
+    registry::{Registry, RegistryError},
     rules::{
         self, CompiledCatalog, conflicts,
         deployments::{self, Deployment, DeploymentKind},
@@ -13,7 +13,7 @@ use crate::{
 };
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_schema::{
-    catalog::{Catalog, PackDef, TableDef},
+    catalog::{Catalog, PackDef, TableDef, TopicDef},
     ddl::{self, Declarations},
     store::Store,
 };
@@ -59,10 +59,11 @@ impl SchemaChange {
             let is_known = |pack: &PackDef| {
                 before.packs.iter().any(|known| rules::ruleset(known) == rules::ruleset(pack))
             };
-            for pack in change.after.packs.iter().filter(|pack| !is_known(pack)) {
-                conflicts::check_topics(&before, (pack, &pack_schema::declare(pack)?.0), &change.after)?;
-            }
             conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
+            check_topics(&change, &last, |pack| !is_known(pack)).map_err(|error| {
+                let hint = "To change what the server has, start it with its former files first";
+                SchemaChangeError::Declaration(format!("{}\n{hint}", error.to_string().trim_end()))
+            })?;
             Ok(change)
         };
         let change = plan().map_err(|error: SchemaChangeError| match kept_packs.first() {
@@ -74,6 +75,24 @@ impl SchemaChange {
         })?;
         Ok(Some(SchemaChange { kept_packs, ..change }))
     }
+}
+
+/// Refuses files that would take a topic from whoever has it. `last`: what the files said at the last start;
+/// a topic that is as they made it is theirs to give to a pack.
+fn check_topics(
+    SchemaChange { before, after, .. }: &SchemaChange,
+    last: &Declarations,
+    is_new: impl Fn(&PackDef) -> bool,
+) -> Result<(), RegistryError> {
+    let present = LazyCell::new(|| ddl::declarations(before));
+    let is_of_files = |topic: &TopicDef| {
+        let key = format!("topic {}", topic.name);
+        last.get(&key).is_some_and(|text| present.get(&key) == Some(text))
+    };
+    for pack in after.packs.iter().filter(|pack| is_new(pack)) {
+        conflicts::check_topics(before, (pack, &pack_schema::declare(pack)?.0), after, is_of_files)?;
+    }
+    conflicts::check_diversions(before, after)
 }
 
 /// Which declarations of the files are to be done.

@@ -43,9 +43,9 @@ pub(in crate::risk) fn run(beside: &Figures, plan: &Plan, directory: &Path) -> a
     };
     let mut next_call = || requests.next().expect("a cycle never ends");
     let mut pass =
-        || open_loop(figures.clone(), beside.answers_per_s / 2.0, plan, &mut next_call, &mut connections);
+        |figures| open_loop(figures, beside.answers_per_s / 2.0, plan, &mut next_call, &mut connections);
     // The first touches the callers' buffers, as the saturated phase of a service does.
-    let figures = pass().and_then(|_| pass());
+    let figures = pass(figures).and_then(pass);
     drop(connections);
     server.join().expect("it does not panic")?;
     figures

@@ -272,13 +272,27 @@ fn a_start_gives_a_pack_only_a_topic_that_nobody_else_keeps() {
     let mut node = Node::with(&with_topic("first"));
     node.change(SchemaChange::by_ddl, "CREATE OPAQUE TOPIC by_hand");
     node.change(SchemaChange::by_pack, &with_topic("deployed"));
-    for topic in ["by_hand", "deployed"] {
-        let start =
-            SchemaChange::by_schemas(&both(&with_topic("first"), topic), &node.store, GIVEN_AT_START, 9);
-        let error = start.map(drop).expect_err("the topic is taken").to_string();
-        assert!(error.contains(&format!("the topic {topic} is there already")), "{error}");
+    let refusal = |registry: &Registry| {
+        let start = SchemaChange::by_schemas(registry, &node.store, GIVEN_AT_START, 9);
+        start.map(drop).expect_err("the topic is taken").to_string()
+    };
+    for (topic, remedy) in [("by_hand", "DROP TOPIC it"), ("deployed", "DROP PACK things")] {
+        let error = refusal(&both(&with_topic("first"), topic));
+        assert!(error.contains(remedy) && error.ends_with("with its former files first"), "{error}");
     }
+    let of_file = Registry::new().schema("file", "CREATE OPAQUE TOPIC deployed;", []).expect("a schema");
+    assert!(refusal(&of_file).contains("the topic deployed does not execute"));
     node.start_with(both(&with_topic("next"), "deployed"));
     let topics = &node.store.catalog().topics;
     assert!(["next", "deployed"].iter().all(|name| topics.iter().any(|topic| topic.name == *name)));
+}
+
+#[test]
+fn a_topic_moves_from_a_schema_file_into_a_pack_and_comes_back_with_a_dropped_one() {
+    let mut node = Node::with(&edited("", "", ""));
+    node.start_with(Registry::new().schema("file", "CREATE OPAQUE TOPIC own;", []).expect("a schema"));
+    node.start(&version(5, 30, "Judge"));
+    assert!(node.topics_execute("Judge"));
+    node.change(SchemaChange::by_ddl, "DROP PACK things");
+    node.change(SchemaChange::by_pack, &version(6, 30, "Judge"));
 }
