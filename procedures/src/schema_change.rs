@@ -180,6 +180,7 @@ impl SchemaChange {
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
         conflicts::check_tables(registry.catalog(), pack, &declared)?;
         conflicts::check_topics(registry.catalog(), (pack, &declared), &change.after, |_| false)?;
+        conflicts::check_diversions(&change.before, &change.after)?;
         conflicts::check_policies(&change.after)?;
         conflicts::check_bystanders(&change.before, &change.after)?;
         Ok((change, warnings))

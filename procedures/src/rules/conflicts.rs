@@ -62,8 +62,8 @@ pub(crate) fn check_topics(
         if !owners.is_empty() {
             // A start may bring new files for two packs, of which one gives its topic to the other.
             let keeps_it = |other: &&PackDef| owners.contains(&&other.name) && has_it(other);
-            let owner = &after.packs.iter().find(keeps_it).filter(|_| !owners.contains(&&pack.name))?.name;
-            return Some(format!("deploy pack {owner} without it, or DROP PACK {owner}"));
+            let owner = after.packs.iter().find(keeps_it).filter(|_| !owners.contains(&&pack.name))?;
+            return Some(release_of(topic, owner));
         }
         // An earlier version may have left it behind. One that is only declared again as it is would be the
         // pack's to change next time.
@@ -88,6 +88,15 @@ pub(crate) fn check_topics(
     match all.of_pack(&pack.name).find(names_it) {
         Some(policy) => Err(Conflict { about: name, message }.error(pack, policy)),
         None => refuse(pack, vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)]),
+    }
+}
+
+/// How a topic is taken from the pack that has it. One of its schema would stay behind a deployment.
+pub(crate) fn release_of(topic: &TopicDef, owner: &PackDef) -> String {
+    let (pack, key) = (&owner.name, format!("topic {}", topic.name));
+    match pack_schema::topic_keys(owner).any(|own| own.eq_ignore_ascii_case(&key)) {
+        true => format!("deploy pack {pack} without it, or DROP PACK {pack}"),
+        false => format!("take it from pack {pack} by DROP TOPIC, which deletes its records"),
     }
 }
 

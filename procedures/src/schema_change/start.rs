@@ -4,7 +4,7 @@
 
 use super::{SchemaChange, SchemaChangeError, declared_last};
 use crate::{
-    registry::{Registry, RegistryError},
+    registry::Registry,
     rules::{
         self, CompiledCatalog, conflicts,
         deployments::{self, Deployment, DeploymentKind},
@@ -60,7 +60,7 @@ impl SchemaChange {
                 before.packs.iter().any(|known| rules::ruleset(known) == rules::ruleset(pack))
             };
             conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
-            check_topics(&change, &last, |pack| !is_known(pack)).map_err(|error| {
+            check_topics(&change, registry.declared(), &last, |pack| !is_known(pack)).map_err(|error| {
                 let hint = "To change what the server has, start it with its former files first";
                 SchemaChangeError::Declaration(format!("{}\n{hint}", error.to_string().trim_end()))
             })?;
@@ -78,21 +78,35 @@ impl SchemaChange {
 }
 
 /// Refuses files that would take a topic from whoever has it. `last`: what the files said at the last start;
-/// a topic that is as they made it is theirs to give to a pack.
+/// a topic that is as they made it, or as they say now, is theirs.
 fn check_topics(
     SchemaChange { before, after, .. }: &SchemaChange,
+    files: &Catalog,
     last: &Declarations,
     is_new: impl Fn(&PackDef) -> bool,
-) -> Result<(), RegistryError> {
+) -> Result<(), SchemaChangeError> {
     let present = LazyCell::new(|| ddl::declarations(before));
     let is_of_files = |topic: &TopicDef| {
         let key = format!("topic {}", topic.name);
         last.get(&key).is_some_and(|text| present.get(&key) == Some(text))
     };
+    let is_free = |topic: &TopicDef| is_of_files(topic) || files.topics.contains(topic);
     for pack in after.packs.iter().filter(|pack| is_new(pack)) {
-        conflicts::check_topics(before, (pack, &pack_schema::declare(pack)?.0), after, is_of_files)?;
+        conflicts::check_topics(before, (pack, &pack_schema::declare(pack)?.0), after, is_free)?;
     }
-    conflicts::check_diversions(before, after)
+    for topic in before.topics.iter().filter(|topic| !after.topics.contains(topic) && !is_of_files(topic)) {
+        let has_it = |pack: &&PackDef| pack_schema::has_topic(pack, &topic.name);
+        // A pack's own files may say something else of its topic, and a schema file may not.
+        if let Some(owner) = after.packs.iter().filter(|pack| !is_new(pack)).find(has_it)
+            && !files.packs.iter().any(|pack| has_it(&pack))
+        {
+            let (name, remedy) = (&topic.name, conflicts::release_of(topic, owner));
+            let message =
+                format!("a schema file would change the topic {name} of a pack: name another, or {remedy}");
+            return Err(SchemaChangeError::Declaration(message));
+        }
+    }
+    Ok(conflicts::check_diversions(before, after)?)
 }
 
 /// Which declarations of the files are to be done.

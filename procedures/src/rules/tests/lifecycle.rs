@@ -271,7 +271,9 @@ fn a_start_gives_a_pack_only_a_topic_that_nobody_else_keeps() {
     };
     let mut node = Node::with(&with_topic("first"));
     node.change(SchemaChange::by_ddl, "CREATE OPAQUE TOPIC by_hand");
-    node.change(SchemaChange::by_pack, &with_topic("deployed"));
+    let mut deployed = with_topic("deployed");
+    deployed.files[0].1 += "CREATE TOPIC side EXECUTE PROCEDURE things.insert;";
+    node.change(SchemaChange::by_pack, &deployed);
     let refusal = |registry: &Registry| {
         let start = SchemaChange::by_schemas(registry, &node.store, GIVEN_AT_START, 9);
         start.map(drop).expect_err("the topic is taken").to_string()
@@ -280,8 +282,10 @@ fn a_start_gives_a_pack_only_a_topic_that_nobody_else_keeps() {
         let error = refusal(&both(&with_topic("first"), topic));
         assert!(error.contains(remedy) && error.ends_with("with its former files first"), "{error}");
     }
-    let of_file = Registry::new().schema("file", "CREATE OPAQUE TOPIC deployed;", []).expect("a schema");
-    assert!(refusal(&of_file).contains("the topic deployed does not execute"));
+    for (topic, remedy) in [("deployed", "DROP PACK things"), ("side", "from pack things by DROP TOPIC")] {
+        let of_file = Registry::new().schema("file", &format!("CREATE OPAQUE TOPIC {topic};"), []);
+        assert!(refusal(&of_file.expect("a schema")).contains(remedy), "{topic}");
+    }
     node.start_with(both(&with_topic("next"), "deployed"));
     let topics = &node.store.catalog().topics;
     assert!(["next", "deployed"].iter().all(|name| topics.iter().any(|topic| topic.name == *name)));
@@ -295,4 +299,38 @@ fn a_topic_moves_from_a_schema_file_into_a_pack_and_comes_back_with_a_dropped_on
     assert!(node.topics_execute("Judge"));
     node.change(SchemaChange::by_ddl, "DROP PACK things");
     node.change(SchemaChange::by_pack, &version(6, 30, "Judge"));
+}
+
+#[test]
+fn a_pack_whose_topic_was_dropped_neither_takes_it_back_nor_holds_up_the_next_owner() {
+    let with_side = |ddl: &str| {
+        let mut pack = edited("", "", "");
+        pack.files[0].1 += ddl;
+        pack
+    };
+    let mut node = Node::with(&with_side("CREATE OPAQUE TOPIC side;"));
+    node.change(SchemaChange::by_ddl, "DROP TOPIC side");
+    node.start(&other_pack("[kafka]\ntopic = 'side'"));
+    let again = with_side("CREATE TOPIC side EXECUTE PROCEDURE things.insert;");
+    let files = Registry::new().pack(&again).expect("a sound pack");
+    let start = SchemaChange::by_schemas(&files, &node.store, GIVEN_AT_START, 9).map(drop);
+    let deployment = SchemaChange::by_pack(&Registry::new().over(node.store.catalog().clone()), &again, 9);
+    for error in [start, deployment.map(drop)].map(|it| it.expect_err("it is taken").to_string()) {
+        assert!(error.contains("the topic side does not execute"), "{error}");
+    }
+    node.start(&other_pack("[kafka]\ntopic = 'renamed'"));
+}
+
+#[test]
+fn former_files_get_back_a_topic_that_they_left_as_it_is() {
+    let schema = "CREATE TABLE notes (id BIGINT); CREATE PROCEDURE Note AS INSERT INTO notes VALUES (?);";
+    let mut first = edited("", "", "");
+    first.files[0].1 += "CREATE TOPIC side EXECUTE PROCEDURE Note;";
+    let mut node = Node { store: Store::new(Arc::default()), now_us: 0 };
+    for pack in [&first, &edited("", "", ""), &first] {
+        node.start_with(
+            Registry::new().schema("file", schema, []).and_then(|it| it.pack(pack)).expect("sound"),
+        );
+    }
+    assert!(node.has(&first));
 }
