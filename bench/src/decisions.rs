@@ -29,7 +29,7 @@ pub(crate) const BATCH_CALLS: u32 = 128;
 const TURN_CALLS: u32 = 200 * BATCH_CALLS;
 
 /// More than a turn of the largest policy stores.
-const TURN_BYTES: usize = 64 << 20;
+const TURN_BYTES: u64 = 64 << 20;
 
 #[derive(Serialize)]
 pub(crate) struct Figure {
@@ -58,7 +58,9 @@ pub(crate) fn run(calls: u32, counts_host: bool) -> anyhow::Result<Vec<Figure>> 
     for turn in pieces(calls..2 * calls, TURN_CALLS) {
         for trial in &mut trials {
             if !counts_host {
-                machine::claim_from_host(TURN_BYTES)?;
+                // A host takes away only what has been free for some seconds, and the system hands out first
+                // what it got back last. It still has to map and zero those pages.
+                drop(machine::used_memory(TURN_BYTES)?);
             }
             trial.timed_ns += trial.decide(turn.clone());
         }

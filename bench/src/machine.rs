@@ -10,6 +10,8 @@ use std::{
     time::Duration,
 };
 
+use memmap2::{Advice, MmapMut};
+
 use crate::clock;
 
 /// The kernel counts processor time in hundredths of a second, on every Linux that matters.
@@ -53,17 +55,14 @@ pub(crate) fn uncache(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Touches so much memory and gives it back to the system, which hands out first what it got last. A virtual
-/// machine's host takes away what has been free for some seconds, and to find it again takes far longer than
-/// the system's own work on a new page. That work is still to be done for whoever gets the memory next.
-pub(crate) fn claim_from_host(bytes: usize) -> std::io::Result<()> {
+/// So much memory, each page written to. It is in huge pages where the system has them, as a node's is.
+pub(crate) fn used_memory(bytes: u64) -> anyhow::Result<MmapMut> {
     const PAGE_BYTES: usize = 4096;
-    let mut memory = memmap2::MmapMut::map_anon(bytes)?;
-    // The allocator asks for huge pages, too. A system without them refuses both.
-    _ = memory.advise(memmap2::Advice::HugePage);
+    let mut memory = MmapMut::map_anon(usize::try_from(bytes)?)?;
+    // A system without huge pages refuses the advice.
+    let _ = memory.advise(Advice::HugePage);
     memory.iter_mut().step_by(PAGE_BYTES).for_each(|byte| *byte = 1);
-    std::hint::black_box(&memory);
-    Ok(())
+    Ok(memory)
 }
 
 /// Waits until the disk has not stalled for some seconds, or a minute has passed. What the contender before

@@ -4,8 +4,6 @@
 
 use std::time::Duration;
 
-use memmap2::{Advice, MmapMut};
-
 use super::{Run, trio::Trio};
 use crate::contenders::{Contender, tollgate::Tollgate};
 use crate::node::history;
@@ -29,7 +27,7 @@ impl Run<'_> {
         self.restart("SIGKILL of a follower", trio, [(leader + 1) % 3, leader], rate, Tollgate::kill)?;
         let bytes = machine::resident_bytes(trio.nodes[leader].process_id());
         let name = format!("half load, no node ends, and a stranger frees {} MiB as one would", bytes >> 20);
-        self.wait_after(&name, trio, rate, used_memory(bytes)?)?;
+        self.wait_after(&name, trio, rate, machine::used_memory(bytes)?)?;
         let wipe: Ending = |node| node.kill().and_then(|()| Ok(std::fs::remove_dir_all(node.data_dir())?));
         let leader = trio.leader()?;
         self.restart("a follower loses its disk", trio, [(leader + 1) % 3, leader], rate, wipe)?;
@@ -77,13 +75,4 @@ impl Run<'_> {
         };
         self.note_during(&format!("half load, {name}"), through, rate, restart).map(drop)
     }
-}
-
-/// So much memory, all of it written to. It is in huge pages where the system has them, as a node's is.
-fn used_memory(bytes: u64) -> anyhow::Result<MmapMut> {
-    let mut memory = MmapMut::map_anon(usize::try_from(bytes)?)?;
-    // A system without huge pages refuses the advice.
-    let _ = memory.advise(Advice::HugePage);
-    memory.fill(1);
-    Ok(memory)
 }

@@ -205,7 +205,7 @@ impl<'a> Scope<'a> {
     }
 
     #[inline(always)]
-    pub(super) fn variable_integer(&self, position: u16) -> Outcome<i64> {
+    fn variable_integer(&self, position: u16) -> Outcome<i64> {
         match self.variable(position) {
             Value::BigInt(number) | Value::Timestamp(number) => Ok(*number),
             other => other.as_integer().ok_or(Absence::Event),
@@ -213,7 +213,7 @@ impl<'a> Scope<'a> {
     }
 
     #[inline(always)]
-    pub(super) fn observed_integer(&self, question: u16) -> Outcome<i64> {
+    fn observed_integer(&self, question: u16) -> Outcome<i64> {
         if let Some(Observed::Integer(number)) = self.observed.get(usize::from(question)) {
             return Ok(*number);
         }

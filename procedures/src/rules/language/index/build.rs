@@ -70,7 +70,7 @@ impl Index {
         }
         let features = asked.into_iter().map(|(value, constants)| feature(code, value, constants, words));
         let mut features: Vec<_> = features.collect();
-        features.sort_by_key(|feature| !feature.is_at_hand());
+        features.sort_by_key(|feature| !feature.is_direct());
         let mut all_cases = vec![0; words];
         (0..cases.len()).for_each(|case| all_cases[case / 64] |= 1 << (case % 64));
         Index { few: Vec::new(), cases, all_cases, others, features }

@@ -48,7 +48,7 @@ impl AlignedWords {
     }
 
     #[inline(always)]
-    fn from(&self, place: usize) -> &[u64] {
+    fn starting_at(&self, place: usize) -> &[u64] {
         &self.memory[self.first.wrapping_add(place)..]
     }
 }
@@ -156,14 +156,14 @@ impl Feature {
     }
 
     /// Whether its value is mostly an integer that need not be computed, and its set is found by one look.
-    pub(super) fn is_at_hand(&self) -> bool {
+    pub(super) fn is_direct(&self) -> bool {
         matches!(self.keys, Keys::Observed(..) | Keys::Variable(..))
     }
 
-    /// The cases that today's value allows, if they are [at hand](Feature::is_at_hand). It calls nothing, so
+    /// The cases that today's value allows, if it is [direct](Feature::is_direct). It calls nothing, so
     /// that a loop over features keeps its own set in registers. `WORDS`: those of a set.
     #[inline(always)]
-    pub(super) fn set_at_hand<const WORDS: usize>(&self, scope: &Scope<'_>) -> Option<&[u64; WORDS]> {
+    pub(super) fn direct_set<const WORDS: usize>(&self, scope: &Scope<'_>) -> Option<&[u64; WORDS]> {
         let (number, keys) = match &self.keys {
             Keys::Observed(question, keys) => match scope.observed.get(usize::from(*question))? {
                 Observed::Integer(number) => (*number, keys),
@@ -175,7 +175,7 @@ impl Feature {
             },
             _ => return None,
         };
-        self.sets.from(keys.reached_by(number).wrapping_mul(WORDS)).first_chunk()
+        self.sets.starting_at(keys.reached_by(number).wrapping_mul(WORDS)).first_chunk()
     }
 
     /// The segment that today's value lies in.
@@ -212,7 +212,7 @@ impl Feature {
         if !self.segments.is_empty() {
             return self.restrict_by_changes(segment, cases);
         }
-        let set = &self.sets.from(segment * cases.len())[..cases.len()];
+        let set = &self.sets.starting_at(segment * cases.len())[..cases.len()];
         cases.iter_mut().zip(set).for_each(|(cases, allowed)| *cases &= allowed);
     }
 
@@ -220,7 +220,7 @@ impl Feature {
     #[inline(never)]
     fn restrict_by_changes(&self, segment: usize, cases: &mut [u64]) {
         let Segment { set, changes: (from, to) } = self.segments[segment];
-        let set = self.sets.from(set as usize * cases.len());
+        let set = self.sets.starting_at(set as usize * cases.len());
         let changes = &self.changes[from as usize..to as usize];
         // A case that is allowed since then may be in the set or not, whatever the older set says of it.
         let mut kept = 0_u32;

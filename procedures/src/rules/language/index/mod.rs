@@ -63,7 +63,7 @@ pub(super) struct Index {
     all_cases: Vec<u64>,
     /// Conditions that no feature stands for, and whether each has to fail.
     others: Vec<(NodeId, bool)>,
-    /// Those that are at hand come first.
+    /// The direct ones come first.
     features: Vec<Feature>,
 }
 
@@ -132,7 +132,7 @@ impl Index {
         let mut possible: [u64; WORDS] = *self.all_cases.first_chunk().expect("a set has so many words");
         let mut rest = &self.features[..];
         while let [feature, others @ ..] = rest
-            && let Some(set) = feature.set_at_hand::<WORDS>(scope)
+            && let Some(set) = feature.direct_set::<WORDS>(scope)
         {
             (possible, rest) = (std::array::from_fn(|word| possible[word] & set[word]), others);
         }
