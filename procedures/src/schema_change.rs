@@ -88,6 +88,7 @@ impl SchemaChange {
         let mut after = (**registry.catalog()).clone();
         let warnings = ddl::change(&mut after, text)?;
         let change = SchemaChange::new(registry, registry.catalog().clone(), after, None, now_us)?;
+        conflicts::check_diversions(&change.before, &change.after)?;
         conflicts::check_policies(&change.after)?;
         conflicts::check_bystanders(&change.before, &change.after)?;
         Ok((change, warnings))
@@ -179,7 +180,7 @@ impl SchemaChange {
         let after = ddl::declare(&before, &declared, known)?;
         let change = SchemaChange::new(registry, before, after, None, now_us)?;
         conflicts::check_tables(registry.catalog(), pack, &declared)?;
-        conflicts::check_topics(registry.catalog(), (pack, &declared), &change.after, |_| false)?;
+        conflicts::check_topics(registry, &change.before, (pack, &declared), &change.after, |_| false)?;
         conflicts::check_diversions(&change.before, &change.after)?;
         conflicts::check_policies(&change.after)?;
         conflicts::check_bystanders(&change.before, &change.after)?;

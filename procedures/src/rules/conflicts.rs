@@ -11,7 +11,7 @@ use super::{
     policy::{EntityPath, Fill, ListUse, NO_LEVEL, Told},
     shadow, tokens,
 };
-use crate::registry::RegistryError;
+use crate::{Registry, registry::RegistryError};
 use std::{cell::LazyCell, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicDef, TopicSource},
@@ -47,6 +47,7 @@ pub(crate) fn check_tables(
 /// their producers mean, and the topic would go with the pack's next version.
 /// `declared`: what the pack declares. `is_free`: whether it may have a topic of no pack in any case.
 pub(crate) fn check_topics(
+    registry: &Registry,
     before: &Arc<Catalog>,
     (pack, declared): (&PackDef, &Catalog),
     after: &CompiledCatalog,
@@ -68,6 +69,8 @@ pub(crate) fn check_topics(
         // An earlier version may have left it behind. One that is only declared again as it is would be the
         // pack's to change next time.
         let is_own = match &topic.source {
+            // It is the server's, whichever pack names it.
+            TopicSource::Procedure(name) if registry.is_compiled(name) => false,
             TopicSource::Procedure(name) => {
                 let policies = all.of_pack(&pack.name).chain(earlier.of_pack(&pack.name));
                 let mut own =
@@ -104,8 +107,8 @@ pub(crate) fn release_of(topic: &TopicDef, owner: &PackDef) -> String {
 pub(crate) fn check_diversions(before: &Catalog, after: &CompiledCatalog) -> Result<(), RegistryError> {
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
-            let is_new = |found: &Conflict<'_>| topic_of(before, found.about) != topic_of(after, found.about);
-            diverted_topic(policy, after).filter(is_new).map_or(Ok(()), |it| Err(it.error(pack, policy)))?;
+            let conflict = diverted_topic(policy, after).filter(|_| diverted_topic(policy, before).is_none());
+            conflict.map_or(Ok(()), |conflict| Err(conflict.error(pack, policy)))?;
         }
     }
     Ok(())

@@ -60,7 +60,7 @@ impl SchemaChange {
                 before.packs.iter().any(|known| rules::ruleset(known) == rules::ruleset(pack))
             };
             conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
-            check_topics(&change, registry.declared(), &last, |pack| !is_known(pack)).map_err(|error| {
+            check_topics(&change, registry, &last, |pack| !is_known(pack)).map_err(|error| {
                 let hint = "To change what the server has, start it with its former files first";
                 SchemaChangeError::Declaration(format!("{}\n{hint}", error.to_string().trim_end()))
             })?;
@@ -81,20 +81,21 @@ impl SchemaChange {
 /// a topic that is as they made it, or as they say now, is theirs.
 fn check_topics(
     SchemaChange { before, after, .. }: &SchemaChange,
-    files: &Catalog,
+    registry: &Registry,
     last: &Declarations,
     is_new: impl Fn(&PackDef) -> bool,
 ) -> Result<(), SchemaChangeError> {
-    let present = LazyCell::new(|| ddl::declarations(before));
+    let (files, present) = (registry.declared(), LazyCell::new(|| ddl::declarations(before)));
     let is_of_files = |topic: &TopicDef| {
         let key = format!("topic {}", topic.name);
         last.get(&key).is_some_and(|text| present.get(&key) == Some(text))
     };
     let is_free = |topic: &TopicDef| is_of_files(topic) || files.topics.contains(topic);
     for pack in after.packs.iter().filter(|pack| is_new(pack)) {
-        conflicts::check_topics(before, (pack, &pack_schema::declare(pack)?.0), after, is_free)?;
+        conflicts::check_topics(registry, before, (pack, &pack_schema::declare(pack)?.0), after, is_free)?;
     }
-    for topic in before.topics.iter().filter(|topic| !after.topics.contains(topic) && !is_of_files(topic)) {
+    let is_changed = |old: &&TopicDef| after.topics.iter().any(|new| new.name == old.name && new != *old);
+    for topic in before.topics.iter().filter(is_changed).filter(|topic| !is_of_files(topic)) {
         let has_it = |pack: &&PackDef| pack_schema::has_topic(pack, &topic.name);
         // A pack's own files may say something else of its topic, and a schema file may not.
         if let Some(owner) = after.packs.iter().filter(|pack| !is_new(pack)).find(has_it)

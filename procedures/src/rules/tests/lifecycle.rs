@@ -1,7 +1,7 @@
 //! A pack that is named in the configuration, and is also deployed, rolled back and altered by hand.
 
 use super::{
-    surprises::{edited, other_pack},
+    surprises::{edited, other_pack, with_ddl},
     *,
 };
 use crate::{schema_change::GIVEN_AT_START, tasks::Task as _};
@@ -303,19 +303,17 @@ fn a_topic_moves_from_a_schema_file_into_a_pack_and_comes_back_with_a_dropped_on
 
 #[test]
 fn a_pack_whose_topic_was_dropped_neither_takes_it_back_nor_holds_up_the_next_owner() {
-    let with_side = |ddl: &str| {
-        let mut pack = edited("", "", "");
-        pack.files[0].1 += ddl;
-        pack
-    };
+    let with_side = |ddl: &str| with_ddl(edited("", "", ""), ddl);
     let mut node = Node::with(&with_side("CREATE OPAQUE TOPIC side;"));
     node.change(SchemaChange::by_ddl, "DROP TOPIC side");
-    node.start(&other_pack("[kafka]\ntopic = 'side'"));
+    node.change(SchemaChange::by_pack, &other_pack("[kafka]\ntopic = 'side'"));
     let again = with_side("CREATE TOPIC side EXECUTE PROCEDURE things.insert;");
     let files = Registry::new().pack(&again).expect("a sound pack");
     let start = SchemaChange::by_schemas(&files, &node.store, GIVEN_AT_START, 9).map(drop);
-    let deployment = SchemaChange::by_pack(&Registry::new().over(node.store.catalog().clone()), &again, 9);
-    for error in [start, deployment.map(drop)].map(|it| it.expect_err("it is taken").to_string()) {
+    let running = Registry::new().over(node.store.catalog().clone());
+    let deployment = SchemaChange::by_pack(&running, &again, 9).map(drop);
+    let by_ddl = SchemaChange::by_ddl(&running, "DROP TOPIC side; CREATE OPAQUE TOPIC side;", 9).map(drop);
+    for error in [start, deployment, by_ddl].map(|it| it.expect_err("it is taken").to_string()) {
         assert!(error.contains("the topic side does not execute"), "{error}");
     }
     node.start(&other_pack("[kafka]\ntopic = 'renamed'"));
@@ -333,4 +331,19 @@ fn former_files_get_back_a_topic_that_they_left_as_it_is() {
         );
     }
     assert!(node.has(&first));
+}
+
+#[test]
+fn to_name_a_compiled_procedure_gives_a_pack_no_right_to_its_topic() {
+    let server = crate::transit::registry();
+    let declaring = |ddl: &str| with_ddl(edited("", "", ""), ddl);
+    for mut pack in [
+        declaring("CREATE PROCEDURE FROM CLASS metro.RechargeCard;"),
+        declaring("CREATE PROCEDURE RechargeCard AS SELECT * FROM things;"),
+        edited("event =", "asked_by = 'RechargeCard'\nevent =", ""),
+    ] {
+        pack.files[0].1 += "CREATE OPAQUE TOPIC RECHARGE;";
+        let found = check(&server, &pack).map(drop).expect_err("the topic is the server's");
+        assert!(found[0].message.contains("is not this pack's"), "{found:?}");
+    }
 }
