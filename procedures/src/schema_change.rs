@@ -3,6 +3,7 @@
 //! a start does only what is new in them.
 
 mod start;
+mod topic_owners;
 
 use crate::{
     abort::Abort,
@@ -29,6 +30,7 @@ use tollgate_schema::{
     task::{TaskDef, TaskScope},
     value::Value,
 };
+use topic_owners::Transfer;
 
 /// One change from the catalogue before to the catalogue after, ready to run.
 pub struct SchemaChange {
@@ -87,10 +89,10 @@ impl SchemaChange {
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let mut after = (**registry.catalog()).clone();
         let warnings = ddl::change(&mut after, text)?;
+        pack_schema::drop_former_topics(registry.catalog(), &mut after);
+        topic_owners::release(registry.catalog(), &mut after, &ddl::dropped_topics(text));
         let change = SchemaChange::new(registry, registry.catalog().clone(), after, None, now_us)?;
-        conflicts::check_diversions(&change.before, &change.after)?;
-        conflicts::check_policies(&change.after)?;
-        conflicts::check_bystanders(&change.before, &change.after)?;
+        conflicts::check_change(&change.before, &change.after)?;
         Ok((change, warnings))
     }
 
@@ -176,25 +178,23 @@ impl SchemaChange {
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let (declared, warnings) = pack_schema::declare(pack)?;
-        let before = registry.catalog().clone();
-        let after = ddl::declare(&before, &declared, known)?;
-        let change = SchemaChange::new(registry, before, after, None, now_us)?;
-        conflicts::check_tables(registry.catalog(), pack, &declared)?;
-        conflicts::check_topics(registry, &change.before, (pack, &declared), &change.after, |_| false)?;
-        conflicts::check_diversions(&change.before, &change.after)?;
-        conflicts::check_policies(&change.after)?;
-        conflicts::check_bystanders(&change.before, &change.after)?;
+        let before = registry.catalog();
+        let mut after = ddl::declare(before, &declared, known)?;
+        let topics = Transfer::new(before, &declared, &mut after, &|_, _| false);
+        let change = SchemaChange::new(registry, before.clone(), after, None, now_us)?;
+        conflicts::check_tables(before, pack, &declared)?;
+        topics.check(&change.after)?;
+        conflicts::check_change(before, &change.after)?;
         Ok((change, warnings))
     }
 
     fn new(
         registry: &Registry,
         before: Arc<Catalog>,
-        mut after: Catalog,
+        after: Catalog,
         declared: Option<Declarations>,
         now_us: i64,
     ) -> Result<SchemaChange, SchemaChangeError> {
-        pack_schema::drop_former_topics(&before, &mut after);
         let after = CompiledCatalog::from(Arc::new(after));
         registry.check(&after)?;
         check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;
@@ -215,6 +215,11 @@ impl SchemaChange {
         })?;
         let (prepared, emptied_logs, kept_packs) = Default::default();
         Ok(SchemaChange { before, after, next, declared, now_us, prepared, rules, emptied_logs, kept_packs })
+    }
+
+    /// Whether it brings a pack, drops one, or gives one other rules, another shadow or other guards.
+    pub fn changes_packs(&self) -> bool {
+        !self.rules.deployments.is_empty() || self.before.packs.len() != self.after.packs.len()
     }
 
     /// The packs that [`SchemaChange::by_schemas`] leaves as they are, though their files say otherwise.
@@ -378,7 +383,8 @@ struct NewRules {
 
 impl NewRules {
     fn new(before: &Catalog, after: &Catalog) -> NewRules {
-        let new: Vec<&PackDef> = after.packs.iter().filter(|pack| !before.packs.contains(pack)).collect();
+        let new: Vec<&PackDef> =
+            after.packs.iter().filter(|pack| !pack_schema::has_pack(before, pack)).collect();
         if new.is_empty() {
             return NewRules::default();
         }

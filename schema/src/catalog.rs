@@ -370,6 +370,11 @@ impl Catalog {
         self.tables.iter().position(|t| t.name.eq_ignore_ascii_case(name)).map(|i| i as TableId)
     }
 
+    /// The topic of that name, in any case.
+    pub fn topic(&self, name: &str) -> Option<&TopicDef> {
+        self.topics.iter().find(|topic| topic.name.eq_ignore_ascii_case(name))
+    }
+
     /// The view of that name that is not stored, in any case.
     pub fn query_view(&self, name: &str) -> Option<&QueryView> {
         self.query_views.iter().find(|view| view.name.eq_ignore_ascii_case(name))

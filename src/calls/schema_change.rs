@@ -136,7 +136,7 @@ impl SchemaChanges {
             change.delete_records(&text, |topic| {
                 [topic, &dead_letters_of(topic)].map(|name| number_of(&declared_id(name)))
             });
-            if four_eyes && change.after().packs != registry.catalog().packs {
+            if four_eyes && change.changes_packs() {
                 let reason = "this server wants four eyes on a change of rules, and DDL has no author: deploy the pack";
                 return Err(SchemaRefusal::User(reason.to_string()));
             }

@@ -1,20 +1,20 @@
 //! What compiles and yet would not work beside the other packs and tables. A deployment or DDL that brings it
 //! about is refused. A start is not: it has to go on over the data of a version that let it through.
-//! Only a new pack with a mistake is refused at a start, too, and new files that take somebody else's topic.
+//! Only a new pack with a mistake is refused at a start, too.
 
 use super::{
     CompiledCatalog, Finding, PackProcedures, Policies, Policy, SCHEMA_FILE,
     compile::{definitions_of, fit::ordering_time},
     finding::Findings,
     lists::Matching,
-    pack_schema::{self, schema_of},
+    pack_schema::{has_pack, schema_of},
     policy::{EntityPath, Fill, ListUse, NO_LEVEL, Told},
     shadow, tokens,
 };
-use crate::{Registry, registry::RegistryError};
+use crate::registry::RegistryError;
 use std::{cell::LazyCell, sync::Arc};
 use tollgate_schema::{
-    catalog::{Catalog, PackDef, TopicDef, TopicSource},
+    catalog::{Catalog, PackDef, TopicSource},
     ddl,
     value::{Value, convert},
 };
@@ -36,75 +36,41 @@ pub(crate) fn check_tables(
             let message = format!(
                 "pack {other} declares the {kind} {name} already: give this one another name, or leave it out to use that one"
             );
-            let found = vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)];
-            return Err(RegistryError::Pack { pack: pack.name.clone(), found });
+            return Err(of_schema(pack, message));
         }
     }
     Ok(())
 }
 
-/// Refuses a pack that would take somebody else's topic: its records would be acknowledged and never do what
-/// their producers mean, and the topic would go with the pack's next version.
-/// `declared`: what the pack declares. `is_free`: whether it may have a topic of no pack in any case.
-pub(crate) fn check_topics(
-    registry: &Registry,
-    before: &Arc<Catalog>,
-    (pack, declared): (&PackDef, &Catalog),
+/// An error of a pack that points at the policy which names a topic, or else at its schema.
+pub(crate) fn about_topic(
+    pack: &PackDef,
+    topic: &str,
+    message: String,
     after: &CompiledCatalog,
-    is_free: impl Fn(&TopicDef) -> bool,
-) -> Result<(), RegistryError> {
-    // Few topics are no pack's, so this is hardly ever compiled.
-    let earlier = LazyCell::new(|| CompiledCatalog::from(before.clone()).policies());
-    let all = after.policies();
-    let remedy = |wanted: &TopicDef| {
-        let topic = topic_of(before, &wanted.name)?;
-        let has_it = |known: &&PackDef| pack_schema::has_topic(known, &topic.name);
-        let owners = Vec::from_iter(before.packs.iter().filter(has_it).map(|known| &known.name));
-        if !owners.is_empty() {
-            // A start may bring new files for two packs, of which one gives its topic to the other.
-            let keeps_it = |other: &&PackDef| owners.contains(&&other.name) && has_it(other);
-            let owner = after.packs.iter().find(keeps_it).filter(|_| !owners.contains(&&pack.name))?;
-            return Some(release_of(topic, owner));
-        }
-        // An earlier version may have left it behind. One that is only declared again as it is would be the
-        // pack's to change next time.
-        let is_own = match &topic.source {
-            // It is the server's, whichever pack names it.
-            TopicSource::Procedure(name) if registry.is_compiled(name) => false,
-            TopicSource::Procedure(name) => {
-                let policies = all.of_pack(&pack.name).chain(earlier.of_pack(&pack.name));
-                let mut own =
-                    policies.map(|it| &it.procedure).chain(declared.procedures.iter().map(|it| &it.name));
-                own.any(|own| own == name)
-                    || name.split_once('.').is_some_and(|(table, _)| declared.find(table).is_some())
-            }
-            TopicSource::Stream(name) => declared.find(name).is_some(),
-            TopicSource::Opaque { .. } => topic.source == wanted.source,
-        };
-        (!is_own && !is_free(topic)).then(|| "DROP TOPIC it with its records".to_string())
+) -> RegistryError {
+    let names_it = |policy: &&Arc<Policy>| {
+        policy.kafka.as_ref().is_some_and(|door| door.topic.eq_ignore_ascii_case(topic))
     };
-    let taken = declared.topics.iter().find_map(|wanted| Some((&wanted.name, remedy(wanted)?)));
-    let Some((name, remedy)) = taken else { return Ok(()) };
-    let message =
-        format!("the topic {name} is there already, and is not this pack's: name another, or {remedy}");
-    let names_it = |policy: &&Arc<Policy>| policy.kafka.as_ref().is_some_and(|door| door.topic == *name);
-    match all.of_pack(&pack.name).find(names_it) {
-        Some(policy) => Err(Conflict { about: name, message }.error(pack, policy)),
-        None => refuse(pack, vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)]),
+    match after.policies().of_pack(&pack.name).find(names_it) {
+        Some(policy) => Conflict { about: topic, message }.error(pack, policy),
+        None => of_schema(pack, message),
     }
 }
 
-/// How a topic is taken from the pack that has it. One of its schema would stay behind a deployment.
-pub(crate) fn release_of(topic: &TopicDef, owner: &PackDef) -> String {
-    let (pack, key) = (&owner.name, format!("topic {}", topic.name));
-    match pack_schema::topic_keys(owner).any(|own| own.eq_ignore_ascii_case(&key)) {
-        true => format!("deploy pack {pack} without it, or DROP PACK {pack}"),
-        false => format!("take it from pack {pack} by DROP TOPIC, which deletes its records"),
-    }
+fn of_schema(pack: &PackDef, message: String) -> RegistryError {
+    RegistryError::Pack { pack: pack.name.clone(), found: vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)] }
+}
+
+/// Refuses a change of a running server after which a policy could not do its work as it did.
+pub(crate) fn check_change(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), RegistryError> {
+    check_diversions(before, after)?;
+    check_policies(after)?;
+    check_bystanders(before, after)
 }
 
 /// Refuses a change that gives a policy's topic to something else. Where that was so before, it goes on.
-pub(crate) fn check_diversions(before: &Catalog, after: &CompiledCatalog) -> Result<(), RegistryError> {
+fn check_diversions(before: &Catalog, after: &CompiledCatalog) -> Result<(), RegistryError> {
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
             let conflict = diverted_topic(policy, after).filter(|_| diverted_topic(policy, before).is_none());
@@ -145,13 +111,13 @@ pub(crate) fn check_shadow(after: &CompiledCatalog, name: &str) -> Result<(), Re
 
 /// Refuses a change of tables after which a pack that stays as it is has a mistake that it did not have,
 /// or whose windows go by another time.
-pub(crate) fn check_bystanders(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), RegistryError> {
+fn check_bystanders(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), RegistryError> {
     // Few packs have any, so this is hardly ever compiled.
     let earlier = LazyCell::new(|| CompiledCatalog::from(before.clone()));
-    for (pack, compiled) in after.packs().filter(|(pack, _)| before.packs.contains(pack)) {
+    for (pack, compiled) in after.packs().filter(|(pack, _)| has_pack(before, pack)) {
         let is_new = |mistake: &Finding| {
             let mut known =
-                earlier.packs().filter(|(known, _)| *known == pack).flat_map(|(_, it)| mistakes(it));
+                earlier.packs().filter(|(known, _)| known.name == pack.name).flat_map(|(_, it)| mistakes(it));
             known.all(|known| (&known.file, known.line) != (&mistake.file, mistake.line))
         };
         refuse(pack, mistakes(compiled).filter(is_new).collect())?;
@@ -173,7 +139,7 @@ fn refuse(pack: &PackDef, found: Vec<Finding>) -> Result<(), RegistryError> {
 }
 
 /// Refuses a catalogue in which a policy could not do its work.
-pub(crate) fn check_policies(after: &CompiledCatalog) -> Result<(), RegistryError> {
+fn check_policies(after: &CompiledCatalog) -> Result<(), RegistryError> {
     let (mut asked, all) = (Vec::<&Policy>::new(), after.policies());
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
@@ -301,13 +267,9 @@ fn unlike_list<'a>(pack: &'a [Arc<Policy>], all: &Policies) -> Option<(&'a Polic
     })
 }
 
-fn topic_of<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a TopicDef> {
-    catalog.topics.iter().find(|topic| topic.name.eq_ignore_ascii_case(name))
-}
-
 fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
     let name = &policy.kafka.as_ref()?.topic;
-    topic_of(catalog, name).is_none().then(|| Conflict {
+    catalog.topic(name).is_none().then(|| Conflict {
         about: name,
         message: format!(
             "the policy needs the topic {name}: to drop that, deploy the policy without [kafka]"
@@ -318,7 +280,7 @@ fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>>
 /// Its records would be acknowledged, and the policy would judge none.
 fn diverted_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
     let (name, procedure) = (&policy.kafka.as_ref()?.topic, &policy.procedure);
-    let topic = topic_of(catalog, name)?;
+    let topic = catalog.topic(name)?;
     let is_its_own =
         matches!(&topic.source, TopicSource::Procedure(runs) if runs.eq_ignore_ascii_case(procedure));
     (!is_its_own).then(|| Conflict {

@@ -161,9 +161,9 @@ pub fn check(registry: &Registry, pack: &PackDef) -> Result<(Registry, Vec<Findi
     }
 }
 
-/// Whether the server has put a file into a pack: it keeps the [`shadow`], the [`guards`] and the schema of
-/// its tables there, so that they change at one position of the log like the rules themselves. They are no
-/// part of the ruleset.
+/// Whether the server has put a file into a pack: it keeps the [`shadow`], the [`guards`], the schema of
+/// its tables and the list of its topics there, so that they change at one position of the log like the rules
+/// themselves. They are no part of the ruleset.
 pub fn is_attachment(file: &str) -> bool {
     file.starts_with('@')
 }

@@ -144,13 +144,35 @@ pub(crate) fn declaration_keys(pack: &PackDef) -> impl Iterator<Item = String> {
     declarations_of(schema_of(pack)).into_keys().chain(topic_keys(pack))
 }
 
-/// Whether a topic has come with a pack in force, or with a version of it that was rolled back.
-pub(crate) fn has_topic(pack: &PackDef, name: &str) -> bool {
-    let mut keys = declaration_keys(pack).chain(declarations_of(tables_schema_of(pack)).into_keys());
-    keys.any(|key| key.strip_prefix("topic ").is_some_and(|own| own.eq_ignore_ascii_case(name)))
+/// The attachment with a JSON list of the topics that a pack owns, if those are not just the ones it declares.
+pub(crate) const TOPICS_FILE: &str = "@topics.json";
+
+/// Whether a catalogue has that very pack, whichever topics it owns there.
+pub(crate) fn has_pack(catalog: &Catalog, pack: &PackDef) -> bool {
+    let counts = |(name, _): &&(String, String)| name != TOPICS_FILE;
+    let mut namesakes = catalog.packs.iter().filter(|known| known.name == pack.name);
+    namesakes.any(|known| known.files.iter().filter(counts).eq(pack.files.iter().filter(counts)))
 }
 
-/// Those of the topics that its policies name.
+/// The names of the topics that a pack's schema and its policies declare.
+pub(crate) fn topics(pack: &PackDef) -> impl Iterator<Item = String> {
+    topics_in(schema_of(pack)).chain(compile::topics_of(pack).into_iter().map(|(name, _)| name))
+}
+
+/// Those that a version has declared which was rolled back since.
+pub(crate) fn topics_of_undone_version(pack: &PackDef) -> impl Iterator<Item = String> {
+    pack.text(TABLES_FILE).into_iter().flat_map(topics_in)
+}
+
+fn topics_in(schema: &str) -> impl Iterator<Item = String> {
+    ddl::parse(schema).unwrap_or_default().topics.into_iter().map(|topic| topic.name)
+}
+
+pub(crate) fn is_topic_of_policy(pack: &PackDef, name: &str) -> bool {
+    compile::topics_of(pack).iter().any(|(topic, _)| topic.eq_ignore_ascii_case(name))
+}
+
+/// The keys of the topics that its policies name.
 pub(crate) fn topic_keys(pack: &PackDef) -> impl Iterator<Item = String> {
     compile::topics_of(pack).into_iter().map(|(topic, _)| format!("topic {topic}"))
 }

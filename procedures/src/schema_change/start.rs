@@ -2,7 +2,7 @@
 //! deployment would; what people have done to the running server stays unless they say something new of that
 //! very thing. Never knows: files.
 
-use super::{SchemaChange, SchemaChangeError, declared_last};
+use super::{SchemaChange, SchemaChangeError, Transfer, declared_last};
 use crate::{
     registry::Registry,
     rules::{
@@ -51,16 +51,22 @@ impl SchemaChange {
         let before = store.catalog().clone();
         let mut start = Start::new(store, &declared, &last);
         registry.declared().packs.iter().for_each(|pack| start.take(pack, given_us, now_us));
-        let Start { settled, later, record, kept_packs, .. } = start;
+        let Start { present, settled, later, record, kept_packs, .. } = start;
+        // A topic that is as the files made it, or as they say now, is theirs, whichever of them has it.
+        let is_free = |topic: &TopicDef, is_for_pack: bool| {
+            let key = format!("topic {}", topic.name);
+            !is_for_pack || [&last, &declared].iter().any(|files| files.get(&key) == present.get(&key))
+        };
         let plan = || {
             let mut after = ddl::declare_beside(&before, registry.declared(), &settled, &later)?;
             keep_attachments(&before, &mut after, now_us);
+            let topics = Transfer::new(&before, registry.declared(), &mut after, &is_free);
             let change = SchemaChange::new(registry, before.clone(), after, Some(record), now_us)?;
             let is_known = |pack: &PackDef| {
                 before.packs.iter().any(|known| rules::ruleset(known) == rules::ruleset(pack))
             };
             conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
-            check_topics(&change, registry, &last, |pack| !is_known(pack)).map_err(|error| {
+            topics.check(&change.after).map_err(|error| {
                 let hint = "To change what the server has, start it with its former files first";
                 SchemaChangeError::Declaration(format!("{}\n{hint}", error.to_string().trim_end()))
             })?;
@@ -75,39 +81,6 @@ impl SchemaChange {
         })?;
         Ok(Some(SchemaChange { kept_packs, ..change }))
     }
-}
-
-/// Refuses files that would take a topic from whoever has it. `last`: what the files said at the last start;
-/// a topic that is as they made it, or as they say now, is theirs.
-fn check_topics(
-    SchemaChange { before, after, .. }: &SchemaChange,
-    registry: &Registry,
-    last: &Declarations,
-    is_new: impl Fn(&PackDef) -> bool,
-) -> Result<(), SchemaChangeError> {
-    let (files, present) = (registry.declared(), LazyCell::new(|| ddl::declarations(before)));
-    let is_of_files = |topic: &TopicDef| {
-        let key = format!("topic {}", topic.name);
-        last.get(&key).is_some_and(|text| present.get(&key) == Some(text))
-    };
-    let is_free = |topic: &TopicDef| is_of_files(topic) || files.topics.contains(topic);
-    for pack in after.packs.iter().filter(|pack| is_new(pack)) {
-        conflicts::check_topics(registry, before, (pack, &pack_schema::declare(pack)?.0), after, is_free)?;
-    }
-    let is_changed = |old: &&TopicDef| after.topics.iter().any(|new| new.name == old.name && new != *old);
-    for topic in before.topics.iter().filter(is_changed).filter(|topic| !is_of_files(topic)) {
-        let has_it = |pack: &&PackDef| pack_schema::has_topic(pack, &topic.name);
-        // A pack's own files may say something else of its topic, and a schema file may not.
-        if let Some(owner) = after.packs.iter().filter(|pack| !is_new(pack)).find(has_it)
-            && !files.packs.iter().any(|pack| has_it(&pack))
-        {
-            let (name, remedy) = (&topic.name, conflicts::release_of(topic, owner));
-            let message =
-                format!("a schema file would change the topic {name} of a pack: name another, or {remedy}");
-            return Err(SchemaChangeError::Declaration(message));
-        }
-    }
-    Ok(conflicts::check_diversions(before, after)?)
 }
 
 /// Which declarations of the files are to be done.

@@ -172,7 +172,7 @@ fn of_stream(
 }
 
 fn of_topic(catalog: &Catalog, said: &TopicDef) -> Option<String> {
-    match catalog.topics.iter().find(|known| known.name.eq_ignore_ascii_case(&said.name)) {
+    match catalog.topic(&said.name) {
         Some(known) if known == said => None,
         Some(known) => {
             let (known, said_text) = (topic_text(catalog, known), topic_text(catalog, said));

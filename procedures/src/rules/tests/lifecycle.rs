@@ -77,6 +77,12 @@ impl Node {
         Ok(())
     }
 
+    /// Why a pack can't be deployed.
+    fn refusal(&self, pack: &PackDef) -> String {
+        let running = Registry::new().over(self.store.catalog().clone());
+        SchemaChange::by_pack(&running, pack, self.now_us).map(drop).expect_err("it is refused").to_string()
+    }
+
     fn is_warned(&self) -> bool {
         !rollback_warnings(self.store.catalog(), "things").is_empty()
     }
@@ -310,12 +316,12 @@ fn a_pack_whose_topic_was_dropped_neither_takes_it_back_nor_holds_up_the_next_ow
     let again = with_side("CREATE TOPIC side EXECUTE PROCEDURE things.insert;");
     let files = Registry::new().pack(&again).expect("a sound pack");
     let start = SchemaChange::by_schemas(&files, &node.store, GIVEN_AT_START, 9).map(drop);
-    let running = Registry::new().over(node.store.catalog().clone());
-    let deployment = SchemaChange::by_pack(&running, &again, 9).map(drop);
-    let by_ddl = SchemaChange::by_ddl(&running, "DROP TOPIC side; CREATE OPAQUE TOPIC side;", 9).map(drop);
-    for error in [start, deployment, by_ddl].map(|it| it.expect_err("it is taken").to_string()) {
-        assert!(error.contains("the topic side does not execute"), "{error}");
+    for error in [start.expect_err("it is taken").to_string(), node.refusal(&again)] {
+        assert!(error.contains("deploy pack others without it"), "{error}");
     }
+    let running = Registry::new().over(node.store.catalog().clone());
+    let by_ddl = SchemaChange::by_ddl(&running, "DROP TOPIC side; CREATE OPAQUE TOPIC side;", 9).map(drop);
+    assert!(by_ddl.expect_err("it is taken").to_string().contains("the topic side does not execute"));
     node.start(&other_pack("[kafka]\ntopic = 'renamed'"));
 }
 
@@ -346,4 +352,61 @@ fn to_name_a_compiled_procedure_gives_a_pack_no_right_to_its_topic() {
         let found = check(&server, &pack).map(drop).expect_err("the topic is the server's");
         assert!(found[0].message.contains("is not this pack's"), "{found:?}");
     }
+}
+
+#[test]
+fn a_schema_file_does_not_change_the_topic_of_a_pack_that_leaves_the_configuration() {
+    let mut node = Node::with(&with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC side;"));
+    let file = || Registry::new().schema("file", "CREATE OPAQUE PARTITIONED TOPIC side;", []).expect("sound");
+    let start = SchemaChange::by_schemas(&file(), &node.store, GIVEN_AT_START, 9).map(drop);
+    assert!(start.expect_err("the pack stays in force").to_string().contains("from pack things"));
+    node.start(&edited("", "", ""));
+    node.start_with(file().pack(&edited("", "", "")).expect("a sound pack"));
+    assert!(
+        node.refusal(&with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC side;")).contains("DROP TOPIC it")
+    );
+}
+
+#[test]
+fn a_dropped_topic_is_whoever_makes_it_next_unless_a_policy_needs_it() {
+    let with_side = |ddl: &str| with_ddl(edited("", "", ""), ddl);
+    let mut node = Node::with(&with_side("CREATE OPAQUE TOPIC side;"));
+    node.change(SchemaChange::by_ddl, "DROP TOPIC side; CREATE OPAQUE TOPIC side");
+    assert!(node.refusal(&with_side("CREATE OPAQUE PARTITIONED TOPIC side;")).contains("DROP TOPIC it"));
+    assert_eq!(deployments::history(&node.store, "things").len(), 1, "to lose a topic is no deployment");
+
+    node.change(SchemaChange::by_pack, &edited("", "", "[kafka]\ntopic = 'own'"));
+    node.change(SchemaChange::by_ddl, "DROP TOPIC own; CREATE TOPIC own EXECUTE PROCEDURE THINGS");
+    node.change(SchemaChange::by_pack, &edited("size > 5", "size > 6", "[kafka]\ntopic = 'own'"));
+}
+
+#[test]
+fn a_pack_keeps_a_topic_through_versions_without_it_and_through_a_shadow() {
+    let mut node = Node::with(&with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC side;"));
+    node.change(SchemaChange::by_pack, &edited("", "", ""));
+    node.shadow(&edited("size > 5", "size > 6", "")).expect("it may watch");
+    node.start(&edited("size > 5", "size > 7", ""));
+    assert!(node.refusal(&other_pack("[kafka]\ntopic = 'side'")).contains("from pack things"));
+    node.change(SchemaChange::by_pack, &edited("", "", "[kafka]\ntopic = 'side'"));
+}
+
+#[test]
+fn a_start_gives_a_pack_a_topic_of_nobody_that_its_files_declare_as_it_is() {
+    let with_side = |ddl: &str| with_ddl(edited("", "", ""), ddl);
+    let (plain, partitioned) =
+        (with_side("CREATE OPAQUE TOPIC side;"), with_side("CREATE OPAQUE PARTITIONED TOPIC side;"));
+    let mut node = Node::with(&edited("", "", ""));
+    node.change(SchemaChange::by_ddl, "CREATE OPAQUE TOPIC side");
+    node.change(SchemaChange::by_pack, &plain);
+    assert!(node.refusal(&partitioned).contains("DROP TOPIC it"), "a deployment does not");
+    node.start(&with_side("CREATE OPAQUE TOPIC side; -- now a file"));
+    node.change(SchemaChange::by_pack, &partitioned);
+}
+
+#[test]
+fn a_pack_gives_no_other_key_to_the_topic_of_an_administrator() {
+    let stream = "CREATE STREAM s (a INTEGER, b INTEGER); CREATE TOPIC USING STREAM s KEYS";
+    let mut node = Node::with(&edited("", "", ""));
+    node.change(SchemaChange::by_ddl, format!("{stream} (a)").as_str());
+    assert!(node.refusal(&with_ddl(edited("", "", ""), &format!("{stream} (b);"))).contains("DROP TOPIC it"));
 }

@@ -675,7 +675,7 @@ pub(super) fn other_pack(more: &str) -> PackDef {
 fn a_pack_takes_no_topic_of_somebody_else_s() {
     let first = with_ddl(edited("", "", "[kafka]\ntopic = 'own'"), "CREATE OPAQUE TOPIC side;");
     let (registry, _) = check(&Registry::new(), &first).expect("it may run");
-    let by_schema = with_ddl(other_pack(""), "CREATE OPAQUE TOPIC side;");
+    let by_schema = with_ddl(other_pack(""), "CREATE OPAQUE PARTITIONED TOPIC side;");
     let by_policy = |topic: &str| other_pack(&format!("[kafka]\ntopic = '{topic}'"));
     for (pack, file) in [(by_policy("own"), ".toml"), (by_policy("side"), ".toml"), (by_schema, ".sql")] {
         let found = check(&registry, &pack).map(drop).expect_err("the topic is taken");
@@ -692,12 +692,15 @@ fn a_pack_takes_no_topic_of_somebody_else_s() {
 }
 
 #[test]
-fn a_topic_that_no_pack_has_belongs_to_whoever_declares_what_it_executes() {
+fn a_pack_owns_the_topics_that_it_has_made_and_none_that_it_only_declares() {
     let own = "CREATE TOPIC rows_in EXECUTE PROCEDURE things.insert;";
     let ddl = "CREATE TABLE notes (id BIGINT); CREATE PROCEDURE Note AS INSERT INTO notes VALUES (?);";
     let of_server = "CREATE TOPIC notes_in EXECUTE PROCEDURE Note;";
     let server = Registry::new().schema("server", &format!("{ddl}{of_server}"), []).expect("a schema");
-    let found = check(&server, &with_ddl(edited("", "", ""), of_server)).map(drop).expect_err("no");
+    let (declaring, _) =
+        check(&server, &with_ddl(edited("", "", ""), of_server)).expect("it changes nothing");
+    let found = check(&declaring, &with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC notes_in;"));
+    let found = found.map(drop).expect_err("it is still the server's");
     assert!(found[0].message.contains("is not this pack's"), "{found:?}");
     let (first, _) = check(&server, &with_ddl(edited("", "", ""), own)).expect("it may run");
     let (second, _) = check(&first, &edited("", "", "")).expect("it leaves the topic behind");

@@ -188,7 +188,7 @@ fn depends(dependent: &str, drop: &Drop) -> DdlError {
 pub(in super::super) fn exists(catalog: &Catalog, drop: &Drop) -> Result<bool, DdlError> {
     let is_name = |name: &str| name.eq_ignore_ascii_case(&drop.name.text);
     Ok(match drop.kind {
-        DropKind::Topic => catalog.topics.iter().any(|topic| is_name(&topic.name)),
+        DropKind::Topic => catalog.topic(&drop.name.text).is_some(),
         DropKind::Procedure => catalog.procedures.iter().any(|procedure| is_name(&procedure.name)),
         DropKind::Pack => catalog.packs.iter().any(|pack| is_name(&pack.name)),
         DropKind::Task => catalog.tasks.iter().any(|task| is_name(&task.name)),

@@ -23,7 +23,7 @@ impl Builder {
     }
 
     pub(super) fn add_topic(&mut self, topic: TopicDef, at: Position) -> Result<(), DdlError> {
-        if self.catalog.topics.iter().any(|known| known.name.eq_ignore_ascii_case(&topic.name)) {
+        if self.catalog.topic(&topic.name).is_some() {
             return Err(DdlError::at(at, format!("there is a topic {} already", topic.name)));
         }
         self.catalog.topics.push(topic);
