@@ -134,3 +134,15 @@ fn its_net_thread_may_have_a_core_for_itself() {
         assert!(!starts_with_net(log[0]) && !starts_with_net(queries[0]), "{threads:?}");
     }
 }
+
+/// Few machines let a test do that, and on the others the node has to serve all the same.
+#[test]
+fn with_idle_poll_it_keeps_the_processors_awake_or_says_why_not() {
+    let polls = |server: &Server| {
+        let files = fs::read_dir(format!("/proc/{}/fd", server.process_id())).unwrap().flatten();
+        files.flat_map(|file| fs::read_link(file.path())).any(|path| path.ends_with("cpu_dma_latency"))
+    };
+    assert!(!polls(&Server::start()));
+    let server = Server::with(&Settings { keys: "idle_poll = true", ..Settings::default() });
+    assert_ne!(polls(&server), server.log().contains("idle_poll has no effect"), "{}", server.log());
+}

@@ -1,4 +1,5 @@
-//! What /proc and the operating system tell about this machine and about running processes.
+//! What /proc and the operating system tell about this machine and about running processes, and how
+//! the machine's memory and disk are brought into a known state before something is timed.
 
 use std::{
     convert::Infallible,

@@ -61,7 +61,8 @@ const SERVICE_NOTES: &str = "\
 `POST /api/v1/risk/assess`, one request at a time from each caller, over a connection that is kept. Answers a second are
 saturated; the other latencies are of an open loop at half that rate, from each request's intended time. Before that, so
 many random requests got the score, the level, the decision and the number of reasons of the published logic. `null` is the
-least that a durable service does, at Tollgate's half rate: its latencies are those of the machine.
+least that a durable service does, at Tollgate's half rate: its latencies are those of the machine. `tollgate-poll` has
+`idle_poll = true`, which keeps the processors from sleeping; they may sleep for all others.
 ";
 const ENGINE_NOTES: &str = "\
 In process, one thread each, the fastest pass over all payments. Windows slide: count and sum of what the payment's user

@@ -1,4 +1,5 @@
-//! A single value, away from its row. Used where speed does not matter: ad hoc SQL, loaders, HTTP, tests.
+//! A single value, away from its row. Events of policies, ad hoc SQL, loaders and HTTP use it; compiled
+//! procedures read their rows as they are.
 
 mod arithmetic;
 mod convert;

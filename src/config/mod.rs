@@ -74,6 +74,8 @@ pub struct Config {
     /// The net thread has the first core for itself: the log thread and all executors but the first keep off
     /// it.
     pub net_core: bool,
+    /// While the node runs, the machine's idle processors poll for work instead of sleeping.
+    pub idle_poll: bool,
     pub durability: Durability,
     #[serde(deserialize_with = "units::milliseconds")]
     pub sync_interval_ms: u64,
@@ -223,6 +225,7 @@ impl Default for Config {
             partitions: 4,
             executors: 0,
             net_core: false,
+            idle_poll: false,
             durability: Durability::Sync,
             sync_interval_ms: 200,
             listen: Listen::default(),

@@ -29,6 +29,7 @@ use crate::{
     },
     os::{
         clock,
+        idle_poll::IdlePoll,
         memory::MemoryThread,
         open_files,
         placement::{LOG_THREAD, NET_THREAD},
@@ -89,6 +90,7 @@ pub struct Node {
     net: NetThread,
     duties: Arc<LeaderDuties>,
     _exported: Arc<ExportedStreams>,
+    _idle_poll: Option<IdlePoll>,
     // Held as long as the server runs: one server per directory.
     _directory: DataDirectory,
 }
@@ -115,6 +117,7 @@ impl Node {
         // Data may have users, which is known only when it is read.
         reach::check(&config, config.names_users() || !directory.is_new() || directory.member.is_some())?;
         BackupThread::check(&config)?;
+        let idle_poll = config.idle_poll.then(IdlePoll::start).flatten();
         let listeners = Listeners::bind(&config.listen, config.net_core)?;
         let addresses = listeners.addresses()?;
         let peers = config
@@ -178,6 +181,7 @@ impl Node {
             net,
             duties,
             _exported: exported,
+            _idle_poll: idle_poll,
             _directory: directory,
         })
     }

@@ -23,6 +23,8 @@ use self::{
 pub(crate) enum Kind {
     /// Tollgate's service over HTTP, one that only syncs at the same rate, and its rules in process.
     Tollgate,
+    /// Tollgate's service with `idle_poll = true`, which needs the right to write to /dev/cpu_dma_latency.
+    TollgatePoll,
     /// The published service: FastAPI over Redis and PostgreSQL.
     Fastapi,
     /// Drools in process.
@@ -52,6 +54,7 @@ impl Kind {
     fn name(self) -> &'static str {
         match self {
             Kind::Tollgate => "tollgate",
+            Kind::TollgatePoll => "tollgate-poll",
             Kind::Fastapi => "fastapi",
             Kind::Drools => "drools",
             Kind::Esper => "esper",
@@ -69,6 +72,11 @@ impl Kind {
                 figures.services.push(service::null::run(&own, &plan.service, &plan.options.directory)?);
                 let engine = engines::tollgate::Tollgate::start()?;
                 engines::run(name, &engine, &plan.engines, &mut figures.engines)?;
+            }
+            Kind::TollgatePoll => {
+                let options = Options { idle_poll: true, ..plan.options.clone() };
+                let node = service::tollgate::Tollgate::start(&options)?;
+                figures.services.push(service::run(name, &node, &plan.service)?);
             }
             Kind::Fastapi => figures.services.push(service::run(name, &FastApi::start()?, &plan.service)?),
             Kind::Drools => engines::run(name, &Drools::start()?, &plan.engines, &mut figures.engines)?,

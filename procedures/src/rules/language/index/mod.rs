@@ -2,7 +2,7 @@
 //!
 //! Each condition is written as cases: `a && (b || c)` has the cases `a && b` and `a && c`. For each value
 //! that conditions compare with constants, a [`Feature`] knows which cases a value of today allows. What all
-//! features allow holds; comparisons of other forms are the case's `rest` and evaluated only then.
+//! features allow holds; comparisons of other forms are the case's `others` and evaluated only then.
 
 mod build;
 mod feature;
