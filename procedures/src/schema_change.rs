@@ -90,7 +90,7 @@ impl SchemaChange {
         let mut after = (**registry.catalog()).clone();
         let warnings = ddl::change(&mut after, text)?;
         pack_schema::drop_former_topics(registry.catalog(), &mut after);
-        topic_owners::release(registry.catalog(), &mut after, &ddl::dropped_topics(text));
+        topic_owners::release(&mut after, &ddl::dropped_topics(registry.catalog(), text));
         let change = SchemaChange::new(registry, registry.catalog().clone(), after, None, now_us)?;
         conflicts::check_change(&change.before, &change.after)?;
         Ok((change, warnings))
@@ -161,7 +161,7 @@ impl SchemaChange {
     /// The records of each topic that its text drops go with it. `logs_of` gives the numbers under which
     /// those of a name are kept.
     pub fn delete_records(&mut self, text: &str, logs_of: impl Fn(&str) -> [i64; 2]) {
-        let dropped = ddl::dropped_topics(text);
+        let dropped = ddl::dropped_topics(&self.before, text);
         let stays = |name: &str| {
             self.after.topics.iter().any(|topic| topic.name == name)
                 && !dropped.contains(&name.to_ascii_uppercase())
@@ -180,7 +180,7 @@ impl SchemaChange {
         let (declared, warnings) = pack_schema::declare(pack)?;
         let before = registry.catalog();
         let mut after = ddl::declare(before, &declared, known)?;
-        let topics = Transfer::new(before, &declared, &mut after, &|_, _| false);
+        let topics = Transfer::apply(before, &declared, &mut after, |_| false);
         let change = SchemaChange::new(registry, before.clone(), after, None, now_us)?;
         conflicts::check_tables(before, pack, &declared)?;
         topics.check(&change.after)?;

@@ -1,5 +1,6 @@
 //! Has the machine's idle processors poll for work instead of sleeping. A host gives a virtual processor that
-//! sleeps to others, and may take milliseconds to give it back (docs/DESIGN.md). Never knows: what the work is.
+//! sleeps to others, and may take milliseconds to give it back (docs/DESIGN.md).
+//! Never knows: what the work is.
 
 use anyhow::{Context as _, Result, ensure};
 use std::{

@@ -1,8 +1,10 @@
-//! The tables and topics that come with a pack: what its `schema.sql` declares, and which of that a new
-//! version, a rollback or a start does again. Never knows: rows, or what rules say.
+//! The tables and topics that come with a pack: what its `schema.sql` declares, which of that a new version,
+//! a rollback or a start does again, and its record of the topics that it owns. Never knows: rows, or what
+//! rules say.
 
 use super::{Finding, TEST_SUFFIX, compile};
 use crate::registry::RegistryError;
+use std::collections::BTreeSet;
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicDef, TopicSource},
     ddl::{self, DdlError, DdlWarning, Declarations},
@@ -75,7 +77,7 @@ pub(crate) fn has_same_schema(pack: &PackDef, in_force: &PackDef) -> bool {
 pub(crate) fn declarations_in_force(data: &Catalog, in_force: &PackDef, next: &PackDef) -> Declarations {
     // Whoever changes only rules after a rollback does not mean the tables, and may not be allowed to.
     let Some(undone) = in_force.text(TABLES_FILE).filter(|_| !has_same_schema(next, in_force)) else {
-        return declarations(data, Declarations::new(), schema_of(in_force));
+        return declarations(data, Declarations::new(), Some(in_force));
     };
     let [undone, own, wanted] =
         [undone, schema_of(in_force), schema_of(next)].map(|it| ddl::parse(it).unwrap_or_default());
@@ -88,7 +90,7 @@ pub(crate) fn declarations_in_force(data: &Catalog, in_force: &PackDef, next: &P
             settled.remove(&format!("table {}", table.name));
         }
     }
-    declarations(data, settled, schema_of(in_force))
+    declarations(data, settled, Some(in_force))
 }
 
 /// What is not done when only the rules of a pack take the place of those in force.
@@ -97,15 +99,18 @@ pub(crate) fn declarations_beside_rules(
     pack: &PackDef,
     in_force: Option<&PackDef>,
 ) -> Declarations {
-    declarations(data, declarations_of(schema_of(pack)), in_force.map_or("", schema_of))
+    declarations(data, declarations_of(schema_of(pack)), in_force)
 }
 
-/// What two schemas declare, as far as the data still has it. The first one counts where both do, but for
-/// topics that execute a procedure: those are the way to the rules.
-fn declarations(data: &Catalog, mut first: Declarations, of_rules: &str) -> Declarations {
-    let mut declared = declarations_of(of_rules);
-    for topic in data.topics.iter().filter(|topic| matches!(topic.source, TopicSource::Procedure(_))) {
-        first.remove(&format!("topic {}", topic.name));
+/// What a schema and a pack in force declare, as far as the data still has it. The first one counts where
+/// both do, but for the pack's topics that execute a procedure: those are the way to the rules.
+fn declarations(data: &Catalog, mut first: Declarations, in_force: Option<&PackDef>) -> Declarations {
+    let mut declared = declarations_of(in_force.map_or("", schema_of));
+    let own = in_force.map(own_topics).unwrap_or_default();
+    for topic in own.iter().filter_map(|name| data.topic(name)) {
+        if matches!(topic.source, TopicSource::Procedure(_)) {
+            first.remove(&format!("topic {}", topic.name));
+        }
     }
     declared.extend(first);
     let present = ddl::declarations(data);
@@ -144,8 +149,8 @@ pub(crate) fn declaration_keys(pack: &PackDef) -> impl Iterator<Item = String> {
     declarations_of(schema_of(pack)).into_keys().chain(topic_keys(pack))
 }
 
-/// The attachment with a JSON list of the topics that a pack owns, if those are not just the ones it declares.
-pub(crate) const TOPICS_FILE: &str = "@topics.json";
+/// The attachment with a JSON list of the topics that a pack owns, if those are not the ones it declares.
+const TOPICS_FILE: &str = "@topics.json";
 
 /// Whether a catalogue has that very pack, whichever topics it owns there.
 pub(crate) fn has_pack(catalog: &Catalog, pack: &PackDef) -> bool {
@@ -154,22 +159,35 @@ pub(crate) fn has_pack(catalog: &Catalog, pack: &PackDef) -> bool {
     namesakes.any(|known| known.files.iter().filter(counts).eq(pack.files.iter().filter(counts)))
 }
 
-/// The names of the topics that a pack's schema and its policies declare.
-pub(crate) fn topics(pack: &PackDef) -> impl Iterator<Item = String> {
-    topics_in(schema_of(pack)).chain(compile::topics_of(pack).into_iter().map(|(name, _)| name))
+/// The names of the topics that a pack's schema and its policies declare, in upper case.
+pub(crate) fn declared_topics(pack: &PackDef) -> BTreeSet<String> {
+    topics_in(schema_of(pack)).chain(topics_of_policies(pack)).collect()
 }
 
-/// Those that a version has declared which was rolled back since.
-pub(crate) fn topics_of_undone_version(pack: &PackDef) -> impl Iterator<Item = String> {
-    pack.text(TABLES_FILE).into_iter().flat_map(topics_in)
+/// Those that its policies name.
+pub(crate) fn topics_of_policies(pack: &PackDef) -> BTreeSet<String> {
+    compile::topics_of(pack).into_iter().map(|(name, _)| name.to_ascii_uppercase()).collect()
+}
+
+/// Those that a pack in force owns. Without a record they are what it declares, and what a version has
+/// declared that was rolled back since.
+pub(crate) fn own_topics(pack: &PackDef) -> BTreeSet<String> {
+    pack.text(TOPICS_FILE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_else(|| {
+        let undone = pack.text(TABLES_FILE).into_iter().flat_map(topics_in);
+        undone.chain(declared_topics(pack)).collect()
+    })
+}
+
+pub(crate) fn set_own_topics(pack: &mut PackDef, topics: BTreeSet<String>) {
+    pack.files.retain(|(name, _)| name != TOPICS_FILE);
+    if topics != own_topics(pack) {
+        pack.files.push((TOPICS_FILE.to_string(), serde_json::Value::from_iter(topics).to_string()));
+        pack.files.sort_unstable();
+    }
 }
 
 fn topics_in(schema: &str) -> impl Iterator<Item = String> {
-    ddl::parse(schema).unwrap_or_default().topics.into_iter().map(|topic| topic.name)
-}
-
-pub(crate) fn is_topic_of_policy(pack: &PackDef, name: &str) -> bool {
-    compile::topics_of(pack).iter().any(|(topic, _)| topic.eq_ignore_ascii_case(name))
+    ddl::parse(schema).unwrap_or_default().topics.into_iter().map(|topic| topic.name.to_ascii_uppercase())
 }
 
 /// The keys of the topics that its policies name.

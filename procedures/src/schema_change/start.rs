@@ -52,15 +52,17 @@ impl SchemaChange {
         let mut start = Start::new(store, &declared, &last);
         registry.declared().packs.iter().for_each(|pack| start.take(pack, given_us, now_us));
         let Start { present, settled, later, record, kept_packs, .. } = start;
-        // A topic that is as the files made it, or as they say now, is theirs, whichever of them has it.
-        let is_free = |topic: &TopicDef, is_for_pack: bool| {
-            let key = format!("topic {}", topic.name);
-            !is_for_pack || [&last, &declared].iter().any(|files| files.get(&key) == present.get(&key))
+        // A pack gets a topic only if it is as the files made it, or as they say now.
+        let packs = registry.declared().packs.iter();
+        let of_packs = BTreeSet::from_iter(packs.flat_map(pack_schema::declaration_keys));
+        let is_free = |topic: &TopicDef| {
+            let key = ddl::topic_key(topic);
+            !of_packs.contains(&key) || [&last, &declared].iter().any(|it| it.get(&key) == present.get(&key))
         };
         let plan = || {
             let mut after = ddl::declare_beside(&before, registry.declared(), &settled, &later)?;
             keep_attachments(&before, &mut after, now_us);
-            let topics = Transfer::new(&before, registry.declared(), &mut after, &is_free);
+            let topics = Transfer::apply(&before, registry.declared(), &mut after, is_free);
             let change = SchemaChange::new(registry, before.clone(), after, Some(record), now_us)?;
             let is_known = |pack: &PackDef| {
                 before.packs.iter().any(|known| rules::ruleset(known) == rules::ruleset(pack))

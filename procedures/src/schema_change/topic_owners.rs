@@ -5,7 +5,7 @@
 use super::SchemaChangeError;
 use crate::rules::{
     CompiledCatalog, conflicts,
-    pack_schema::{self, TOPICS_FILE},
+    pack_schema::{self, declared_topics, has_pack, own_topics, topics_of_policies},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_schema::catalog::{Catalog, PackDef, TableKind, TopicDef, TopicSource};
@@ -13,44 +13,17 @@ use tollgate_schema::catalog::{Catalog, PackDef, TableKind, TopicDef, TopicSourc
 /// The names of packs, by the names of their topics in upper case.
 type PackNames = BTreeMap<String, String>;
 
-fn key(topic: &str) -> String {
-    topic.to_ascii_uppercase()
+/// Each of some packs' topics, with the name of its pack. Of several packs, the last one has it.
+fn by_topic<'a>(
+    packs: impl IntoIterator<Item = &'a PackDef>,
+    topics_of: impl Fn(&PackDef) -> BTreeSet<String>,
+) -> PackNames {
+    let of_pack = |pack: &'a PackDef| topics_of(pack).into_iter().map(|topic| (topic, pack.name.clone()));
+    packs.into_iter().flat_map(of_pack).collect()
 }
 
-/// The topics that a pack owns, as far as they are there. Most packs have no record, for they own just what
-/// they declare.
-fn claims(pack: &PackDef) -> BTreeSet<String> {
-    pack.text(TOPICS_FILE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_else(|| {
-        let declared = pack_schema::topics(pack).chain(pack_schema::topics_of_undone_version(pack));
-        declared.map(|topic| key(&topic)).collect()
-    })
-}
-
-fn record(pack: &mut PackDef, topics: BTreeSet<String>) {
-    pack.files.retain(|(name, _)| name != TOPICS_FILE);
-    if topics != claims(pack) {
-        pack.files.push((TOPICS_FILE.to_string(), serde_json::Value::from_iter(topics).to_string()));
-        pack.files.sort_unstable();
-    }
-}
-
-/// Packs of an earlier release may both claim a topic. It is the one's whose policy needs it.
-fn owners(catalog: &Catalog) -> PackNames {
-    let mut owners = PackNames::new();
-    for pack in &catalog.packs {
-        for topic in claims(pack) {
-            if !owners.contains_key(&topic) || pack_schema::is_topic_of_policy(pack, &topic) {
-                owners.insert(topic, pack.name.clone());
-            }
-        }
-    }
-    owners
-}
-
-fn declarers(catalog: &Catalog) -> PackNames {
-    let of_pack =
-        |pack: &PackDef| Vec::from_iter(pack_schema::topics(pack).map(|it| (key(&it), pack.name.clone())));
-    catalog.packs.iter().flat_map(of_pack).collect()
+fn upper_name(topic: &TopicDef) -> String {
+    topic.name.to_ascii_uppercase()
 }
 
 /// All that is said of a topic. The columns of its key are kept with its stream.
@@ -67,19 +40,14 @@ fn definition<'a>(catalog: &'a Catalog, name: &str) -> Option<(&'a TopicDef, Vec
 }
 
 /// Takes from their packs the topics that DDL has dropped, also if it has made them again. That of a policy
-/// stays its pack's. `dropped`: the names in its `DROP TOPIC`s, in upper case.
-pub(super) fn release(before: &Catalog, after: &mut Catalog, dropped: &[String]) {
-    let mut gone = BTreeSet::from_iter(dropped.iter().cloned());
-    gone.extend(before.topics.iter().filter(|it| after.topic(&it.name).is_none()).map(|it| key(&it.name)));
-    for pack in after.packs.iter_mut().filter(|_| !gone.is_empty()) {
-        let mut topics = claims(pack);
-        topics.retain(|topic| !gone.contains(topic) || pack_schema::is_topic_of_policy(pack, topic));
-        record(pack, topics);
+/// stays its pack's. `dropped`: their names, in upper case.
+pub(super) fn release(after: &mut Catalog, dropped: &[String]) {
+    for pack in after.packs.iter_mut().filter(|_| !dropped.is_empty()) {
+        let (mut topics, of_policies) = (own_topics(pack), topics_of_policies(pack));
+        topics.retain(|topic| !dropped.contains(topic) || of_policies.contains(topic));
+        pack_schema::set_own_topics(pack, topics);
     }
 }
-
-/// Whether a topic that no pack needs may go to a pack, if that is `true`, or else to a schema file.
-pub(super) type IsFree<'a> = &'a dyn Fn(&TopicDef, bool) -> bool;
 
 /// What the files of a deployment or a start do to the topics that are there.
 pub(super) struct Transfer<'a> {
@@ -88,77 +56,66 @@ pub(super) struct Transfer<'a> {
     declared: &'a Catalog,
     owners: PackNames,
     declarers: PackNames,
-    /// The packs of which the files bring another version.
-    new_packs: BTreeSet<String>,
-    /// The topics that the files may not change.
+    /// The topics that the files may not change, in upper case.
     foreign: BTreeSet<String>,
 }
 
 impl<'a> Transfer<'a> {
     /// Takes the topics of former policies out of `after`, and records there whose the others are.
-    pub(super) fn new(
+    /// `is_free`: whether the files may have a topic that no pack declares.
+    pub(super) fn apply(
         before: &'a Catalog,
         declared: &'a Catalog,
         after: &mut Catalog,
-        is_free: IsFree<'_>,
+        is_free: impl Fn(&TopicDef) -> bool,
     ) -> Transfer<'a> {
         pack_schema::drop_former_topics(before, after);
-        let new_packs = after.packs.iter().filter(|pack| !pack_schema::has_pack(before, pack));
-        let mut transfer = Transfer {
-            before,
-            declared,
-            owners: owners(before),
-            declarers: declarers(declared),
-            new_packs: new_packs.map(|pack| pack.name.clone()).collect(),
-            foreign: BTreeSet::new(),
+        let mut owners = by_topic(&before.packs, own_topics);
+        // Packs of an earlier release may both claim a topic. It is the one's whose policy needs it.
+        owners.extend(by_topic(&before.packs, topics_of_policies));
+        let declarers = by_topic(&declared.packs, declared_topics);
+        let next_versions = BTreeMap::from_iter(
+            after.packs.iter().map(|pack| (&pack.name, (!has_pack(before, pack), declared_topics(pack)))),
+        );
+        let may_change = |topic: &&TopicDef| {
+            let (name, is_free) = (upper_name(topic), is_free(topic));
+            let owner = owners.get(&name);
+            let Some((is_new, kept)) = owner.and_then(|it| next_versions.get(it)) else { return is_free };
+            // A start may bring new files for two packs, of which one gives its topic to the other.
+            declarers.get(&name) == owner || (is_free || *is_new) && !kept.contains(&name)
         };
-        let foreign = before.topics.iter().filter(|topic| !transfer.may_change(topic, after, is_free));
-        transfer.foreign = foreign.map(|topic| key(&topic.name)).collect();
+        let foreign: BTreeSet<_> =
+            before.topics.iter().filter(|it| !may_change(it)).map(upper_name).collect();
+        let taken = &BTreeSet::from_iter(declared.topics.iter().map(upper_name)) - &foreign;
+        let next_owner = |topic: &String| if taken.contains(topic) { &declarers } else { &owners }.get(topic);
         for pack in &mut after.packs {
-            let topics = after.topics.iter().filter(|it| transfer.next_owner(&it.name) == Some(&pack.name));
-            let topics = topics.map(|topic| key(&topic.name)).collect();
-            record(pack, topics);
+            let own = after.topics.iter().map(upper_name).filter(|it| next_owner(it) == Some(&pack.name));
+            let own = own.collect();
+            pack_schema::set_own_topics(pack, own);
         }
-        transfer
-    }
-
-    fn may_change(&self, topic: &TopicDef, after: &Catalog, is_free: IsFree<'_>) -> bool {
-        let name = key(&topic.name);
-        let (owner, declarer) = (self.owners.get(&name), self.declarers.get(&name));
-        let is_free = is_free(topic, declarer.is_some());
-        let Some(owner) = after.packs.iter().find(|pack| Some(&pack.name) == owner) else { return is_free };
-        // A start may bring new files for two packs, of which one gives its topic to the other.
-        declarer == Some(&owner.name)
-            || (is_free || self.new_packs.contains(&owner.name))
-                && pack_schema::topics(owner).all(|own| key(&own) != name)
-    }
-
-    fn next_owner(&self, topic: &str) -> Option<&String> {
-        let name = key(topic);
-        let goes_to_files = self.declared.topic(topic).is_some() && !self.foreign.contains(&name);
-        if goes_to_files { &self.declarers } else { &self.owners }.get(&name)
+        Transfer { before, declared, owners, declarers, foreign }
     }
 
     /// Refuses to change a topic for anybody but its owner. Nor does a new policy get it, for that says how
     /// its records are read, and takes it along when it goes.
     pub(super) fn check(&self, after: &CompiledCatalog) -> Result<(), SchemaChangeError> {
-        for name in self.before.topics.iter().map(|it| &it.name).filter(|it| self.foreign.contains(&key(it)))
-        {
-            let pack = pack_of(self.declared, self.declarers.get(&key(name)));
-            let is_for_policy = |pack: &PackDef| {
-                self.new_packs.contains(&pack.name) && pack_schema::is_topic_of_policy(pack, name)
-            };
-            if definition(self.before, name) != definition(after, name) || pack.is_some_and(is_for_policy) {
-                return Err(self.refusal(name, pack, after));
-            }
-        }
-        Ok(())
+        let new_packs = after.packs.iter().filter(|pack| !has_pack(self.before, pack));
+        let of_new_policies = by_topic(new_packs, topics_of_policies);
+        let is_taken = |topic: &&TopicDef| {
+            self.foreign.contains(&upper_name(topic))
+                && (of_new_policies.contains_key(&upper_name(topic))
+                    || definition(self.before, &topic.name) != definition(after, &topic.name))
+        };
+        self.before.topics.iter().find(is_taken).map_or(Ok(()), |topic| Err(self.refusal(topic, after)))
     }
 
-    fn refusal(&self, topic: &str, pack: Option<&PackDef>, after: &CompiledCatalog) -> SchemaChangeError {
-        let remedy = match pack_of(self.before, self.owners.get(&key(topic))) {
+    fn refusal(&self, topic: &TopicDef, after: &CompiledCatalog) -> SchemaChangeError {
+        let (name, upper) = (&topic.name, upper_name(topic));
+        let pack = pack_of(self.declared, self.declarers.get(&upper));
+        let remedy = match pack_of(self.before, self.owners.get(&upper)) {
             None => "DROP TOPIC it with its records".to_string(),
-            Some(owner) if pack_schema::is_topic_of_policy(owner, topic) => {
+            // One of its schema stays behind a deployment, and is then free for a schema file only.
+            Some(owner) if pack.is_none() || topics_of_policies(owner).contains(&upper) => {
                 format!("deploy pack {0} without it, or DROP PACK {0}", owner.name)
             }
             Some(owner) => {
@@ -166,12 +123,12 @@ impl<'a> Transfer<'a> {
             }
         };
         let Some(pack) = pack else {
-            let message = format!("these files would change the topic {topic}, which is not theirs");
+            let message = format!("these files would change the topic {name}, which is not theirs");
             return SchemaChangeError::Declaration(format!("{message}: name another, or {remedy}"));
         };
         let message =
-            format!("the topic {topic} is there already, and is not this pack's: name another, or {remedy}");
-        conflicts::about_topic(pack, topic, message, after).into()
+            format!("the topic {name} is there already, and is not this pack's: name another, or {remedy}");
+        conflicts::about_topic(pack, name, message, after).into()
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
     },
     statement::{Column, CreateTable, Name, Statement},
 };
-use crate::catalog::{Catalog, TableDef, TableKind, Ttl};
+use crate::catalog::{Catalog, TableDef, TableKind, TopicDef, TopicSource, Ttl};
 
 /// What schemas say of each table and of all else that has a name: canonical DDL by kind and name.
 pub type Declarations = BTreeMap<String, String>;
@@ -23,6 +23,14 @@ pub type Declarations = BTreeMap<String, String>;
 pub fn declarations(catalog: &Catalog) -> Declarations {
     let tables = catalog.tables.iter().map(|table| (table_key(table), whole_table_text(catalog, table)));
     tables.chain(rowless(catalog).into_iter().flatten()).collect()
+}
+
+/// The key of the declaration that says what a topic is: that of its stream, if this is exported to it.
+pub fn topic_key(topic: &TopicDef) -> String {
+    match &topic.source {
+        TopicSource::Stream(stream) if !stream.eq_ignore_ascii_case(&topic.name) => format!("table {stream}"),
+        _ => format!("topic {}", topic.name),
+    }
 }
 
 fn table_key(table: &TableDef) -> String {

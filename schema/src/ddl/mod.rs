@@ -25,13 +25,13 @@ mod tests;
 mod tokens;
 
 pub use compare::difference;
-pub use declare::{Declarations, change_warnings, declarations, declare, declare_beside};
+pub use declare::{Declarations, change_warnings, declarations, declare, declare_beside, topic_key};
 pub use error::{DdlError, DdlWarning, Position};
 pub use migration::{Migration, migration};
 pub use render::{pack_text, public_statements, render, table_clauses, table_text};
 pub use script::{FindFile, Piece, PieceKind, Source, call_of, in_their_places, pieces};
 
-use crate::catalog::{Catalog, INTERNAL_PREFIX};
+use crate::catalog::{Catalog, INTERNAL_PREFIX, TopicSource};
 use statement::{DropKind, Name, Statement};
 
 /// A DDL text is at most this long: it arrives over the wire too.
@@ -96,12 +96,21 @@ pub fn warnings(text: &str) -> Vec<DdlWarning> {
     warnings
 }
 
-/// The topics that a text of DDL drops by their names, in upper case, also if it makes them anew.
-pub fn dropped_topics(text: &str) -> Vec<String> {
-    names_in(text, |statement| match statement {
-        Statement::Drop(drop) if drop.kind == DropKind::Topic => Some(drop.name),
-        _ => None,
-    })
+/// The topics of a catalogue that a text of DDL drops, by their names or with their streams, in upper case;
+/// also if it makes them anew.
+pub fn dropped_topics(catalog: &Catalog, text: &str) -> Vec<String> {
+    let [topics, streams] = [DropKind::Topic, DropKind::Stream].map(|kind| {
+        names_in(text, |statement| match statement {
+            Statement::Drop(drop) if drop.kind == kind => Some(drop.name),
+            _ => None,
+        })
+    });
+    let dropped = catalog.topics.iter().filter_map(|topic| {
+        let name = topic.name.to_ascii_uppercase();
+        let loses_stream = matches!(&topic.source, TopicSource::Stream(stream) if streams.contains(stream));
+        (loses_stream || topics.contains(&name)).then_some(name)
+    });
+    dropped.collect()
 }
 
 /// The topics that a text of DDL makes, in upper case.

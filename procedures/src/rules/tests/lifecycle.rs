@@ -288,7 +288,7 @@ fn a_start_gives_a_pack_only_a_topic_that_nobody_else_keeps() {
         let error = refusal(&both(&with_topic("first"), topic));
         assert!(error.contains(remedy) && error.ends_with("with its former files first"), "{error}");
     }
-    for (topic, remedy) in [("deployed", "DROP PACK things"), ("side", "from pack things by DROP TOPIC")] {
+    for (topic, remedy) in [("deployed", "DROP PACK things"), ("side", "deploy pack things without it")] {
         let of_file = Registry::new().schema("file", &format!("CREATE OPAQUE TOPIC {topic};"), []);
         assert!(refusal(&of_file.expect("a schema")).contains(remedy), "{topic}");
     }
@@ -359,7 +359,7 @@ fn a_schema_file_does_not_change_the_topic_of_a_pack_that_leaves_the_configurati
     let mut node = Node::with(&with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC side;"));
     let file = || Registry::new().schema("file", "CREATE OPAQUE PARTITIONED TOPIC side;", []).expect("sound");
     let start = SchemaChange::by_schemas(&file(), &node.store, GIVEN_AT_START, 9).map(drop);
-    assert!(start.expect_err("the pack stays in force").to_string().contains("from pack things"));
+    assert!(start.expect_err("the pack stays in force").to_string().contains("DROP PACK things"));
     node.start(&edited("", "", ""));
     node.start_with(file().pack(&edited("", "", "")).expect("a sound pack"));
     assert!(
@@ -409,4 +409,39 @@ fn a_pack_gives_no_other_key_to_the_topic_of_an_administrator() {
     let mut node = Node::with(&edited("", "", ""));
     node.change(SchemaChange::by_ddl, format!("{stream} (a)").as_str());
     assert!(node.refusal(&with_ddl(edited("", "", ""), &format!("{stream} (b);"))).contains("DROP TOPIC it"));
+}
+
+#[test]
+fn a_start_gives_a_pack_no_topic_that_an_administrator_s_stream_is_exported_to() {
+    let stream = |to: &str| format!("CREATE STREAM s EXPORT TO TOPIC {to} (a INTEGER, b INTEGER);");
+    let mut node = Node::with(&edited("", "", ""));
+    node.change(SchemaChange::by_ddl, stream("t WITH KEY (a)").as_str());
+    for other in ["t WITH KEY (b)", "u"] {
+        let files =
+            Registry::new().pack(&with_ddl(edited("", "", ""), &stream(other))).expect("a sound pack");
+        let start = SchemaChange::by_schemas(&files, &node.store, GIVEN_AT_START, 9).map(drop);
+        assert!(start.expect_err(other).to_string().contains("DROP TOPIC it"), "{other}");
+    }
+}
+
+#[test]
+fn a_topic_that_goes_with_its_stream_is_no_longer_its_pack_s() {
+    let ddl =
+        |keys: &str| format!("CREATE STREAM s (a INTEGER, b INTEGER); CREATE TOPIC USING STREAM s {keys};");
+    let mut node = Node::with(&with_ddl(edited("", "", ""), &ddl("")));
+    node.change(SchemaChange::by_ddl, format!("DROP STREAM s CASCADE; {}", ddl("KEYS (a)")).as_str());
+    assert!(node.refusal(&with_ddl(edited("", "", ""), &ddl("KEYS (b)"))).contains("DROP TOPIC it"));
+}
+
+#[test]
+fn a_rollback_leaves_a_topic_that_is_no_longer_the_pack_s() {
+    let with_side = |verb: &str| {
+        with_ddl(edited("", "", ""), &format!("CREATE TOPIC side EXECUTE PROCEDURE things.{verb};"))
+    };
+    let mut node = Node::with(&with_side("delete"));
+    node.change(SchemaChange::by_ddl, "DROP PACK things");
+    node.change(SchemaChange::by_pack, &with_side("delete"));
+    let before = node.store.catalog().topics.clone();
+    node.roll_back(&with_side("insert"));
+    assert!(node.has(&with_side("insert")) && node.store.catalog().topics == before);
 }
