@@ -80,7 +80,9 @@ fn text(explained: &Json) -> String {
     let remarks = explained["remarks"].as_array().into_iter().flatten().filter_map(Json::as_str);
     text.extend(remarks.map(|remark| format!("\n{}\n", shown(remark))));
     if with(Json::Null).next().is_some() {
-        text.push_str("\ncould not be judged, for a value is missing (?), or a computation overflows or divides by zero:\n");
+        text.push_str(
+            "\ncould not be judged, for a value is missing, or a computation overflows or divides by zero:\n",
+        );
     }
     for rule in with(Json::Null) {
         text.push_str(&format!("  {}\n", of(rule, "name")));
@@ -116,6 +118,8 @@ fn parts<'a>(rule: &'a Json, holds: &'a Json) -> impl Iterator<Item = String> {
 fn seen(part: &Json) -> String {
     let pairs = part["seen"].as_array().into_iter().flatten();
     let pairs = pairs.filter_map(|pair| Some((pair[0].as_str()?, pair[1].as_str()?)));
+    // The explanation has a question mark in the place of a value that is not known.
+    let pairs = pairs.map(|(what, value)| (what, if value == "?" { "missing" } else { value }));
     let pairs: Vec<String> =
         pairs.map(|(what, value)| format!("{} is {}", shown(what), shown(value))).collect();
     if pairs.is_empty() { String::new() } else { format!("   ({})", pairs.join(", ")) }

@@ -153,7 +153,8 @@ fn long_call_text(call: &Json) -> String {
 fn details(health: &Json, parts: &mut Vec<String>) {
     for (key, value) in health.as_object().into_iter().flatten() {
         match (key.as_str(), value) {
-            ("status" | "timestamp_us" | "writes_refused", _) | (_, Json::Array(_) | Json::Null) => {}
+            ("status" | "timestamp" | "timestamp_us" | "writes_refused", _)
+            | (_, Json::Array(_) | Json::Null) => {}
             ("uptime_s", _) => parts.push(format!("up {}", duration_text(value.as_u64().unwrap_or(0)))),
             (_, Json::Object(_)) => details(value, parts),
             (key, Json::String(text)) => parts.push(format!("{key} {text}")),

@@ -129,7 +129,7 @@ fn of_several_decisions_by_one_id_the_strictest_is_explained_and_all_are_named()
     post(&server, "/api/v1/risk/assess", &nowhere);
     // Its id is also the last word of another path.
     let unjudged = ask(&server, &["explain", "summary"]);
-    assert!(unjudged.contains("  risky_country\n") && unjudged.contains("country is ?"), "{unjudged}");
+    assert!(unjudged.contains("  risky_country\n") && unjudged.contains("country is missing"), "{unjudged}");
 }
 
 /// The newest decisions that a query asks for: their events, the newest first.
@@ -269,4 +269,17 @@ fn whoever_follows_the_cursor_misses_no_decision_while_all_partitions_decide() {
     callers.into_iter().for_each(|caller| caller.join().expect("all are answered"));
     poll();
     assert_eq!(listed.len(), CALLERS * EVENTS);
+}
+
+#[test]
+fn an_event_that_came_after_a_decision_is_no_part_of_its_history() {
+    let server = Server::with(&Settings { packs: vec![folder("bonus")], ..Settings::default() });
+    for (id, hours_ago) in [("c1", 2), ("c2", 1), ("late", 3)] {
+        let at_us = (now_s(&server) - 3_600 * hours_ago) * 1_000_000;
+        let claim = json!({ "player_id": 7, "claim_id": id, "bonus": "welcome", "at": at_us });
+        post(&server, "/api/v1/bonus/claims", &claim);
+    }
+    let history = explanation(&server, "c2")["history"].clone();
+    let ids = history.as_array().expect("a list").iter().map(|event| text(&event["values"], "claim_id"));
+    assert_eq!(Vec::from_iter(ids), ["c2", "c1"]);
 }

@@ -426,6 +426,11 @@ pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Optio
     Some(shown)
 }
 
+/// When an event was decided, if it leads to its decision.
+pub fn decided_us(past: &PastEvent) -> Option<i64> {
+    Some(decision_of(past)?.decided_us)
+}
+
 fn decision_of(past: &PastEvent) -> Option<StoredDecision<'_>> {
     StoredDecision::read(past.decision.as_ref()?).ok()
 }

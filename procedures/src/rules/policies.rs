@@ -6,7 +6,7 @@ use super::{
     Policy,
     analysis::erasure,
     labels,
-    language::span_text,
+    language::{Operand, span_text},
     ledgers::{self, Ledger},
     links,
     lists::Matching,
@@ -25,7 +25,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tollgate_schema::{nearest::did_you_mean, types::Type};
+use tollgate_schema::{catalog::TableId, nearest::did_you_mean, types::Type};
 
 /// Cheap to clone.
 #[derive(Clone, Default)]
@@ -77,6 +77,7 @@ impl Policies {
     pub fn change_warnings(&self, after: &Policies) -> Vec<String> {
         let of_state = self
             .lost_timers(after)
+            .chain(self.forgotten_actions(after))
             .chain(self.changed_ledgers(after))
             .chain(self.changed_lists(after))
             .chain(self.slower_in(after));
@@ -128,6 +129,43 @@ impl Policies {
                 )
             })
         })
+    }
+
+    /// A warning for each action that gets another name, in the decisions and in the rules that look for it.
+    fn forgotten_actions(&self, after: &Policies) -> Vec<String> {
+        let (sought_before, sought_now) = (self.sought_texts(), after.sought_texts());
+        let mut warnings = Vec::new();
+        for (was, now) in self.iter().filter_map(|it| Some((it, after.get(&it.pack, &it.name)?))) {
+            let [old, new] = [was, now].map(|it| {
+                BTreeSet::from_iter(it.actions.iter().map(|(action, _)| (it.event.table, &**action)))
+            });
+            if new.difference(&old).any(|action| sought_now.contains(action)) {
+                let forgotten =
+                    old.difference(&new).filter(|it| sought_before.contains(it) && !sought_now.contains(it));
+                warnings.extend(forgotten.map(|(_, action)| {
+                    format!(
+                        "earlier events of {} keep the action {action}, which no rule looks for any more: if it \
+                         only has another name now, ask for both",
+                        was.full_name
+                    )
+                }));
+            }
+        }
+        warnings
+    }
+
+    /// The texts that rules look for in the rows of histories, each behind its table.
+    fn sought_texts(&self) -> BTreeSet<(TableId, &str)> {
+        let readers = self.iter().flat_map(|policy| policy.with_follow_ups());
+        let sought = readers.flat_map(|reader| {
+            reader.program.text_comparisons().into_iter().filter_map(|it| match it.operand {
+                Operand::Column(of) => {
+                    Some((reader.entities[of.entity].histories[of.history].table, it.text))
+                }
+                Operand::Variable(_) => None,
+            })
+        });
+        sought.collect()
     }
 
     /// A warning for each ledger that is gone, or whose entries would mean something else.

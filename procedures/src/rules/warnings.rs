@@ -259,9 +259,9 @@ fn about_windows(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, 
 }
 
 /// `all`: the policies of the pack, one of which may fill a table that this one reads.
-fn about_operands(
+fn about_operands<'a>(
     catalog: &Catalog,
-    policy: &Policy,
+    policy: &'a Policy,
     all: &[Arc<Policy>],
     mut warn: impl FnMut(&str, String),
 ) {
@@ -272,21 +272,27 @@ fn about_operands(
         let advice = "compare durations, as in now - at < duration(\"500ms\")";
         warn(&written, format!("`{written}` is only the part below a second, also of three days: {advice}"));
     }
-    let mut told = BTreeSet::new();
-    for TextComparison { operand, text, written } in
-        policy.program.text_comparisons().into_iter().take(COMPARISONS_MAX)
-    {
-        let Some((table, column)) = policy.column_of(catalog, operand) else { continue };
+    let with_column = |comparison: TextComparison<'a>| {
+        let (table, column) = policy.column_of(catalog, comparison.operand)?;
         let fills_it = |writer: &&Arc<Policy>| {
             writer.event.table == table && writer.event.fills.get(column) == Some(&Fill::Told(Told::Action))
         };
         let actions = all.iter().filter(fills_it).flat_map(|writer| &writer.actions);
         let actions: Vec<&str> = actions.map(|(action, _)| action.as_str()).take(ACTIONS_MAX).collect();
-        let column_type = catalog.table(table).columns[column].column_type;
-        // Rows may have an action of earlier rules, so only what looks like a typing error is told.
+        Some((comparison, catalog.table(table).columns[column].column_type, actions))
+    };
+    let comparisons = policy.program.text_comparisons().into_iter().take(COMPARISONS_MAX);
+    let comparisons = Vec::from_iter(comparisons.filter_map(with_column));
+    // Whoever asks for another action beside one of today means the rows of earlier rules.
+    let of_today = comparisons.iter().filter(|(it, _, actions)| actions.contains(&it.text));
+    let scopes_of_today = BTreeSet::from_iter(of_today.map(|(it, ..)| it.scope));
+    let mut told = BTreeSet::new();
+    for (TextComparison { text, scope, written, .. }, column_type, actions) in comparisons {
+        let is_unknown = (1..ACTIONS_MAX).contains(&actions.len()) && !actions.contains(&text);
         let message = match nearest(text, actions.iter().copied()) {
-            Some(meant) if !actions.contains(&text) => {
-                format!("no decision has the action {text}; did you mean {meant}?")
+            Some(meant) if is_unknown => format!("no decision has the action {text}; did you mean {meant}?"),
+            _ if is_unknown && !scopes_of_today.contains(&scope) => {
+                format!("no decision has the action {text} from now on: there are {}", actions.join(", "))
             }
             _ if decision_table::may_be_condition(text) => {
                 "it asks for that very text; in a table an empty cell says nothing, and in ['A', 'B'] names several".to_string()

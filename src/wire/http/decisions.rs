@@ -231,7 +231,8 @@ pub(super) async fn explain(
     if let Some(now) = in_force.filter(|now| now.event.table_name == policy.event.table_name)
         && let Some(key) = now.first_key(&decision)
     {
-        let history = histories::up_to(&shared, &registry, &now, &key, decision.at_us).await?;
+        let times = (decision.at_us, decision.decided_us);
+        let history = histories::up_to(&shared, &registry, &now, &key, times).await?;
         explained.insert("history".to_string(), history);
     }
     ok(&masked_for(&shared, &registry, &caller, explained.into(), "decision").await?)

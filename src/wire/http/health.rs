@@ -12,12 +12,13 @@ use crate::{
 use axum::{Json, extract::State, http::StatusCode};
 use serde::Serialize;
 use std::sync::Arc;
+use tollgate_procedures::rules::answer::iso;
 
 #[derive(Serialize)]
 pub(super) struct Health {
     status: ServiceState,
-    /// Microseconds since 1970.
-    timestamp_us: i64,
+    #[serde(flatten)]
+    time: Time,
     version: &'static str,
     uptime_s: u64,
     partitions: Vec<PartitionRole>,
@@ -28,6 +29,22 @@ pub(super) struct Health {
     /// Calls that have run for a second and more: others wait for their partitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     long_calls: Vec<LongCall>,
+}
+
+/// The node's clock.
+#[derive(Serialize)]
+struct Time {
+    /// As a decision's answer has it, for callers of the assessment service that this port replaces.
+    timestamp: String,
+    /// Microseconds since 1970.
+    timestamp_us: i64,
+}
+
+impl Time {
+    fn now() -> Time {
+        let timestamp_us = clock::wall_us();
+        Time { timestamp: iso(timestamp_us), timestamp_us }
+    }
 }
 
 /// How much of the log had to be applied again, and is.
@@ -43,7 +60,7 @@ pub(super) async fn show(State(shared): State<Arc<Shared>>) -> (StatusCode, Json
     let serves = service.is_ready && service.state != ServiceState::Stopping;
     let health = Health {
         status: service.state,
-        timestamp_us: clock::wall_us(),
+        time: Time::now(),
         version: env!("CARGO_PKG_VERSION"),
         uptime_s: service.uptime_s,
         partitions: service.partitions,
@@ -60,7 +77,7 @@ pub(super) async fn show_recovering(
     let (applied_bytes, total_bytes) = progress.bytes();
     let health = Health {
         status: ServiceState::Recovering,
-        timestamp_us: clock::wall_us(),
+        time: Time::now(),
         version: env!("CARGO_PKG_VERSION"),
         uptime_s: progress.started.elapsed().as_secs(),
         partitions: Vec::new(),

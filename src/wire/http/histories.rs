@@ -205,20 +205,25 @@ pub(super) async fn explain(
     let Some(mut explained) = event.and_then(|event| explanation::explain_recorded(policy, &event)) else {
         return Ok(None);
     };
-    explained.insert("history".to_string(), up_to(shared, &registry, policy, key, at_us).await?);
+    // A compiled procedure does not keep when it has decided.
+    let history = up_to(shared, &registry, policy, key, (at_us, i64::MAX)).await?;
+    explained.insert("history".to_string(), history);
     Ok(Some(explained))
 }
 
-/// The latest events of a policy's first entity that are not later than one of them: what an explanation
-/// shows.
+/// The latest events of a policy's first entity that had happened by the time of one of them, and had come by
+/// its decision: what an explanation shows.
 pub(super) async fn up_to(
     shared: &Shared,
     registry: &Registry,
     policy: &Policy,
     key: &str,
-    at_us: i64,
+    (at_us, decided_us): (i64, i64),
 ) -> Result<Json, ApiError> {
     let page = Page { before_us: at_us + 1, limit: LIMIT, outcomes: outcome_bits(Outcome::ALL) };
     let events = read(shared, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events);
-    Ok(events.iter().filter_map(|event| explanation::past_event(policy, registry.catalog(), event)).collect())
+    let known = events
+        .iter()
+        .filter(|event| explanation::decided_us(event).is_none_or(|own_us| own_us <= decided_us));
+    Ok(known.filter_map(|event| explanation::past_event(policy, registry.catalog(), event)).collect())
 }

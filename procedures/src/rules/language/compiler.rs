@@ -42,9 +42,9 @@ impl Compiler<'_> {
 
     /// Gives an expression, a history or a list a name for those that follow: a `[let]`.
     pub fn define(&mut self, name: &str, text: &str) -> Result<(), ExpressionError> {
-        let syntax = parser::parse(text)?;
         self.checker.begin(text);
-        self.checker.define(name, &syntax)
+        let defined = parser::parse(text).and_then(|syntax| self.checker.define(name, &syntax));
+        defined.inspect_err(|_| self.checker.faulty_names.push(name.to_owned()))
     }
 
     /// An expression for [`Compiler::define_model`].

@@ -54,6 +54,8 @@ pub enum Operand {
 pub struct TextComparison<'a> {
     pub operand: Operand,
     pub text: &'a str,
+    /// The same for those that are asked of the same rows, as the two in one `exists`.
+    pub scope: usize,
     /// The whole comparison, as it is written.
     pub written: String,
 }
@@ -149,7 +151,7 @@ impl Program {
     /// Where expressions ask whether a value of the event, or a column of a history, is some text.
     pub fn text_comparisons(&self) -> Vec<TextComparison<'_>> {
         let (code, mut found) = (self.code(), Vec::new());
-        for (aggregate, parts) in parts_by_aggregate(code) {
+        for (scope, (aggregate, parts)) in parts_by_aggregate(code).enumerate() {
             for id in parts {
                 if let Some((other, Node::Text(text))) = compared(code, id)
                     && let Some(operand) = Operand::of(code.node(other), aggregate)
@@ -157,6 +159,7 @@ impl Program {
                     found.push(TextComparison {
                         operand,
                         text,
+                        scope,
                         written: self.written(code.facet(id).origin),
                     });
                 }

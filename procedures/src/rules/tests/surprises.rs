@@ -365,6 +365,31 @@ fn a_deployment_that_forgets_earlier_decisions_is_warned_of() {
 }
 
 #[test]
+fn an_action_that_is_renamed_in_decisions_and_rules_alike_is_warned_of() {
+    let policies = |action: &str, asked: &str| {
+        let mut pack = edited("'STOP'", action, "");
+        pack.files[1].1 = pack.files[1].1.replace("size > 5", &format!("owner.things.exists(t, {asked})"));
+        running(&pack).registry().policies().clone()
+    };
+    let before = policies("'STOP'", "t.action == 'STOP'");
+    let warnings = |asked| before.change_warnings(&policies("'REFUSE'", asked)).concat();
+    assert!(
+        warnings("t.action in ['REFUSE', 'PASS']")
+            .starts_with("earlier events of things.things keep the action STOP")
+    );
+    assert_eq!(["t.action in ['STOP', 'REFUSE']", "t.size > 5"].map(warnings), ["", ""]);
+}
+
+#[test]
+fn a_name_whose_expression_is_wrong_is_not_called_unknown() {
+    let pack = edited("size > 5", "twice > 5", "\n[let]\ntwice = 'szie * 2'");
+    let found = check(&Registry::new(), &pack).map(drop).expect_err("it has a typing error");
+    let messages = std::collections::BTreeSet::from_iter(found.iter().map(|finding| &*finding.message));
+    let told = ["`szie` is not known; did you mean size?", "`twice` has an error where it is defined"];
+    assert_eq!(messages, told.into());
+}
+
+#[test]
 fn a_list_is_made_with_the_first_entries_of_all_policies_and_later_ones_are_warned_of() {
     let list = |first: &str| format!("\n[lists]\nkinds = {{ of = 'kind', first = [{first}] }}");
     let pack = |of_things: &str, of_second: &str| {
@@ -497,6 +522,7 @@ fn operands_that_cannot_be_meant_are_told() {
     let told = "`t.action == 'STPO'`: no decision has the action STPO; did you mean STOP?";
     assert_eq!(warnings_of(&[&declined("STPO")]), [told]);
     for (condition, told) in [
+        (&*declined("FORMER"), "no decision has the action FORMER from now on: there are STOP, PASS"),
         ("now.getMonth() == 12", "December 11"),
         ("7 == now.getDayOfWeek('Europe/Berlin')", "Sunday is 0"),
         ("kind.lowerAscii() == 'Bonn'", "a capital letter"),
@@ -508,7 +534,8 @@ fn operands_that_cannot_be_meant_are_told() {
     }
     for sound in [
         &declined("STOP"),
-        &declined("FORMER"),
+        "owner.things.exists(t, t.action == 'FORMER' || t.action == 'STOP')",
+        "owner.things.exists(t, t.action in ['FORMER', 'STOP'])",
         "now.getMonth() == 11",
         "owner.things.exists(t, t.kind == 'STPO')",
     ] {
@@ -685,6 +712,7 @@ fn a_pack_takes_no_topic_of_somebody_else_s() {
         );
     }
     assert!(check(&registry, &by_policy("free")).is_ok());
+    assert!(check(&registry, &with_ddl(other_pack(""), "CREATE OPAQUE TOPIC side;")).is_ok(), "as it is");
     let of_server = Registry::new().schema("server", "CREATE OPAQUE TOPIC side;", []).expect("a schema");
     assert!(check(&of_server, &by_policy("side")).is_err(), "no pack has it");
     let renamed = edited("event =", "procedure = 'Judge'\nevent =", "[kafka]\ntopic = 'own'");

@@ -83,6 +83,8 @@ pub(super) struct Checker<'a> {
     pub(super) builder: CodeBuilder,
     pub(super) texts: Vec<Arc<str>>,
     definitions: Vec<Definition>,
+    /// The names of definitions that had an error.
+    pub(super) faulty_names: Vec<String>,
     /// Time zones by name, and their places among the resources.
     zones: Vec<(String, u16)>,
     /// Regular expressions by their texts, and their places.
@@ -105,6 +107,7 @@ impl<'a> Checker<'a> {
             builder: CodeBuilder::default(),
             texts: Vec::new(),
             definitions: Vec::new(),
+            faulty_names: Vec::new(),
             zones: Vec::new(),
             patterns: FxHashMap::default(),
             timetables: FxHashMap::default(),

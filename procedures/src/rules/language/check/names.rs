@@ -65,6 +65,9 @@ impl Checker<'_> {
     }
 
     fn unknown(&self, name: &str, span: Span) -> super::ExpressionError {
+        if self.faulty_names.iter().any(|faulty| faulty == name) {
+            return self.error(span, format!("`{name}` has an error where it is defined"));
+        }
         let bound = self.bound.iter().rev().map(|(name, _)| name.as_str());
         let definitions = self.definitions.iter().map(|definition| definition.name.as_str());
         let variables = self.names.variables.iter().map(|variable| variable.name.as_str());
