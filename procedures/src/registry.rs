@@ -400,7 +400,7 @@ impl Registry {
     }
 
     /// Whether the procedure of that name is one that the server was built with.
-    pub(crate) fn is_compiled(&self, name: &str) -> bool {
+    fn is_compiled(&self, name: &str) -> bool {
         self.find(name).is_some_and(|id| matches!(self.get(id).origin, Origin::Schema(_)))
     }
 
