@@ -182,7 +182,7 @@ impl SchemaChange {
         let mut after = ddl::declare(before, &declared, known)?;
         let topics = Transfer::apply(before, &declared, &mut after, |_| false);
         let change = SchemaChange::new(registry, before.clone(), after, None, now_us)?;
-        conflicts::check_tables(before, pack, &declared)?;
+        conflicts::check_namesakes(before, pack)?;
         topics.check(&change.after)?;
         conflicts::check_change(before, &change.after)?;
         Ok((change, warnings))

@@ -12,27 +12,25 @@ use super::{
     shadow, tokens,
 };
 use crate::registry::RegistryError;
-use std::{cell::LazyCell, sync::Arc};
+use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicSource},
     ddl,
     value::{Value, convert},
 };
 
-/// Refuses a table that another pack declares, too: a start with both would, and a deployment of either would
-/// change the other's table. Packs that shared one before go on. `declared`: what the pack declares.
-pub(crate) fn check_tables(
-    before: &Catalog,
-    pack: &PackDef,
-    declared: &Catalog,
-) -> Result<(), RegistryError> {
-    let schemas =
-        before.packs.iter().filter_map(|known| Some((&known.name, ddl::parse(schema_of(known)).ok()?)));
+/// Refuses a table, a topic or a procedure that another pack's schema declares, too: a start with both would,
+/// and a deployment of either would change the other's. Packs that shared one before go on.
+pub(crate) fn check_namesakes(before: &Catalog, pack: &PackDef) -> Result<(), RegistryError> {
+    let schemas = before.packs.iter().filter_map(|known| {
+        let schema = ddl::parse(schema_of(known)).ok()?;
+        Some((&known.name, BTreeSet::from_iter(names_in(&schema).map(|(key, ..)| key))))
+    });
     let (own, others): (Vec<_>, Vec<_>) = schemas.partition(|(name, _)| **name == pack.name);
-    for table in &declared.tables {
-        let has_it = |(_, schema): &&(_, Catalog)| schema.find(&table.name).is_some();
+    let declared = ddl::parse(schema_of(pack)).unwrap_or_default();
+    for (key, kind, name) in names_in(&declared) {
+        let has_it = |(_, keys): &&(_, BTreeSet<_>)| keys.contains(&key);
         if let (None, Some((other, _))) = (own.iter().find(has_it), others.iter().find(has_it)) {
-            let (kind, name) = (table.kind_word(), &table.name);
             let message = format!(
                 "pack {other} declares the {kind} {name} already: give this one another name, or leave it out to use that one"
             );
@@ -40,6 +38,15 @@ pub(crate) fn check_tables(
         }
     }
     Ok(())
+}
+
+/// What a schema declares: a key that no two things may share, the kind, and the name.
+fn names_in(schema: &Catalog) -> impl Iterator<Item = (String, &str, &str)> {
+    let tables = schema.tables.iter().map(|it| ("table", it.kind_word(), &*it.name));
+    let topics = schema.topics.iter().map(|it| ("topic", "topic", &*it.name));
+    let procedures = schema.procedures.iter().map(|it| ("procedure", "procedure", &*it.name));
+    let all = tables.chain(topics).chain(procedures);
+    all.map(|(space, kind, name)| (format!("{space} {}", name.to_ascii_uppercase()), kind, name))
 }
 
 /// An error of a pack that points at the policy which names a topic, or else at its schema.

@@ -285,12 +285,13 @@ fn about_operands<'a>(
     let comparisons = Vec::from_iter(comparisons.filter_map(with_column));
     // Whoever asks for another action beside one of today means the rows of earlier rules.
     let of_today = comparisons.iter().filter(|(it, _, actions)| actions.contains(&it.text));
-    let scopes_of_today = BTreeSet::from_iter(of_today.map(|(it, ..)| it.scope));
+    let of_today = BTreeSet::from_iter(of_today.map(|(it, ..)| (it.scope, it.text)));
+    let scopes_of_today = BTreeSet::from_iter(of_today.iter().map(|(scope, _)| *scope));
     let mut told = BTreeSet::new();
     for (TextComparison { text, scope, written, .. }, column_type, actions) in comparisons {
         let is_unknown = (1..ACTIONS_MAX).contains(&actions.len()) && !actions.contains(&text);
         let message = match nearest(text, actions.iter().copied()) {
-            Some(meant) if is_unknown => format!("no decision has the action {text}; did you mean {meant}?"),
+            Some(meant) if is_unknown && !of_today.contains(&(scope, meant)) => format!("no decision has the action {text}; did you mean {meant}?"),
             _ if is_unknown && !scopes_of_today.contains(&scope) => {
                 format!("no decision has the action {text} from now on: there are {}", actions.join(", "))
             }

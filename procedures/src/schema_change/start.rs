@@ -56,7 +56,7 @@ impl SchemaChange {
         let packs = registry.declared().packs.iter();
         let of_packs = BTreeSet::from_iter(packs.flat_map(pack_schema::declaration_keys));
         let is_free = |topic: &TopicDef| {
-            let key = ddl::topic_key(topic);
+            let key = ddl::topic_key(&before, topic);
             !of_packs.contains(&key) || [&last, &declared].iter().any(|it| it.get(&key) == present.get(&key))
         };
         let plan = || {

@@ -9,8 +9,8 @@ use super::{
     check::Builder,
     read,
     render::{
-        pack_text, procedure_text, query_view_text, role_text, table_text, task_text, topic_text,
-        whole_table_text,
+        is_exported, pack_text, procedure_text, query_view_text, role_text, table_text, task_text,
+        topic_text, whole_table_text,
     },
     statement::{Column, CreateTable, Name, Statement},
 };
@@ -26,11 +26,16 @@ pub fn declarations(catalog: &Catalog) -> Declarations {
 }
 
 /// The key of the declaration that says what a topic is: that of its stream, if this is exported to it.
-pub fn topic_key(topic: &TopicDef) -> String {
-    match &topic.source {
-        TopicSource::Stream(stream) if !stream.eq_ignore_ascii_case(&topic.name) => format!("table {stream}"),
-        _ => format!("topic {}", topic.name),
-    }
+pub fn topic_key(catalog: &Catalog, topic: &TopicDef) -> String {
+    let stream = match &topic.source {
+        TopicSource::Stream(stream) => catalog.find(stream).map(|id| catalog.table(id)),
+        _ => None,
+    };
+    stream.filter(|stream| is_exported(stream, topic)).map_or_else(|| own_key(topic), table_key)
+}
+
+fn own_key(topic: &TopicDef) -> String {
+    format!("topic {}", topic.name)
 }
 
 fn table_key(table: &TableDef) -> String {
@@ -42,7 +47,7 @@ pub(super) fn rowless(catalog: &Catalog) -> [Vec<(String, String)>; 6] {
     let Catalog { tables: _, query_views, topics, procedures, packs, roles, tasks } = catalog;
     [
         query_views.iter().map(|view| (format!("view {}", view.name), query_view_text(view))).collect(),
-        topics.iter().map(|topic| (format!("topic {}", topic.name), topic_text(catalog, topic))).collect(),
+        topics.iter().map(|topic| (own_key(topic), topic_text(catalog, topic))).collect(),
         procedures
             .iter()
             .map(|known| (format!("procedure {}", known.name), procedure_text(catalog, known)))

@@ -244,7 +244,7 @@ fn write_stream(out: &mut String, stream: &TableDef, key: &[usize], topic: Optio
 }
 
 /// Whether the topic was declared by its stream: a topic USING STREAM has its name.
-fn is_exported(stream: &TableDef, topic: &TopicDef) -> bool {
+pub(super) fn is_exported(stream: &TableDef, topic: &TopicDef) -> bool {
     !topic.name.eq_ignore_ascii_case(&stream.name)
 }
 

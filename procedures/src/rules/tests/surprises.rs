@@ -535,7 +535,7 @@ fn operands_that_cannot_be_meant_are_told() {
     for sound in [
         &declined("STOP"),
         "owner.things.exists(t, t.action == 'FORMER' || t.action == 'STOP')",
-        "owner.things.exists(t, t.action in ['FORMER', 'STOP'])",
+        "owner.things.exists(t, t.action in ['STOPS', 'STOP'])",
         "now.getMonth() == 11",
         "owner.things.exists(t, t.kind == 'STPO')",
     ] {
@@ -700,9 +700,11 @@ pub(super) fn other_pack(more: &str) -> PackDef {
 
 #[test]
 fn a_pack_takes_no_topic_of_somebody_else_s() {
-    let first = with_ddl(edited("", "", "[kafka]\ntopic = 'own'"), "CREATE OPAQUE TOPIC side;");
+    let note = "CREATE PROCEDURE FROM CLASS notes.Note;";
+    let first =
+        with_ddl(edited("", "", "[kafka]\ntopic = 'own'"), &format!("CREATE OPAQUE TOPIC side; {note}"));
     let (registry, _) = check(&Registry::new(), &first).expect("it may run");
-    let by_schema = with_ddl(other_pack(""), "CREATE OPAQUE PARTITIONED TOPIC side;");
+    let by_schema = with_ddl(other_pack(""), "CREATE OPAQUE TOPIC own;");
     let by_policy = |topic: &str| other_pack(&format!("[kafka]\ntopic = '{topic}'"));
     for (pack, file) in [(by_policy("own"), ".toml"), (by_policy("side"), ".toml"), (by_schema, ".sql")] {
         let found = check(&registry, &pack).map(drop).expect_err("the topic is taken");
@@ -712,7 +714,10 @@ fn a_pack_takes_no_topic_of_somebody_else_s() {
         );
     }
     assert!(check(&registry, &by_policy("free")).is_ok());
-    assert!(check(&registry, &with_ddl(other_pack(""), "CREATE OPAQUE TOPIC side;")).is_ok(), "as it is");
+    for ddl in ["CREATE OPAQUE TOPIC side;", note] {
+        let found = check(&registry, &with_ddl(other_pack(""), ddl)).map(drop).expect_err(ddl);
+        assert!(found[0].message.starts_with("pack things declares the"), "{found:?}");
+    }
     let of_server = Registry::new().schema("server", "CREATE OPAQUE TOPIC side;", []).expect("a schema");
     assert!(check(&of_server, &by_policy("side")).is_err(), "no pack has it");
     let renamed = edited("event =", "procedure = 'Judge'\nevent =", "[kafka]\ntopic = 'own'");
