@@ -136,8 +136,10 @@ impl Index {
         {
             (possible, rest) = (std::array::from_fn(|word| possible[word] & set[word]), others);
         }
-        // Only a copy is lent out.
-        self.judge_cases(scope, rest, &mut { possible }, verdicts);
+        // Most events hit no rule. Of the others' set, only a copy is lent out.
+        if possible.iter().fold(0, |any, word| any | word) != 0 {
+            self.judge_cases(scope, rest, &mut { possible }, verdicts);
+        }
     }
 
     /// `possible`: the cases that no value of the event speaks against, but for those of `features`.
