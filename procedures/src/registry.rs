@@ -399,11 +399,6 @@ impl Registry {
         next
     }
 
-    /// Whether the procedure of that name is one that the server was built with.
-    fn is_compiled(&self, name: &str) -> bool {
-        self.find(name).is_some_and(|id| matches!(self.get(id).origin, Origin::Schema(_)))
-    }
-
     /// The same procedures over the tables of some data, which may have others besides, in another order.
     /// Each procedure keeps its id; the default procedures are those of the data's tables.
     pub fn over(&self, data: impl Into<CompiledCatalog>) -> Registry {
@@ -413,7 +408,9 @@ impl Registry {
         let readers = all.filter_map(|procedure| Some((procedure.name.clone(), procedure.event_reader?)));
         let mut of_data = next.procedures_of_data(&data, readers.collect());
         let of_sql = next.plan_sql(|_, name| {
-            self.is_compiled(name) || of_data.keys().any(|known| known.eq_ignore_ascii_case(name))
+            let is_compiled =
+                self.find(name).is_some_and(|id| matches!(self.get(id).origin, Origin::Schema(_)));
+            is_compiled || of_data.keys().any(|known| known.eq_ignore_ascii_case(name))
         });
         of_data
             .extend(of_sql.into_iter().map(|procedure| (procedure.name.clone(), (procedure, Origin::Sql))));

@@ -24,11 +24,11 @@ use tollgate_schema::{
 pub(crate) fn check_namesakes(before: &Catalog, pack: &PackDef) -> Result<(), RegistryError> {
     let schemas = before.packs.iter().filter_map(|known| {
         let schema = ddl::parse(schema_of(known)).ok()?;
-        Some((&known.name, BTreeSet::from_iter(names_in(&schema).map(|(key, ..)| key))))
+        Some((&known.name, BTreeSet::from_iter(declared_names(&schema).map(|(key, ..)| key))))
     });
     let (own, others): (Vec<_>, Vec<_>) = schemas.partition(|(name, _)| **name == pack.name);
     let declared = ddl::parse(schema_of(pack)).unwrap_or_default();
-    for (key, kind, name) in names_in(&declared) {
+    for (key, kind, name) in declared_names(&declared) {
         let has_it = |(_, keys): &&(_, BTreeSet<_>)| keys.contains(&key);
         if let (None, Some((other, _))) = (own.iter().find(has_it), others.iter().find(has_it)) {
             let message = format!(
@@ -41,7 +41,7 @@ pub(crate) fn check_namesakes(before: &Catalog, pack: &PackDef) -> Result<(), Re
 }
 
 /// What a schema declares: a key that no two things may share, the kind, and the name.
-fn names_in(schema: &Catalog) -> impl Iterator<Item = (String, &str, &str)> {
+fn declared_names(schema: &Catalog) -> impl Iterator<Item = (String, &str, &str)> {
     let tables = schema.tables.iter().map(|it| ("table", it.kind_word(), &*it.name));
     let topics = schema.topics.iter().map(|it| ("topic", "topic", &*it.name));
     let procedures = schema.procedures.iter().map(|it| ("procedure", "procedure", &*it.name));

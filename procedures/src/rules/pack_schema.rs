@@ -4,7 +4,7 @@
 
 use super::{Finding, TEST_SUFFIX, compile};
 use crate::registry::RegistryError;
-use std::collections::BTreeSet;
+use std::{cell::LazyCell, collections::BTreeSet};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicDef, TopicSource},
     ddl::{self, DdlError, DdlWarning, Declarations},
@@ -106,8 +106,8 @@ pub(crate) fn declarations_beside_rules(
 /// both do, but for the pack's topics that execute a procedure: those are the way to the rules.
 fn declarations(data: &Catalog, mut first: Declarations, in_force: Option<&PackDef>) -> Declarations {
     let mut declared = declarations_of(in_force.map_or("", schema_of));
-    let own = in_force.map(own_topics).unwrap_or_default();
-    for topic in own.iter().filter_map(|name| data.topic(name)) {
+    let topics = in_force.map(PackTopics::new);
+    for topic in topics.iter().flat_map(PackTopics::own).filter_map(|name| data.topic(name)) {
         if matches!(topic.source, TopicSource::Procedure(_)) {
             first.remove(&format!("topic {}", topic.name));
         }
@@ -146,7 +146,7 @@ pub fn rollback_warnings(data: &Catalog, pack: &str) -> Vec<String> {
 
 /// The keys, among [`Declarations`], of what comes with a pack: its tables and topics, and all else.
 pub(crate) fn declaration_keys(pack: &PackDef) -> impl Iterator<Item = String> {
-    declarations_of(schema_of(pack)).into_keys().chain(topic_keys(pack))
+    declarations_of(schema_of(pack)).into_keys().chain(keys_of_policy_topics(pack))
 }
 
 /// The attachment with a JSON list of the topics that a pack owns, if those are not the ones it declares.
@@ -159,30 +159,40 @@ pub(crate) fn has_pack(catalog: &Catalog, pack: &PackDef) -> bool {
     namesakes.any(|known| known.files.iter().filter(counts).eq(pack.files.iter().filter(counts)))
 }
 
-/// The names of the topics that a pack's schema and its policies declare, in upper case.
-pub(crate) fn declared_topics(pack: &PackDef) -> BTreeSet<String> {
-    topics_in(schema_of(pack)).chain(topics_of_policies(pack)).collect()
+/// The names of a pack's topics, in upper case. To find them takes reading all of its files.
+pub(crate) struct PackTopics {
+    /// Those that its policies name.
+    pub(crate) of_policies: BTreeSet<String>,
+    /// Those, and the ones of its schema.
+    pub(crate) declared: BTreeSet<String>,
+    /// What it owns without a record: those, and what a version has declared that was rolled back since.
+    presumed: BTreeSet<String>,
+    recorded: Option<BTreeSet<String>>,
 }
 
-/// Those that its policies name.
-pub(crate) fn topics_of_policies(pack: &PackDef) -> BTreeSet<String> {
-    compile::topics_of(pack).into_iter().map(|(name, _)| name.to_ascii_uppercase()).collect()
-}
-
-/// Those that a pack in force owns. Without a record they are what it declares, and what a version has
-/// declared that was rolled back since.
-pub(crate) fn own_topics(pack: &PackDef) -> BTreeSet<String> {
-    pack.text(TOPICS_FILE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_else(|| {
+impl PackTopics {
+    pub(crate) fn new(pack: &PackDef) -> PackTopics {
+        let of_policies = compile::topics_of(pack).into_iter().map(|(name, _)| name.to_ascii_uppercase());
+        let of_policies = BTreeSet::from_iter(of_policies);
+        let declared = BTreeSet::from_iter(topics_in(schema_of(pack)).chain(of_policies.iter().cloned()));
         let undone = pack.text(TABLES_FILE).into_iter().flat_map(topics_in);
-        undone.chain(declared_topics(pack)).collect()
-    })
-}
+        let presumed = undone.chain(declared.iter().cloned()).collect();
+        let recorded = pack.text(TOPICS_FILE).and_then(|text| serde_json::from_str(text).ok());
+        PackTopics { of_policies, declared, presumed, recorded }
+    }
 
-pub(crate) fn set_own_topics(pack: &mut PackDef, topics: BTreeSet<String>) {
-    pack.files.retain(|(name, _)| name != TOPICS_FILE);
-    if topics != own_topics(pack) {
-        pack.files.push((TOPICS_FILE.to_string(), serde_json::Value::from_iter(topics).to_string()));
-        pack.files.sort_unstable();
+    /// Those that it owns, if it is in force.
+    pub(crate) fn own(&self) -> &BTreeSet<String> {
+        self.recorded.as_ref().unwrap_or(&self.presumed)
+    }
+
+    /// Says which it owns from now on, in the pack that they were read from.
+    pub(crate) fn record(&self, pack: &mut PackDef, own: BTreeSet<String>) {
+        pack.files.retain(|(name, _)| name != TOPICS_FILE);
+        if own != self.presumed {
+            pack.files.push((TOPICS_FILE.to_string(), serde_json::Value::from_iter(own).to_string()));
+            pack.files.sort_unstable();
+        }
     }
 }
 
@@ -191,7 +201,7 @@ fn topics_in(schema: &str) -> impl Iterator<Item = String> {
 }
 
 /// The keys of the topics that its policies name.
-pub(crate) fn topic_keys(pack: &PackDef) -> impl Iterator<Item = String> {
+pub(crate) fn keys_of_policy_topics(pack: &PackDef) -> impl Iterator<Item = String> {
     compile::topics_of(pack).into_iter().map(|(topic, _)| format!("topic {topic}"))
 }
 
@@ -218,8 +228,9 @@ pub(crate) fn ddl_of_rules(pack: &PackDef) -> String {
 
 /// Takes out the topics that packs had and have no more: nothing would carry out their records.
 pub(crate) fn drop_former_topics(before: &Catalog, after: &mut Catalog) {
-    let now: Vec<_> = after.packs.iter().flat_map(compile::topics_of).collect();
-    let former = before.packs.iter().flat_map(compile::topics_of).filter(|topic| !now.contains(topic));
+    let replaced = before.packs.iter().filter(|pack| !has_pack(after, pack));
+    let now = LazyCell::new(|| Vec::from_iter(after.packs.iter().flat_map(compile::topics_of)));
+    let former = Vec::from_iter(replaced.flat_map(compile::topics_of).filter(|topic| !now.contains(topic)));
     for (name, procedure) in former {
         let is_it = |topic: &TopicDef| {
             topic.name == name && topic.source == TopicSource::Procedure(procedure.clone())

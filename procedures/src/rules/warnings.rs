@@ -14,9 +14,12 @@ use super::{
     tokens::is_token,
 };
 use crate::transaction::Outcome;
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tollgate_schema::{
-    catalog::{Catalog, PackDef},
+    catalog::{Catalog, PackDef, TableId},
     nearest::{did_you_mean, nearest},
     row::Slot,
     value::{Value, convert},
@@ -259,9 +262,9 @@ fn about_windows(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, 
 }
 
 /// `all`: the policies of the pack, one of which may fill a table that this one reads.
-fn about_operands<'a>(
+fn about_operands(
     catalog: &Catalog,
-    policy: &'a Policy,
+    policy: &Policy,
     all: &[Arc<Policy>],
     mut warn: impl FnMut(&str, String),
 ) {
@@ -272,41 +275,52 @@ fn about_operands<'a>(
         let advice = "compare durations, as in now - at < duration(\"500ms\")";
         warn(&written, format!("`{written}` is only the part below a second, also of three days: {advice}"));
     }
-    let with_column = |comparison: TextComparison<'a>| {
-        let (table, column) = policy.column_of(catalog, comparison.operand)?;
-        let fills_it = |writer: &&Arc<Policy>| {
+    let actions_in = |(table, column): (TableId, usize)| {
+        let fills_it = move |writer: &&Arc<Policy>| {
             writer.event.table == table && writer.event.fills.get(column) == Some(&Fill::Told(Told::Action))
         };
         let actions = all.iter().filter(fills_it).flat_map(|writer| &writer.actions);
-        let actions: Vec<&str> = actions.map(|(action, _)| action.as_str()).take(ACTIONS_MAX).collect();
-        Some((comparison, catalog.table(table).columns[column].column_type, actions))
+        Vec::from_iter(actions.map(|(action, _)| action.as_str()))
     };
     let comparisons = policy.program.text_comparisons().into_iter().take(COMPARISONS_MAX);
-    let comparisons = Vec::from_iter(comparisons.filter_map(with_column));
-    // Whoever asks for another action beside one of today means the rows of earlier rules.
-    let of_today = comparisons.iter().filter(|(it, _, actions)| actions.contains(&it.text));
-    let of_today = BTreeSet::from_iter(of_today.map(|(it, ..)| (it.scope, it.text)));
-    let scopes_of_today = BTreeSet::from_iter(of_today.iter().map(|(scope, _)| *scope));
-    let mut told = BTreeSet::new();
-    for (TextComparison { text, scope, written, .. }, column_type, actions) in comparisons {
-        let is_unknown = (1..ACTIONS_MAX).contains(&actions.len()) && !actions.contains(&text);
-        let message = match nearest(text, actions.iter().copied()) {
-            Some(meant) if is_unknown && !of_today.contains(&(scope, meant)) => format!("no decision has the action {text}; did you mean {meant}?"),
-            _ if is_unknown && !scopes_of_today.contains(&scope) => {
-                format!("no decision has the action {text} from now on: there are {}", actions.join(", "))
+    let comparisons =
+        Vec::from_iter(comparisons.filter_map(|it| Some((policy.column_of(catalog, it.operand)?, it))));
+    let sought = BTreeSet::from_iter(comparisons.iter().map(|(column, it)| (*column, it.scope, it.text)));
+    let (mut told, mut actions) = (BTreeSet::new(), BTreeMap::new());
+    for (column, TextComparison { text, scope, written, .. }) in comparisons {
+        let actions = actions.entry(column).or_insert_with(|| actions_in(column));
+        let column_type = catalog.table(column.0).columns[column.1].column_type;
+        let message = match about_action(text, actions, |action| sought.contains(&(column, scope, action))) {
+            Some(message) => message,
+            None if decision_table::may_be_condition(text) => {
+                let advice = "in a table an empty cell says nothing, and in ['A', 'B'] names several";
+                format!("it asks for that very text; {advice}")
             }
-            _ if decision_table::may_be_condition(text) => {
-                "it asks for that very text; in a table an empty cell says nothing, and in ['A', 'B'] names several".to_string()
-            }
-            _ if convert(&Value::from(text), column_type).is_err() => {
+            None if convert(&Value::from(text), column_type).is_err() => {
                 format!("no {column_type} is as long as {text:?}")
             }
-            _ => continue,
+            None => continue,
         };
         if told.insert((written.clone(), text)) {
             warn(&written, format!("`{written}`: {message}"));
         }
     }
+}
+
+/// Why a text is looked for in vain in a column that gets these actions. Whoever asks for it beside one of
+/// them, as `is_sought` tells, means the rows of earlier rules.
+fn about_action<'a>(text: &str, actions: &[&'a str], is_sought: impl Fn(&'a str) -> bool) -> Option<String> {
+    if actions.is_empty() || actions.contains(&text) {
+        return None;
+    }
+    let first = &actions[..actions.len().min(ACTIONS_MAX)];
+    if let Some(meant) = nearest(text, first.iter().copied()).filter(|meant| !is_sought(meant)) {
+        return Some(format!("no decision has the action {text}; did you mean {meant}?"));
+    }
+    let more = if first.len() < actions.len() { " and more" } else { "" };
+    (!actions.iter().copied().any(is_sought)).then(|| {
+        format!("no decision has the action {text} from now on: there are {}{more}", first.join(", "))
+    })
 }
 
 /// A token has nothing of its number, so a rule that looks for the number never hits.

@@ -43,7 +43,7 @@ impl SchemaChange {
         if registry.lacks_compiled_schemas() {
             declared.insert(NO_COMPILED_SCHEMAS.to_string(), String::new());
         } else if last.contains_key(NO_COMPILED_SCHEMAS) {
-            refuse_namesakes(registry.declared(), store.catalog())?;
+            check_compiled_tables(registry.declared(), store.catalog())?;
         }
         if declared.iter().eq(last.iter().filter(|(key, _)| !key.starts_with(FILES_SINCE))) {
             return Ok(None);
@@ -160,7 +160,7 @@ impl<'a> Start<'a> {
             // taken out, or kept from being made.
             let (present, lacking): (Vec<_>, _) =
                 keys.into_iter().partition(|key| self.present.contains_key(key));
-            for key in lacking.into_iter().chain(pack_schema::topic_keys(pack)) {
+            for key in lacking.into_iter().chain(pack_schema::keys_of_policy_topics(pack)) {
                 self.settled.remove(&key);
             }
             if in_force.is_none() {
@@ -211,7 +211,7 @@ fn keep_attachments(before: &Arc<Catalog>, after: &mut Catalog, now_us: i64) {
 
 /// A compiled table must not be taken for a new version of a user's own, which would be given its columns.
 /// One that has only got more columns is the same.
-fn refuse_namesakes(declared: &Catalog, data: &Catalog) -> Result<(), SchemaChangeError> {
+fn check_compiled_tables(declared: &Catalog, data: &Catalog) -> Result<(), SchemaChangeError> {
     let differs = |table: &&TableDef| {
         let stored = data.find(&table.name).map(|id| data.table(id));
         !table.is_internal()

@@ -1,11 +1,12 @@
-//! Whose a topic is: a pack owns those that it has made, and all others are the administrator's. Files change
-//! no topic of somebody else's, for its records would be acknowledged and never do what their producers mean.
-//! They may declare one as it is, which does not make it theirs. Never knows: records, or what rules say.
+//! Whose a topic is: a pack owns those that it has made, and all others are the administrator's, whose schema
+//! files at a start speak for him. Files change no topic of somebody else's, for its records would be
+//! acknowledged and never do what their producers mean. They may declare one as it is, which does not make it
+//! theirs. Never knows: records, or what rules say.
 
 use super::SchemaChangeError;
 use crate::rules::{
     CompiledCatalog, conflicts,
-    pack_schema::{self, declared_topics, has_pack, own_topics, topics_of_policies},
+    pack_schema::{self, PackTopics, has_pack},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_schema::catalog::{Catalog, PackDef, TableKind, TopicDef, TopicSource};
@@ -13,13 +14,15 @@ use tollgate_schema::catalog::{Catalog, PackDef, TableKind, TopicDef, TopicSourc
 /// The names of packs, by the names of their topics in upper case.
 type PackNames = BTreeMap<String, String>;
 
-/// Each of some packs' topics, with the name of its pack. Of several packs, the last one has it.
-fn by_topic<'a>(
-    packs: impl IntoIterator<Item = &'a PackDef>,
-    topics_of: impl Fn(&PackDef) -> BTreeSet<String>,
-) -> PackNames {
-    let of_pack = |pack: &'a PackDef| topics_of(pack).into_iter().map(|topic| (topic, pack.name.clone()));
-    packs.into_iter().flat_map(of_pack).collect()
+/// Some topics of each pack, with the name of that. Of several packs, the last one has a topic.
+fn by_topic<'a>(packs: &[PackDef], topics: impl Iterator<Item = &'a BTreeSet<String>>) -> PackNames {
+    let packs = packs.iter().zip(topics);
+    packs.flat_map(|(pack, topics)| topics.iter().map(|topic| (topic.clone(), pack.name.clone()))).collect()
+}
+
+/// In the order of its packs.
+fn topics_of_packs(catalog: &Catalog) -> Vec<PackTopics> {
+    catalog.packs.iter().map(PackTopics::new).collect()
 }
 
 fn upper_name(topic: &TopicDef) -> String {
@@ -43,9 +46,9 @@ fn definition<'a>(catalog: &'a Catalog, name: &str) -> Option<(&'a TopicDef, Vec
 /// stays its pack's. `dropped`: their names, in upper case.
 pub(super) fn release(after: &mut Catalog, dropped: &[String]) {
     for pack in after.packs.iter_mut().filter(|_| !dropped.is_empty()) {
-        let (mut topics, of_policies) = (own_topics(pack), topics_of_policies(pack));
-        topics.retain(|topic| !dropped.contains(topic) || of_policies.contains(topic));
-        pack_schema::set_own_topics(pack, topics);
+        let topics = PackTopics::new(pack);
+        let stays = |topic: &&String| !dropped.contains(topic) || topics.of_policies.contains(*topic);
+        topics.record(pack, topics.own().iter().filter(stays).cloned().collect());
     }
 }
 
@@ -58,6 +61,8 @@ pub(super) struct Transfer<'a> {
     declarers: PackNames,
     /// The topics that the files may not change, in upper case.
     foreign: BTreeSet<String>,
+    /// Those that the policies of new packs and versions name.
+    of_new_policies: BTreeSet<String>,
 }
 
 impl<'a> Transfer<'a> {
@@ -70,40 +75,41 @@ impl<'a> Transfer<'a> {
         is_free: impl Fn(&TopicDef) -> bool,
     ) -> Transfer<'a> {
         pack_schema::drop_former_topics(before, after);
-        let mut owners = by_topic(&before.packs, own_topics);
+        let (earlier, next) = (topics_of_packs(before), topics_of_packs(after));
+        let mut owners = by_topic(&before.packs, earlier.iter().map(PackTopics::own));
         // Packs of an earlier release may both claim a topic. It is the one's whose policy needs it.
-        owners.extend(by_topic(&before.packs, topics_of_policies));
-        let declarers = by_topic(&declared.packs, declared_topics);
-        let next_versions = BTreeMap::from_iter(
-            after.packs.iter().map(|pack| (&pack.name, (!has_pack(before, pack), declared_topics(pack)))),
-        );
+        owners.extend(by_topic(&before.packs, earlier.iter().map(|topics| &topics.of_policies)));
+        let declarers = by_topic(&declared.packs, topics_of_packs(declared).iter().map(|it| &it.declared));
+        let next_versions = after.packs.iter().zip(&next);
+        let next_versions =
+            BTreeMap::from_iter(next_versions.map(|(pack, it)| (&pack.name, (!has_pack(before, pack), it))));
+        let new_versions = next_versions.values().filter(|(is_new, _)| *is_new);
+        let of_new_policies = new_versions.flat_map(|(_, topics)| topics.of_policies.clone()).collect();
         let may_change = |topic: &&TopicDef| {
             let (name, is_free) = (upper_name(topic), is_free(topic));
             let owner = owners.get(&name);
             let Some((is_new, kept)) = owner.and_then(|it| next_versions.get(it)) else { return is_free };
             // A start may bring new files for two packs, of which one gives its topic to the other.
-            declarers.get(&name) == owner || (is_free || *is_new) && !kept.contains(&name)
+            declarers.get(&name) == owner || (is_free || *is_new) && !kept.declared.contains(&name)
         };
         let foreign: BTreeSet<_> =
             before.topics.iter().filter(|it| !may_change(it)).map(upper_name).collect();
         let taken = &BTreeSet::from_iter(declared.topics.iter().map(upper_name)) - &foreign;
         let next_owner = |topic: &String| if taken.contains(topic) { &declarers } else { &owners }.get(topic);
-        for pack in &mut after.packs {
+        for (pack, topics) in after.packs.iter_mut().zip(&next) {
             let own = after.topics.iter().map(upper_name).filter(|it| next_owner(it) == Some(&pack.name));
             let own = own.collect();
-            pack_schema::set_own_topics(pack, own);
+            topics.record(pack, own);
         }
-        Transfer { before, declared, owners, declarers, foreign }
+        Transfer { before, declared, owners, declarers, foreign, of_new_policies }
     }
 
     /// Refuses to change a topic for anybody but its owner. Nor does a new policy get it, for that says how
     /// its records are read, and takes it along when it goes.
     pub(super) fn check(&self, after: &CompiledCatalog) -> Result<(), SchemaChangeError> {
-        let new_packs = after.packs.iter().filter(|pack| !has_pack(self.before, pack));
-        let of_new_policies = by_topic(new_packs, topics_of_policies);
         let is_taken = |topic: &&TopicDef| {
             self.foreign.contains(&upper_name(topic))
-                && (of_new_policies.contains_key(&upper_name(topic))
+                && (self.of_new_policies.contains(&upper_name(topic))
                     || definition(self.before, &topic.name) != definition(after, &topic.name))
         };
         self.before.topics.iter().find(is_taken).map_or(Ok(()), |topic| Err(self.refusal(topic, after)))
@@ -111,11 +117,11 @@ impl<'a> Transfer<'a> {
 
     fn refusal(&self, topic: &TopicDef, after: &CompiledCatalog) -> SchemaChangeError {
         let (name, upper) = (&topic.name, upper_name(topic));
-        let pack = pack_of(self.declared, self.declarers.get(&upper));
-        let remedy = match pack_of(self.before, self.owners.get(&upper)) {
+        let pack = pack_named(self.declared, self.declarers.get(&upper));
+        let remedy = match pack_named(self.before, self.owners.get(&upper)) {
             None => "DROP TOPIC it with its records".to_string(),
             // One of its schema stays behind a deployment, and is then free for a schema file only.
-            Some(owner) if pack.is_none() || topics_of_policies(owner).contains(&upper) => {
+            Some(owner) if pack.is_none() || PackTopics::new(owner).of_policies.contains(&upper) => {
                 format!("deploy pack {0} without it, or DROP PACK {0}", owner.name)
             }
             Some(owner) => {
@@ -132,6 +138,6 @@ impl<'a> Transfer<'a> {
     }
 }
 
-fn pack_of<'a>(catalog: &'a Catalog, name: Option<&String>) -> Option<&'a PackDef> {
+fn pack_named<'a>(catalog: &'a Catalog, name: Option<&String>) -> Option<&'a PackDef> {
     catalog.packs.iter().find(|pack| Some(&pack.name) == name)
 }

@@ -20,6 +20,20 @@ fn with_personal(mut pack: PackDef, column: &str) -> PackDef {
 }
 
 #[test]
+fn an_action_is_looked_for_among_all_of_very_many() {
+    let rule = |number| {
+        format!("[[rule]]\nname = 'n{number}'\nwhen = 'size == -{number}'\naction = 'STOP_{number}'\n")
+    };
+    let rules: String = (100..250).map(rule).collect();
+    let seeking = |action| {
+        told(&edited("size > 5", &format!("owner.things.exists(t, t.action == '{action}')"), &rules))
+    };
+    assert!(seeking("STPO").contains("did you mean STOP?"), "{}", seeking("STPO"));
+    assert!(seeking("FORMER").contains(" and more"), "{}", seeking("FORMER"));
+    assert!(!seeking("STOP_249").contains("no decision has"), "{}", seeking("STOP_249"));
+}
+
+#[test]
 fn alerts_that_no_rule_writes_are_warned_of() {
     let with =
         |rules: &str| told(&with_ddl(edited("", "", &format!("{rules}[alerts]\nstream = 'told'")), STREAM));
