@@ -74,7 +74,7 @@ pub struct Config {
     /// The net thread has the first core for itself: the log thread and all executors but the first keep off
     /// it.
     pub net_core: bool,
-    /// While the node runs, the machine's idle processors poll for work instead of sleeping.
+    /// While the node runs, idle processors poll for work instead of sleeping, if the machine allows it.
     pub idle_poll: bool,
     pub durability: Durability,
     #[serde(deserialize_with = "units::milliseconds")]
@@ -209,6 +209,8 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// Empty segments that are there before the node serves; more are made while it does.
     pub ready_segments: usize,
+    /// The system may keep the log in its cache of files even though no other node and no backup reads it.
+    pub cached: bool,
 }
 
 impl Default for Config {
@@ -299,7 +301,7 @@ impl Default for SnapshotConfig {
 
 impl Default for LogConfig {
     fn default() -> LogConfig {
-        LogConfig { segment_bytes: 64 << 20, ready_segments: 1 }
+        LogConfig { segment_bytes: 64 << 20, ready_segments: 1, cached: false }
     }
 }
 
@@ -332,7 +334,7 @@ impl Config {
                 "listen.names: {name:?} must be the name of a host alone, as in \"risk-1.example\""
             );
         }
-        let LogConfig { segment_bytes, ready_segments } = log;
+        let LogConfig { segment_bytes, ready_segments, cached: _ } = log;
         anyhow::ensure!(
             *ready_segments <= 1024,
             "log.ready_segments must be at most 1024, not {ready_segments}"

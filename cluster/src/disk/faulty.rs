@@ -127,6 +127,13 @@ impl FaultyDisk {
         Self::of_image(image, random.next())
     }
 
+    /// How much of all files a system would have in its cache: the sectors that were written, and not
+    /// [taken out](DiskFile::uncache) since their sync.
+    #[must_use]
+    pub fn cached_bytes(&self) -> u64 {
+        self.state().image.cached_bytes()
+    }
+
     /// Turns one bit of a file over, durably.
     pub fn flip_bit(&self, path: &Path, offset: u64, bit: u32) {
         self.state().image.flip_bit(path, offset, bit);
@@ -328,5 +335,9 @@ impl DiskFile for FaultyFile {
             }
             Fate::Failed => Err(io::Error::other("the device failed")),
         }
+    }
+
+    fn uncache(&self, len_bytes: u64) {
+        self.disk.state().image.uncache(self.inode, len_bytes);
     }
 }

@@ -58,6 +58,9 @@ pub trait DiskFile: Send + Sync {
     fn len(&self) -> io::Result<u64>;
     /// Cuts or extends (with zeros) the file to a length in bytes.
     fn set_len(&self, len_bytes: u64) -> io::Result<()>;
+    /// Tells the system that nobody will soon read the first so many bytes, which are synced, so that it can
+    /// use their room in its cache again. They read as before, whether it does or not.
+    fn uncache(&self, len_bytes: u64);
 }
 
 /// How much [`write_zeros`] hands to the disk at once.

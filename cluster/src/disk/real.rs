@@ -3,6 +3,7 @@
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -144,6 +145,15 @@ impl DiskFile for RealFile {
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
         self.0.set_len(len_bytes)
+    }
+
+    #[allow(unsafe_code, reason = "the standard library has no call for it")]
+    fn uncache(&self, len_bytes: u64) {
+        // To the system, a length of 0 means all of the file.
+        if let Ok(len_bytes @ 1..) = libc::off_t::try_from(len_bytes) {
+            // SAFETY: the call takes integers by value, and the descriptor is open while `self` lives.
+            unsafe { libc::posix_fadvise(self.0.as_raw_fd(), 0, len_bytes, libc::POSIX_FADV_DONTNEED) };
+        }
     }
 }
 

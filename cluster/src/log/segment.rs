@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::error::LogError;
 use super::format::{COUNT_MAX, FORMAT_VERSION, SegmentHeader};
+use super::writer::LogConfig;
 use crate::disk::{Disk, DiskFile, write_zeros};
 
 pub(super) fn segment_name(number: u64) -> String {
@@ -81,11 +82,12 @@ impl SparePool {
         self.disk.remove(&path).map_err(LogError::io("remove", &path))
     }
 
-    pub(super) fn begin(self: &Arc<Self>, segment_bytes: u64) -> Result<NewSpare, LogError> {
+    pub(super) fn begin(self: &Arc<Self>, config: &LogConfig) -> Result<NewSpare, LogError> {
+        let LogConfig { segment_bytes, is_cached, .. } = *config;
         let number = self.new_number();
         let path = self.path(number);
         let file = self.disk.create(&path).map_err(LogError::io("create", &path))?;
-        Ok(NewSpare { spares: self.clone(), number, file, unwritten: 0..segment_bytes })
+        Ok(NewSpare { spares: self.clone(), number, file, unwritten: 0..segment_bytes, is_cached })
     }
 
     /// Turns a spare, or a new empty file if there is none, into the named segment. Durable on return.
@@ -160,6 +162,7 @@ pub struct NewSpare {
     number: u64,
     file: Arc<dyn DiskFile>,
     unwritten: Range<u64>,
+    is_cached: bool,
 }
 
 impl NewSpare {
@@ -186,6 +189,9 @@ impl NewSpare {
         let to = end.min(start + Self::STEP_BYTES);
         write_zeros(&*self.file, start, to).map_err(LogError::io("fill", &path))?;
         self.file.sync().map_err(LogError::io("sync", &path))?;
+        if !self.is_cached {
+            self.file.uncache(to);
+        }
         if to == end {
             self.spares.sync_directory()?;
             self.spares.pool().ready.push(self.number);
@@ -215,11 +221,12 @@ mod tests {
         let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new("/log"));
         disk.create_dir(directory).unwrap();
         let pool = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
-        let half = pool.begin(1 << 20).unwrap().fill_step().unwrap();
+        let config = LogConfig { segment_bytes: 1 << 20, ..LogConfig::default() };
+        let half = pool.begin(&config).unwrap().fill_step().unwrap();
         assert!(half.is_some() && pool.ready_count() == 0);
         drop(half);
         assert_eq!(disk.list(directory).unwrap(), Vec::<String>::new());
-        pool.begin(1 << 20).unwrap().fill().unwrap();
+        pool.begin(&config).unwrap().fill().unwrap();
         assert_eq!((disk.list(directory).unwrap().len(), pool.ready_count()), (1, 1));
     }
 

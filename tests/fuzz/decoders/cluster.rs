@@ -125,6 +125,7 @@ const LOG_CONFIG: LogConfig = LogConfig {
     durability: log::Durability::Sync,
     spares_kept: 0,
     spares_at_open: 0,
+    is_cached: true,
     database: DatabaseId::UNKNOWN,
 };
 const SEGMENTS: [&str; 2] = ["log/0000000000000001.log", "log/0000000000000002.log"];
