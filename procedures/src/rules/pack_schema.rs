@@ -163,9 +163,9 @@ pub(crate) fn has_pack(catalog: &Catalog, pack: &PackDef) -> bool {
 pub(crate) struct PackTopics {
     /// Those that its policies name.
     pub(crate) of_policies: BTreeSet<String>,
-    /// Those, and the ones of its schema.
+    /// Those of its policies and of its schema.
     pub(crate) declared: BTreeSet<String>,
-    /// What it owns without a record: those, and what a version has declared that was rolled back since.
+    /// What it owns without a record: all that it declares, or a version did that was rolled back since.
     presumed: BTreeSet<String>,
     recorded: Option<BTreeSet<String>>,
 }

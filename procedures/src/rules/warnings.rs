@@ -28,7 +28,7 @@ use tollgate_schema::{
 /// So many rows of a decision table are compared with those before them.
 const ROWS_COMPARED_MAX: usize = 1_000;
 
-/// So many comparisons with constants are looked at, each beside so many actions.
+/// So many comparisons with constants are looked at, and a text's spelling beside so many actions.
 const COMPARISONS_MAX: usize = 2_000;
 const ACTIONS_MAX: usize = 100;
 
@@ -280,17 +280,20 @@ fn about_operands(
             writer.event.table == table && writer.event.fills.get(column) == Some(&Fill::Told(Told::Action))
         };
         let actions = all.iter().filter(fills_it).flat_map(|writer| &writer.actions);
-        Vec::from_iter(actions.map(|(action, _)| action.as_str()))
+        Actions::from_iter(actions.map(|(action, _)| action.as_str()))
     };
     let comparisons = policy.program.text_comparisons().into_iter().take(COMPARISONS_MAX);
     let comparisons =
         Vec::from_iter(comparisons.filter_map(|it| Some((policy.column_of(catalog, it.operand)?, it))));
-    let sought = BTreeSet::from_iter(comparisons.iter().map(|(column, it)| (*column, it.scope, it.text)));
-    let (mut told, mut actions) = (BTreeSet::new(), BTreeMap::new());
+    let (mut actions, mut sought, mut told) =
+        (BTreeMap::new(), BTreeMap::<_, Actions<'_>>::new(), BTreeSet::new());
+    for (column, TextComparison { text, scope, .. }) in &comparisons {
+        let actions = actions.entry(*column).or_insert_with(|| actions_in(*column));
+        sought.entry((*column, *scope)).or_default().extend(actions.get(text));
+    }
     for (column, TextComparison { text, scope, written, .. }) in comparisons {
-        let actions = actions.entry(column).or_insert_with(|| actions_in(column));
         let column_type = catalog.table(column.0).columns[column.1].column_type;
-        let message = match about_action(text, actions, |action| sought.contains(&(column, scope, action))) {
+        let message = match about_action(text, &actions[&column], &sought[&(column, scope)]) {
             Some(message) => message,
             None if decision_table::may_be_condition(text) => {
                 let advice = "in a table an empty cell says nothing, and in ['A', 'B'] names several";
@@ -307,20 +310,22 @@ fn about_operands(
     }
 }
 
-/// Why a text is looked for in vain in a column that gets these actions. Whoever asks for it beside one of
-/// them, as `is_sought` tells, means the rows of earlier rules.
-fn about_action<'a>(text: &str, actions: &[&'a str], is_sought: impl Fn(&'a str) -> bool) -> Option<String> {
-    if actions.is_empty() || actions.contains(&text) {
+type Actions<'a> = BTreeSet<&'a str>;
+
+/// Why a text is looked for in vain in a column that gets these actions. `sought`: those of them that the
+/// same rows are asked for. Whoever asks for another action beside one of today means the rows of earlier
+/// rules.
+fn about_action(text: &str, actions: &Actions<'_>, sought: &Actions<'_>) -> Option<String> {
+    if actions.is_empty() || actions.contains(text) {
         return None;
     }
-    let first = &actions[..actions.len().min(ACTIONS_MAX)];
-    if let Some(meant) = nearest(text, first.iter().copied()).filter(|meant| !is_sought(meant)) {
+    let first = Vec::from_iter(actions.iter().copied().take(ACTIONS_MAX));
+    if let Some(meant) = nearest(text, first.iter().copied()).filter(|meant| !sought.contains(meant)) {
         return Some(format!("no decision has the action {text}; did you mean {meant}?"));
     }
     let more = if first.len() < actions.len() { " and more" } else { "" };
-    (!actions.iter().copied().any(is_sought)).then(|| {
-        format!("no decision has the action {text} from now on: there are {}{more}", first.join(", "))
-    })
+    let all = first.join(", ");
+    sought.is_empty().then(|| format!("no decision has the action {text} from now on: there are {all}{more}"))
 }
 
 /// A token has nothing of its number, so a rule that looks for the number never hits.

@@ -522,7 +522,7 @@ fn operands_that_cannot_be_meant_are_told() {
     let told = "`t.action == 'STPO'`: no decision has the action STPO; did you mean STOP?";
     assert_eq!(warnings_of(&[&declined("STPO")]), [told]);
     for (condition, told) in [
-        (&*declined("FORMER"), "no decision has the action FORMER from now on: there are STOP, PASS"),
+        (&*declined("FORMER"), "no decision has the action FORMER from now on: there are PASS, STOP"),
         ("now.getMonth() == 12", "December 11"),
         ("7 == now.getDayOfWeek('Europe/Berlin')", "Sunday is 0"),
         ("kind.lowerAscii() == 'Bonn'", "a capital letter"),

@@ -68,6 +68,17 @@ impl Checker<'_> {
         if self.faulty_names.iter().any(|faulty| faulty == name) {
             return self.error(span, format!("`{name}` has an error where it is defined"));
         }
+        let has_it = |(_, meaning): &&(String, Meaning)| {
+            let Meaning::Row { entity, history, .. } = meaning else { return false };
+            self.names
+                .catalog
+                .table(self.names.entities[*entity].histories[*history].table)
+                .column(name)
+                .is_some()
+        };
+        if let Some((row, _)) = self.bound.iter().rfind(has_it) {
+            return self.error(span, format!("`{name}` is not known; did you mean {row}.{name}?"));
+        }
         let bound = self.bound.iter().rev().map(|(name, _)| name.as_str());
         let definitions = self.definitions.iter().map(|definition| definition.name.as_str());
         let variables = self.names.variables.iter().map(|variable| variable.name.as_str());

@@ -136,7 +136,7 @@ impl Index {
         {
             (possible, rest) = (std::array::from_fn(|word| possible[word] & set[word]), others);
         }
-        // Most events hit no rule. Of the others' set, only a copy is lent out.
+        // Most events hit no rule, and end here. Only a copy of the set is lent out.
         if possible.iter().fold(0, |any, word| any | word) != 0 {
             self.judge_cases(scope, rest, &mut { possible }, verdicts);
         }

@@ -23,6 +23,13 @@ fn check(marked: &str, part: &str) {
 }
 
 #[test]
+fn a_column_that_only_the_history_has_is_told_with_its_row() {
+    let policy = Policy::new(DDL, "accounts", &[]).entity("account", None, &[("payments", "payments", "at")]);
+    let error = policy.compiler().condition("account.payments.exists(p, amount > 5)").expect_err("unknown");
+    assert_eq!(error.message, "`amount` is not known; did you mean p.amount?");
+}
+
+#[test]
 fn names_that_are_not_known() {
     check("^amonut > 5", "did you mean amount?");
     check("account.^paymens.size() > 5", "did you mean payments?");
