@@ -355,7 +355,7 @@ pub(crate) fn recovery(recovery: &Recovery) -> String {
     table.row(vec!["a snapshot and the log".into(), format!("{:.2}", recovery.snapshot_s)]);
     format!(
         "{}\n{} taps of history, {} MiB on disk before the snapshot, which took {:.2} s. The process was killed (SIGKILL), \
-         its files stayed in the page cache; every acknowledged tap was there again.\n",
+         and only its snapshots may have stayed in the page cache; every acknowledged tap was there again.\n",
         table.text(),
         thousands(recovery.taps as f64),
         recovery.directory_mib,

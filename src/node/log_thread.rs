@@ -62,10 +62,9 @@ pub(crate) fn run(
                 let (ended, now_us) = (clock::now(), clock::stopwatch_us());
                 due.appended(ended);
                 affinity.keep_if(pacing.wants_net_core(now_us));
-                // The rounds of a cluster cost so much that fewer of them help on any host.
-                let has_budget =
-                    || pacing.is_in_cluster() || budget.is_likely(ended, process::machine_ticks());
-                if sync_every.is_none() && linger.note_sync(began, ended, has_budget) {
+                let gains =
+                    || pacing.gains_by_fewer_syncs(|| budget.is_likely(ended, process::machine_ticks()));
+                if sync_every.is_none() && linger.note_sync(began, ended, gains) {
                     pacing.note_stalls(now_us);
                 }
                 // Paced calls have been gathered by the net thread.

@@ -57,6 +57,11 @@ impl Pacing {
         Pacing { is_allowed: true, may_place_threads, ..Pacing::default() }
     }
 
+    /// A single node whose idle processors poll. They take the host's time in a pause, too, so it has none.
+    pub(crate) fn of_polling_node() -> Pacing {
+        Pacing::default()
+    }
+
     /// A larger machine has room for the wake-ups, and callers who wait for their replies would only lose.
     pub(crate) fn of_cluster(processors: u32) -> Pacing {
         Pacing { is_allowed: processors <= 2, is_in_cluster: true, ..Pacing::default() }
@@ -67,8 +72,10 @@ impl Pacing {
         Pacing { is_in_cluster, on_until_us: u64::MAX.into(), ..Pacing::default() }
     }
 
-    pub(super) fn is_in_cluster(&self) -> bool {
-        self.is_in_cluster
+    /// Whether fewer syncs would spare calls a short stall. `has_budget` is asked about the host if that
+    /// matters: the rounds of a cluster cost so much that fewer of them help on any host.
+    pub(super) fn gains_by_fewer_syncs(&self, has_budget: impl FnOnce() -> bool) -> bool {
+        self.is_in_cluster || self.is_allowed && has_budget()
     }
 
     /// Syncs have stalled again and again, in a way that fewer of them would help against.
@@ -200,6 +207,16 @@ mod tests {
         assert_eq!(pauses(&stalling(), 0, 399, 500), 0, "a slow stream");
         assert_eq!(pauses(&stalling(), STALL_MEMORY_US, 400, 500), 0, "stalls of long ago");
         assert_eq!(pauses(&Pacing::of_single_node(true), 0, 400, 500), 0, "a calm machine");
+    }
+
+    #[test]
+    fn a_node_whose_processors_poll_holds_nothing_back_for_a_budget() {
+        assert_eq!(pauses(&after_stalls(Pacing::of_polling_node()), 0, 400, 500), 0);
+        let gains =
+            |pacing: Pacing| [false, true].map(|has_budget| pacing.gains_by_fewer_syncs(|| has_budget));
+        assert_eq!(gains(Pacing::of_polling_node()), [false, false]);
+        assert_eq!(gains(Pacing::of_single_node(true)), [false, true]);
+        assert_eq!(gains(Pacing::of_cluster(4)), [true, true]);
     }
 
     #[test]

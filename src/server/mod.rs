@@ -134,7 +134,9 @@ impl Node {
         let data = recover(&config, &registry, &directory, &progress)?;
         let (to_net, relays) = mpsc::unbounded_channel();
         let peers = peers.map(|socket| (socket, to_net));
-        let (shared, threads) = Threads::start(config, &registry, &directory, data, addresses, peers)?;
+        let pacing = Arc::new(pacing(&config, idle_poll.is_some()));
+        let (shared, threads) =
+            Threads::start(config, &registry, &directory, data, addresses, peers, pacing)?;
         let duties = LeaderDuties::new(shared.clone());
         let exported = Arc::new(ExportedStreams(shared.data_config.clone()));
         let user: Weak<ExportedStreams> = Arc::downgrade(&exported);
@@ -331,11 +333,12 @@ impl Threads {
         data: NodeData,
         addresses: Addresses,
         peers: Option<(TcpSocket, mpsc::UnboundedSender<Arrival>)>,
+        pacing: Arc<Pacing>,
     ) -> Result<(Arc<Shared>, Threads)> {
         let NodeData { state: NodeState { partitions, snapshots: files, report }, member, consensus, writer } =
             data;
         let ring = Arc::new(Ring::new(config.partitions));
-        let (helper, pacing) = (Arc::new(Helper::default()), Arc::new(pacing(&config)));
+        let helper = Arc::new(Helper::default());
         let mailboxes = (0..config.executor_count()).map(|_| Arc::new(ExecutorMailbox::new(helper.clone())));
         let executors = Executors::new(mailboxes.collect(), config.partitions);
         let ((to_log, log_requests), (to_snapshots, snapshot_requests)) = (unbounded(), unbounded());
@@ -431,10 +434,11 @@ fn start_log(
     })
 }
 
-/// With more than two processors, woken threads find one of their own.
-fn pacing(config: &Config) -> Pacing {
+fn pacing(config: &Config, is_polling: bool) -> Pacing {
     match config.cluster.is_on() {
         true => Pacing::of_cluster(threads::processors()),
+        false if is_polling => Pacing::of_polling_node(),
+        // With more than two processors, woken threads find one of their own.
         false => Pacing::of_single_node(!config.net_core && threads::processors() == 2),
     }
 }

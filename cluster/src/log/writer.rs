@@ -311,6 +311,7 @@ impl LogWriter {
 
     fn rotate(&mut self) -> Result<(), LogError> {
         self.sync_open()?;
+        // This may wait for another processor, but far less than a new segment waits for the disk.
         if let Some(full) = self.open.as_ref().filter(|_| !self.config.is_cached) {
             full.file.uncache(full.offset.next_multiple_of(PAGE_BYTES));
         }
