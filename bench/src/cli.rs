@@ -187,7 +187,7 @@ impl TollgateArgs {
             tollgate_binary: self.binary.clone().unwrap_or_else(beside),
             partitions: self.partitions,
             executors: self.executors,
-            idle_poll: false,
+            is_tuned: false,
             directory: std::env::temp_dir(),
         }
     }

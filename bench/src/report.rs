@@ -61,8 +61,8 @@ const SERVICE_NOTES: &str = "\
 `POST /api/v1/risk/assess`, one request at a time from each caller, over a connection that is kept. Answers a second are
 saturated; the other latencies are of an open loop at half that rate, from each request's intended time. Before that, so
 many random requests got the score, the level, the decision and the number of reasons of the published logic. `null` is the
-least that a durable service does, at Tollgate's half rate: its latencies are those of the machine. `tollgate-poll` has
-`idle_poll = true`, which keeps the processors from sleeping; they may sleep for all others.
+least that a durable service does, at Tollgate's half rate: its latencies are those of the machine. `tollgate-tuned` has
+`log.cached = false` and `idle_poll = true`, which keeps the processors from sleeping; they may sleep for all others.
 ";
 const ENGINE_NOTES: &str = "\
 In process, one thread each, the fastest pass over all payments. Windows slide: count and sum of what the payment's user
@@ -355,7 +355,7 @@ pub(crate) fn recovery(recovery: &Recovery) -> String {
     table.row(vec!["a snapshot and the log".into(), format!("{:.2}", recovery.snapshot_s)]);
     format!(
         "{}\n{} taps of history, {} MiB on disk before the snapshot, which took {:.2} s. The process was killed (SIGKILL), \
-         and only its snapshots may have stayed in the page cache; every acknowledged tap was there again.\n",
+         its files stayed in the page cache; every acknowledged tap was there again.\n",
         table.text(),
         thousands(recovery.taps as f64),
         recovery.directory_mib,

@@ -209,7 +209,7 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// Empty segments that are there before the node serves; more are made while it does.
     pub ready_segments: usize,
-    /// The system may keep the log in its cache of files even though no other node and no backup reads it.
+    /// The system may keep the log in its cache of files after it is synced.
     pub cached: bool,
 }
 
@@ -301,7 +301,7 @@ impl Default for SnapshotConfig {
 
 impl Default for LogConfig {
     fn default() -> LogConfig {
-        LogConfig { segment_bytes: 64 << 20, ready_segments: 1, cached: false }
+        LogConfig { segment_bytes: 64 << 20, ready_segments: 1, cached: true }
     }
 }
 

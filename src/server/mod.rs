@@ -520,8 +520,7 @@ fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
         durability,
         spares_kept: defaults.spares_kept.max(config.log.ready_segments),
         spares_at_open: config.log.ready_segments,
-        // Other members and a backup read what was written a while ago.
-        is_cached: config.log.cached || directory.member.is_some() || config.backup.to.is_some(),
+        is_cached: config.log.cached,
         database: directory.database(),
     }
 }

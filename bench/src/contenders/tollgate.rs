@@ -82,8 +82,8 @@ impl Tollgate {
         if let Some(executors) = options.executors {
             writeln!(config, "executors = {executors}")?;
         }
-        if options.idle_poll {
-            writeln!(config, "idle_poll = true")?;
+        if options.is_tuned {
+            writeln!(config, "idle_poll = true\nlog.cached = false")?;
         }
         writeln!(config, "durability = {durability:?}\n\n[listen]\nvolt = \"{volt}\"\nhttp = \"{http}\"")?;
         writeln!(config, "kafka = \"{kafka}\"")?;

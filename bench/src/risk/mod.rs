@@ -23,8 +23,9 @@ use self::{
 pub(crate) enum Kind {
     /// Tollgate's service over HTTP, one that only syncs at the same rate, and its rules in process.
     Tollgate,
-    /// Tollgate's service with `idle_poll = true`, which needs the right to write to /dev/cpu_dma_latency.
-    TollgatePoll,
+    /// Tollgate's service with `idle_poll = true` and `log.cached = false`. It needs the right to write to
+    /// /dev/cpu_dma_latency.
+    TollgateTuned,
     /// The published service: FastAPI over Redis and PostgreSQL.
     Fastapi,
     /// Drools in process.
@@ -54,7 +55,7 @@ impl Kind {
     fn name(self) -> &'static str {
         match self {
             Kind::Tollgate => "tollgate",
-            Kind::TollgatePoll => "tollgate-poll",
+            Kind::TollgateTuned => "tollgate-tuned",
             Kind::Fastapi => "fastapi",
             Kind::Drools => "drools",
             Kind::Esper => "esper",
@@ -73,8 +74,8 @@ impl Kind {
                 let engine = engines::tollgate::Tollgate::start()?;
                 engines::run(name, &engine, &plan.engines, &mut figures.engines)?;
             }
-            Kind::TollgatePoll => {
-                let options = Options { idle_poll: true, ..plan.options.clone() };
+            Kind::TollgateTuned => {
+                let options = Options { is_tuned: true, ..plan.options.clone() };
                 let node = service::tollgate::Tollgate::start(&options)?;
                 figures.services.push(service::run(name, &node, &plan.service)?);
             }
