@@ -4,7 +4,7 @@
 use std::{
     convert::Infallible,
     fs::File,
-    os::{fd::AsRawFd as _, unix::fs::FileExt as _},
+    os::unix::fs::FileExt as _,
     path::Path,
     process::Command,
     sync::mpsc::{self, TryRecvError},
@@ -12,6 +12,7 @@ use std::{
 };
 
 use memmap2::{Advice, MmapMut};
+use tollgate_cluster::disk::{Disk as _, RealDisk};
 
 use crate::clock;
 
@@ -43,15 +44,13 @@ pub(crate) fn load_average() -> f64 {
 
 /// Takes the files below a path out of the system's cache, as if they had been written long ago. A virtual
 /// machine may do that by itself some minutes later, and its disk then stalls in whatever is being measured.
-#[allow(unsafe_code, reason = "the standard library has no call for it")]
 pub(crate) fn uncache(path: &Path) -> std::io::Result<()> {
     if path.is_dir() {
         return path.read_dir()?.try_for_each(|entry| uncache(&entry?.path()));
     }
     // The node may have renamed it meanwhile.
-    if let Ok(file) = File::open(path) {
-        // SAFETY: the call takes integers by value, and the descriptor is open while `file` lives.
-        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    if let Ok(file) = RealDisk.open(path) {
+        file.uncache(file.len()?);
     }
     Ok(())
 }

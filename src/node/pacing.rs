@@ -57,7 +57,7 @@ impl Pacing {
         Pacing { is_allowed: true, may_place_threads, ..Pacing::default() }
     }
 
-    /// A single node whose idle processors poll. They take the host's time in a pause, too, so it has none.
+    /// A single node whose idle processors poll. It makes no pauses, for it would be busy in them.
     pub(crate) fn of_polling_node() -> Pacing {
         Pacing::default()
     }

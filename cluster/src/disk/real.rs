@@ -179,6 +179,7 @@ mod tests {
         let file = RealDisk.create(&nested.join("x.tmp")).unwrap();
         file.write_at(3, b"hello").unwrap();
         file.sync().unwrap();
+        file.uncache(4096);
         RealDisk.rename(&nested.join("x.tmp"), &nested.join("x")).unwrap();
         RealDisk.sync_dir(&nested).unwrap();
         assert_eq!(RealDisk.list(&nested).unwrap(), ["x"]);

@@ -259,7 +259,7 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
         }
     }
     while spares.ready_count() < config.spares_at_open {
-        spares.begin(&config)?.fill()?;
+        spares.begin(config.segment_bytes, config.is_cached)?.fill()?;
     }
     let writer = LogWriter::new(config, ledger, spares);
     Ok(OpenedLog { writer, report, groups, index })

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::error::LogError;
 use super::format::{COUNT_MAX, FORMAT_VERSION, SegmentHeader};
-use super::writer::LogConfig;
 use crate::disk::{Disk, DiskFile, write_zeros};
 
 pub(super) fn segment_name(number: u64) -> String {
@@ -82,8 +81,7 @@ impl SparePool {
         self.disk.remove(&path).map_err(LogError::io("remove", &path))
     }
 
-    pub(super) fn begin(self: &Arc<Self>, config: &LogConfig) -> Result<NewSpare, LogError> {
-        let LogConfig { segment_bytes, is_cached, .. } = *config;
+    pub(super) fn begin(self: &Arc<Self>, segment_bytes: u64, is_cached: bool) -> Result<NewSpare, LogError> {
         let number = self.new_number();
         let path = self.path(number);
         let file = self.disk.create(&path).map_err(LogError::io("create", &path))?;
@@ -221,12 +219,11 @@ mod tests {
         let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new("/log"));
         disk.create_dir(directory).unwrap();
         let pool = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
-        let config = LogConfig { segment_bytes: 1 << 20, ..LogConfig::default() };
-        let half = pool.begin(&config).unwrap().fill_step().unwrap();
+        let half = pool.begin(1 << 20, true).unwrap().fill_step().unwrap();
         assert!(half.is_some() && pool.ready_count() == 0);
         drop(half);
         assert_eq!(disk.list(directory).unwrap(), Vec::<String>::new());
-        pool.begin(&config).unwrap().fill().unwrap();
+        pool.begin(1 << 20, true).unwrap().fill().unwrap();
         assert_eq!((disk.list(directory).unwrap().len(), pool.ready_count()), (1, 1));
     }
 

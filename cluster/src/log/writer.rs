@@ -311,7 +311,7 @@ impl LogWriter {
 
     fn rotate(&mut self) -> Result<(), LogError> {
         self.sync_open()?;
-        // This may wait for another processor, but far less than a new segment waits for the disk.
+        // Once for each segment the newest pages go, too, though that may wait for another processor.
         if let Some(full) = self.open.as_ref().filter(|_| !self.config.is_cached) {
             full.file.uncache(full.offset.next_multiple_of(PAGE_BYTES));
         }
@@ -388,7 +388,7 @@ impl SpareMaker {
     /// Begins a spare segment. Unlike other errors of the log, one of a spare is no reason to end: the writer
     /// makes a segment itself when it finds none.
     pub fn begin(&self) -> Result<NewSpare, LogError> {
-        self.spares.begin(&self.config)
+        self.spares.begin(self.config.segment_bytes, self.config.is_cached)
     }
 }
 
