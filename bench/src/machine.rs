@@ -48,9 +48,11 @@ pub(crate) fn uncache(path: &Path) -> std::io::Result<()> {
     if path.is_dir() {
         return path.read_dir()?.try_for_each(|entry| uncache(&entry?.path()));
     }
-    // The node may have renamed it meanwhile.
-    if let Ok(file) = RealDisk.open(path) {
-        file.uncache(file.len()?);
+    match RealDisk.open(path) {
+        Ok(file) => file.uncache(file.len()?),
+        // The node has renamed it meanwhile.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+        Err(error) => return Err(error),
     }
     Ok(())
 }

@@ -35,16 +35,16 @@ pub(super) struct Linger {
 
 impl Linger {
     /// Learns from a sync, and answers whether it has stalled soon after another, in a way that fewer syncs
-    /// would help against. `has_budget` is asked about the host if a stall is too short to be the disk's.
+    /// would help against. `gains_by_fewer_syncs` is asked if a stall is too short to be the disk's.
     pub(super) fn note_sync(
         &mut self,
         began: Instant,
         ended: Instant,
-        has_budget: impl FnOnce() -> bool,
+        gains_by_fewer_syncs: impl FnOnce() -> bool,
     ) -> bool {
         let took = ended - began;
         let is_stall = took >= STALL_MIN.max(self.usual * STALL_FACTOR);
-        let is_stall = is_stall && (took >= DISK_STALL_MIN || has_budget());
+        let is_stall = is_stall && (took >= DISK_STALL_MIN || gains_by_fewer_syncs());
         self.usual = (self.usual * 31 + took) / 32;
         let stalls_again = is_stall && self.last_stall.replace(ended).is_some_and(|at| ended - at < MEMORY);
         if stalls_again {

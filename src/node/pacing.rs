@@ -5,7 +5,8 @@
 //!
 //! In a cluster a round wakes threads and disks on all nodes, so there a much slower stream is paced, also
 //! on a machine without a [budget](super::budget).
-//! A single node paces a slower stream of many small requests if a [`PacingTrial`] finds that harmless.
+//! A single node paces a slower stream of many small requests if a [`PacingTrial`] finds that harmless. One
+//! whose idle processors poll is never paced.
 //!
 //! Time is an argument, in microseconds of the stopwatch. It never knows: what the calls are.
 

@@ -53,7 +53,7 @@ fn events_that_are_none() {
     check(&payment("transaction_amount", &json!("much")), 422, "transaction_amount", "much");
     check(&payment("transaction_amount", &json!(0)), 422, "transaction_amount", "greater than 0");
     check(&payment("transaction_amount", &json!(1e300)), 422, "transaction_amount", "range");
-    check(&payment("device_info", &json!(5)), 422, "device_info.device_id", "device_info is no object");
+    check(&payment("device_info", &json!(5)), 422, "device_info", "is no object");
     check(&payment("device_info", &json!({ "is_rooted": 2.5 })), 422, "device_info.is_rooted", "2.5");
     check(&payment("location_info", &json!({ "country": "GER" })), 422, "location_info.country", "2");
     let twice = payment("user_id", &json!("u1")).replacen('{', "{\"user_id\":\"u2\",", 1);

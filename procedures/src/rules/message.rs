@@ -39,7 +39,7 @@ pub fn read(
     let mut writer = ParamWriter::new(out);
     for (input, parameter) in inputs.iter().zip(parameters) {
         let refused = |reason| MessageError::Member { member: input.member(), reason };
-        let found = objects.find(&input.path).map_err(refused)?;
+        let found = objects.find(&input.path)?;
         if input.reading == Reading::Value
             && let Some(text) = found.and_then(|raw| json::plain_text(raw.get(), parameter.column_type))
         {
@@ -115,38 +115,32 @@ struct Objects<'a, 'p> {
 }
 
 impl<'a, 'p> Objects<'a, 'p> {
-    /// `None`: neither it nor what it would be in is there.
-    fn find(&mut self, path: &'p [String]) -> Result<Option<&'a RawValue>, String> {
-        let (name, outer) = path.split_last().expect("a path has a member");
-        if outer.is_empty() {
-            return self.root.member(name);
-        }
-        if let Some((_, known)) = self.inner.iter().find(|(known, _)| *known == outer) {
-            return known.member(name);
-        }
-        let object = match self.find(outer)? {
-            None => return Ok(None),
-            Some(raw) if raw.get() == "null" => return Ok(None),
-            Some(raw) => {
-                serde_json::from_str(raw.get()).map_err(|_| format!("{} is no object", outer.join(".")))?
-            }
+    /// `None`: neither it nor what it would be in is there. An error names the member that is at fault, which
+    /// may be one on the way.
+    fn find(&mut self, path: &'p [String]) -> Result<Option<&'a RawValue>, MessageError> {
+        let refused = |path: &[String], reason: &str| MessageError::Member {
+            member: path.join("."),
+            reason: reason.into(),
         };
-        self.inner.push((outer, object));
-        self.inner.last().expect("it was just put there").1.member(name)
-    }
-}
-
-struct Object<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
-
-impl<'a> Object<'a> {
-    fn member(&self, name: &str) -> Result<Option<&'a RawValue>, String> {
-        let mut found = self.0.iter().filter(|(known, _)| known == name).map(|(_, value)| *value);
+        let (name, outer) = path.split_last().expect("a path has a member");
+        let object = if outer.is_empty() {
+            &self.root
+        } else if let Some((_, known)) = self.inner.iter().find(|(known, _)| *known == outer) {
+            known
+        } else {
+            let Some(raw) = self.find(outer)?.filter(|raw| raw.get() != "null") else { return Ok(None) };
+            let object = serde_json::from_str(raw.get()).map_err(|_| refused(outer, "is no object"))?;
+            &self.inner.push_mut((outer, object)).1
+        };
+        let mut found = object.0.iter().filter(|(known, _)| known == name).map(|(_, value)| *value);
         match (found.next(), found.next()) {
-            (_, Some(_)) => Err("is given twice".to_string()),
+            (_, Some(_)) => Err(refused(path, "is given twice")),
             (value, None) => Ok(value),
         }
     }
 }
+
+struct Object<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Object<'a>, D::Error> {
@@ -239,7 +233,9 @@ mod tests {
             check(&format!(r#"{{"a": {far}}}"#), "milliseconds(a)", "a: lies outside the years");
         }
         check(r#"{"a": {"b": null}}"#, "a.b", "a.b: must not be null");
-        check(r#"{"a": 1}"#, "a.b", "a.b: a is no object");
+        check(r#"{"a": 1}"#, "a.b", "a: is no object");
+        check(r#"{"a": {}, "a": {}}"#, "a.b", "a: is given twice");
+        check(r#"{"a": {"b": "x", "b": "y"}}"#, "a.b", "a.b: is given twice");
         check(r#"{"a": "x", "a": "y"}"#, "a", "a: is given twice");
         check(r#"{"a": 1}"#, "a", "a: 1 is a number, not VARCHAR");
         assert!(read_columns(r#"{"a": "ten bytes!"}"#, &[("a", TEXT, false)]).is_err());

@@ -106,8 +106,7 @@ pub(crate) fn declarations_beside_rules(
 /// both do, but for the pack's topics that execute a procedure: those are the way to the rules.
 fn declarations(data: &Catalog, mut first: Declarations, in_force: Option<&PackDef>) -> Declarations {
     let mut declared = declarations_of(in_force.map_or("", schema_of));
-    let topics = in_force.map(PackTopics::new);
-    for topic in topics.iter().flat_map(PackTopics::own).filter_map(|name| data.topic(name)) {
+    for topic in in_force.into_iter().flat_map(own_topics).filter_map(|name| data.topic(&name)) {
         if matches!(topic.source, TopicSource::Procedure(_)) {
             first.remove(&format!("topic {}", topic.name));
         }
@@ -160,6 +159,7 @@ pub(crate) fn has_pack(catalog: &Catalog, pack: &PackDef) -> bool {
 }
 
 /// The names of a pack's topics, in upper case. To find them takes reading all of its files.
+#[derive(Clone)]
 pub(crate) struct PackTopics {
     /// Those that its policies name.
     pub(crate) of_policies: BTreeSet<String>,
@@ -177,8 +177,7 @@ impl PackTopics {
         let declared = BTreeSet::from_iter(topics_in(schema_of(pack)).chain(of_policies.iter().cloned()));
         let undone = pack.text(TABLES_FILE).into_iter().flat_map(topics_in);
         let presumed = undone.chain(declared.iter().cloned()).collect();
-        let recorded = pack.text(TOPICS_FILE).and_then(|text| serde_json::from_str(text).ok());
-        PackTopics { of_policies, declared, presumed, recorded }
+        PackTopics { of_policies, declared, presumed, recorded: recorded_topics(pack) }
     }
 
     /// Those that it owns, if it is in force.
@@ -194,6 +193,15 @@ impl PackTopics {
             pack.files.sort_unstable();
         }
     }
+}
+
+/// [`PackTopics::own`], without reading the files of a pack that has a record.
+fn own_topics(pack: &PackDef) -> BTreeSet<String> {
+    recorded_topics(pack).unwrap_or_else(|| PackTopics::new(pack).presumed)
+}
+
+fn recorded_topics(pack: &PackDef) -> Option<BTreeSet<String>> {
+    serde_json::from_str(pack.text(TOPICS_FILE)?).ok()
 }
 
 fn topics_in(schema: &str) -> impl Iterator<Item = String> {

@@ -280,13 +280,13 @@ fn about_operands(
             writer.event.table == table && writer.event.fills.get(column) == Some(&Fill::Told(Told::Action))
         };
         let actions = all.iter().filter(fills_it).flat_map(|writer| &writer.actions);
-        Actions::from_iter(actions.map(|(action, _)| action.as_str()))
+        BTreeSet::from_iter(actions.map(|(action, _)| action.as_str()))
     };
     let comparisons = policy.program.text_comparisons().into_iter().take(COMPARISONS_MAX);
     let comparisons =
         Vec::from_iter(comparisons.filter_map(|it| Some((policy.column_of(catalog, it.operand)?, it))));
     let (mut actions, mut sought, mut told) =
-        (BTreeMap::new(), BTreeMap::<_, Actions<'_>>::new(), BTreeSet::new());
+        (BTreeMap::new(), BTreeMap::<_, BTreeSet<&str>>::new(), BTreeSet::new());
     for (column, TextComparison { text, scope, .. }) in &comparisons {
         let actions = actions.entry(*column).or_insert_with(|| actions_in(*column));
         sought.entry((*column, *scope)).or_default().extend(actions.get(text));
@@ -310,12 +310,10 @@ fn about_operands(
     }
 }
 
-type Actions<'a> = BTreeSet<&'a str>;
-
 /// Why a text is looked for in vain in a column that gets these actions. `sought`: those of them that the
 /// same rows are asked for. Whoever asks for another action beside one of today means the rows of earlier
 /// rules.
-fn about_action(text: &str, actions: &Actions<'_>, sought: &Actions<'_>) -> Option<String> {
+fn about_action(text: &str, actions: &BTreeSet<&str>, sought: &BTreeSet<&str>) -> Option<String> {
     if actions.is_empty() || actions.contains(text) {
         return None;
     }

@@ -20,9 +20,17 @@ fn by_topic<'a>(packs: &[PackDef], topics: impl Iterator<Item = &'a BTreeSet<Str
     packs.flat_map(|(pack, topics)| topics.iter().map(|topic| (topic.clone(), pack.name.clone()))).collect()
 }
 
-/// In the order of its packs.
-fn topics_of_packs(catalog: &Catalog) -> Vec<PackTopics> {
-    catalog.packs.iter().map(PackTopics::new).collect()
+/// For each catalogue, in the order of its packs. A pack that several of them have is read once.
+fn topics_of_packs<const N: usize>(catalogs: [&Catalog; N]) -> [Vec<PackTopics>; N] {
+    let mut known: Vec<(&PackDef, PackTopics)> = Vec::new();
+    let mut topics_of = |pack| {
+        let place = known.iter().position(|(other, _)| *other == pack).unwrap_or_else(|| {
+            known.push((pack, PackTopics::new(pack)));
+            known.len() - 1
+        });
+        known[place].1.clone()
+    };
+    catalogs.map(|catalog| catalog.packs.iter().map(&mut topics_of).collect())
 }
 
 fn upper_name(topic: &TopicDef) -> String {
@@ -75,11 +83,11 @@ impl<'a> Transfer<'a> {
         is_free: impl Fn(&TopicDef) -> bool,
     ) -> Transfer<'a> {
         pack_schema::drop_former_topics(before, after);
-        let (earlier, next) = (topics_of_packs(before), topics_of_packs(after));
+        let [earlier, of_files, next] = topics_of_packs([before, declared, after]);
         let mut owners = by_topic(&before.packs, earlier.iter().map(PackTopics::own));
         // Packs of an earlier release may both claim a topic. It is the one's whose policy needs it.
         owners.extend(by_topic(&before.packs, earlier.iter().map(|topics| &topics.of_policies)));
-        let declarers = by_topic(&declared.packs, topics_of_packs(declared).iter().map(|it| &it.declared));
+        let declarers = by_topic(&declared.packs, of_files.iter().map(|it| &it.declared));
         let next_versions = after.packs.iter().zip(&next);
         let next_versions =
             BTreeMap::from_iter(next_versions.map(|(pack, it)| (&pack.name, (!has_pack(before, pack), it))));

@@ -1,4 +1,5 @@
-//! What `check` says of streams, ledgers and personal columns that would not get what their author thinks.
+//! What `check` says of streams, ledgers and personal columns that would not get what their author thinks,
+//! and of actions that a rule looks for in vain.
 
 use super::{
     surprises::{edited, with_ddl},

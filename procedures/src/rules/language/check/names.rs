@@ -1,6 +1,6 @@
 //! What names stand for: rows of histories, definitions, the event's values, entities and their columns.
 
-use tollgate_schema::nearest::did_you_mean;
+use tollgate_schema::{catalog::TableDef, nearest::did_you_mean};
 
 use super::{Checked, Checker, Meaning};
 use crate::rules::language::{
@@ -70,11 +70,7 @@ impl Checker<'_> {
         }
         let has_it = |(_, meaning): &&(String, Meaning)| {
             let Meaning::Row { entity, history, .. } = meaning else { return false };
-            self.names
-                .catalog
-                .table(self.names.entities[*entity].histories[*history].table)
-                .column(name)
-                .is_some()
+            self.history_table(*entity, *history).column(name).is_some()
         };
         if let Some((row, _)) = self.bound.iter().rfind(has_it) {
             return self.error(span, format!("`{name}` is not known; did you mean {row}.{name}?"));
@@ -127,6 +123,10 @@ impl Checker<'_> {
         }
     }
 
+    fn history_table(&self, entity: usize, history: usize) -> &TableDef {
+        self.names.catalog.table(self.names.entities[entity].histories[history].table)
+    }
+
     /// A column of a history's row, so many histories further out.
     pub(super) fn column(
         &mut self,
@@ -136,7 +136,7 @@ impl Checker<'_> {
         level: usize,
         span: Span,
     ) -> Checked<NodeId> {
-        let table = self.names.catalog.table(self.names.entities[entity].histories[history].table);
+        let table = self.history_table(entity, history);
         let Some(column) = table.column(name.text) else {
             let hint = did_you_mean(name.text, table.columns.iter().map(|column| column.name.as_str()));
             let table = table.name.to_ascii_lowercase();
