@@ -168,10 +168,12 @@ fn moved_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = Stri
         let mut pairs = earlier.visible().iter().zip(table.visible()).zip(1..);
         let ((old, new), number) = pairs.find(|((old, new), _)| old.name != new.name)?;
         let (name, new, old) = (&table.name, &new.name, &old.name);
-        // Whoever has only changed a name in the declaration believes that the values went with it.
-        let of_values = match earlier.column(new) {
-            None => format!(". {new} is a new column, and {old} keeps its values"),
-            Some(_) => String::new(),
+        // Whoever has changed a name in the declaration believes that the values went with it, and whoever
+        // has left one out that they are gone.
+        let of_values = match (earlier.column(new), table.column(old)) {
+            (None, _) => format!(". {new} is a new column, and {old} keeps its values"),
+            (Some(_), Some(place)) => format!(". {old} keeps its values, as column {}", place + 1),
+            (Some(_), None) => String::new(),
         };
         Some(format!(
             "column {number} of {name} is now {new}, and was {old}: whoever gives values without column names has \
@@ -290,6 +292,8 @@ mod tests {
         let [moved] = &Vec::from_iter(moved_columns(&data, &after))[..] else { panic!("one table") };
         assert!(moved.starts_with("column 3 of T is now D, and was C:"), "{moved}");
         assert!(moved.ends_with("D is a new column, and C keeps its values"), "{moved}");
+        let back = moved_columns(&after, &catalog("CREATE TABLE t (a INT, b INT, c INT, d INT);")).next();
+        assert!(back.is_some_and(|moved| moved.ends_with("D keeps its values, as column 4")));
         assert_eq!(moved_columns(&declared, &data).count(), 0, "a column at the end moves none");
         assert!(after.table(2).is_dropped() && after.find("V") == Some(4) && after.find("U") == Some(3));
     }

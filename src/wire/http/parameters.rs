@@ -129,7 +129,11 @@ fn by_name<'a>(
     for (name, raw) in given {
         let place = procedure.parameters.iter().position(|p| p.name.eq_ignore_ascii_case(name));
         let Some(place) = place else {
-            let hint = did_you_mean(name, procedure.parameters.iter().map(|p| p.name.as_str()));
+            let names = Vec::from_iter(procedure.parameters.iter().map(|p| p.name.as_str()));
+            let hint = match did_you_mean(name, names.iter().copied()) {
+                hint if hint.is_empty() && !names.is_empty() => format!("; it takes {}", names.join(", ")),
+                hint => hint,
+            };
             let reason = format!("{} has no such parameter{hint}", procedure.name);
             return Err(ApiError::parameter(name, reason));
         };
@@ -248,7 +252,14 @@ mod tests {
         check(&format!(r#"{{"parameters": [{fine}, 8]}}"#), 422, "#7", "Everything takes 7 parameters");
         check(r#"{"parameters": [1]}"#, 422, "tiny", "is missing: Everything takes 7 parameters");
         check("", 422, "id", "is missing: Everything takes 7 parameters");
-        check(r#"{"parameters": {"id": 1, "x": 1}}"#, 422, "x", "Everything has no such parameter");
+        let unknown = "Everything has no such parameter; it takes id, tiny, amount, at, text, bytes, ratio";
+        check(r#"{"parameters": {"id": 1, "x": 1}}"#, 422, "x", unknown);
+        check(
+            r#"{"parameters": {"tinny": 1}}"#,
+            422,
+            "tinny",
+            "Everything has no such parameter; did you mean tiny?",
+        );
         check(r#"{"parameters": {"id": 1, "ID": 1}}"#, 422, "ID", "is given twice");
         check(r#"{"parameters": {"id": 1}}"#, 422, "tiny", "is missing");
         check(
