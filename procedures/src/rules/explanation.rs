@@ -150,6 +150,7 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>, hits
     let of_rules = meanings_of_names(policy, case, hits).chain(policy.rules.iter().filter_map(remark));
     of_rules
         .chain(score_remarks(policy, judgement, hits, deciding))
+        .chain(missing_keys(policy, event).filter(|_| judgement.coverage < 100))
         .chain(written)
         .chain(follow_up_remark(policy))
         .collect()
@@ -188,6 +189,16 @@ fn score_remarks(
             .then(|| format!("The rules that hit have {points} points, which [score] makes {score}."))
     });
     of_groups.chain(of_points).chain(of_score).chain(of_known).collect()
+}
+
+/// A rule that asks an entity does not show that entity's key, which may be why it could not be judged.
+fn missing_keys(policy: &Policy, event: &[Value]) -> impl Iterator<Item = String> {
+    policy.entities.iter().filter(|entity| event[entity.value].is_null()).map(|entity| {
+        format!(
+            "{} is missing, so nothing is known of the {}.",
+            policy.event.names[entity.value], entity.name
+        )
+    })
 }
 
 /// A ledger's entry may name this decision, although no rule of the decision has given it.

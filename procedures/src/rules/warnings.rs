@@ -46,14 +46,8 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
                 Findings::new(file, text, &mut found).warning(at, message);
             };
             about_rules(policy, |rule, message| warn(places[rule], message));
-            for (action, _) in &policy.actions {
-                let is_explained = definition.actions.0.iter().any(|(known, _)| known == action);
-                if let Some(word) = compile::misspelt_word(action).filter(|_| !is_explained) {
-                    let message = format!(
-                        "callers will be told {action}; did you mean {word}? If not, say in [actions] what it means"
-                    );
-                    warn((file, text, text.find(action).unwrap_or(name.span().start)), message);
-                }
+            for (action, message) in about_spelling(policy, &definition) {
+                warn((file, text, text.find(action).unwrap_or(name.span().start)), message);
             }
             let of_personal = masking::warnings(policy, catalog).into_iter();
             for message in
@@ -139,6 +133,25 @@ fn about_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
     }
 }
 
+/// Actions that callers would not recognise, each with what there is to say of it.
+fn about_spelling<'p>(policy: &'p Policy, definition: &PolicyDefinition) -> Vec<(&'p str, String)> {
+    let (mut found, mut spellings) = (Vec::new(), BTreeMap::new());
+    for (action, _) in &policy.actions {
+        let is_explained = definition.actions.0.iter().any(|(known, _)| known == action);
+        let message = if let Some(other) = spellings.insert(action.to_uppercase(), action) {
+            format!("callers will be told both {other} and {action}: spell it in one way")
+        } else if let Some(word) = compile::misspelt_word(action).filter(|_| !is_explained) {
+            format!(
+                "callers will be told {action}; did you mean {word}? If not, say in [actions] what it means"
+            )
+        } else {
+            continue;
+        };
+        found.push((action.as_str(), message));
+    }
+    found
+}
+
 /// Suppressions, guards and overflows take points for a risk, and would do the opposite of their work.
 fn about_points(policy: &Policy) -> Option<String> {
     let scoring = policy.scoring.as_ref()?;
@@ -207,6 +220,12 @@ fn about_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, S
         let message = "nothing writes into [alerts]: only rules with `after`, `every` and `alert_if_late` do, and \
                        decisions go to [publish]";
         found.push((alerts.stream.span().start, message.to_string()));
+    }
+    let label = definition.event.as_ref().and_then(|event| event.label.as_ref());
+    if let Some(label) = label.filter(|_| policy.event.id.is_none()) {
+        let message =
+            format!("there is no {}.label, for a label finds its event by an `id`", policy.procedure);
+        found.push((label.span().start, message));
     }
     for (name, points) in definition.rules.iter().flat_map(|rule| &rule.give.0) {
         let mut ledgers = policy.entities.iter().flat_map(|entity| &entity.ledgers);

@@ -45,7 +45,11 @@ pub(super) fn running(pack: &PackDef) -> Database {
 
 /// The decision about a thing of that size, as it is kept and as it is explained.
 pub(super) fn explained(database: &mut Database, size: i64) -> (StoredDecision<'static>, Json) {
-    let answer = database.call("things", (1, Value::Null, size, size, "kind")).expect("a decision");
+    explained_with(database, size, "kind".into())
+}
+
+fn explained_with(database: &mut Database, size: i64, kind: Value) -> (StoredDecision<'static>, Json) {
+    let answer = database.call("things", (1, Value::Null, size, size, kind)).expect("a decision");
     let id = parse_id(&answer.get::<String>("id")).expect("an id");
     let policy = database.registry().policies().get("things", "things").expect("it runs").clone();
     let kept = policy.decision_in(database.partition_of(1).store(), &id).expect("whole").expect("it is kept");
@@ -643,17 +647,27 @@ fn a_score_needs_nothing_of_the_rows_behind_a_first_hit_and_says_what_it_knows_w
         + "[score]\ncoverage = 100\n[[level]]\nfrom = 50\nlevel = 'HIGH'\naction = 'STOP'\n\
            [[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'PASS'\n";
     let mut database = running(&pack);
-    let policy = database.registry().policies().get("things", "things").expect("it runs").clone();
     let mut explained = |size: i64| {
-        let answer = database.call("things", (1, Value::Null, size, 1, Value::Null)).expect("a decision");
-        let id = parse_id(&answer.get::<String>("id")).expect("an id");
-        let kept = policy.decision_in(database.partition_of(1).store(), &id).expect("whole").expect("kept");
-        let explained = explanation::explain(&id, &kept.decision, &policy);
+        let (_, explained) = explained_with(&mut database, size, Value::Null);
         json!([explained["score"], explained["coverage"], explained.get("remarks")])
     };
     assert_eq!(explained(1), json!([60, 100, null]));
     let remark = "The rules that hit have a score of 71 by themselves, which is HIGH: STOP.";
     assert_eq!(explained(200), json!([-1, 75, [remark]]));
+}
+
+#[test]
+fn an_explanation_names_the_missing_key_of_an_entity_if_a_rule_could_not_be_judged() {
+    let remarks = |condition: &str| {
+        let mut pack =
+            edited("'owner_id' }", "'owner_id', sort = { column = 'kind', read = 'strict' } }", "");
+        pack.files[1].1 = pack.files[1].1.replace("size > 5", condition);
+        let mut database = running(&with_ddl(pack, "CREATE INDEX things_of_kind ON things (kind, at);"));
+        [Value::Null, "a".into()].map(|kind| explained_with(&mut database, 1, kind).1["remarks"].clone())
+    };
+    let remark = "kind is missing, so nothing is known of the sort.";
+    assert_eq!(remarks("sort.things.size() > 5"), [json!([remark]), Json::Null]);
+    assert_eq!(remarks("size > 5"), [Json::Null, Json::Null]);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! What `check` says of streams, ledgers and personal columns that would not get what their author thinks,
-//! and of actions that a rule looks for in vain.
+//! and of actions that a rule or a caller would look for in vain.
 
 use super::{
     surprises::{edited, with_ddl},
@@ -93,4 +93,20 @@ fn personal_values_that_no_mask_would_hide_are_warned_of() {
         let told = told(&with_personal(pack, column));
         assert!(told.contains(warning), "{told}");
     }
+}
+
+#[test]
+fn an_action_in_two_spellings_is_warned_of() {
+    let second = |action: &str| {
+        told(&edited("", "", &format!("[[rule]]\nname = 'b'\nwhen = 'size < 0'\naction = '{action}'")))
+    };
+    assert!(second("stop").ends_with("told both STOP and stop: spell it in one way"), "{}", second("stop"));
+    assert_eq!(second("STOP"), "");
+}
+
+#[test]
+fn a_label_without_an_id_is_warned_of() {
+    let with = |id: &str| told(&edited("time = 'at'", &format!("time = 'at', label = 'kind'{id}"), ""));
+    assert!(with("").contains("warning: there is no things.label"), "{}", with(""));
+    assert_eq!(with(", id = 'size'"), "");
 }
