@@ -209,8 +209,8 @@ impl PolicyCompiler<'_> {
                 let (name, column) = (&table.name, &column.name);
                 let message = format!(
                     "{name}.{column} is NOT NULL and nothing fills it: give it a DEFAULT, or add it to what callers give, or to the columns that \
-                     get what was decided, for example {} = \"decision.action\"",
-                    column.to_ascii_lowercase()
+                     get what was decided, for example {}",
+                    example_of_fill(&column.to_ascii_lowercase())
                 );
                 self.findings.error(at, message);
             }
@@ -347,4 +347,11 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
         },
         types,
     }
+}
+
+/// A line of `[event.columns]` for a column, guessed from the last word of its name.
+fn example_of_fill(column: &str) -> String {
+    let guess = format!("decision.{}", column.rsplit('_').next().unwrap_or(column));
+    let is_known = Told::NAMES.iter().any(|(name, _)| *name == guess);
+    format!("{column} = \"{}\"", if is_known { &guess } else { "decision.action" })
 }

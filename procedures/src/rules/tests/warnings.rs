@@ -110,3 +110,13 @@ fn a_label_without_an_id_is_warned_of() {
     assert!(with("").contains("warning: there is no things.label"), "{}", with(""));
     assert_eq!(with(", id = 'size'"), "");
 }
+
+#[test]
+fn a_column_that_nothing_fills_gets_an_example_that_fits_its_name() {
+    for (column, example) in [("risk_score", "decision.score"), ("verdict", "decision.action")] {
+        let mut pack = edited("", "", "[http]\npath = '/t'\nbody = { owner_id = 'owner', size = 'size' }");
+        pack.files[0].1 = pack.files[0].1.replace("price DECIMAL", &format!("{column} VARCHAR(8) NOT NULL"));
+        let told = told(&pack);
+        assert!(told.contains(&format!("for example {column} = \"{example}\"")), "{told}");
+    }
+}
