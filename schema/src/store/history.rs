@@ -6,6 +6,7 @@ use super::{
     directories::{Directories, Directory},
     id_table::IdTable,
     keying::{Keying, Probe},
+    prefetch::prefetch_many_lines,
 };
 use crate::row::RowRef;
 
@@ -256,6 +257,13 @@ impl HistoryRows {
         });
         let has_begun =
             |place| directory.get(place).is_some_and(|chunk| self.oldest_time(*chunk) <= after_us);
+        // A scan that goes on comes to one chunk after the other, and nobody has read those for long.
+        if has_begun(*finger + 1) {
+            *finger += 1;
+            if let Some(soon) = directory.get(*finger + 2) {
+                prefetch_many_lines(pages.chunk(*soon).rows.as_ptr_range());
+            }
+        }
         if !has_begun(*finger) || has_begun(*finger + 1) {
             *finger = self.floor(directory, after_us);
         }

@@ -81,6 +81,22 @@ impl Cursor {
         (self.point.time_us..next_us).contains(&edge_us)
     }
 
+    /// Whether that time lies between the point and the last step ahead.
+    fn has_read_beyond(&self, edge_us: i64) -> bool {
+        self.ahead.first().is_some_and(|last| (self.point.time_us..last.time_us).contains(&edge_us))
+    }
+
+    /// Goes on to a later edge, as far as it has read ahead.
+    #[inline]
+    fn take_steps(&mut self, edge_us: i64, mut pass: impl FnMut(&Point)) {
+        while let Some(step) = self.ahead.last().filter(|step| step.time_us <= edge_us) {
+            self.point.add(step, 1);
+            self.point.time_us = step.time_us;
+            self.ahead.truncate(self.ahead.len() - 1);
+            pass(&self.point);
+        }
+    }
+
     /// Goes on to a later edge, and reads so many times ahead. `pass` is shown each point on the way.
     fn advance(
         &mut self,
@@ -89,12 +105,8 @@ impl Cursor {
         end: ScanEnd,
         mut pass: impl FnMut(&Point),
     ) {
+        self.take_steps(end.until_us, &mut pass);
         let Cursor { point, ahead, .. } = self;
-        while let Some(step) = ahead.pop_if(|step| step.time_us <= end.until_us) {
-            point.add(&step, 1);
-            point.time_us = step.time_us;
-            pass(point);
-        }
         if end.until_us >= self.horizon_us {
             self.horizon_us = local.scan(point.time_us, end, &mut self.finger, |time_us, row| {
                 if time_us > end.until_us {
@@ -207,7 +219,12 @@ impl KeyTotals {
         sums: &mut [i128],
     ) {
         for (edge, edge_us) in edges_us.iter().enumerate() {
-            self.seek(local, measure, edge, *edge_us);
+            let cursor = &mut self.cursors[edge];
+            // Nearly always the edge has moved a little. A checkpoint that is due can wait for the last step.
+            match cursor.has_read_beyond(*edge_us) {
+                true => cursor.take_steps(*edge_us, |_| {}),
+                false => self.seek(local, measure, edge, *edge_us),
+            }
             for (sum, total) in sums[edge * measure.width..].iter_mut().zip(&self.cursors[edge].point.totals)
             {
                 *sum = sum.wrapping_add(*total);

@@ -143,12 +143,15 @@ impl WindowTotals {
             return false;
         }
         for &Answer { question, end, kind, window, sum, count } in &self.answers {
-            let count = total(window, count) as i64;
-            answers[question - first] = match end {
-                End::Size => Observed::Integer(count),
-                End::Exists => Observed::Truth(count > 0),
-                _ => result(total(window, sum), kind, end == End::Average, count),
-            };
+            let (sum, count) = (total(window, sum), total(window, count) as i64);
+            // The common answers are made in their place, for to move one stalls the processor.
+            let answer = &mut answers[question - first];
+            match (end, i64::try_from(sum)) {
+                (End::Size, _) => *answer = Observed::Integer(count),
+                (End::Exists, _) => *answer = Observed::Truth(count > 0),
+                (End::Sum, Ok(sum)) if kind == Kind::Integer => *answer = Observed::Integer(sum),
+                _ => *answer = result(sum, kind, end == End::Average, count),
+            }
         }
         true
     }
