@@ -26,7 +26,7 @@ pub(crate) const START_US: i64 = 1_772_445_600_000_000;
 /// Calls of one round of the log.
 pub(crate) const BATCH_CALLS: u32 = 128;
 /// A machine changes its speed from second to second, so the policies take turns of so many calls.
-const TURN_CALLS: u32 = 200 * BATCH_CALLS;
+pub(crate) const TURN_CALLS: u32 = 200 * BATCH_CALLS;
 
 /// More than a turn of the largest policy stores.
 const TURN_BYTES: u64 = 64 << 20;
@@ -58,14 +58,18 @@ pub(crate) fn run(calls: u32, counts_host: bool) -> anyhow::Result<Vec<Figure>> 
     for turn in pieces(calls..2 * calls, TURN_CALLS) {
         for trial in &mut trials {
             if !counts_host {
-                // A host takes away only what has been free for some seconds, and the system hands out first
-                // what it got back last. It still has to map and zero those pages.
-                drop(machine::used_memory(TURN_BYTES)?);
+                leave_out_host()?;
             }
             trial.timed_ns += trial.decide(turn.clone());
         }
     }
     trials.iter().map(|trial| trial.figure(calls, counts_host)).collect()
+}
+
+/// Touches and frees the memory of a turn. A host takes away only what has been free for some seconds, and
+/// the system hands out first what it got back last. It still has to map and zero those pages.
+pub(crate) fn leave_out_host() -> anyhow::Result<()> {
+    machine::used_memory(TURN_BYTES).map(drop)
 }
 
 fn pieces(numbers: Range<u32>, length: u32) -> impl Iterator<Item = Range<u32>> {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
-use tollgate_engine::call::Target;
-use tollgate_procedures::Registry;
+use tollgate_engine::{call::Target, engine::Engine};
+use tollgate_procedures::{Registry, registry::ProcedureId};
 use tollgate_schema::{catalog::PackDef, codec::ParamWriter};
 
-use crate::decisions::{BATCH_CALLS, START_US, batch};
+use crate::decisions::{BATCH_CALLS, START_US, TURN_CALLS, batch, leave_out_host};
 use crate::engine::{self, ManualLog};
 use crate::transit::random::Random;
 use crate::{clock, median};
@@ -41,7 +41,7 @@ pub(crate) struct Figure {
     pub(crate) ratio: f64,
 }
 
-/// The sizes take turns, and each figure is the median of so many rounds.
+/// Each figure is the median of so many rounds.
 pub(crate) const ROUNDS: usize = 3;
 
 /// The sizes in between show what an entity costs that is too small to pay for its running totals.
@@ -51,9 +51,9 @@ pub(crate) fn run(events_max: u32, calls: u32) -> anyhow::Result<Vec<Figure>> {
     for entity in ["user", "merchant"] {
         let mut times_ns: Vec<_> = sizes.clone().map(|events| (events, Vec::new())).collect();
         for _ in 0..ROUNDS {
-            for (events, times_ns) in &mut times_ns {
-                times_ns.push(measure(entity, *events, calls)?);
-            }
+            let trials = sizes.clone().map(|events| Trial::new(entity, events));
+            let round_ns = take_turns(trials.collect::<anyhow::Result<_>>()?, calls)?;
+            times_ns.iter_mut().zip(round_ns).for_each(|((_, times_ns), ns)| times_ns.push(ns));
         }
         let mut small_ns = None;
         for (events, times_ns) in times_ns {
@@ -80,32 +80,72 @@ fn pack(entity: &str, events: u32) -> PackDef {
     PackDef { name: "payments".to_owned(), files }
 }
 
-fn measure(entity: &str, events: u32, calls: u32) -> anyhow::Result<f64> {
-    let registry = Arc::new(Registry::new().pack(&pack(entity, events))?);
-    let procedure = registry.find("Pay").context("the pack has no such procedure")?;
-    let (partitions, target, users) =
-        if entity == "user" { (1, Target::Partition(0), 1) } else { (4, Target::All, 100_000) };
-    let payment = |number: u32, out: &mut ParamWriter<'_>| {
-        let mut random = Random::new(number.into());
-        let at_us = START_US + (u64::from(number) * WEEK_US / u64::from(events + 1)) as i64;
-        out.put_i64(random.below(users).into()).put_timestamp(at_us);
-        out.put_i64(1).put_i64(random.below(10_000).into());
-    };
-    let (mut engine, mut log) = (engine::leading(&registry, partitions), ManualLog::default());
-    let [_, timed_ns] = [0..events, events..events + calls].map(|numbers| {
-        let run_from = |first: u32| {
-            let batch = [batch(procedure, target, payment, first..numbers.end.min(first + BATCH_CALLS))];
-            let began_ns = clock::now_ns();
-            engine.run(&batch, START_US + 1_000 * i64::from(first));
-            log.settle(&mut engine);
-            (clock::now_ns() - began_ns) as f64
+/// The time of a decision in each trial. They take short turns, for a machine's speed changes within seconds.
+fn take_turns(mut trials: Vec<Trial>, calls: u32) -> anyhow::Result<Vec<f64>> {
+    let mut timed_ns = vec![0; trials.len()];
+    for first in (0..calls).step_by(TURN_CALLS as usize) {
+        for (trial, timed_ns) in trials.iter_mut().zip(&mut timed_ns) {
+            leave_out_host()?;
+            *timed_ns += trial.decide(TURN_CALLS.min(calls - first));
+        }
+    }
+    trials.iter().try_for_each(|trial| trial.check(calls))?;
+    Ok(timed_ns.into_iter().map(|ns| ns as f64 / f64::from(calls)).collect())
+}
+
+/// An engine in which one entity has so many events in its longest window.
+struct Trial {
+    entity: &'static str,
+    events: u32,
+    registry: Arc<Registry>,
+    procedure: ProcedureId,
+    engine: Engine,
+    log: ManualLog,
+    /// The number of the next payment.
+    next: u32,
+}
+
+impl Trial {
+    fn new(entity: &'static str, events: u32) -> anyhow::Result<Trial> {
+        let registry = Arc::new(Registry::new().pack(&pack(entity, events))?);
+        let procedure = registry.find("Pay").context("the pack has no such procedure")?;
+        let engine = engine::leading(&registry, if entity == "user" { 1 } else { 4 });
+        let mut trial =
+            Trial { entity, events, registry, procedure, engine, log: ManualLog::default(), next: 0 };
+        trial.decide(events);
+        Ok(trial)
+    }
+
+    /// How long so many more payments take, in ns.
+    fn decide(&mut self, calls: u32) -> u64 {
+        let (target, users) =
+            if self.entity == "user" { (Target::Partition(0), 1) } else { (Target::All, 100_000) };
+        let (events, numbers) = (self.events, self.next..self.next + calls);
+        self.next = numbers.end;
+        let payment = |number: u32, out: &mut ParamWriter<'_>| {
+            let mut random = Random::new(number.into());
+            let at_us = START_US + (u64::from(number) * WEEK_US / u64::from(events + 1)) as i64;
+            out.put_i64(random.below(users).into()).put_timestamp(at_us);
+            out.put_i64(1).put_i64(random.below(10_000).into());
         };
-        numbers.clone().step_by(BATCH_CALLS as usize).map(run_from).sum::<f64>()
-    });
-    let counters = &registry.get(procedure).procedure.policy.as_ref().context("it has no policy")?.counters;
-    let full = counters.hits().next().context("it has no rule")?;
-    ensure!(full == u64::from(calls), "{entity}: {full} of {calls} decisions saw {events} events");
-    Ok(timed_ns / f64::from(calls))
+        let run_from = |first: u32| {
+            let batch = [batch(self.procedure, target, payment, first..numbers.end.min(first + BATCH_CALLS))];
+            let began_ns = clock::now_ns();
+            self.engine.run(&batch, START_US + 1_000 * i64::from(first));
+            self.log.settle(&mut self.engine);
+            clock::now_ns() - began_ns
+        };
+        numbers.clone().step_by(BATCH_CALLS as usize).map(run_from).sum()
+    }
+
+    /// Each of the timed decisions must have seen a full window.
+    fn check(&self, calls: u32) -> anyhow::Result<()> {
+        let Trial { entity, events, registry, .. } = self;
+        let policy = registry.get(self.procedure).procedure.policy.as_ref().context("it has no policy")?;
+        let full = policy.counters.hits().next().context("it has no rule")?;
+        ensure!(full == u64::from(calls), "{entity}: {full} of {calls} decisions saw {events} events");
+        Ok(())
+    }
 }
 
 #[cfg(test)]
