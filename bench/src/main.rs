@@ -37,6 +37,7 @@ mod report;
 mod risk;
 mod taps;
 mod transit;
+mod trial;
 mod verify;
 mod windows;
 mod wire;

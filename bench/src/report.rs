@@ -308,8 +308,9 @@ pub(crate) fn windows(figures: &[windows::Figure]) -> String {
         ]);
     }
     format!(
-        "{}\nWhole decisions on one core, with a count and a sum over each of eight windows. With each call an event leaves\nevery window. A user's events lie together; a merchant's lie with their users, in four partitions. The table\nkeeps older events too, so the smaller merchants have their totals on credit. The sizes take short turns,\nand memory is touched and freed before each, as for the whole decisions. Medians of {} rounds.\n",
+        "{}\nWhole decisions on one core, with a count and a sum over each of eight windows. With each call an event leaves\nevery window. A user's events lie together; a merchant's lie with their users, in four partitions. The table\nkeeps older events too, so the smaller merchants have their totals on credit. The sizes take turns of {} calls,\nand memory is touched and freed before each, as for the whole decisions. Medians of {} rounds.\n",
         table.text(),
+        thousands(f64::from(crate::trial::TURN_CALLS)),
         windows::ROUNDS
     )
 }
