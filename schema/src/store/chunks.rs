@@ -357,6 +357,12 @@ impl ChunkPages {
         prefetch_line(self.bytes(id).as_ptr());
     }
 
+    /// Asks for a chunk's header and first row, which tell its key and how far back it reaches.
+    #[inline(always)]
+    pub(crate) fn prefetch_oldest(&self, id: ChunkId) {
+        prefetch_lines(self.bytes(id)[..HEADER + self.fixed_width].as_ptr_range());
+    }
+
     /// Asks for so many of the newest rows of a chunk whose header is here, for the place of the next, and
     /// for the header of the chunk before it. Answers that chunk and how many rows it is wanted for, if any.
     #[inline(always)]

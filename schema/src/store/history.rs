@@ -1,12 +1,14 @@
 //! A table whose rows lie together by key, in the order of their time: rows with equal times in the order
 //! they came. Knows nothing of indexes and views.
 
+use arrayvec::ArrayVec;
+
 use super::{
     chunks::{Chunk, ChunkId, ChunkPages, Chunks, FEW_ROWS, NO_CHUNK},
     directories::{Directories, Directory},
     id_table::IdTable,
     keying::{Keying, Probe},
-    prefetch::prefetch_many_lines,
+    prefetch::{RowPrefetch, prefetch_entry, prefetch_lines, prefetch_many_lines},
 };
 use crate::row::RowRef;
 
@@ -93,6 +95,12 @@ impl<'a> History<'a> {
             Some(newest) if self.time.of(&self.rows[newest..]) <= time_us => self,
             _ => self.without_later(time_us),
         }
+    }
+
+    /// The rows for as long as they have that time.
+    #[inline]
+    pub(crate) fn of_time(self, time_us: i64) -> impl Iterator<Item = RowRef<'a>> {
+        self.take_while(move |row| self.time.of(row.fixed) == time_us)
     }
 
     fn without_later(mut self, time_us: i64) -> History<'a> {
@@ -207,6 +215,40 @@ impl HistoryRows {
         self.not_later(self.head(probe), time_us)
     }
 
+    /// [`HistoryRows::up_to`] for up to [`RowPrefetch::KEYS`] keys and times. As there, each step is taken
+    /// for all keys before the next, but only the rows around each time are asked for.
+    pub(crate) fn up_to_each(&self, wanted: &[(Probe<'_>, i64)]) -> impl Iterator<Item = History<'_>> {
+        let pages = &self.chunks.pages;
+        wanted.iter().for_each(|(probe, _)| prefetch_entry(&self.heads, probe.tag));
+        // To compare keys would wait for the chunk.
+        let heads = wanted.iter().filter_map(|(probe, _)| self.heads.find(probe.tag, |_| true));
+        heads.for_each(|head| pages.prefetch_oldest(ChunkId(head)));
+        let mut searches: ArrayVec<_, { RowPrefetch::KEYS }> = wanted
+            .iter()
+            .map(|(probe, time_us)| (self.shortcut(self.head(*probe), *time_us), *time_us))
+            .collect();
+        let mut open: ArrayVec<_, { RowPrefetch::KEYS }> =
+            searches.iter_mut().filter(|(chunk, _)| *chunk != NO_CHUNK).collect();
+        while !open.is_empty() {
+            open.retain(|(chunk, time_us)| {
+                let Chunk { older, rows } = pages.chunk(*chunk);
+                let oldest_us = self.time.of(rows);
+                // The rows of one time may begin in the chunk before.
+                if oldest_us >= *time_us && older != NO_CHUNK {
+                    pages.prefetch_oldest(older);
+                }
+                let is_too_new = oldest_us > *time_us && older != NO_CHUNK;
+                match is_too_new {
+                    true => *chunk = older,
+                    false => prefetch_lines(rows.as_ptr_range()),
+                }
+                is_too_new
+            });
+        }
+        drop(open);
+        searches.into_iter().map(|(chunk, time_us)| History::new(pages, chunk, self.time).up_to(time_us))
+    }
+
     #[inline]
     fn not_later(&self, head: ChunkId, time_us: i64) -> History<'_> {
         History::new(&self.chunks.pages, self.shortcut(head, time_us), self.time).up_to(time_us)
@@ -237,6 +279,7 @@ impl HistoryRows {
 
     /// Shows a key's rows after a time, with their times, oldest first. Answers the time of the next row, or
     /// `i64::MAX`. `finger` is a guess at the place in the directory, and is left for the next.
+    /// When it moves on by a chunk, a later one is prefetched.
     pub(crate) fn scan<'a>(
         &'a self,
         probe: Probe<'_>,
@@ -415,8 +458,7 @@ impl HistoryRows {
     /// The rows of the row's key that have its time, the last first.
     pub(crate) fn like<'a>(&'a self, row: RowRef<'_>) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
         let time = self.time.of(row.fixed);
-        let not_later = self.not_later(self.head_of_row(row).0, time);
-        not_later.take_while(move |other| self.time.of(other.fixed) == time)
+        self.not_later(self.head_of_row(row).0, time).of_time(time)
     }
 
     /// Adds a row after so many of its key that have the same time; whether there was room.
@@ -577,146 +619,4 @@ fn partition_point(len: usize, is_before: impl Fn(usize) -> bool) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
-
-    use super::*;
-    use crate::{row::RowBuf, row::Slot, store::key::KeyColumn, types::Type};
-
-    /// Rows of an INTEGER key, a time and a number; with a text if they have tails.
-    fn history(has_tails: bool) -> HistoryRows {
-        let key = KeyColumn { slot: Slot::Fixed { offset: 0 }, column_type: Type::Integer };
-        HistoryRows::new(16, has_tails, Keying::new(vec![key]), TimeColumn { offset: 4 })
-    }
-
-    fn row(key: i32, time: i64, number: i32, has_tails: bool) -> RowBuf {
-        let fixed = [&key.to_le_bytes()[..], &time.to_le_bytes(), &number.to_le_bytes()].concat();
-        let mut row = RowBuf { fixed, tail: Vec::new() };
-        if has_tails {
-            row.push_tail(Some(number.to_string().as_bytes()));
-        }
-        row
-    }
-
-    fn of(history: &HistoryRows, key: i32) -> History<'_> {
-        history.of(history.keying.probe_integer(i64::from(key)).expect("an integer key"))
-    }
-
-    fn check(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
-        for (key, rows) in model.iter().enumerate() {
-            let found = of(history, key as i32);
-            assert_eq!(found.len(), rows.len());
-            let probe = history.keying.probe_integer(key as i64).expect("an integer key");
-            assert!(rows.len() < 1000 || history.directories.get(history.head(probe)).is_some());
-            let mut oldest_first = Vec::new();
-            let end = ScanEnd { until_us: i64::MAX, more_times: 0 };
-            history.scan(probe, -1, end, &mut 3, |time, row| oldest_first.push((time, row.to_buf())));
-            assert_eq!(&oldest_first, rows);
-            let mut expected = found;
-            found.visit(|row| expected.next() == Some(row));
-            assert_eq!(expected.next(), None);
-            assert_eq!(found.is_empty(), rows.is_empty());
-            assert!(found.eq(rows.iter().rev().map(|(_, row)| row.as_ref())));
-        }
-        assert_eq!(history.count(), model.iter().map(|rows| rows.len() as u64).sum::<u64>());
-        assert_eq!(history.keys().count(), model.iter().filter(|rows| !rows.is_empty()).count());
-    }
-
-    #[test]
-    fn it_holds_what_lists_hold() {
-        for (seed, has_tails, times) in [(1, false, 3000), (2, true, 40), (3, false, 1)] {
-            let mut random = SmallRng::seed_from_u64(seed);
-            let mut history = history(has_tails);
-            let mut model: Vec<Vec<(i64, RowBuf)>> = vec![Vec::new(); 6];
-            let mut undo: Vec<(usize, RowBuf, Option<usize>)> = Vec::new();
-            for step in 0..12_000i32 {
-                // One key has most of the rows.
-                let key = random.random_range(0..12usize).min(5);
-                let late = random.random_range(0..4) == 0;
-                let time =
-                    if late { random.random_range(0..times) } else { i64::from(step) * times / 12_000 };
-                let new = row(key as i32, time, random.random_range(0..3), has_tails);
-                let place = model[key].partition_point(|(other, _)| *other <= time);
-                let grows = step % 4000 < 2500;
-                match random.random_range(0..10) {
-                    n if n < if grows { 7 } else { 3 } => {
-                        assert!(history.insert(new.as_ref()));
-                        model[key].insert(place, (time, new.clone()));
-                        undo.push((key, new, None));
-                    }
-                    7 if !undo.is_empty() => {
-                        // Undo the last change.
-                        let (key, row, equals_after) = undo.pop().expect("it is not empty");
-                        let time = history.time.of(&row.fixed);
-                        let place = model[key].partition_point(|(other, _)| *other <= time);
-                        match equals_after {
-                            None => {
-                                history.remove_last(row.as_ref());
-                                model[key].remove(place - 1);
-                            }
-                            Some(equals_after) => {
-                                assert!(history.insert_before(row.as_ref(), equals_after));
-                                model[key].insert(place - equals_after, (time, row));
-                            }
-                        }
-                    }
-                    _ if !model[key].is_empty() => {
-                        let any = model[key][random.random_range(0..model[key].len())].1.clone();
-                        let (time, at) =
-                            (history.time.of(&any.fixed), model[key].iter().rposition(|(_, r)| *r == any));
-                        let at = at.expect("it is one of them");
-                        let place = model[key].partition_point(|(other, _)| *other <= time);
-                        assert_eq!(history.remove_equal(any.as_ref()), Some(place - 1 - at));
-                        model[key].remove(at);
-                        undo.push((key, any, Some(place - 1 - at)));
-                        if model[key].iter().all(|(_, other)| *other != new) {
-                            assert_eq!(history.remove_equal(new.as_ref()), None);
-                        }
-                    }
-                    _ => {}
-                }
-                if step % 500 == 0 {
-                    check(&history, &model);
-                }
-            }
-            check(&history, &model);
-            let late = random.random_range(0..times);
-            let early = model[5].iter().rev().filter(|(time, _)| *time <= late);
-            assert!(of(&history, 5).up_to(late).eq(early.map(|(_, row)| row.as_ref())));
-        }
-    }
-
-    #[test]
-    fn rows_loaded_at_once_are_rows_inserted() {
-        let mut history = history(true);
-        let mut model = vec![Vec::new(); 300];
-        for (key, of_key) in model.iter_mut().enumerate() {
-            let rows: Vec<RowBuf> =
-                (0..key as i32 + 1).map(|n| row(key as i32, i64::from(n / 3), n, true)).collect();
-            let refs: Vec<RowRef<'_>> = rows.iter().map(RowBuf::as_ref).collect();
-            // In two goes, as when a section ends between them.
-            let (first, second) = refs.split_at(refs.len() - refs.len() / 3);
-            assert!(history.load_key(first));
-            assert!(second.is_empty() || history.load_key(second));
-            of_key.extend(rows.into_iter().map(|row| (history.time.of(&row.fixed), row)));
-        }
-        check(&history, &model);
-    }
-
-    #[test]
-    fn wide_rows_fit_too() {
-        let key = KeyColumn { slot: Slot::Fixed { offset: 0 }, column_type: Type::BigInt };
-        let width = crate::row::HISTORY_ROW_BYTES_MAX - crate::row::TAIL_PLACE_BYTES;
-        let mut history = HistoryRows::new(width, true, Keying::new(vec![key]), TimeColumn { offset: 8 });
-        let mut rows = Vec::new();
-        for n in 0..20u8 {
-            let mut row = RowBuf { fixed: vec![0; width], tail: vec![0; 4] };
-            row.fixed[8] = n * 7 % 20;
-            rows.push(row);
-        }
-        rows.iter().for_each(|row| assert!(history.insert(row.as_ref())));
-        rows.sort_by_key(|row| row.fixed[8]);
-        let found = history.of(history.keying.probe_integer(0).expect("an integer key"));
-        assert!(found.eq(rows.iter().rev().map(RowBuf::as_ref)));
-    }
-}
+mod tests;

@@ -401,10 +401,20 @@ impl Index {
         entry: &[u8],
     ) -> impl Iterator<Item = RowRef<'a>> {
         let (key_bytes, time_us) = self.clustering_of(entry);
-        let probe = history.keying.probe_encoded(key_bytes);
-        let at_time = history.up_to(probe, time_us);
-        let at_time = at_time.take_while(move |row| history.time.of(row.fixed) == time_us);
-        at_time.filter(move |row| key::equals(*row, &self.entry_columns, entry))
+        self.rows_among(
+            history.up_to(history.keying.probe_encoded(key_bytes), time_us).of_time(time_us),
+            entry,
+        )
+    }
+
+    /// Those that an entry finds among the rows of its key and time.
+    #[inline]
+    pub(crate) fn rows_among<'a>(
+        &self,
+        rows: impl Iterator<Item = RowRef<'a>>,
+        entry: &[u8],
+    ) -> impl Iterator<Item = RowRef<'a>> {
+        rows.filter(move |row| key::equals(*row, &self.entry_columns, entry))
     }
 
     /// The key, in its encoding, and the time by which an entry finds the rows of a history.

@@ -134,7 +134,12 @@ pub fn equals(row: RowRef<'_>, columns: &[KeyColumn], mut key: &[u8]) -> bool {
                 let mut encoded = [0; 16];
                 encode_fixed(&row.fixed[offset as usize..], column.column_type, &mut encoded[..width]);
                 let Some((head, rest)) = key.split_at_checked(width) else { return false };
-                if head != &encoded[..width] {
+                // Words are compared without a call.
+                let is_equal = match <[u8; 8]>::try_from(head) {
+                    Ok(word) => Some(&word) == encoded.first_chunk(),
+                    Err(_) => head == &encoded[..width],
+                };
+                if !is_equal {
                     return false;
                 }
                 key = rest;

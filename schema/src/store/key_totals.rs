@@ -25,8 +25,14 @@ struct Point {
 }
 
 impl Point {
+    #[inline]
     fn zero(measure: &Measure, time_us: i64) -> Point {
-        Point { time_us, rows: 0, totals: smallvec![0; measure.width] }
+        // Whoever reads what a call of `memset` has just written waits for it.
+        let totals = match measure.width {
+            width @ ..=INLINE_WIDTH => SmallVec::from_buf_and_len([0; INLINE_WIDTH], width),
+            width => smallvec![0; width],
+        };
+        Point { time_us, rows: 0, totals }
     }
 
     fn count(&mut self, measure: &Measure, row: RowRef<'_>) {
@@ -81,15 +87,12 @@ impl Cursor {
         (self.point.time_us..next_us).contains(&edge_us)
     }
 
-    /// Whether that time lies between the point and the last step ahead.
-    fn has_read_beyond(&self, edge_us: i64) -> bool {
-        self.ahead.first().is_some_and(|last| (self.point.time_us..last.time_us).contains(&edge_us))
-    }
-
-    /// Goes on to a later edge, as far as it has read ahead.
+    /// Goes on to a later edge by what it has read ahead, but leaves so many steps.
     #[inline]
-    fn take_steps(&mut self, edge_us: i64, mut pass: impl FnMut(&Point)) {
-        while let Some(step) = self.ahead.last().filter(|step| step.time_us <= edge_us) {
+    fn take_steps(&mut self, edge_us: i64, left: usize, mut pass: impl FnMut(&Point)) {
+        while let Some(step) =
+            self.ahead.last().filter(|step| step.time_us <= edge_us && self.ahead.len() > left)
+        {
             self.point.add(step, 1);
             self.point.time_us = step.time_us;
             self.ahead.truncate(self.ahead.len() - 1);
@@ -105,7 +108,7 @@ impl Cursor {
         end: ScanEnd,
         mut pass: impl FnMut(&Point),
     ) {
-        self.take_steps(end.until_us, &mut pass);
+        self.take_steps(end.until_us, 0, &mut pass);
         let Cursor { point, ahead, .. } = self;
         if end.until_us >= self.horizon_us {
             self.horizon_us = local.scan(point.time_us, end, &mut self.finger, |time_us, row| {
@@ -167,6 +170,8 @@ pub(super) struct KeyTotals {
     cursors: Box<[Cursor]>,
     /// At least so many rows are later than the first checkpoint.
     rows: i64,
+    /// What the owner has counted for them when they were last used.
+    pub(super) counted_bytes: usize,
 }
 
 /// Rows from one checkpoint to the next: a checkpoint takes half a byte for each.
@@ -199,12 +204,14 @@ impl KeyTotals {
     pub(super) fn new(local: LocalTimeline<'_, '_>, measure: &Measure, edges_us: &[i64]) -> KeyTotals {
         let first = Point::zero(measure, edges_us.iter().copied().min().unwrap_or(0));
         let cursors = vec![Cursor::at(&first); edges_us.len()].into();
-        let mut totals = KeyTotals { checkpoints: [first].into(), cursors, rows: 0 };
+        let mut totals = KeyTotals { checkpoints: [first].into(), cursors, rows: 0, counted_bytes: 0 };
         let mut order: Vec<usize> = (0..edges_us.len()).collect();
         order.sort_unstable_by_key(|edge| edges_us[*edge]);
         for pair in order.windows(2) {
             totals.cursors[pair[1]] = totals.cursors[pair[0]].clone();
-            totals.seek(local, measure, pair[1], edges_us[pair[1]]);
+            if !totals.cursors[pair[1]].is_at(edges_us[pair[1]]) {
+                totals.seek(local, measure, pair[1], edges_us[pair[1]]);
+            }
         }
         totals.checkpoints.shrink_to_fit();
         totals
@@ -221,9 +228,9 @@ impl KeyTotals {
         for (edge, edge_us) in edges_us.iter().enumerate() {
             let cursor = &mut self.cursors[edge];
             // Nearly always the edge has moved a little. A checkpoint that is due can wait for the last step.
-            match cursor.has_read_beyond(*edge_us) {
-                true => cursor.take_steps(*edge_us, |_| {}),
-                false => self.seek(local, measure, edge, *edge_us),
+            cursor.take_steps(*edge_us, 1, |_| {});
+            if !cursor.is_at(*edge_us) {
+                self.seek(local, measure, edge, *edge_us);
             }
             for (sum, total) in sums[edge * measure.width..].iter_mut().zip(&self.cursors[edge].point.totals)
             {
@@ -232,11 +239,8 @@ impl KeyTotals {
         }
     }
 
-    /// Brings the cursor of an edge to that time.
+    /// Brings the cursor of an edge to a time that it is not at.
     fn seek(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, edge: usize, edge_us: i64) {
-        if self.cursors[edge].is_at(edge_us) {
-            return;
-        }
         if edge_us < self.checkpoints[0].time_us {
             self.extend_back(local, measure, edge_us);
         }

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     row::{RowRef, Slot},
+    short_copy,
     types::Type,
 };
 
@@ -77,7 +78,7 @@ impl Keying {
             Some((offset, width)) => {
                 assert!(encoded.len() == width, "a key of {} bytes, not {width}", encoded.len());
                 let mut value = [0; 8];
-                value[..width].copy_from_slice(encoded);
+                short_copy::overwrite(&mut value[..width], encoded);
                 let value = (i64::from_be_bytes(value) ^ i64::MIN) >> (64 - 8 * width as u32);
                 probe_integer(offset, width, value)
             }

@@ -62,7 +62,7 @@ pub use preparation::Preparation;
 pub use slices::{HistorySlice, SlicePlace};
 pub use stream::StreamSlice;
 pub use sweep::SweepPlace;
-pub use timeline::Timeline;
+pub use timeline::{EdgeTotals, Timeline};
 pub use totals::{Measure, Summands};
 pub use written::RowCounts;
 

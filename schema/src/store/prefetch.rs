@@ -78,12 +78,6 @@ impl<'a> RowPrefetch<'a> {
         }
     }
 
-    /// Adds a key of a history, in its encoding.
-    #[inline]
-    pub(super) fn add_history(&mut self, history: &'a HistoryRows, key: &[u8], newest_rows: usize) {
-        self.histories.push((history, history.keying.probe_encoded(key).tag, newest_rows));
-    }
-
     /// Adds the key of a row that is about to be written, if it is one integer.
     #[inline]
     pub(super) fn add_row(&mut self, store: &'a Store, table: TableId, fixed: &[u8]) {

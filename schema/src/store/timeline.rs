@@ -2,6 +2,7 @@
 //! one partition or in all. Knows nothing of what is computed of them.
 
 use arrayvec::ArrayVec;
+use smallvec::{SmallVec, smallvec};
 
 use super::{
     History, RowPrefetch, Store,
@@ -40,10 +41,9 @@ pub(super) struct LocalTimeline<'a, 'k> {
 
 /// To find more rows through an index takes longer than to read their totals, in one partition.
 const WALK_ROWS_MAX: usize = 16;
-/// The rows of a smaller table are in the cache anyway.
-const PREFETCH_ROWS_MIN: u64 = 10_000;
-/// So many rows of a key are asked for to reach one of them.
-const PREFETCH_DEPTH: usize = 16;
+
+/// The totals at each edge. So many need no allocation: a count and a sum over a dozen windows.
+pub type EdgeTotals = SmallVec<[i128; 40]>;
 
 impl<'a> Timeline<'a> {
     /// Shows the rows that are not later than that, newest first, for as long as `visit` returns true. Among
@@ -90,9 +90,9 @@ impl<'a> Timeline<'a> {
     ///
     /// # Panics
     /// If the measure has another number of edges.
-    pub fn totals(&self, measure: &Measure, edges_us: &[i64]) -> Vec<i128> {
+    pub fn totals(&self, measure: &Measure, edges_us: &[i64]) -> EdgeTotals {
         assert_eq!(edges_us.len(), measure.edges, "each edge has its cursor");
-        let mut totals = vec![0; measure.edges * measure.width];
+        let mut totals = smallvec![0; measure.edges * measure.width];
         if let Some(key) = self.encoded_key() {
             self.locals(&key)
                 .for_each(|local| local.table.totals.read(local, measure, edges_us, &mut totals));
@@ -170,35 +170,30 @@ impl<'a> LocalTimeline<'a, '_> {
                     beyond => next_us = Some(beyond.map_or(i64::MAX, |(time_us, _)| time_us)),
                 }
             }
-            if next_entries.len() > 1 {
-                self.prefetch(index, next_entries.iter().map(|(_, entry)| *entry));
-            }
-            for (time_us, entry) in next_entries.drain(..) {
-                self.visit_entry(index, entry, |row| {
-                    visit(time_us, row);
-                    true
-                });
-            }
+            self.visit_entries(index, &next_entries, &mut visit);
+            next_entries.clear();
             if let Some(next_us) = next_us {
                 return next_us;
             }
         }
     }
 
-    /// Asks for the rows of entries together. They lie anywhere, and one by one each takes several waits.
-    fn prefetch(&self, index: &Index, entries: impl Iterator<Item = &'a [u8]>) {
-        match &self.table.body {
-            Body::History(history) if history.count() >= PREFETCH_ROWS_MIN => {
-                let mut rows = RowPrefetch::default();
-                entries.for_each(|entry| {
-                    rows.add_history(history, index.clustering_of(entry).0, PREFETCH_DEPTH)
-                });
-                rows.run();
-            }
-            Body::Rows(rows) => {
-                entries.filter_map(|entry| index.row_id(entry)).for_each(|id| rows.rows.pages.prefetch(id));
-            }
-            _ => {}
+    /// Shows the rows of entries, each with the entry's time. They lie anywhere and are asked for together,
+    /// for one by one each takes several waits.
+    fn visit_entries(&self, index: &Index, entries: &[(i64, &[u8])], mut visit: impl FnMut(i64, RowRef<'a>)) {
+        let Body::History(history) = &self.table.body else {
+            let pages = &self.table.rows().rows.pages;
+            let ids = entries.iter().filter_map(|(time_us, entry)| Some((*time_us, index.row_id(entry)?)));
+            ids.clone().for_each(|(_, id)| pages.prefetch(id));
+            return ids.for_each(|(time_us, id)| visit(time_us, pages.row(id)));
+        };
+        let clusterings = entries.iter().map(|(_, entry)| index.clustering_of(entry));
+        let wanted: ArrayVec<_, { RowPrefetch::KEYS }> =
+            clusterings.map(|(key, time_us)| (history.keying.probe_encoded(key), time_us)).collect();
+        for ((rows, (_, wanted_us)), (time_us, entry)) in
+            history.up_to_each(&wanted).zip(&wanted).zip(entries)
+        {
+            index.rows_among(rows.of_time(*wanted_us), entry).for_each(|row| visit(*time_us, row));
         }
     }
 
@@ -206,13 +201,6 @@ impl<'a> LocalTimeline<'a, '_> {
     #[inline]
     fn time_of(&self, entry: &[u8]) -> Option<i64> {
         Some(i64::from_be_bytes(*entry.strip_prefix(self.key)?.first_chunk()?) ^ i64::MIN)
-    }
-
-    fn visit_entry(&self, index: &Index, entry: &[u8], mut visit: impl FnMut(RowRef<'a>) -> bool) -> bool {
-        match index.row_id(entry) {
-            Some(id) => visit(self.table.rows().rows.pages.row(id)),
-            None => index.history_rows_back(self.table.history(), entry).all(visit),
-        }
     }
 }
 
@@ -260,7 +248,10 @@ impl<'a, 'k> Reader<'a, 'k> {
     fn visit(&self, mut visit: impl FnMut(RowRef<'a>) -> bool) -> bool {
         match self.position {
             Position::Row(row, _) => visit(row),
-            Position::Entry(index, entry, _) => self.local.visit_entry(index, entry, visit),
+            Position::Entry(index, entry, _) => match index.row_id(entry) {
+                Some(id) => visit(self.local.table.rows().rows.pages.row(id)),
+                None => index.history_rows_back(self.local.table.history(), entry).all(visit),
+            },
         }
     }
 }

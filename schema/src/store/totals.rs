@@ -135,6 +135,7 @@ impl TableTotals {
             measures.insert(0, MeasureTotals::new(measure.clone(), local.columns()));
         }
         let of = find(&mut measures, local, measure).expect("it was just added");
+        totals.counted_bytes = bytes;
         of.bytes += bytes;
         of.keys.insert(local.key.into(), Box::new(totals));
         of.debtors.extend((!pays).then(|| local.key.into()));
@@ -230,13 +231,11 @@ impl MeasureTotals {
     /// Works on a key's totals, and drops them if they are too large for their rows then. Whether it had any.
     fn update(&mut self, key: &[u8], update: impl FnOnce(&mut KeyTotals, &Measure)) -> bool {
         let Some(totals) = self.keys.get_mut(key) else { return false };
-        let bytes = |totals: &KeyTotals| slot_bytes(key.len()) + totals.bytes(&self.measure);
-        let before = bytes(totals);
         update(totals, &self.measure);
-        self.bytes -= before;
-        let after = bytes(totals);
-        if after < ROW_BYTES_MAX * totals.rows() || self.debtors.contains(key) {
-            self.bytes += after;
+        self.bytes -= totals.counted_bytes;
+        totals.counted_bytes = slot_bytes(key.len()) + totals.bytes(&self.measure);
+        if totals.counted_bytes < ROW_BYTES_MAX * totals.rows() || self.debtors.contains(key) {
+            self.bytes += totals.counted_bytes;
         } else {
             self.keys.remove(key);
             self.keys.shrink_to(2 * self.keys.len());

@@ -74,8 +74,18 @@ impl Computation {
     }
 }
 
+/// Writes a sum or an average. The most common one is made in its place: to move it would wait until its
+/// parts are stored.
+#[inline(always)]
+pub(super) fn put_result(answer: &mut Observed, sum: i128, kind: Kind, is_average: bool, count: i64) {
+    match i64::try_from(sum) {
+        Ok(sum) if kind == Kind::Integer && !is_average => *answer = Observed::Integer(sum),
+        _ => *answer = result(sum, kind, is_average, count),
+    }
+}
+
 #[inline]
-pub(super) fn result(sum: i128, kind: Kind, is_average: bool, count: i64) -> Observed {
+fn result(sum: i128, kind: Kind, is_average: bool, count: i64) -> Observed {
     if kind == Kind::Integer && !is_average {
         return i64::try_from(sum).map_or(Observed::Overflow, Observed::Integer);
     }
@@ -104,8 +114,7 @@ impl<'r, 'a> RunningTotals<'r, 'a> {
         RunningTotals { rows, passed, summand: None, totals, overflows: false }
     }
 
-    /// As [`Computation::of`]. `window`: a bit for each of some rows that follow each other. The most common
-    /// answers are written in place: to move one waits until its parts are stored.
+    /// As [`Computation::of`]. `window`: a bit for each of some rows that follow each other.
     #[inline(always)]
     pub(super) fn answer(
         &mut self,
@@ -120,14 +129,11 @@ impl<'r, 'a> RunningTotals<'r, 'a> {
         }
         let sum = computation.summand().and_then(|offset| self.sum(offset, computation, mask));
         match (computation, sum) {
-            (Computation::IntegerSum { is_average: false, .. }, Some(sum)) if i64::try_from(sum).is_ok() => {
-                *answer = Observed::Integer(sum as i64);
-            }
             (Computation::IntegerSum { is_average, .. }, Some(sum)) => {
-                *answer = result(sum, Kind::Integer, *is_average, i64::from(mask.count_ones()));
+                put_result(answer, sum, Kind::Integer, *is_average, i64::from(mask.count_ones()));
             }
             (Computation::DecimalSum { is_average, .. }, Some(sum)) => {
-                *answer = result(sum, Kind::Decimal, *is_average, i64::from(mask.count_ones()));
+                put_result(answer, sum, Kind::Decimal, *is_average, i64::from(mask.count_ones()));
             }
             _ => *answer = computation.of(scope, self.rows, mask),
         }

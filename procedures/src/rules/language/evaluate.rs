@@ -455,7 +455,7 @@ fn is_too_long(left: usize, right: usize) -> bool {
 }
 
 /// The integer or timestamp in that place, `None` for NULL.
-fn fixed_integer(row: RowRef<'_>, offset: u32, width: u8) -> Option<i64> {
+pub(super) fn fixed_integer(row: RowRef<'_>, offset: u32, width: u8) -> Option<i64> {
     let number = row.integer(offset as usize, usize::from(width));
     (number != i64::MIN >> (64 - 8 * u32::from(width))).then_some(number)
 }

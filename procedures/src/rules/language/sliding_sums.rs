@@ -8,7 +8,7 @@ use arrayvec::ArrayVec;
 use tollgate_schema::row::RowRef;
 
 use super::{
-    column_sums::{Computation, result},
+    column_sums::{Computation, put_result},
     facts::Facts,
     filter::decimal_at,
     observed::Observed,
@@ -126,14 +126,11 @@ impl SlidingSums {
             let answer = &mut answers[question - first];
             match *computation {
                 Computation::Size => *answer = Observed::Integer(count),
-                Computation::IntegerSum { is_average: false, .. } if i64::try_from(sum).is_ok() => {
-                    *answer = Observed::Integer(sum as i64);
-                }
                 Computation::IntegerSum { is_average, .. } => {
-                    *answer = result(sum, Kind::Integer, is_average, count)
+                    put_result(answer, sum, Kind::Integer, is_average, count);
                 }
                 Computation::DecimalSum { is_average, .. } => {
-                    *answer = result(sum, Kind::Decimal, is_average, count)
+                    put_result(answer, sum, Kind::Decimal, is_average, count);
                 }
                 _ => *answer = Observed::Truth(count > 0),
             }

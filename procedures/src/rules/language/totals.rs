@@ -12,10 +12,11 @@ use tollgate_schema::{
 };
 
 use super::{
-    code::{Aggregate, Code, End, Node, NodeId, Step, Window},
-    column_sums::result,
-    evaluate::{Absence, Outcome, Scope},
+    code::{Aggregate, Code, End, Node, NodeId, Place, Step, Window},
+    column_sums::put_result,
+    evaluate::{Absence, Outcome, Scope, fixed_integer},
     facts::{Facts, NoFacts},
+    filter::Filter,
     observed::Observed,
     scalar::Kind,
     tally::Range,
@@ -35,6 +36,8 @@ pub(super) struct WindowTotals {
     /// Its edges are the beginning of each window, then the event's time.
     measure: Measure,
     windows: Vec<Vec<Window>>,
+    /// Where they lie around the event, if that is always the same.
+    spans: Vec<Option<Range>>,
     answers: Vec<Answer>,
     /// Answers the questions that totals can't.
     rest: Option<Walk>,
@@ -65,7 +68,7 @@ impl WindowTotals {
             };
             windows.insert(window, aggregate.windows.clone());
             let are_sums = [matches!(aggregate.end, End::Sum | End::Average), aggregate.end == End::Sum];
-            terms.extend(are_sums.map(|is_sum| ((selection, is_sum), Term { aggregate: place, is_sum })));
+            terms.extend(are_sums.map(|is_sum| ((selection, is_sum), Term::new(code, place, is_sum))));
             answers.push((question, aggregate, window, are_sums.map(|is_sum| (selection, is_sum))));
         }
         let first = answers.first()?.1;
@@ -88,6 +91,7 @@ impl WindowTotals {
                 summands: Arc::new(Terms { code: code.clone(), terms }),
             },
             answers: answers.collect(),
+            spans: windows.iter().map(|windows| Range::around_event(windows)).collect(),
             windows,
             rest,
         })
@@ -130,7 +134,10 @@ impl WindowTotals {
 
     fn edges_us(&self, scope: &Scope<'_>) -> SmallVec<[i64; 16]> {
         let at_us = scope.at_us;
-        let ranges = self.windows.iter().map(|windows| Range::of(windows, scope));
+        let ranges = self.windows.iter().zip(&self.spans).map(|(windows, span)| match span {
+            Some(span) => Ok(span.at(at_us)),
+            None => Range::of(windows, scope),
+        });
         ranges.map(|range| range.map_or(at_us, |range| range.after_us.min(at_us))).chain([at_us]).collect()
     }
 
@@ -144,13 +151,11 @@ impl WindowTotals {
         }
         for &Answer { question, end, kind, window, sum, count } in &self.answers {
             let (sum, count) = (total(window, sum), total(window, count) as i64);
-            // The common answers are made in their place, for to move one stalls the processor.
             let answer = &mut answers[question - first];
-            match (end, i64::try_from(sum)) {
-                (End::Size, _) => *answer = Observed::Integer(count),
-                (End::Exists, _) => *answer = Observed::Truth(count > 0),
-                (End::Sum, Ok(sum)) if kind == Kind::Integer => *answer = Observed::Integer(sum),
-                _ => *answer = result(sum, kind, end == End::Average, count),
+            match end {
+                End::Size => *answer = Observed::Integer(count),
+                End::Exists => *answer = Observed::Truth(count > 0),
+                _ => put_result(answer, sum, kind, end == End::Average, count),
             }
         }
         true
@@ -167,20 +172,28 @@ struct Terms {
 
 /// The count or the sum of an aggregate's elements, whatever its window.
 #[derive(Debug)]
-struct Term {
-    aggregate: usize,
-    is_sum: bool,
+enum Term {
+    /// The count of all rows.
+    Rows,
+    /// The sum of an integer column over all rows.
+    Column { offset: u32, width: u8 },
+    /// Any other takes the evaluation of the aggregate's filters and element.
+    Expression { aggregate: usize, is_sum: bool },
 }
 
 impl Summands for Terms {
     fn add(&self, row: RowRef<'_>, totals: &mut [i128]) {
-        let mut scope = Scope::new(&self.code, &[], 0, &[], &NoFacts).inner();
-        scope.set_row(row);
         for (place, term) in self.terms.iter().enumerate() {
-            let (place, summand) = match term.summand(&scope) {
-                Ok(summand) if summand.unsigned_abs() <= SUMMAND_MAX => (place, summand),
-                Err(Absence::Row) => continue,
-                _ => (self.terms.len(), 1),
+            let (place, summand) = match *term {
+                Term::Rows => (place, 1),
+                Term::Column { offset, width } => {
+                    (place, fixed_integer(row, offset, width).unwrap_or(0).into())
+                }
+                Term::Expression { aggregate, is_sum } => match self.summand(aggregate, is_sum, row) {
+                    Ok(summand) if summand.unsigned_abs() <= SUMMAND_MAX => (place, summand),
+                    Err(Absence::Row) => continue,
+                    _ => (self.terms.len(), 1),
+                },
             };
             totals[place] = totals[place].wrapping_add(summand);
         }
@@ -188,8 +201,24 @@ impl Summands for Terms {
 }
 
 impl Term {
-    fn summand(&self, scope: &Scope<'_>) -> Outcome<i128> {
-        let aggregate = &scope.code.aggregates[self.aggregate];
+    /// `aggregate`: its place among [`Code::aggregates`].
+    fn new(code: &Code, aggregate: usize, is_sum: bool) -> Term {
+        let Aggregate { steps, element, .. } = &code.aggregates[aggregate];
+        match (&steps[..], element.map(|element| Filter::column(code, element))) {
+            ([], None) => Term::Rows,
+            ([], Some(Some((Place::Fixed { offset, width }, Kind::Integer)))) if is_sum => {
+                Term::Column { offset, width }
+            }
+            _ => Term::Expression { aggregate, is_sum },
+        }
+    }
+}
+
+impl Terms {
+    fn summand(&self, aggregate: usize, is_sum: bool, row: RowRef<'_>) -> Outcome<i128> {
+        let mut scope = Scope::new(&self.code, &[], 0, &[], &NoFacts).inner();
+        scope.set_row(row);
+        let aggregate = &self.code.aggregates[aggregate];
         for step in &aggregate.steps {
             if let Step::Filter(condition) = step
                 && !scope.truth(*condition)?
@@ -199,7 +228,7 @@ impl Term {
         }
         match aggregate.element {
             None => Ok(1),
-            Some(element) if !self.is_sum => scope.scalar(element).map(|_| 1),
+            Some(element) if !is_sum => scope.scalar(element).map(|_| 1),
             Some(element) if scope.code.kind(element) == Kind::Decimal => Ok(scope.decimal(element)?.0),
             Some(element) => scope.integer(element).map(i128::from),
         }
