@@ -1,7 +1,7 @@
 //! What a pack may say and probably does not mean: rules that never hit, that are hidden by others or leave a
-//! gap between them, levels that no event reaches, columns and streams that nothing fills, windows that are
-//! longer than events are kept, and operands that can't be meant. Looked for when rules are checked; a server
-//! that starts, or that gets another table, has no use for it.
+//! gap between them, levels that no event reaches, misspelt actions, columns, labels and streams that nothing
+//! fills, windows that are longer than events are kept, and operands that can't be meant. Looked for when
+//! rules are checked; a server that starts, or that gets another table, has no use for it.
 
 use super::{
     compile, decision_table,

@@ -187,7 +187,11 @@ impl PolicyCompiler<'_> {
         at: usize,
     ) {
         let table = self.surroundings.catalog.table(table);
-        for (column, fill) in table.columns.iter().zip(fills) {
+        // Once a column is refused because nothing fills it, there is no need to warn of it too.
+        let is_refused = self.findings.all().iter().any(|found| found.is_error);
+        for (column, fill) in
+            table.columns.iter().zip(fills).filter(|(_, fill)| !is_refused || **fill != Fill::Default)
+        {
             let (own_type, may_lack) = filling(policy, types, column, *fill);
             let name = format!("{}.{}", table.name, column.name);
             if may_lack && !column.nullable {

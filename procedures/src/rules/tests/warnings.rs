@@ -118,5 +118,6 @@ fn a_column_that_nothing_fills_gets_an_example_that_fits_its_name() {
         pack.files[0].1 = pack.files[0].1.replace("price DECIMAL", &format!("{column} VARCHAR(8) NOT NULL"));
         let told = told(&pack);
         assert!(told.contains(&format!("for example {column} = \"{example}\"")), "{told}");
+        assert_eq!(told.lines().count(), 1, "{told}");
     }
 }
