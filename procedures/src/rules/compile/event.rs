@@ -74,6 +74,7 @@ impl PolicyCompiler<'_> {
             self.findings.error(definition.time.span().start, message);
         }
         let later = definition.label.iter().chain(&definition.later);
+        later.clone().for_each(|label| self.check_label(definition, label));
         let later: Vec<usize> = later.map(|name| self.column(table, name)).collect::<Option<_>>()?;
         let told = self.decision_columns(table, &definition.columns)?;
         let given = self.given_columns(table, &later, &told)?;
@@ -95,6 +96,21 @@ impl PolicyCompiler<'_> {
         event.table.fills = self
             .fills(table, &event, &told, at, |column| column == time || event.table.label == Some(column));
         Some(event)
+    }
+
+    /// A label must not make an event another one: of another time, another id or another entity.
+    fn check_label(&mut self, definition: &EventDefinition, label: &Spanned<String>) {
+        let own = [(&definition.time, "time")].into_iter().chain(definition.id.iter().map(|id| (id, "id")));
+        let entities = self.definition.entities.0.iter();
+        let mut columns = (own.map(|(column, what)| (column.get_ref(), what)))
+            .chain(entities.map(|(name, entity)| (&entity.get_ref().0.column, name.as_str())));
+        if let Some((column, what)) = columns.find(|(column, _)| column.eq_ignore_ascii_case(label.get_ref()))
+        {
+            let message = format!(
+                "{column} is the event's {what}, and a label would overwrite that: give labels a column of their own"
+            );
+            self.findings.mistake(label.span().start, message);
+        }
     }
 
     fn money(&mut self, event: &EventColumns, named: Option<&Spanned<String>>) -> Option<usize> {

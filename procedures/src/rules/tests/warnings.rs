@@ -121,3 +121,17 @@ fn a_column_that_nothing_fills_gets_an_example_that_fits_its_name() {
         assert_eq!(told.lines().count(), 1, "{told}");
     }
 }
+
+#[test]
+fn a_label_can_not_overwrite_what_finds_its_event() {
+    let body = "[http]\npath = '/t'\nbody = { owner_id = 'owner', size = 'size', at = 'at' }";
+    for (column, what) in [("at", "time"), ("size", "id"), ("owner_id", "owner")] {
+        let labels = [format!("label = '{column}'"), format!("later = ['{column}']")];
+        for pack in
+            labels.map(|label| edited("time = 'at'", &format!("time = 'at', id = 'size', {label}"), body))
+        {
+            let expected = format!("error: {column} is the event's {what}, and a label would overwrite");
+            assert!(told(&pack).contains(&expected), "{}", told(&pack));
+        }
+    }
+}
