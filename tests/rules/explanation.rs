@@ -142,6 +142,14 @@ fn listed(server: &Server, query: &str) -> Vec<String> {
 }
 
 #[test]
+fn an_integer_is_an_entry_of_a_list_with_or_without_quotes() {
+    let server = Server::with(&Settings { packs: vec![folder("payments")], ..Settings::default() });
+    let change = |change: Json| post(&server, "/api/v1/lists/blocked_users", &change);
+    change(json!({ "put": [{ "entry": 55 }, { "entry": "-7" }, { "entry": u64::MAX }] }));
+    assert_eq!(change(json!({ "remove": ["55", -7, u64::MAX.to_string(), 56] }))["removed"], 3);
+}
+
+#[test]
 fn decisions_are_found_by_what_became_of_their_events() {
     let server = Server::with(&Settings { packs: vec![folder("payments")], ..Settings::default() });
     post(&server, "/api/v1/lists/blocked_users", &json!({ "put": [{ "entry": "bad" }] }));

@@ -6,6 +6,7 @@ use super::{
     compile::TEST_SUFFIX,
     labels::{EventLabel, Label, LabelReport},
     language::span_us,
+    lists::EntryText,
     message::{self, MessageError},
     schedules::ScheduleStep,
     timers::TimersFire,
@@ -44,7 +45,7 @@ struct Case {
     name: String,
     /// Entries of lists.
     #[serde(default)]
-    lists: BTreeMap<String, Vec<String>>,
+    lists: BTreeMap<String, Vec<EntryText>>,
     /// Rows that are there before the first event.
     #[serde(default)]
     rows: BTreeMap<String, Vec<BTreeMap<String, Json>>>,
@@ -131,7 +132,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
         timestamp::parse_moment(&first.at).map_or(database.now_us, |first_us| first_us - 1_000_000);
     for (list, entries) in &case.lists {
         let (key, policies) = (TokenKey::of_cases(), database.registry().policies());
-        let entries = entries.iter().map(|entry| policies.entry_form(list, Some(&key))(entry));
+        let entries = entries.iter().map(|entry| policies.entry_form(list, Some(&key))(&entry.0));
         let entries: Vec<String> = entries.collect::<Result<_, _>>()?;
         database.put_on_list(list, &entries).map_err(|error| error.to_string())?;
     }

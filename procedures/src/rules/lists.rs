@@ -17,7 +17,8 @@ use crate::{
     transaction::{MultiTx, Tx},
 };
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::ops::Bound;
+use serde::de::{Deserialize, Deserializer, Visitor};
+use std::{fmt, ops::Bound};
 use tollgate_schema::{
     dynamic,
     nearest::did_you_mean,
@@ -173,6 +174,36 @@ fn remember(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> Resul
     Ok(())
 }
 
+/// An entry as somebody writes it in JSON or TOML: a text, or an integer that stands for its digits.
+#[derive(Debug)]
+pub struct EntryText(pub String);
+
+impl<'de> Deserialize<'de> for EntryText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<EntryText, D::Error> {
+        struct TextOrInteger;
+        impl Visitor<'_> for TextOrInteger {
+            type Value = String;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an integer, or an entry in quotes")
+            }
+
+            fn visit_str<E>(self, text: &str) -> Result<String, E> {
+                Ok(text.to_string())
+            }
+
+            fn visit_i64<E>(self, number: i64) -> Result<String, E> {
+                Ok(number.to_string())
+            }
+
+            fn visit_u64<E>(self, number: u64) -> Result<String, E> {
+                Ok(number.to_string())
+            }
+        }
+        deserializer.deserialize_any(TextOrInteger).map(EntryText)
+    }
+}
+
 message! {
     struct ListEntry {
         entry: String,
@@ -244,7 +275,7 @@ fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
     if tx.partition(0).read().tollgate_lists().get(&list, MADE).is_none() {
         let names = names(&mut tx.partition(0), ListNames {})?;
         let hint = did_you_mean(&list, names.iter().map(String::as_str));
-        return Err(Abort::user(format!("there is no list {list}{hint}: a policy's [lists] makes it")));
+        return Err(Abort::user(format!("no policy has a list {list} in its [lists]{hint}")));
     }
     let now_us = tx.now_us();
     put.iter().try_for_each(|put| remember(&mut tx.partition(0), &list, &put.entry, false))?;

@@ -386,6 +386,23 @@ fn a_test_case_cannot_pass_by_sending_its_event_no_time() {
 }
 
 #[test]
+fn a_test_case_puts_integers_on_a_list() {
+    let mut pack = pack_of(&["size in lists.bad"]);
+    pack.files[1].1 += "[lists]\nbad = 'size'\n[http]\npath = '/t'";
+    let event = |size, action| {
+        format!(
+            "{{ at = '2026-03-02 10:00:00', body = {{ owner_id = 1, size = {size} }}, expect.action = '{action}' }}"
+        )
+    };
+    let events = [event(9, "STOP"), event(-3, "STOP"), event(8, "STOP"), event(7, "PASS")].join(", ");
+    let case = format!("[[case]]\nname = 'it'\nlists = {{ bad = [9, -3, '8'] }}\nevent = [{events}]");
+    pack.files.push(("things.test.toml".to_string(), case));
+    let registry = Registry::new().pack(&pack).expect("a sound pack");
+    let results = cases::run(&registry, &pack).expect("a sound case");
+    assert_eq!(Vec::from_iter(results.into_iter().map(|result| result.failure)), [None]);
+}
+
+#[test]
 fn windows_that_are_longer_than_events_are_kept_are_told() {
     let window = |window: &str| warnings_of(&[&format!("owner.things.{window}.size() > 5")]);
     let told = "looks further back than rows of THINGS are kept, which is 30d (USING TTL)";

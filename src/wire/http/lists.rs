@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tollgate_procedures::rules::{
     Policy,
     answer::iso,
-    lists::{ENTRIES_MAX, ListChange, ListEntry, ListNames, ListRead},
+    lists::{ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
     masking,
 };
 use tollgate_schema::value::timestamp::parse_moment;
@@ -66,13 +66,13 @@ pub(super) struct Change {
     #[serde(default)]
     put: Vec<Put>,
     #[serde(default)]
-    remove: Vec<String>,
+    remove: Vec<EntryText>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Put {
-    entry: String,
+    entry: EntryText,
     /// A time; without it, for good.
     until: Option<String>,
     reason: Option<String>,
@@ -92,7 +92,8 @@ pub(super) async fn change(
     let registry = shared.router.registry();
     let stored = registry.policies().entry_form(&list, shared.router.token_key());
     // An entry may have been put there before the list was matched so.
-    let remove = remove.into_iter().flat_map(|entry| stored(&entry).into_iter().chain([entry])).collect();
+    let remove =
+        remove.into_iter().flat_map(|EntryText(entry)| stored(&entry).into_iter().chain([entry])).collect();
     let entry = |put: Put| -> Result<ListEntry, ApiError> {
         let until_us = put.until.as_deref().map(|until| {
             parse_moment(until.trim()).ok_or_else(|| {
@@ -100,7 +101,7 @@ pub(super) async fn change(
             })
         });
         Ok(ListEntry {
-            entry: stored(&put.entry).map_err(|reason| ApiError::parameter("entry", reason))?,
+            entry: stored(&put.entry.0).map_err(|reason| ApiError::parameter("entry", reason))?,
             until_us: until_us.transpose()?,
             reason: put.reason,
             author: caller.author(put.author),
