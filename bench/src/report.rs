@@ -298,10 +298,12 @@ pub(crate) fn noon(phases: &[noon::Phase]) -> String {
 }
 
 pub(crate) fn windows(figures: &[windows::Figure]) -> String {
-    let mut table = Table::new(&["entity", "events in its windows", "ns a decision", "x the time with 10"]);
+    let mut table =
+        Table::new(&["entity", "users", "events in its windows", "ns a decision", "x the time with 10"]);
     for figure in figures {
         table.row(vec![
             figure.entity.to_owned(),
+            thousands(f64::from(figure.users)),
             thousands(f64::from(figure.events)),
             thousands(figure.decision_ns),
             format!("{:.2}", figure.ratio),

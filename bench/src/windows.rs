@@ -34,6 +34,8 @@ otherwise = { action = "PASS" }
 #[derive(Serialize)]
 pub(crate) struct Figure {
     pub(crate) entity: &'static str,
+    /// Whose events they are.
+    pub(crate) users: u32,
     pub(crate) events: u32,
     pub(crate) decision_ns: f64,
     /// The time in units of that with ten events.
@@ -52,9 +54,11 @@ struct Entity {
     target: Target,
 }
 
-const ENTITIES: [Entity; 2] = [
+/// The rows of a merchant with regular customers lie deep in long histories.
+const ENTITIES: [Entity; 3] = [
     Entity { name: "user", users: 1, partitions: 1, target: Target::Partition(0) },
     Entity { name: "merchant", users: 100_000, partitions: 4, target: Target::All },
+    Entity { name: "merchant", users: 3_000, partitions: 4, target: Target::All },
 ];
 
 /// The sizes in between show what an entity costs that is too small to pay for its running totals.
@@ -69,7 +73,7 @@ pub(crate) fn run(events_max: u32, calls: u32) -> anyhow::Result<Vec<Figure>> {
         for (size, &events) in sizes.iter().enumerate() {
             let decision_ns = median_ns(size);
             let ratio = decision_ns / median_ns(0);
-            figures.push(Figure { entity: entity.name, events, decision_ns, ratio });
+            figures.push(Figure { entity: entity.name, users: entity.users, events, decision_ns, ratio });
         }
     }
     Ok(figures)

@@ -1,14 +1,14 @@
 //! A table whose rows lie together by key, in the order of their time: rows with equal times in the order
 //! they came. Knows nothing of indexes and views.
 
-use arrayvec::ArrayVec;
+mod searches;
 
 use super::{
     chunks::{Chunk, ChunkId, ChunkPages, Chunks, FEW_ROWS, NO_CHUNK},
     directories::{Directories, Directory},
     id_table::IdTable,
     keying::{Keying, Probe},
-    prefetch::{RowPrefetch, prefetch_entry, prefetch_lines, prefetch_many_lines},
+    prefetch::prefetch_many_lines,
 };
 use crate::row::RowRef;
 
@@ -215,40 +215,6 @@ impl HistoryRows {
         self.not_later(self.head(probe), time_us)
     }
 
-    /// [`HistoryRows::up_to`] for up to [`RowPrefetch::KEYS`] keys and times. As there, each step is taken
-    /// for all keys before the next, but only the rows around each time are asked for.
-    pub(crate) fn up_to_each(&self, wanted: &[(Probe<'_>, i64)]) -> impl Iterator<Item = History<'_>> {
-        let pages = &self.chunks.pages;
-        wanted.iter().for_each(|(probe, _)| prefetch_entry(&self.heads, probe.tag));
-        // To compare keys would wait for the chunk.
-        let heads = wanted.iter().filter_map(|(probe, _)| self.heads.find(probe.tag, |_| true));
-        heads.for_each(|head| pages.prefetch_oldest(ChunkId(head)));
-        let mut searches: ArrayVec<_, { RowPrefetch::KEYS }> = wanted
-            .iter()
-            .map(|(probe, time_us)| (self.shortcut(self.head(*probe), *time_us), *time_us))
-            .collect();
-        let mut open: ArrayVec<_, { RowPrefetch::KEYS }> =
-            searches.iter_mut().filter(|(chunk, _)| *chunk != NO_CHUNK).collect();
-        while !open.is_empty() {
-            open.retain(|(chunk, time_us)| {
-                let Chunk { older, rows } = pages.chunk(*chunk);
-                let oldest_us = self.time.of(rows);
-                // The rows of one time may begin in the chunk before.
-                if oldest_us >= *time_us && older != NO_CHUNK {
-                    pages.prefetch_oldest(older);
-                }
-                let is_too_new = oldest_us > *time_us && older != NO_CHUNK;
-                match is_too_new {
-                    true => *chunk = older,
-                    false => prefetch_lines(rows.as_ptr_range()),
-                }
-                is_too_new
-            });
-        }
-        drop(open);
-        searches.into_iter().map(|(chunk, time_us)| History::new(pages, chunk, self.time).up_to(time_us))
-    }
-
     #[inline]
     fn not_later(&self, head: ChunkId, time_us: i64) -> History<'_> {
         History::new(&self.chunks.pages, self.shortcut(head, time_us), self.time).up_to(time_us)
@@ -257,8 +223,13 @@ impl HistoryRows {
     /// A chunk of the key after which all rows are later than that.
     #[inline]
     fn shortcut(&self, head: ChunkId, time_us: i64) -> ChunkId {
-        let directory = self.directories.get(head).filter(|_| self.oldest_time(head) > time_us);
-        directory.map_or(head, |directory| directory[self.floor(directory, time_us)])
+        self.directory_for(head, time_us).map_or(head, |directory| directory[self.floor(directory, time_us)])
+    }
+
+    /// The key's directory, if it has one and that time lies before its newest chunk.
+    #[inline]
+    fn directory_for(&self, head: ChunkId, time_us: i64) -> Option<&Directory> {
+        self.directories.get(head).filter(|_| self.oldest_time(head) > time_us)
     }
 
     /// The place of the last chunk that begins no later than that, or else of the first.

@@ -191,7 +191,7 @@ impl<'a> LocalTimeline<'a, '_> {
         let wanted: ArrayVec<_, { RowPrefetch::KEYS }> =
             clusterings.map(|(key, time_us)| (history.keying.probe_encoded(key), time_us)).collect();
         for ((rows, (_, wanted_us)), (time_us, entry)) in
-            history.up_to_each(&wanted).zip(&wanted).zip(entries)
+            history.up_to_each(&wanted).into_iter().zip(&wanted).zip(entries)
         {
             index.rows_among(rows.of_time(*wanted_us), entry).for_each(|row| visit(*time_us, row));
         }

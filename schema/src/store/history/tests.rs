@@ -3,7 +3,11 @@
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use super::*;
-use crate::{row::RowBuf, row::Slot, store::key::KeyColumn, types::Type};
+use crate::{
+    row::{RowBuf, Slot},
+    store::{RowPrefetch, key::KeyColumn},
+    types::Type,
+};
 
 /// Rows of an INTEGER key, a time and a number; with a text if they have tails.
 fn history(has_tails: bool) -> HistoryRows {
@@ -53,7 +57,7 @@ fn check_searches_together(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) 
     let probe = |key| history.keying.probe_integer(key as i64).expect("an integer key");
     for searches in Vec::from_iter((0..=model.len()).flat_map(times)).chunks(RowPrefetch::KEYS) {
         let wanted = Vec::from_iter(searches.iter().map(|(key, time)| (probe(*key), *time)));
-        let found = Vec::from_iter(history.up_to_each(&wanted));
+        let found = history.up_to_each(&wanted);
         assert_eq!(found.len(), searches.len());
         for (found, (key, time)) in found.into_iter().zip(searches) {
             let early = rows_of(*key).iter().rev().filter(|(other, _)| other <= time);
