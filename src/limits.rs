@@ -6,6 +6,22 @@ pub use tollgate_engine::limits::*;
 /// Bytes of a frame of the Volt port.
 pub use tollgate_schema::codec::frame::FRAME_BYTES_MAX;
 
+/// Minimum capacity of the request memory pool, so that a full node still runs statements that free space.
+pub const REQUEST_MEMORY_BYTES_MIN: usize = 64 << 20;
+
+/// Largest reservation that may use [`SMALL_REQUESTS_RESERVE_BYTES`].
+pub const SMALL_REQUEST_BYTES_MAX: usize = 1 << 20;
+
+/// Request memory set aside for small requests, so that large ones cannot starve them.
+pub const SMALL_REQUESTS_RESERVE_BYTES: usize = 16 << 20;
+
+/// Largest reservation that always succeeds: enough for a login, a health check or a payment. The limits on
+/// connections bound the total.
+pub const GUARANTEED_REQUEST_BYTES: usize = 16 << 10;
+
+/// Request memory shared by all clients that have not authenticated.
+pub const UNAUTHENTICATED_MEMORY_BYTES: usize = 16 << 20;
+
 /// Read from a socket in one go; what one read holds becomes one batch for the executor.
 pub const READ_BYTES: usize = 64 << 10;
 

@@ -12,11 +12,12 @@ use crate::{
     },
     config::{Config, replicated::ReplicatedConfig},
     export::{SourceNode, facts::ExportFacts},
+    memory_pool::MemoryPool,
     node::{
         executors::Executors, memory_provider::MemoryProvider, replication::Replication, snapshot_thread,
         status_board::StatusBoard, watchdog::Watchdog,
     },
-    os::{clock, process::CpuLoad},
+    os::{clock, process::CpuLoad, usage},
     peers::cluster::Cluster,
     ports::{
         client::ServerTls,
@@ -57,6 +58,8 @@ pub struct Shared {
     pub started_ms: i64,
     /// Who has a place at each port.
     pub ports: Ports,
+    /// Memory for the requests and responses of all ports.
+    pub memory_pool: MemoryPool,
     pub(crate) security: Arc<Security>,
     /// Connections of the Volt port, one by one.
     pub clients: Connections,
@@ -106,6 +109,8 @@ impl Shared {
         let watchdog = Arc::new(Watchdog::new(&config.procedures, registry.clone())?);
         let short_procedures = Arc::new(ShortProcedures::new(&registry.get()));
         let router = Arc::new(CallRouter::new(registry, ring, executors.clone(), config.token_key()?));
+        let memory_pool =
+            MemoryPool::new(usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes));
         let schemas = Arc::new(Schemas::new(&config.schema_registry, router.clone())?);
         let (config, board) = (Arc::new(config), Arc::new(StatusBoard::new(executors.count())));
         let memory = MemoryProvider { config: config.clone(), board: board.clone() };
@@ -124,6 +129,7 @@ impl Shared {
         });
         Ok(Shared {
             ports: Ports::new(&config, ServerTls::new(&config.tls)?, &witness),
+            memory_pool,
             security,
             tracer: Tracer::start(&config)?.map(Arc::new),
             config,

@@ -30,8 +30,9 @@ const CRATES: [(&str, &str, &[&str]); 9] = [
 
 /// The rooms of `src/`: each may use those before it. Front ends (`wire`) use what decides and what runs it,
 /// never the other way round.
-const ROOMS: [&str; 23] = [
+const ROOMS: [&str; 24] = [
     "limits",
+    "memory_pool",
     "format",
     "tls",
     "outgoing",

@@ -1,0 +1,181 @@
+//! The node-wide pool for request memory: bodies and frames, their decoded forms, query working memory,
+//! buffered results and encoded responses, across all ports and connections.
+//!
+//! Code reserves memory before it allocates, and keeps the [`Reservation`] next to the data. The capacity is
+//! half of what stored data leaves of `limits.memory_bytes`, so requests cannot push a node to the point
+//! where it rejects writes. Three rules keep a node usable when memory is short:
+//!
+//! - The capacity has a lower bound, so a full node still runs the statements that free space.
+//! - Large reservations cannot use the part set aside for small ones, and the smallest always succeed.
+//! - Unauthenticated clients share a separate allowance, so they take nothing from authenticated ones.
+
+use crate::limits::{
+    GUARANTEED_REQUEST_BYTES, REQUEST_MEMORY_BYTES_MIN, SMALL_REQUEST_BYTES_MAX,
+    SMALL_REQUESTS_RESERVE_BYTES, UNAUTHENTICATED_MEMORY_BYTES,
+};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, AtomicUsize, Ordering},
+};
+use tokio::sync::Notify;
+
+/// A handle to the node's request memory. Clones share the same pool.
+#[derive(Clone, Debug)]
+pub struct MemoryPool {
+    limit_bytes: usize,
+    authenticated: Arc<Account>,
+    unauthenticated: Arc<Account>,
+}
+
+#[derive(Debug, Default)]
+struct Account {
+    capacity: AtomicUsize,
+    /// Bytes beyond the capacity that only small reservations may use.
+    small_reserve: usize,
+    used: AtomicUsize,
+    rejections: AtomicU64,
+    released: Notify,
+}
+
+/// A reservation that the pool could not grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OutOfMemory {
+    /// Other requests hold the memory, so a retry may succeed.
+    #[error(
+        "out of request memory: this request needs {needed} bytes, and other requests are using the \
+         {capacity} bytes available; retry later, or raise limits.memory_bytes"
+    )]
+    Busy { needed: usize, capacity: usize },
+    /// The request would not fit even into an empty pool.
+    #[error(
+        "out of request memory: this request needs at least {needed} bytes, but only {capacity} bytes are \
+         available for requests; send or select less data, or raise limits.memory_bytes"
+    )]
+    TooLarge { needed: usize, capacity: usize },
+}
+
+impl MemoryPool {
+    /// Creates the pool of a node whose effective memory limit is `limit_bytes`. 0 means unlimited.
+    pub fn new(limit_bytes: u64) -> MemoryPool {
+        let pool = MemoryPool {
+            limit_bytes: usize::try_from(limit_bytes).ok().filter(|&bytes| bytes > 0).unwrap_or(usize::MAX),
+            authenticated: Arc::new(Account {
+                small_reserve: SMALL_REQUESTS_RESERVE_BYTES,
+                ..Account::default()
+            }),
+            unauthenticated: Arc::new(Account {
+                capacity: UNAUTHENTICATED_MEMORY_BYTES.into(),
+                ..Account::default()
+            }),
+        };
+        pool.update_capacity(0);
+        pool
+    }
+
+    /// Adapts the capacity to the memory that the process uses now, requests included.
+    pub fn update_capacity(&self, process_bytes: u64) {
+        let data_bytes = usize::try_from(process_bytes).unwrap_or(usize::MAX).saturating_sub(self.used());
+        let minimum = REQUEST_MEMORY_BYTES_MIN.max(self.limit_bytes / 16);
+        let capacity = minimum.max(self.limit_bytes.saturating_sub(data_bytes) / 2);
+        self.authenticated.capacity.store(capacity, Ordering::Relaxed);
+        self.authenticated.released.notify_waiters();
+    }
+
+    /// Returns an empty reservation for an authenticated client.
+    pub fn reservation(&self) -> Reservation {
+        Reservation { account: self.authenticated.clone(), bytes: 0 }
+    }
+
+    /// Returns an empty reservation for a client that has not authenticated yet.
+    pub fn unauthenticated_reservation(&self) -> Reservation {
+        Reservation { account: self.unauthenticated.clone(), bytes: 0 }
+    }
+
+    /// Reserves `bytes` for an authenticated client.
+    pub fn try_reserve(&self, bytes: usize) -> Result<Reservation, OutOfMemory> {
+        let mut reservation = self.reservation();
+        reservation.try_resize(bytes)?;
+        Ok(reservation)
+    }
+
+    /// Returns the bytes that authenticated requests may hold together.
+    pub fn capacity(&self) -> usize {
+        self.authenticated.capacity.load(Ordering::Relaxed)
+    }
+
+    /// Returns the bytes that are reserved now.
+    pub fn used(&self) -> usize {
+        self.authenticated.used.load(Ordering::Relaxed) + self.unauthenticated.used.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of reservations rejected since the node started.
+    pub fn rejections(&self) -> u64 {
+        self.authenticated.rejections.load(Ordering::Relaxed)
+            + self.unauthenticated.rejections.load(Ordering::Relaxed)
+    }
+}
+
+/// Memory charged to the pool until this value is dropped.
+///
+/// Small reservations take precedence, so grow one reservation per request instead of making many. Each
+/// change updates a shared counter: in a loop, grow in steps of some kilobytes.
+#[derive(Debug)]
+pub struct Reservation {
+    account: Arc<Account>,
+    bytes: usize,
+}
+
+impl Reservation {
+    /// Returns the reserved size.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Reserves `bytes` more. On failure, the reservation is unchanged.
+    pub fn try_grow(&mut self, bytes: usize) -> Result<(), OutOfMemory> {
+        self.try_resize(self.bytes.saturating_add(bytes))
+    }
+
+    /// Sets the reserved size. Shrinking always succeeds. On failure, the reservation is unchanged.
+    pub fn try_resize(&mut self, bytes: usize) -> Result<(), OutOfMemory> {
+        self.acquire(bytes).inspect_err(|_| {
+            self.account.rejections.fetch_add(1, Ordering::Relaxed);
+        })
+    }
+
+    /// Sets the reserved size even beyond the capacity. Use it for memory that is already allocated and
+    /// cannot be discarded, such as the reply to a committed write.
+    pub fn force_resize(&mut self, bytes: usize) {
+        if bytes > self.bytes {
+            self.account.used.fetch_add(bytes - self.bytes, Ordering::Relaxed);
+        } else if bytes < self.bytes {
+            self.account.used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
+            self.account.released.notify_waiters();
+        }
+        self.bytes = bytes;
+    }
+
+    fn acquire(&mut self, needed: usize) -> Result<(), OutOfMemory> {
+        if needed <= self.bytes.max(GUARANTEED_REQUEST_BYTES) {
+            self.force_resize(needed);
+            return Ok(());
+        }
+        let capacity = self.account.capacity.load(Ordering::Relaxed);
+        if needed > capacity {
+            return Err(OutOfMemory::TooLarge { needed, capacity });
+        }
+        let reserve = if needed <= SMALL_REQUEST_BYTES_MAX { self.account.small_reserve } else { 0 };
+        let grow =
+            |used: usize| used.checked_add(needed - self.bytes).filter(|&sum| sum <= capacity + reserve);
+        let grown = self.account.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow);
+        grown.map_err(|_| OutOfMemory::Busy { needed, capacity })?;
+        self.bytes = needed;
+        Ok(())
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.force_resize(0);
+    }
+}
