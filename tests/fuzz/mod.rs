@@ -65,7 +65,6 @@ tests![
     snapshot_file,
     raft_message,
     http_body,
-    http_event_head,
     oidc_token,
     s3_answer,
     traceparent,

@@ -3,7 +3,6 @@
 
 use super::{
     error::ApiError,
-    events,
     handlers::Handlers,
     pages::{self, Pages},
     relay::{self, Relay},
@@ -19,7 +18,7 @@ use crate::{
 use axum::{
     body::Body,
     extract::Request,
-    http::{HeaderValue, header, request::Parts},
+    http::{HeaderValue, header},
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
@@ -47,12 +46,6 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Whether nothing is to be done for a request but to hand it to [`Handlers::answer_event`]. That
-    /// depends on nothing that changes while the node runs.
-    pub(super) fn is_event(&self, head: &Parts) -> bool {
-        self.relay.is_none() && self.handlers.is_event(head) && self.pages.judge(head).is_ok()
-    }
-
     async fn answer(&self, request: Request, voucher: &Voucher) -> Response {
         let next = |request| async {
             match &self.relay {
@@ -95,13 +88,8 @@ fn is_for_operators(path: &str) -> bool {
 async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
     let Client { stream, place, voucher, is_relayed } = client;
     let place = Arc::new(place);
-    let mut guarded = Guarded::new(stream, place.clone());
+    let guarded = Guarded::new(stream, place.clone());
     let (service, voucher) = (&*service, &voucher);
-    if !is_relayed && !place.is_operators() {
-        // Its errors are wrapped like hyper's, or the port would count an idle connection as refused.
-        guarded.unread =
-            events::serve(&mut guarded, service, &place, voucher).await.map_err(io::Error::other)?;
-    }
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let (under_way, is_operators) = (place.under_way(), place.is_operators());
         let is_answered = !is_operators || is_for_operators(request.uri().path());
@@ -135,8 +123,6 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
 /// time to time.
 struct Guarded {
     stream: Stream,
-    /// What was read from the stream and is to be read again.
-    unread: Bytes,
     place: Arc<Place>,
     /// Until when the head that is being read has to be there.
     head_end: Option<Pin<Box<Sleep>>>,
@@ -154,15 +140,7 @@ fn sleep_ms(ms: u64) -> Pin<Box<Sleep>> {
 
 impl Guarded {
     fn new(stream: Stream, place: Arc<Place>) -> Guarded {
-        Guarded {
-            stream,
-            unread: Bytes::new(),
-            place,
-            head_end: None,
-            has_begun: false,
-            after_us: 0,
-            stalled: None,
-        }
+        Guarded { stream, place, head_end: None, has_begun: false, after_us: 0, stalled: None }
     }
 
     /// Whether the head at hand takes too long. The first one counts from the start, others from their first
@@ -197,11 +175,6 @@ impl AsyncRead for Guarded {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.unread.is_empty() {
-            let length = self.unread.len().min(buffer.remaining());
-            buffer.put_slice(&self.unread.split_to(length));
-            return Poll::Ready(Ok(()));
-        }
         let before = buffer.filled().len();
         let outcome = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if self.place.is_under_way() {

@@ -5,14 +5,13 @@ use super::{
     access::{self, Action, Need},
     body,
     error::ApiError,
-    policies::{self, Answer},
-    schemas, spans,
+    policies, schemas, spans,
 };
 use crate::{os::clock, ports::client::Voucher, security::Caller, status::node::Shared};
 use axum::{
     Router,
     extract::Request,
-    http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts},
+    http::{HeaderMap, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use hyper::service::Service;
@@ -51,25 +50,6 @@ impl Handlers {
             spans::end(tracer, span, response.status());
         }
         with_challenge(response, challenge)
-    }
-
-    /// Whether only a policy can answer the request, and nobody traces it.
-    pub(super) fn is_event(&self, head: &Parts) -> bool {
-        self.shared.tracer.is_none() && !is_server_path(head.uri.path())
-    }
-
-    /// As [`Handlers::answer`], for an event whose body is at hand. The error is the refusal.
-    pub(super) async fn answer_event(
-        &self,
-        head: &Parts,
-        body: &[u8],
-        voucher: &Voucher,
-    ) -> Result<Answer, Response> {
-        let refusal =
-            |error: ApiError| with_challenge(error.into_response(), access::challenge(&head.headers));
-        let caller = self.caller(Need::Login, &head.headers, voucher).await.map_err(refusal)?;
-        let policy = policies::policy_for(&self.shared, head).map_err(refusal)?;
-        policies::decide(&self.shared, &caller, policy, head, body, clock::now()).await.map_err(refusal)
     }
 
     async fn caller(&self, need: Need, headers: &HeaderMap, voucher: &Voucher) -> Result<Caller, ApiError> {

@@ -11,8 +11,7 @@
 //! go on to the leader, unless their [`max_age`] lets a follower answer;
 //! [`schemas`], the schema registry; [`openapi`], all of it described; [`console`],
 //! pages for people; [`error`], every refusal; [`pages`], which web pages may ask for any of it; [`body`] and
-//! [`connection`], what a peer may cost; [`spans`], which requests are traced; [`events`] and
-//! [`event_head`], connections that bring nothing but events.
+//! [`connection`], what a peer may cost; [`spans`], which requests are traced.
 //!
 //! Runs on: net threads. It never knows: rows, the log.
 
@@ -30,8 +29,6 @@ mod connection;
 mod console;
 mod decisions;
 mod error;
-mod event_head;
-mod events;
 mod exports;
 mod handlers;
 mod health;
@@ -73,8 +70,6 @@ use axum::{
     routing::{get, post},
 };
 use error::ApiError;
-#[doc(hidden)]
-pub use event_head::EventHead;
 use pages::Pages;
 use std::sync::Arc;
 use tollgate_procedures::Procedure;

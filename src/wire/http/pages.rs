@@ -55,7 +55,7 @@ pub(super) async fn guard<F: Future<Output = Response>>(
 }
 
 /// What every answer tells browsers. `is_shared`: any page may have it.
-pub(super) fn headers(is_shared: bool) -> [(HeaderName, &'static str); 3] {
+fn headers(is_shared: bool) -> [(HeaderName, &'static str); 3] {
     [
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::X_FRAME_OPTIONS, "DENY"),
@@ -70,7 +70,7 @@ impl Pages {
         Pages { names, jsonp: config.http.jsonp }
     }
 
-    pub(super) fn judge(&self, request: &Parts) -> Result<(), ApiError> {
+    fn judge(&self, request: &Parts) -> Result<(), ApiError> {
         self.check_host(&request.headers)?;
         if !self.is_shared(request) {
             check_page(request)?;

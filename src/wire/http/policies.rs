@@ -36,7 +36,7 @@ use tollgate_schema::value::Value;
 /// The reason in an answer that could not wait for the rules.
 pub(super) const PAST_DEADLINE: &str = "Not judged within the deadline";
 
-pub(super) static DEADLINE_MS: HeaderName = HeaderName::from_static("deadline-ms");
+static DEADLINE_MS: HeaderName = HeaderName::from_static("deadline-ms");
 
 /// What a policy answers.
 pub(super) struct Answer {
@@ -54,7 +54,7 @@ impl Answer {
     }
 
     /// Its own, as names and values.
-    pub(super) fn headers(&self) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
+    fn headers(&self) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
         let media_type = self.media_type.map(|media_type| ("content-type", media_type));
         media_type.into_iter().chain(self.is_replayed.then_some((IDEMPOTENT_REPLAYED, "true")))
     }

@@ -38,7 +38,7 @@ impl Decoder {
 /// What a target says when there is nothing wrong.
 pub const ACCEPTED: &str = "accepted";
 
-pub const DECODERS: [Decoder; 41] = [
+pub const DECODERS: [Decoder; 40] = [
     volt::FRAMES,
     volt::LOGIN,
     volt::CALL,
@@ -68,7 +68,6 @@ pub const DECODERS: [Decoder; 41] = [
     cluster::SNAPSHOT_FILE,
     cluster::RAFT_MESSAGE,
     text::HTTP_BODY,
-    text::HTTP_EVENT_HEAD,
     sign_on::OIDC_TOKEN,
     services::S3_ANSWER,
     services::TRACEPARENT,

@@ -279,27 +279,6 @@ pub(super) const BACKUP: Decoder = Decoder {
     held_times: 1024,
 };
 
-pub(super) const HTTP_EVENT_HEAD: Decoder = Decoder {
-    name: "http_event_head",
-    target: |bytes| {
-        let head = http::EventHead::parse(bytes).ok_or("it is left to hyper");
-        said(head.map(|head| {
-            let (body, headers) = (head.body_in(bytes).expect("it begins with its head"), head.parts.headers);
-            assert!(bytes[..body.start].ends_with(b"\n") && !headers.contains_key("transfer-encoding"));
-            assert_eq!(Vec::from_iter(headers.get_all("content-length")), [&body.len().to_string()]);
-        }))
-    },
-    seeds: || vec![b"POST /pay?a=1 HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}".to_vec()],
-    words: &[
-        b"\r\n",
-        b"\r\nContent-Length: 3",
-        b"\r\nTransfer-Encoding: chunked",
-        b"\r\nConnection: keep-alive",
-    ],
-    held_fixed: 64 << 10,
-    held_times: 4,
-};
-
 /// A call over HTTP: the first byte says which procedure, the body follows.
 pub(super) const HTTP_BODY: Decoder = Decoder {
     name: "http_body",

@@ -1,8 +1,8 @@
-//! A connection that brings only events is answered as hyper answers any other.
+//! Events sent to a policy over a persistent connection.
 
 use super::{Answer, Client, Server};
 use serde_json::json;
-use std::{collections::BTreeMap, net::Shutdown};
+use std::net::Shutdown;
 
 const HEALTH: &str = "GET /api/v1/health HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
@@ -21,17 +21,15 @@ fn ask(client: &mut Client, request: &str) -> Answer {
     client.read()
 }
 
-/// All of an answer that does not depend on the clock.
+/// Returns the body without the member that depends on the clock.
 fn timeless(answer: &Answer) -> serde_json::Value {
-    let (mut body, mut headers) = (answer.json(), BTreeMap::from_iter(answer.headers.clone()));
+    let mut body = answer.json();
     body["processing_time_ms"].take();
-    httpdate::parse_http_date(&headers.remove("date").unwrap()).unwrap();
-    headers.remove("content-length").unwrap();
-    json!([answer.status, headers, body])
+    body
 }
 
 #[test]
-fn answers_and_refusals_are_those_of_any_connection() {
+fn each_request_on_a_connection_is_validated() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with_payments(directory.path());
     let changed = |from, to| payment("u1", 5).replace(from, to);
@@ -47,14 +45,9 @@ fn answers_and_refusals_are_those_of_any_connection() {
         (changed("Host", "Origin: http://elsewhere\r\nHost"), 403),
         (changed("application/json", "text/plain"), 415),
     ] {
-        let [ours, hypers] = [&payment("u1", 5), HEALTH].map(|first| {
-            let mut client = server.connect();
-            assert_eq!(ask(&mut client, first).status, 200);
-            ask(&mut client, &request)
-        });
-        assert_eq!((ours.status, timeless(&ours)), (status, timeless(&hypers)), "{request}");
-        // Only the order of the headers tells who has written an answer.
-        assert!(status != 200 || ours.headers[1].0 != hypers.headers[1].0);
+        let mut client = server.connect();
+        assert_eq!(ask(&mut client, &payment("u1", 5)).status, 200);
+        assert_eq!(ask(&mut client, &request).status, status, "{request}");
     }
 }
 
@@ -71,7 +64,7 @@ fn an_answer_that_was_kept_for_its_key_outlives_its_members() {
     assert_eq!(server.post("/api/v1/packs/payments", &json!({ "files": files }).to_string()).status, 200);
     let again = ask(&mut server.connect(), &keyed);
     assert_eq!([&first, &again].map(|answer| answer.header("idempotent-replayed")), [None, Some("true")]);
-    assert_eq!(timeless(&again)[2], timeless(&first)[2]);
+    assert_eq!(timeless(&again), timeless(&first));
     assert!(ask(&mut server.connect(), &payment("u2", 50_000)).json()["why"].is_array());
 }
 
