@@ -67,7 +67,8 @@ impl Progress for Job {
     fn advance(&mut self, steps: u64) -> Result<(), Abort> {
         self.throttle.step();
         (self.done, self.advances) = (self.done + steps, self.advances + 1);
-        if !self.advances.is_multiple_of(64) || self.told.elapsed() < TELL_EVERY {
+        let is_due = self.advances.is_multiple_of(64) && self.told.elapsed() >= TELL_EVERY;
+        if !is_due && !self.news.is_closed() {
             return Ok(());
         }
         self.tell()?;

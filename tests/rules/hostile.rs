@@ -152,7 +152,10 @@ fn rules_that_would_take_hours_are_ended_at_the_limit_of_a_call() {
         PARTITION TABLE e ON COLUMN k; CREATE INDEX e_of_k ON e (k, at);";
     let policy = "policy = 'p'\nevent = { table = 'e', time = 'at' }\nentities.u = 'k'\nhttp.path = '/p'
         otherwise.action = 'PASS'\n[[rule]]\nname = 'r'\naction = 'STOP'
-        when = 'u.e.exists(a, u.e.exists(b, u.e.exists(c, a.n + b.n + c.n < 0)))'";
+        when = 'u.e.exists(a, u.e.exists(b, u.e.exists(c, SLOW)))'";
+    // These steps are slow enough to reach the time limit before the step budget.
+    let slow = format!("string(a.at + (b.at - c.at)){}.size() == 0", ".reverse()".repeat(30));
+    let policy = &policy.replace("SLOW", &slow)[..];
     let later = policy.replace("action = 'STOP'", "after = '0s'\ntag = ['t']")
         + "\n[tags]\nt = { of = 'u', lasts = '1d' }";
     assert_eq!(deploy(&server, "p", &[("p.toml", policy), ("schema.sql", schema)], None).status, 200);

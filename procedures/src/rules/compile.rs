@@ -24,7 +24,7 @@ use super::{
     guards,
     guards::Declines,
     is_attachment,
-    language::Compiler,
+    language::{Compiler, budget},
     policy::{HttpDoor, KafkaDoor, ListUse, Policy, Ruleset, Told, is_server_path, reads_elsewhere},
     shadow,
 };
@@ -70,6 +70,17 @@ pub fn ruleset(pack: &PackDef) -> Ruleset {
 
 /// Compiles a pack over the tables that it finds. An error: all that was found, at least one error among it.
 pub fn compile(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Finding>> {
+    budget::limit(budget::SETUP_STEPS, || compile_policies(catalog, pack)).unwrap_or_else(|error| {
+        let file = pack.files.iter().map(|(name, _)| name.as_str()).find(|name| is_policy(name));
+        let message = format!(
+            "evaluating the pack's constant expressions and score formulas takes more than {} steps; simplify them",
+            error.steps
+        );
+        Err(vec![Finding::of_file(file.unwrap_or_default(), 1, 1, message)])
+    })
+}
+
+fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Finding>> {
     let mut found = Vec::new();
     let mut definitions = Vec::new();
     for (file, text) in pack.files.iter().filter(|(name, _)| is_policy(name)) {

@@ -6,7 +6,10 @@ use super::{
     buffers::Buffers,
     cells::{Cell, ListForm, push_hex},
     facts::{StoredFacts, Stores},
-    language::Facts,
+    language::{
+        Facts,
+        budget::{self, BudgetExceeded},
+    },
     lifetimes::NEVER_US,
     message::YEARS_US,
     own_tables::Partitions,
@@ -81,12 +84,17 @@ impl Policy {
 
     /// The position of the first rule that hits, for a compiled procedure that asks: it does what follows,
     /// and keeps what it likes. `event`: the values of the event's columns, in the table's order.
-    pub fn first_hit(&self, tx: &Tx<'_>, event: &[Value], at_us: i64) -> Option<usize> {
+    pub fn first_hit(
+        &self,
+        tx: &Tx<'_>,
+        event: &[Value],
+        at_us: i64,
+    ) -> Result<Option<usize>, BudgetExceeded> {
         let facts = StoredFacts::new(self, Stores::of(tx), event);
         if !self.program.may_hit(at_us, &facts) {
-            return None;
+            return Ok(None);
         }
-        self.judge_first_hit(event, at_us, &facts)
+        budget::limit(budget::EVENT_STEPS, || self.judge_first_hit(event, at_us, &facts))
     }
 
     /// Most events do not come so far.
@@ -137,7 +145,7 @@ impl Policy {
             return Ok(());
         }
         let (id, now_us, mut hits) = (self.id_for(tx, &event), tx.now_us(), Positions::new());
-        let mut decided = Decided { id, decision: self.assess(Stores::of(tx), event, &mut hits, buffers) };
+        let mut decided = Decided { id, decision: self.assess(Stores::of(tx), event, &mut hits, buffers)? };
         let (checkpoint, store) = (tx.checkpoint(), &mut [tx.store_mut()]);
         self.keep(&mut Partitions::one(store, self, now_us, checkpoint), &decided, &hits, &mut buffers.text)?;
         tx.decided(decided.for_counters(&hits));
@@ -169,7 +177,7 @@ impl Policy {
         let checkpoint = tx.checkpoint();
         let all: SmallVec<[&Store; 16]> = tx.stores().iter().map(|store| &**store).collect();
         let stores = Stores { home: all[home], all: &all, now_us, checkpoint };
-        let mut decided = Decided { id, decision: self.assess(stores, event, &mut hits, buffers) };
+        let mut decided = Decided { id, decision: self.assess(stores, event, &mut hits, buffers)? };
         drop(all);
         self.keep(&mut Partitions::all(tx, self), &decided, &hits, &mut buffers.text)?;
         tx.decision = decided.for_counters(&hits);
@@ -337,10 +345,10 @@ impl Policy {
         event: Event,
         counted: &mut Positions,
         buffers: &mut Buffers,
-    ) -> StoredDecision<'_> {
+    ) -> Result<StoredDecision<'_>, BudgetExceeded> {
         let (facts, Stores { home, now_us, .. }) = (StoredFacts::new(self, stores, &event.values), stores);
         let is_muted = self.muting(home, &event.values, now_us);
-        let (judgement, hits) = self.evaluate(&event.values, event.at_us, &facts, is_muted, buffers);
+        let (judgement, hits) = self.evaluate(&event.values, event.at_us, &facts, is_muted, buffers)?;
         let circumstances = Circumstances {
             muted: hits.muted.iter().map(|hit| Cow::from(&self.rules[usize::from(*hit)].name)).collect(),
             row_values: self.row_values(home, &facts),
@@ -349,7 +357,7 @@ impl Policy {
         buffers.seen_bytes.clear();
         buffers.seen.encode(&mut buffers.seen_bytes);
         *counted = hits.counted;
-        self.decision(event, judgement, take(&mut buffers.seen_bytes), circumstances, now_us)
+        Ok(self.decision(event, judgement, take(&mut buffers.seen_bytes), circumstances, now_us))
     }
 
     /// Judges values that no caller waits for, and does what follows from that. An alert tells of the rules
@@ -365,7 +373,7 @@ impl Policy {
         let (home, all) = (partitions.place_of(&values[self.home()]), partitions.stores());
         let (event, mut hits) = (Event { values, at_us, id: None }, Positions::new());
         let mut decision =
-            self.assess(partitions.seen_from(home, &all), event, &mut hits, &mut Buffers::default());
+            self.assess(partitions.seen_from(home, &all), event, &mut hits, &mut Buffers::default())?;
         decision.judgement.outcome = outcome;
         let decided = Decided { id, decision };
         let has_changed = self.draw_consequences(partitions, &decided, &hits)?;

@@ -7,7 +7,7 @@ use super::{
     decisions::KeptRow,
     hex,
     histories::{EntityHistory, PastEvent},
-    language::{Observations, Part, Truth},
+    language::{Observations, Part, Truth, budget},
     policy::{Case, Fill, Judgement, NO_SCORE, Policy, Rule, Told},
     precedence::Ruling,
     scoring::Level,
@@ -33,6 +33,12 @@ impl Policy {
         self.ruleset == decision.ruleset && Observations::decode(&self.program, &decision.seen).is_ok()
     }
 }
+
+/// Budget steps for one explanation, which scans no history but returns every string that it computes.
+const EXPLANATION_STEPS: u64 = budget::EVENT_STEPS / 10;
+
+/// Budget steps for one entry of a list. Beyond this, the entry shows only its stored reasons.
+const LIST_ENTRY_STEPS: u64 = EXPLANATION_STEPS / super::decisions::DECISIONS_MAX as u64;
 
 /// What a list of decisions says of each. Without the policy, the names of its values are not known.
 pub fn summary(
@@ -80,8 +86,23 @@ pub fn summary(
     summary
 }
 
-/// All that led to a decision.
+/// Explains a decision. This evaluates every part of every rule, so it can exceed the budget even though the
+/// decision did not. The result then has an `unexplained` field instead of the details.
 pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Policy>) -> Map<String, Json> {
+    budget::limit(EXPLANATION_STEPS, || explain_in_full(id, decision, policy)).unwrap_or_else(|error| {
+        let mut explained = summary(id, decision, Some(policy));
+        explained.insert("values".to_string(), Map::new().into());
+        explained.insert("sentence".to_string(), sentence(decision, None).into());
+        explained.insert("unexplained".to_string(), error.to_string().into());
+        explained
+    })
+}
+
+fn explain_in_full(
+    id: &DecisionId,
+    decision: &StoredDecision<'_>,
+    policy: &Arc<Policy>,
+) -> Map<String, Json> {
     let mut explained = summary(id, decision, Some(policy));
     let event = decision.event_for(&policy.event);
     let values = policy.event.names.iter().zip(&event).enumerate();
@@ -287,7 +308,8 @@ pub fn grounds_by(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Text
     let (event, seen) =
         (decision.event_for(&policy.event), Observations::decode(&policy.program, &decision.seen).ok()?);
     let (hits, ruling) = hits_of(policy, judgement);
-    grounds(policy, &Case { event: &event, at_us: decision.at_us, seen: &seen }, judgement, &hits, ruling)
+    let case = Case { event: &event, at_us: decision.at_us, seen: &seen };
+    budget::limit(LIST_ENTRY_STEPS, || grounds(policy, &case, judgement, &hits, ruling)).ok()?
 }
 
 /// What speaks for a decision, where its reasons would mislead: some are of rules that do not, or a rule with

@@ -458,14 +458,18 @@ impl Events<'_> {
             let present = StoredFacts::new(policy, self.present, &event);
             let facts = FactsBefore { present, events: self, row, at_us };
             let mut buffers = Buffers::default();
-            let (again, _) = policy.evaluate(&event, at_us, &facts, |_| false, &mut buffers);
-            buffers.seen.encode(&mut seen);
             let refuses = |outcome| matches!(outcome, Outcome::Reject | Outcome::Block);
-            is_judged_otherwise = refuses(again.outcome) != refuses(outcome);
-            if !is_judged_otherwise {
-                (judgement.rules, judgement.reasons) = (again.rules, again.reasons);
-            } else if refuses(outcome) {
-                judgement.reasons.push("By rules, lists or events that were different then");
+            match policy.evaluate(&event, at_us, &facts, |_| false, &mut buffers) {
+                Ok((again, _)) => {
+                    buffers.seen.encode(&mut seen);
+                    is_judged_otherwise = refuses(again.outcome) != refuses(outcome);
+                    if !is_judged_otherwise {
+                        (judgement.rules, judgement.reasons) = (again.rules, again.reasons);
+                    } else if refuses(outcome) {
+                        judgement.reasons.push("By rules, lists or events that were different then");
+                    }
+                }
+                Err(error) => judgement.reasons.push(&error.to_string()),
             }
         }
         let decision = StoredDecision {

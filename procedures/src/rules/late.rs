@@ -59,7 +59,7 @@ impl Policy {
             };
             let unseen = younger[..=place].iter().filter(|other| time(**other) == time(row));
             let overtaker = Overtaker { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
-            if self.judge_again(partitions, home, &overtaker).action
+            if self.judge_again(partitions, home, &overtaker)?.action
                 == overtaker.decided.decision.judgement.action
             {
                 found.push(overtaker);
@@ -77,7 +77,7 @@ impl Policy {
         late: &Decided<'_>,
     ) -> Result<(), Abort> {
         for overtaker in overtakers {
-            let mut judgement = self.judge_again(partitions, home, &overtaker);
+            let mut judgement = self.judge_again(partitions, home, &overtaker)?;
             let Decided { id, decision } = overtaker.decided;
             let (was, would) = (&decision.judgement.action, &judgement.action);
             if was != would {
@@ -98,18 +98,18 @@ impl Policy {
         partitions: &Partitions<'_, '_>,
         home: usize,
         overtaker: &Overtaker,
-    ) -> Judgement<'_> {
+    ) -> Result<Judgement<'_>, Abort> {
         let (stores, decision) = (partitions.stores(), &overtaker.decided.decision);
         let facts = StoredFacts::new(self, partitions.seen_from(home, &stores), &decision.event);
         let facts = WithoutRows { facts, rows: &overtaker.unseen };
-        self.evaluate(
+        let (judgement, _) = self.evaluate(
             &decision.event,
             decision.at_us,
             &facts,
             |rule| decision.has_muted(&rule.name),
             &mut Buffers::default(),
-        )
-        .0
+        )?;
+        Ok(judgement)
     }
 }
 

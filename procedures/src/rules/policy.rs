@@ -9,7 +9,10 @@ use super::{
     formats::Format,
     guards::{Declines, Guard},
     input::{Input, InputBounds, OnError},
-    language::{self, ExpressionId, Facts, Observations, Operand, Program, Truth},
+    language::{
+        self, ExpressionId, Facts, Observations, Operand, Program, Truth,
+        budget::{self, BudgetExceeded},
+    },
     ledgers::Ledger,
     lists::Matching,
     own_tables::OwnTables,
@@ -21,6 +24,7 @@ use super::{
     timers::FollowUp,
 };
 use crate::{
+    abort::Abort,
     parameter::{Parameter, partition_of},
     transaction::Outcome,
 };
@@ -456,11 +460,29 @@ pub(super) struct Case<'a> {
     pub(super) seen: &'a Observations,
 }
 
+impl From<BudgetExceeded> for Abort {
+    fn from(error: BudgetExceeded) -> Abort {
+        Abort::User(error.to_string())
+    }
+}
+
 impl Policy {
     /// Observes and judges: what decisions, shadows, back-tests and timers have in common. Answers what comes
     /// of the event and the rules that hit; what they saw is left in the buffers.
     #[inline(always)]
     pub(super) fn evaluate(
+        &self,
+        event: &[Value],
+        at_us: i64,
+        facts: &impl Facts,
+        is_muted: impl FnMut(&Rule) -> bool,
+        buffers: &mut Buffers,
+    ) -> Result<(Judgement<'_>, Hits), BudgetExceeded> {
+        budget::limit(budget::EVENT_STEPS, || self.evaluate_rules(event, at_us, facts, is_muted, buffers))
+    }
+
+    #[inline(always)]
+    fn evaluate_rules(
         &self,
         event: &[Value],
         at_us: i64,

@@ -9,6 +9,7 @@ use super::{
     is_attachment,
     stored::ShadowJudgement,
 };
+use crate::transaction::Outcome;
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
     value::Value,
@@ -19,6 +20,9 @@ const PREFIX: &str = "@shadow/";
 /// And what they end with, so that no version of the server takes them for policies in force.
 const SUFFIX: &str = "~";
 
+/// The action recorded when shadow rules exceed the evaluation budget.
+const OVER_BUDGET: &str = "OVER_BUDGET";
+
 /// A policy that can only be asked.
 #[derive(Debug)]
 pub(super) struct Shadow(Box<Policy>);
@@ -28,7 +32,17 @@ impl Shadow {
         let policy = &self.0;
         let (facts, is_muted) =
             (StoredFacts::new(policy, stores, event), policy.muting(stores.home, event, stores.now_us));
-        let (judgement, ..) = policy.evaluate(event, at_us, &facts, is_muted, &mut Buffers::default());
+        // Shadow rules must never make the live decision fail.
+        let Ok((judgement, _)) = policy.evaluate(event, at_us, &facts, is_muted, &mut Buffers::default())
+        else {
+            let action = OVER_BUDGET.into();
+            return ShadowJudgement {
+                ruleset: policy.ruleset,
+                outcome: Outcome::Review,
+                action,
+                rules: Vec::new(),
+            };
+        };
         ShadowJudgement {
             ruleset: policy.ruleset,
             outcome: judgement.outcome,

@@ -1,6 +1,7 @@
 //! The packs that come with the server, as their users have them.
 
 mod behind;
+mod budget;
 mod erasure;
 mod lifecycle;
 mod lifetimes;

@@ -75,7 +75,7 @@ pub(super) fn validate_entry(
     } else if expires_us.is_none_or(|expires_us| expires_us <= tap.at_us) {
         return reject(tx, &tap, Check::Validity, Answer::CardExpired);
     }
-    if let Some(rule) = fraud(tx, &tap, amount) {
+    if let Some(rule) = fraud(tx, &tap, amount)? {
         return report_fraud(tx, &tap, rule, amount);
     }
 
@@ -96,8 +96,8 @@ pub(super) fn validate_entry(
 
 /// The position of the rule by which the tap is fraud. The rules come from the pack `transit`; a server
 /// without it has none.
-fn fraud(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Option<usize> {
-    let policy = tx.policy()?;
+fn fraud(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Result<Option<usize>, Abort> {
+    let Some(policy) = tx.policy() else { return Ok(None) };
     let event = [
         Value::Integer(tap.card_id),
         Value::Timestamp(tap.at_us),
@@ -106,9 +106,9 @@ fn fraud(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Option<usize> {
         Value::Integer(amount),
         Value::Null,
     ];
+    let is_fraud = |action: &String| matches!(policy.outcome(action), Outcome::Block | Outcome::Reject);
     let rule = policy.first_hit(tx, &event, tap.at_us)?;
-    let action = policy.rules[rule].action.as_ref()?;
-    matches!(policy.outcome(action), Outcome::Block | Outcome::Reject).then_some(rule)
+    Ok(rule.filter(|rule| policy.rules[*rule].action.as_ref().is_some_and(is_fraud)))
 }
 
 /// An alert takes the card's strings and is counted for the card and the station.

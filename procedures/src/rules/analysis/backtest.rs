@@ -380,7 +380,7 @@ impl Sandbox {
                     let is_muted = |rule: &Rule| trial.demoted.contains(&&*rule.name) || is_suppressed(rule);
                     policy.evaluate(event, at_us, &facts, is_muted, buffers)
                 }
-            };
+            }?;
             self.store.rollback_to(mark);
             let sample = Sample::new(policy, &decided.id, decision, &trial.labels);
             trial.comparison.add(&sample, judgement.outcome, &judgement.action, &judgement.rules);

@@ -7,7 +7,7 @@ use super::{
     super::{
         decision_table::TableRule,
         definition::{ListDefinition, RuleDefinition, TableDefinition},
-        language::Program,
+        language::{Program, budget},
         lists::Matching,
         precedence::Precedence,
         tokens::is_token,
@@ -21,6 +21,9 @@ use std::collections::BTreeSet;
 /// Each of them is looked for in the whole file.
 const PARTS_TOLD_MAX: usize = 20;
 
+/// Leaves most of an event's budget for its history.
+const BASE_COST_MAX: u64 = budget::EVENT_STEPS / 10;
+
 impl PolicyCompiler<'_> {
     pub(super) fn find_mistakes(&mut self, event: &EventColumns, program: &Program) {
         let policy = self.definition;
@@ -31,6 +34,14 @@ impl PolicyCompiler<'_> {
         for (part, what) in valueless.chain(misread).take(PARTS_TOLD_MAX) {
             let at = self.findings.place_of(&part).unwrap_or(policy.policy.span().start);
             self.findings.mistake(at, format!("`{part}` {what}"));
+        }
+        if program.base_cost() > BASE_COST_MAX {
+            let message = format!(
+                "the rules expand to {} operations per event, and the limit is {BASE_COST_MAX}; each use of a \
+                 [let] name counts in full, so simplify those that refer to each other repeatedly",
+                program.base_cost()
+            );
+            self.findings.mistake(policy.policy.span().start, message);
         }
         self.check_prefix_lists();
         self.check_lengths();

@@ -112,7 +112,7 @@ pub(super) enum Node {
 /// What functions and windows need that takes time to make.
 #[derive(Clone, Debug)]
 pub(super) enum Resource {
-    Pattern(regex::Regex),
+    Pattern(super::budget::MeteredRegex),
     Network(Network),
     Zone(Zone),
     Timetable(Box<super::timetable::Timetable>),
@@ -228,6 +228,19 @@ impl Code {
     #[inline]
     pub(super) fn kind(&self, id: NodeId) -> Kind {
         self.facet(id).kind
+    }
+
+    /// Returns the most nodes that evaluating `id` visits, counting one row for each history.
+    #[inline]
+    pub(super) fn weight(&self, id: NodeId) -> u64 {
+        self.facet(id).weight.into()
+    }
+
+    /// Returns the most nodes that an aggregate visits for one row.
+    pub(super) fn row_weight(&self, aggregate: &Aggregate) -> u64 {
+        let mut weight = 1 + aggregate.steps.len() as u64;
+        aggregate.visit_row_parts(|part| weight += self.weight(part));
+        weight
     }
 
     /// The value of a node that has the same for every event.

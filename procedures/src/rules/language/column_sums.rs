@@ -1,11 +1,11 @@
 //! Sums, counts and the like over a column of up to 64 rows at once. A bit says of each row whether it
 //! counts.
 
-use rustc_hash::FxHashSet;
 use smallvec::SmallVec;
 use tollgate_schema::row::RowRef;
 
 use super::{
+    budget,
     code::NodeId,
     evaluate::Scope,
     filter::{ROWS_MAX, decimal_at},
@@ -65,7 +65,7 @@ impl Computation {
             Computation::DistinctIntegers { offset, width } => {
                 let mut distinct = Distinct::default();
                 distinct.add(rows, mask, offset, width);
-                Observed::Integer(distinct.len() as i64)
+                Observed::Integer(distinct.count() as i64)
             }
             Computation::Newest(_) | Computation::Oldest(_) if mask == 0 => Observed::Missing,
             Computation::Newest(element) => element_of(scope, rows[mask.trailing_zeros() as usize], element),
@@ -225,7 +225,7 @@ impl Accumulator {
             Computation::DecimalSum { is_average, .. } => {
                 result(self.sum, Kind::Decimal, is_average, self.count)
             }
-            Computation::DistinctIntegers { .. } => Observed::Integer(self.distinct.len() as i64),
+            Computation::DistinctIntegers { .. } => Observed::Integer(self.distinct.count() as i64),
             Computation::Newest(_) | Computation::Oldest(_) => std::mem::take(&mut self.element),
         }
     }
@@ -280,8 +280,8 @@ fn decimals(rows: &[RowRef<'_>], mask: u64, offset: usize) -> i128 {
 #[derive(Clone, Debug, Default)]
 struct Distinct {
     small: [u64; 4],
-    few: SmallVec<[i64; 8]>,
-    many: FxHashSet<i64>,
+    /// All other numbers, with duplicates. Unlike hashing, sorting has no input that makes it quadratic.
+    large: SmallVec<[i64; 16]>,
 }
 
 impl Distinct {
@@ -305,18 +305,14 @@ impl Distinct {
     }
 
     fn add_large(&mut self, number: i64) {
-        if self.few.contains(&number) {
-            return;
-        }
-        if self.few.len() < self.few.inline_size() {
-            self.few.push(number);
-        } else {
-            self.many.insert(number);
-        }
+        budget::charge(2);
+        self.large.push(number);
     }
 
-    fn len(&self) -> usize {
+    fn count(&mut self) -> usize {
+        self.large.sort_unstable();
+        self.large.dedup();
         let small: u32 = self.small.iter().map(|word| word.count_ones()).sum();
-        small as usize + self.few.len() + self.many.len()
+        small as usize + self.large.len()
     }
 }

@@ -10,6 +10,7 @@ use tollgate_schema::{
 };
 
 use super::{
+    budget,
     code::{Code, LEVELS_MAX, Node, NodeId, Place},
     facts::Source,
     observed::{Observed, whole},
@@ -315,6 +316,10 @@ impl<'a> Scope<'a> {
     }
 
     pub(super) fn text(&self, id: NodeId) -> Outcome<Cow<'a, str>> {
+        self.unmetered_text(id).inspect(|text| budget::charge_string(text.len()))
+    }
+
+    fn unmetered_text(&self, id: NodeId) -> Outcome<Cow<'a, str>> {
         match self.code.node(id) {
             Node::Text(text) => Ok(Cow::Borrowed(text)),
             Node::Arithmetic(_, left, right) => {
@@ -336,13 +341,17 @@ impl<'a> Scope<'a> {
 
     /// The bytes of a text or of a binary value.
     pub(super) fn bytes(&self, id: NodeId) -> Outcome<Cow<'a, [u8]>> {
+        self.unmetered_bytes(id).inspect(|bytes| budget::charge_string(bytes.len()))
+    }
+
+    fn unmetered_bytes(&self, id: NodeId) -> Outcome<Cow<'a, [u8]>> {
         match (self.code.node(id), self.code.kind(id)) {
             (Node::Column { level, place: Place::Tail { ordinal }, .. }, _) => {
                 let bytes = self.row(*level).tail_value(*ordinal as usize);
                 bytes.map(Cow::Borrowed).ok_or(Absence::Row)
             }
             (Node::Binary(bytes), _) => Ok(Cow::Borrowed(bytes)),
-            (_, Kind::Text) => Ok(match self.text(id)? {
+            (_, Kind::Text) => Ok(match self.unmetered_text(id)? {
                 Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
                 Cow::Owned(text) => Cow::Owned(text.into_bytes()),
             }),

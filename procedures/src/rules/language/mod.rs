@@ -12,8 +12,9 @@
 //!   conditions, which are written as [`cases`] for that. A [`precondition`] may spare it all of them.
 //!
 //! [`regions`] finds conditions that are probably not meant as they stand. [`scores`] brings in models,
-//! and [`timetable`] the travel times between stations.
+//! and [`timetable`] the travel times between stations. [`budget`] bounds the cost of evaluation.
 
+pub mod budget;
 mod calendar;
 mod cases;
 mod check;

@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 use tollgate_schema::{short_copy::append_text, value::Value};
 
 use super::{
+    budget,
     check::Seen,
     code::{Code, Node, NodeId, Origin},
     compiler::ExpressionId,
@@ -125,6 +126,7 @@ pub struct Program {
     plan: Plan,
     index: Index,
     precondition: Option<Precondition>,
+    base_cost: u64,
 }
 
 impl Program {
@@ -137,7 +139,16 @@ impl Program {
         let conditions: Vec<_> = conditions.collect();
         let index = Index::new(&code, &conditions);
         let precondition = Precondition::new(&code, conditions.iter().map(|(_, node)| *node));
-        Program { code, texts, expressions, plan, index, precondition }
+        let mut program = Program { code, texts, expressions, plan, index, precondition, base_cost: 0 };
+        let roots = (0..program.expressions.len() as u32).flat_map(|id| program.roots(ExpressionId(id)));
+        let nodes = roots.chain(program.code.questions.iter().copied());
+        program.base_cost = nodes.map(|node| program.code.weight(node)).sum();
+        program
+    }
+
+    /// Returns the [`budget`] steps charged for every event, before history rows and long strings.
+    pub fn base_cost(&self) -> u64 {
+        self.base_cost
     }
 
     /// What its texts for people have in braces, as it is written: the expressions whose values they show.
@@ -168,6 +179,7 @@ impl Program {
 
     /// The same into observations of an earlier event, whose memory is used again.
     pub fn observe_into(&self, seen: &mut Observations, event: &[Value], at_us: i64, facts: &impl Facts) {
+        budget::charge(self.base_cost);
         seen.values.resize_with(self.code.questions.len(), Observed::default);
         self.plan.observe(&self.code, event, at_us, facts, &mut seen.values);
     }
@@ -207,6 +219,7 @@ impl Program {
             return Ok(Value::BigInt(*number));
         }
         let scope = self.judging(event, at_us, seen);
+        budget::charge(self.code.weight(*node));
         scope.scalar(*node).map(Scalar::into_value).map_err(|_| self.missing(&scope, *node))
     }
 
@@ -244,6 +257,7 @@ impl Program {
                     append_text(out, &shown);
                     continue;
                 }
+                budget::charge(self.code.weight(node));
                 let outcome = match self.code.kind(node) {
                     Kind::Integer => scope.integer(node).map(|number| {
                         shown.clear();
@@ -320,6 +334,7 @@ impl Program {
     }
 
     fn truth(&self, scope: &Scope<'_>, node: NodeId) -> Truth {
+        budget::charge(self.code.weight(node));
         match scope.truth(node) {
             Ok(true) => Truth::Yes,
             Ok(false) => Truth::No,
@@ -341,6 +356,7 @@ impl Program {
                 Node::Observed(question) => self.code.questions[usize::from(*question)],
                 _ => node,
             };
+            budget::charge(self.code.weight(whole));
             self.code.visit_parts(whole, |part| {
                 let is_open =
                     self.code.facet(part).levels == 0 && !matches!(self.code.node(part), Node::Resource(_));
@@ -357,5 +373,6 @@ impl Program {
 }
 
 pub(super) fn shown(scope: &Scope<'_>, node: NodeId) -> String {
+    budget::charge(scope.code.weight(node));
     scope.scalar(node).map_or_else(|_| UNKNOWN.to_owned(), |value| value.to_string())
 }

@@ -1,14 +1,22 @@
 //! A value computed from the rows of a history, one row after another, the newest first.
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, collections::BTreeSet};
 
 use tollgate_schema::{row::RowRef, value::Decimal};
 
 use super::{
+    budget,
     code::{Aggregate, End, Resource, Step, Window},
     evaluate::{Absence, Outcome, Scope},
     scalar::{Kind, Scalar},
 };
+
+/// Budget steps for finding the first row of a history.
+const SEEK_STEPS: u64 = 64;
+/// Budget steps for reading a row, apart from evaluating expressions on it.
+const READ_STEPS: u64 = 4;
+/// Budget steps for looking up and storing an element of `distinct()`.
+const DISTINCT_STEPS: u64 = 16;
 
 /// The times that belong to a window: after the first, up to the second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,8 +90,11 @@ pub(super) struct Tally<'a> {
     /// How many rows each `recent` still lets through, and the time of the last row that came to each
     /// `session`.
     steps: Vec<i64>,
-    /// Elements that were seen, where only distinct ones count.
-    seen: Vec<Scalar<'a>>,
+    /// Elements that were seen, where only distinct ones count. Callers choose these values, so a hash table
+    /// with a fixed seed could be driven to quadratic time.
+    seen: BTreeSet<Ordered<'a>>,
+    /// Budget steps for each row.
+    row_cost: u64,
     count: i64,
     sum: Sum,
     result: Option<Scalar<'a>>,
@@ -107,7 +118,8 @@ impl<'a> Tally<'a> {
             // An overflow here counts as a missing value, as it does in a walk.
             range: Range::of(&aggregate.windows, scope).map_err(|absence| absence.min(Absence::Event))?,
             steps: steps.collect(),
-            seen: Vec::new(),
+            seen: BTreeSet::new(),
+            row_cost: READ_STEPS + scope.code.row_weight(aggregate),
             count: 0,
             sum: Sum::default(),
             result: None,
@@ -117,6 +129,7 @@ impl<'a> Tally<'a> {
 
     /// The value of a history that is walked for this one alone.
     pub(super) fn evaluate(scope: &Scope<'a>, aggregate: &'a Aggregate) -> Outcome<Scalar<'a>> {
+        budget::charge(SEEK_STEPS);
         let mut tally = Tally::new(aggregate, scope)?;
         let until_us = tally.range.until_us;
         let (entity, history) = (usize::from(aggregate.entity), usize::from(aggregate.history));
@@ -130,6 +143,7 @@ impl<'a> Tally<'a> {
 
     /// Counts a row in if it belongs here. Whether older rows can still change the result.
     pub(super) fn add(&mut self, row: RowRef<'a>) -> bool {
+        budget::charge(self.row_cost);
         let time_us = row.integer(self.aggregate.time_offset as usize, 8);
         if time_us > self.range.until_us {
             return true;
@@ -198,10 +212,10 @@ impl<'a> Tally<'a> {
         if self.aggregate.is_distinct
             && let Some(element) = &element
         {
-            if self.seen.contains(element) {
+            budget::charge(DISTINCT_STEPS);
+            if !self.seen.insert(Ordered(element.clone())) {
                 return true;
             }
-            self.seen.push(element.clone());
         }
         self.count += 1;
         match self.aggregate.end {
@@ -242,6 +256,24 @@ impl<'a> Tally<'a> {
             (end @ (End::Sum | End::Average), _) => self.sum.result(kind, end == End::Average, self.count),
             _ => self.result.ok_or(Absence::Row),
         }
+    }
+}
+
+/// A scalar as a key of an ordered set. All keys have the same kind, and floats are finite.
+#[derive(PartialEq)]
+struct Ordered<'a>(Scalar<'a>);
+
+impl Eq for Ordered<'_> {}
+
+impl PartialOrd for Ordered<'_> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Ordered<'_> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.compare(&other.0)
     }
 }
 

@@ -8,10 +8,11 @@ use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 use tollgate_schema::{
     row::RowRef,
-    store::{Measure, Summands},
+    store::{Measure, Summands, Timeline},
 };
 
 use super::{
+    budget,
     code::{Aggregate, Code, End, Node, NodeId, Place, Step, Window},
     column_sums::put_result,
     evaluate::{Absence, Outcome, Scope, fixed_integer},
@@ -26,6 +27,10 @@ use super::{
 /// No table has enough rows for a sum of such numbers to overflow. With larger ones it depends on the order
 /// of the rows whether it does.
 pub(super) const SUMMAND_MAX: u128 = 1 << 90;
+
+/// Budget steps for one term of one row. Writes update totals outside any event's budget, so a row that needs
+/// more is marked irregular and left to a scan.
+const SUMMAND_STEPS: u64 = 100_000;
 
 /// The questions about one history, as they are answered for a large entity.
 #[derive(Debug)]
@@ -116,9 +121,23 @@ impl WindowTotals {
             }
             return;
         }
-        let rows = walk.observe(scope, facts, first, answers);
-        let Some(timeline) = timeline else { return };
-        let Some(mut lacking) = timeline.rows_for_totals(&self.measure, rows) else { return };
+        let (rows, steps) =
+            budget::measure(budget::remaining(), || walk.observe(scope, facts, first, answers));
+        // An entity that is too large to scan still gets totals, or none of its events could ever be decided.
+        if let Some(timeline) = timeline
+            && let Some(lacking) = timeline.rows_for_totals(&self.measure, rows.unwrap_or(usize::MAX))
+        {
+            // If even this budget is too small, the next event scans again.
+            let _ = budget::limit(budget::SETUP_STEPS, || self.build(timeline, scope, lacking));
+        }
+        match rows {
+            Ok(_) => budget::charge(steps),
+            Err(_) => budget::exhausted(),
+        }
+    }
+
+    /// Builds the entity's totals if its windows hold at least `lacking` rows.
+    fn build(&self, timeline: Timeline<'_>, scope: &Scope<'_>, mut lacking: usize) {
         // The walk may have been long for the sake of other questions.
         let edges_us = self.edges_us(scope);
         let after_us = edges_us.iter().copied().fold(scope.at_us, i64::min);
@@ -216,9 +235,16 @@ impl Term {
 
 impl Terms {
     fn summand(&self, aggregate: usize, is_sum: bool, row: RowRef<'_>) -> Outcome<i128> {
+        let (summand, steps) = budget::measure(SUMMAND_STEPS, || self.evaluate(aggregate, is_sum, row));
+        budget::charge(steps);
+        summand.unwrap_or(Err(Absence::Overflow))
+    }
+
+    fn evaluate(&self, aggregate: usize, is_sum: bool, row: RowRef<'_>) -> Outcome<i128> {
         let mut scope = Scope::new(&self.code, &[], 0, &[], &NoFacts).inner();
         scope.set_row(row);
         let aggregate = &self.code.aggregates[aggregate];
+        budget::charge(self.code.row_weight(aggregate));
         for step in &aggregate.steps {
             if let Step::Filter(condition) = step
                 && !scope.truth(*condition)?

@@ -6,6 +6,7 @@ use arrayvec::ArrayVec;
 use tollgate_schema::row::RowRef;
 
 use super::{
+    budget,
     code::{Aggregate, Code, End, Node, NodeId, Place, Step, Window},
     column_sums::{Accumulator, Computation, RunningTotals},
     evaluate::Scope,
@@ -16,6 +17,9 @@ use super::{
     sliding_sums::{PastRows, SlidingSums},
     tally::{Range, Tally},
 };
+
+/// Budget steps for one pass over a batch of [`ROWS_MAX`] rows.
+const BATCH_STEPS: u64 = 16;
 
 /// How a history is walked.
 #[derive(Debug)]
@@ -247,6 +251,7 @@ impl Walk {
         let (rows, mut goes_on) = (&rows.rows, false);
         let mut sums = sums.iter_mut();
         for group in &self.groups {
+            budget::charge(BATCH_STEPS * (group.filters.len() + group.answers.len()) as u64);
             let passed = group.passed(scope, rows);
             for (answer, sum) in group.answers.iter().zip(&mut sums) {
                 let is_open = sum.add(answer.computation, scope, rows, passed & selected[answer.window]);

@@ -4,6 +4,7 @@ use tollgate_schema::nearest::did_you_mean;
 
 use super::{Checked, Checker, Meaning};
 use crate::rules::language::{
+    budget::MeteredRegex,
     calendar::Zone,
     code::{Node, NodeId, Resource},
     functions::{Function, Network, Parameter, SIGNATURES, Signature},
@@ -200,7 +201,7 @@ impl Checker<'_> {
                 format!("no regular expression: {}", last.trim_start_matches("error: ")),
             )
         })?;
-        let place = self.add_resource(Resource::Pattern(pattern), argument.span)?;
+        let place = self.add_resource(Resource::Pattern(MeteredRegex::new(pattern)), argument.span)?;
         self.pattern_bytes_left -= bytes;
         self.patterns.insert(text.clone(), place);
         self.node(Node::Resource(place), Kind::Text, argument.span)
