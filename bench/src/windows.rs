@@ -26,7 +26,7 @@ CREATE INDEX payments_of_merchant ON payments (merchant_id, at);
 const POLICY: &str = r#"
 policy = "payments"
 procedure = "Pay"
-event = { table = "payments", time = "at" }
+event = { table = "payments", time = "at", time_mode = "replay", max_ahead = "36500d" }
 entities = { user = "user_id", merchant = { column = "merchant_id", read = "strict" } }
 otherwise = { action = "PASS" }
 "#;

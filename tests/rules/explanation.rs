@@ -179,7 +179,7 @@ const USES: &str = "CREATE TABLE uses (who BIGINT NOT NULL, at TIMESTAMP NOT NUL
 
 fn deploy_uses(server: &Server, when: &str) {
     let policy = format!(
-        "policy = 'uses'\nevent = {{ table = 'uses', time = 'at', id = 'id' }}\nentities.user = 'who'
+        "policy = 'uses'\nevent = {{ table = 'uses', time = 'at', time_mode = 'replay', id = 'id' }}\nentities.user = 'who'
         http.path = '/uses'\notherwise.action = 'PASS'
         [[rule]]\nname = 'large'\nwhen = \"{when}\"\naction = 'STOP'\nreason = 'Large'
         [[rule]]\nname = 'known'\nwhen = 'size > 0'\naction = 'PASS'\nreason = 'Known'"
@@ -281,13 +281,13 @@ fn whoever_follows_the_cursor_misses_no_decision_while_all_partitions_decide() {
 
 #[test]
 fn an_event_that_came_after_a_decision_is_no_part_of_its_history() {
-    let server = Server::with(&Settings { packs: vec![folder("bonus")], ..Settings::default() });
+    let server = Server::with(&Settings::default());
+    deploy_uses(&server, "size > 5 && user.uses.size() > 0");
     for (id, hours_ago) in [("c1", 2), ("c2", 1), ("late", 3)] {
         let at_us = (now_s(&server) - 3_600 * hours_ago) * 1_000_000;
-        let claim = json!({ "player_id": 7, "claim_id": id, "bonus": "welcome", "at": at_us });
-        post(&server, "/api/v1/bonus/claims", &claim);
+        post(&server, "/uses", &json!({ "who": 7, "id": id, "at": at_us }));
     }
     let history = explanation(&server, "c2")["history"].clone();
-    let ids = history.as_array().expect("a list").iter().map(|event| text(&event["values"], "claim_id"));
+    let ids = history.as_array().expect("a list").iter().map(|event| text(&event["values"], "id"));
     assert_eq!(Vec::from_iter(ids), ["c2", "c1"]);
 }

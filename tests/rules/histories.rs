@@ -122,7 +122,7 @@ fn the_events_of_a_device_are_gathered_from_all_partitions() {
     let policy = r#"
         policy = "visit"
         procedure = "Visit"
-        event = { table = "visits", time = "at", id = "id", history = "visits" }
+        event = { table = "visits", time = "at", time_mode = "replay", id = "id", history = "visits" }
         entities = { guest = "who", device = "device_id" }
         rule = [{ name = "shared", when = 'device.visits.within("1h").size() >= 18', action = "REJECT", reason = "Shared" }]
         otherwise = { action = "ACCEPT" }"#;
@@ -155,13 +155,13 @@ fn an_event_without_an_id_has_its_outcome_and_with_the_server_s_time_its_decisio
     let policy = r#"
         policy = "visit"
         procedure = "Visit"
-        event = { table = "visits", time = "at", history = "visits" }
+        event = { table = "visits", time = "at", time_mode = "replay", history = "visits" }
         entities = { guest = "who" }
         http = { path = "/visits", body = { who = "who", at = "at" } }
         rule = [{ name = "seven", when = "who == 7", action = "REJECT", reason = "Seven" }]
         otherwise = { action = "ACCEPT" }"#;
     succeed_to_deploy(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
-    call(&server, "Visit", json!([7, 1_000_000]));
+    call(&server, "Visit", json!([7, MORNING_MS * 1000]));
     call(&server, "Visit", json!([7, null]));
     let events = &get(&server, "decisions/about/7")["histories"][0]["events"];
     assert_eq!(all(events, "outcome"), ["reject", "reject"]);

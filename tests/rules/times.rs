@@ -23,7 +23,7 @@ CREATE TOPIC rows EXECUTE PROCEDURE payments.insert PROPERTIES (topic.format=jso
 
 const POLICY: &str = r#"
 policy = "pay"
-event = { table = "payments", time = "at", id = "payment_id" }
+event = { table = "payments", time = "at", time_mode = "replay", id = "payment_id" }
 entities = { user = "user_id" }
 otherwise = { action = "PASS" }
 
@@ -88,4 +88,17 @@ fn an_event_has_the_time_that_its_program_wrote() {
     let body = json!({ "user_id": "u", "payment_id": 99, "at": "2026-03-02T10:00:00+1" }).to_string();
     let reply = http::post(server.http, "/pay", "application/json", &body).expect("an answer");
     assert!(reply.status == 422 && reply.body.contains("YYYY-MM-DD"), "{}", reply.body);
+}
+
+#[test]
+fn an_epoch_value_in_the_wrong_unit_gets_a_422_that_names_the_field() {
+    let packs = vec![super::folder("payments")];
+    let server = Server::with(&Settings { packs, ..Settings::default() });
+    for timestamp in [1_772_445_i64, 1_772_445_600_000] {
+        let body = json!({ "transaction_id": "t", "account_id": "a", "amount": 1, "timestamp": timestamp });
+        let reply =
+            http::post(server.http, "/api/v1/transactions", "application/json", &body.to_string()).unwrap();
+        assert_eq!(reply.status, 422, "{}", reply.body);
+        assert!(reply.body.contains(r#""timestamp""#) && reply.body.contains("unit"), "{}", reply.body);
+    }
 }

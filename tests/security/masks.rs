@@ -17,7 +17,7 @@ const SCHEMA: &str = "
 const POLICY: &str = r#"
     policy = "orders"
     procedure = "Order"
-    event = { table = "orders", time = "at", id = "id", history = "orders" }
+    event = { table = "orders", time = "at", time_mode = "replay", id = "id", history = "orders" }
     entities = { buyer = "customer", mailbox = { column = "email", read = "strict" } }
     http = { path = "/api/v1/orders" }
     let = { address = "email + '!'" }

@@ -5,6 +5,7 @@
 use super::{
     buffers::Buffers,
     cells::{Cell, ListForm, push_hex},
+    event_time::UNIT_HINT,
     facts::{StoredFacts, Stores},
     language::{
         Facts,
@@ -126,9 +127,18 @@ impl Policy {
         Ok(self.answer_columns().map(|(_, told)| value(told)).collect())
     }
 
-    /// Whether the parameters are an event, at whatever time they may come.
-    pub(super) fn check_event(&self, parameters: &[u8]) -> Result<(), ParameterError> {
-        self.read_event(parameters, 0, Vec::new()).map(drop)
+    /// Checks that the parameters are a valid new event at `now_us`.
+    pub(super) fn check_event(&self, parameters: &[u8], now_us: i64) -> Result<(), ParameterError> {
+        self.resolve_time(&mut self.read_event(parameters, now_us, Vec::new())?, now_us)
+    }
+
+    /// Applies the policy's time bounds to a new event. A retry gets its stored decision at any age.
+    fn resolve_time(&self, event: &mut Event, now_us: i64) -> Result<(), ParameterError> {
+        let time = self.event.time;
+        let at_us = self.event.time_bounds.resolve(event.at_us, now_us);
+        event.at_us = at_us.map_err(|reason| ParameterError::value(&self.event.names[time], time, reason))?;
+        event.values[time] = Value::Timestamp(event.at_us);
+        Ok(())
     }
 
     /// `answer` is shown the decision, which is too large to be passed around.
@@ -139,11 +149,12 @@ impl Policy {
         buffers: &mut Buffers,
         answer: impl FnOnce(&Decided<'_>, &mut String),
     ) -> Result<(), Abort> {
-        let event = self.read_event(parameters, tx.now_us(), take(&mut buffers.event))?;
+        let mut event = self.read_event(parameters, tx.now_us(), take(&mut buffers.event))?;
         if let Some(known) = self.repeated(tx, &event)? {
             answer(&known, &mut buffers.text);
             return Ok(());
         }
+        self.resolve_time(&mut event, tx.now_us())?;
         let (id, now_us, mut hits) = (self.id_for(tx, &event), tx.now_us(), Positions::new());
         let mut decided = Decided { id, decision: self.assess(Stores::of(tx), event, &mut hits, buffers)? };
         let (checkpoint, store) = (tx.checkpoint(), &mut [tx.store_mut()]);
@@ -161,7 +172,7 @@ impl Policy {
         buffers: &mut Buffers,
         answer: impl FnOnce(&Decided<'_>, &mut String),
     ) -> Result<(), Abort> {
-        let (event, home) =
+        let (mut event, home) =
             (self.read_event(parameters, tx.now_us(), take(&mut buffers.event))?, self.home());
         let Some(home) = tx.ring().partition_of_value(&event.values[home]) else {
             let name = &self.event.names[home];
@@ -172,6 +183,7 @@ impl Policy {
             answer(&known, &mut buffers.text);
             return Ok(());
         }
+        self.resolve_time(&mut event, tx.now_us())?;
         let (id, now_us, mut hits) =
             (self.id_for(&mut tx.partition(home), &event), tx.now_us(), Positions::new());
         let checkpoint = tx.checkpoint();
@@ -231,7 +243,7 @@ impl Policy {
             ParameterError::value(&table.names[position], position, reason.to_string())
         };
         if !TIMES_US.contains(&at_us) {
-            return Err(refused(table.time, "must lie in the years 1 to 9998"));
+            return Err(refused(table.time, &format!("must lie in the years 1 to 9998; {UNIT_HINT}")));
         }
         let id = match table.id.map(|id| (id, &values[id])) {
             None | Some((_, Value::Null)) => None,
@@ -301,6 +313,8 @@ impl Policy {
                 // The first call may have had it, too, when no column took it yet.
                 && known.had(&self.event, *position)
                 && !(self.event.now_values.contains(position) && is_now())
+                // The stored time may be the arrival time instead of the one that was sent.
+                && (*position != self.event.time || self.event.uses_caller_time())
         };
         if let Some(position) = (0..given).find(differs) {
             let (name, id) = (&self.event.names[position], self.event.id.expect("it is identified"));

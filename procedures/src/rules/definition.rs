@@ -1,7 +1,7 @@
 //! What the TOML files of a pack say, as read: names are not looked up, expressions not compiled.
 //! docs/RULES.md and the pages that it links describe each key.
 
-use super::{lists::Matching, precedence::Precedence};
+use super::{event_time::TimeMode, lists::Matching, precedence::Precedence};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor, value::MapAccessDeserializer},
@@ -61,6 +61,10 @@ pub(super) struct PolicyDefinition {
 pub(super) struct EventDefinition {
     pub(super) table: Spanned<String>,
     pub(super) time: Spanned<String>,
+    pub(super) time_mode: Option<Spanned<TimeMode>>,
+    /// Durations by which a caller's timestamp may be behind and ahead of the clock.
+    pub(super) max_age: Option<Spanned<String>>,
+    pub(super) max_ahead: Option<Spanned<String>>,
     pub(super) id: Option<Spanned<String>>,
     pub(super) history: Option<String>,
     /// Columns that are never stored in clear.

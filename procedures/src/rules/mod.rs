@@ -45,6 +45,7 @@ pub mod decisions;
 mod definition;
 pub mod deployments;
 pub mod diff;
+mod event_time;
 pub mod explanation;
 mod exposure;
 mod facts;

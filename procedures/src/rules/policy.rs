@@ -6,6 +6,7 @@ use super::{
     buffers::Buffers,
     consequences::Consequence,
     counters::DecisionCounters,
+    event_time::{TimeBounds, TimeMode},
     formats::Format,
     guards::{Declines, Guard},
     input::{Input, InputBounds, OnError},
@@ -139,6 +140,7 @@ pub struct EventTable {
     /// Which of the values is its time; it is the last, and the transaction's, if nobody gives it.
     pub time: usize,
     pub is_time_given: bool,
+    pub(super) time_bounds: TimeBounds,
     /// Which of the values the table is partitioned by.
     pub(super) home: usize,
     /// Which of the values identifies it.
@@ -162,6 +164,11 @@ pub struct EventTable {
 }
 
 impl EventTable {
+    /// Returns whether the caller's timestamp determines an event's position in windows.
+    pub(super) fn uses_caller_time(&self) -> bool {
+        self.is_time_given && self.time_bounds.mode != TimeMode::Arrival
+    }
+
     /// The column of the table that one of the values fills.
     pub(super) fn column_of(&self, value: usize) -> Option<usize> {
         self.fills.iter().position(|fill| *fill == Fill::Value(value))

@@ -3,6 +3,7 @@
 mod behind;
 mod budget;
 mod erasure;
+mod event_time;
 mod lifecycle;
 mod lifetimes;
 mod noon;

@@ -55,7 +55,8 @@ pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
             {
                 warn((file, text, name.span().start), message);
             }
-            let of_levels = about_levels(policy, &definition).into_iter();
+            let of_levels =
+                about_levels(policy, &definition).into_iter().chain(about_time_mode(policy, &definition));
             let of_columns = about_columns(catalog, policy, &definition);
             for (at, message) in of_levels.chain(of_columns).chain(about_writes(policy, &definition)) {
                 warn((file, text, at), message);
@@ -210,6 +211,19 @@ fn about_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefiniti
         found.push((at, message));
     }
     found
+}
+
+/// Warns if callers can move events out of a window and the policy has not chosen that explicitly.
+fn about_time_mode(policy: &Policy, definition: &PolicyDefinition) -> Option<(usize, String)> {
+    let event = definition.event.as_ref().filter(|event| event.time_mode.is_none())?;
+    let is_exposed = policy.http.is_some() || policy.kafka.is_some();
+    let message = format!(
+        "callers choose `{}`, so a backdated event can evade this policy's windows; set time_mode = \"arrival\" \
+         to enforce limits, or time_mode = \"event\" if you trust their timestamps",
+        event.time.get_ref()
+    );
+    (is_exposed && policy.event.uses_caller_time() && policy.program.windows().next().is_some())
+        .then_some((event.time.span().start, message))
 }
 
 /// What is declared to be written, and would not be.

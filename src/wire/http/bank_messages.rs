@@ -31,7 +31,8 @@ pub(super) async fn decide(
     let door = policy.http.as_ref().expect("it was found by its path");
     let message = door.format.read(body, &door.inputs, &policy.event.parameters);
     let message = message.map_err(|error| policies::unreadable(policy, error))?;
-    let events = message.events_for(policy, shared.router.token_key()).map_err(Refusal::from)?;
+    let events =
+        message.events_for(policy, shared.router.token_key(), clock::wall_us()).map_err(Refusal::from)?;
     let mut rows = Vec::new();
     for event in &events {
         let fallback = policy.fallback_answer(event, clock::wall_us(), PAST_DEADLINE);

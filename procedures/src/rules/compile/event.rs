@@ -4,11 +4,12 @@
 use super::{
     super::{
         definition::{EventDefinition, InputDefinition, Members, PublishDefinition, Short},
+        event_time::{TimeBounds, TimeMode},
         input::{Input, InputBounds, Reading},
         policy::{EventTable, Fill, Told},
         stored,
     },
-    PolicyCompiler,
+    PolicyCompiler, length_us,
 };
 use crate::parameter::Parameter;
 use tollgate_schema::{
@@ -80,6 +81,7 @@ impl PolicyCompiler<'_> {
         let given = self.given_columns(table, &later, &told)?;
         let mut event = values(table, id, &given, time);
         self.check_inputs(table, &given);
+        event.table.time_bounds = self.time_bounds(definition, table, time);
         event.table.label = definition.label.as_ref().map(|_| later[0]);
         let named = |column: &usize| (table.columns[*column].name.to_ascii_lowercase(), *column);
         event.table.later = later.iter().map(named).collect();
@@ -96,6 +98,35 @@ impl PolicyCompiler<'_> {
         event.table.fills = self
             .fills(table, &event, &told, at, |column| column == time || event.table.label == Some(column));
         Some(event)
+    }
+
+    /// Compiles `time_mode`, `max_age` and `max_ahead`. `time` is the index of the event's time column.
+    fn time_bounds(&mut self, definition: &EventDefinition, table: &TableDef, time: usize) -> TimeBounds {
+        let EventDefinition { time_mode, max_age, max_ahead, .. } = definition;
+        let mode = time_mode.as_ref().map(|mode| *mode.get_ref()).unwrap_or_default();
+        let mut spans =
+            time_mode.iter().map(Spanned::span).chain(max_age.iter().chain(max_ahead).map(Spanned::span));
+        if let Some(span) = spans.next().filter(|_| self.definition.asked_by.is_some()) {
+            let message = "with asked_by, the calling procedure determines the event time; remove this key";
+            self.findings.error(span.start, message);
+        }
+        if let Some(max_age) = max_age.as_ref().filter(|_| mode == TimeMode::Replay) {
+            let message = "time_mode = \"replay\" accepts events of any age; remove it or max_age";
+            self.findings.error(max_age.span().start, message);
+        }
+        let mut duration = |text: &Option<Spanned<String>>| {
+            let text = text.as_ref()?;
+            length_us(text.get_ref()).map_err(|error| self.findings.error(text.span().start, error)).ok()
+        };
+        let default = TimeBounds::default();
+        // An event older than the TTL would expire on arrival and never count toward a limit.
+        let ttl_us =
+            table.ttl.as_ref().filter(|ttl| ttl.column == time).map_or(i64::MAX, |ttl| ttl.period_us);
+        TimeBounds {
+            mode,
+            max_age_us: duration(max_age).unwrap_or(default.max_age_us.min(ttl_us)),
+            max_ahead_us: duration(max_ahead).unwrap_or(default.max_ahead_us),
+        }
     }
 
     /// A label must not make an event another one: of another time, another id or another entity.

@@ -3,6 +3,7 @@
 use super::{
     super::{
         definition::{Members, RuleDefinition, words},
+        event_time::TimeMode,
         language::{Zone, span_text, span_us},
         policy::{EventTable, Fill, Policy, Ruleset},
         schedules::Schedule,
@@ -215,6 +216,10 @@ impl<'a> PolicyCompiler<'a> {
     pub(super) fn alerts_if_late(&mut self, event: &EventColumns) -> bool {
         let wanted = self.definition.event.as_ref().and_then(|event| event.alert_if_late.as_ref());
         let Some(wanted) = wanted.filter(|wanted| *wanted.get_ref()) else { return false };
+        if event.table.time_bounds.mode == TimeMode::Arrival {
+            let message = "no event is late with time_mode = \"arrival\"; remove it or alert_if_late";
+            self.findings.error(wanted.span().start, message);
+        }
         let kind = &self.surroundings.catalog.table(event.table.table).kind;
         let is_history = matches!(kind, TableKind::Table(Organisation::History { .. }));
         if !is_history

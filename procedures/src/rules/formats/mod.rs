@@ -98,13 +98,14 @@ impl Message<'_> {
         &self,
         policy: &Policy,
         key: Option<&TokenKey>,
+        now_us: i64,
     ) -> Result<Vec<Vec<u8>>, ParameterError> {
         let tokenized = |(event, number): (&Vec<u8>, usize)| {
             let event = policy.tokenize(key, event);
             if self.events.len() == 1 {
                 return event;
             }
-            event.and_then(|event| policy.check_event(&event).map(|()| event)).map_err(|mut error| {
+            event.and_then(|event| policy.check_event(&event, now_us).map(|()| event)).map_err(|mut error| {
                 if let ParameterError::Value { reason, .. } = &mut error {
                     *reason = format!("{reason}, in transaction {number}");
                 }

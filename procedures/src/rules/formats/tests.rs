@@ -212,7 +212,7 @@ fn one_transaction_beyond_its_bounds_refuses_its_message() {
     let policy = Bank::new(&pack("bank"), "ScreenTransfer").policy;
     let door = policy.http.as_ref().unwrap();
     let message = door.format.read(xml.as_bytes(), &door.inputs, &policy.event.parameters).unwrap();
-    let error = message.events_for(&policy, Some(&TokenKey::of_cases())).unwrap_err().to_string();
+    let error = message.events_for(&policy, Some(&TokenKey::of_cases()), 0).unwrap_err().to_string();
     assert!(error.contains("in transaction 2"), "{error}");
 }
 

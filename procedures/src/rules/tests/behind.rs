@@ -150,7 +150,7 @@ fn a_late_event_is_told_of_where_it_would_have_been_the_third_before_another() {
                 expected.extend((counts && *before == 3).then(|| format!("{wallet}-{other}")));
             }
             spends.push((step, spends.iter().filter(|(other, _)| (step - 2..=step).contains(other)).count()));
-            let at = Value::Timestamp(DAY_US + step * STEP_US);
+            let at = Value::Timestamp(1_000 * DAY_US + step * STEP_US);
             let event = (wallet.to_string(), format!("{wallet}-{number}"), 1, Value::Null, Value::Null, at);
             world.0.call("Spend", event).unwrap();
         }

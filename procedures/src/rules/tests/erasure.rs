@@ -84,7 +84,7 @@ fn an_account_that_one_policy_knows_as_the_payee_takes_no_payment_of_its_payer_a
     let pack = PackDef { name: "bank".to_string(), files };
     let mut world = World::new(&pack);
     for procedure in ["NOTES.insert", "receipts", "transfers"] {
-        world.0.call(procedure, (1, 7, Value::Timestamp(5))).unwrap();
+        world.0.call(procedure, (1, 7, Value::Timestamp(world.0.now_us))).unwrap();
     }
     assert_eq!(world.erase(&pack, ("account", "7")), ["RECEIPTS", "TOLLGATE_DECISIONS"]);
     assert_eq!(world.erase(&pack, ("account", "1")), ["NOTES", "TOLLGATE_DECISIONS", "TRANSFERS"]);

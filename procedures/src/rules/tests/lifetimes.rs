@@ -17,9 +17,10 @@ fn with_event(action: &str, age_us: i64) -> Database {
         "action VARCHAR",
         "due TIMESTAMP, closed TIMESTAMP, settled TIMESTAMP, label VARCHAR(8), action VARCHAR",
     );
-    pack.files[1].1 = pack.files[1]
-        .1
-        .replace("time = 'at'", "time = 'at', id = 'kind', label = 'label', later = ['settled']");
+    pack.files[1].1 = pack.files[1].1.replace(
+        "time = 'at'",
+        "time = 'at', time_mode = 'replay', id = 'kind', label = 'label', later = ['settled']",
+    );
     pack.files[1].1 = pack.files[1].1.replace("STOP", action) + "[review]\na_day = 1";
     let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
     let mut database = Database::new(registry.over(registry.catalog().clone()));

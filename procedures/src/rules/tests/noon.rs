@@ -37,10 +37,13 @@ impl Progress for Nobody {
     }
 }
 
+/// Returns the `wallet` pack in event time, so that events can be late, with further text replacements.
 pub(super) fn wallet_with(changes: &[(&str, &str)]) -> PackDef {
+    let event_time =
+        ("time_mode = \"arrival\"", "time_mode = 'replay'\nmax_ahead = '10000d'\nalert_if_late = true");
     let mut pack = pack("wallet");
     pack.files.retain(|(name, _)| !name.ends_with(rules::TEST_SUFFIX));
-    for (from, to) in changes {
+    for (from, to) in [event_time].iter().chain(changes) {
         assert!(pack.files.iter().any(|(_, text)| text.contains(from)), "{from}");
         pack.files.iter_mut().for_each(|(_, text)| *text = text.replace(from, to));
     }

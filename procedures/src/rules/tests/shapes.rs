@@ -154,16 +154,17 @@ fn a_label_finds_its_event_by_any_key_or_index_and_its_id_in_any_spelling() {
     ] {
         let when = if rest == by_seen { "id == 22" } else { "u.e.exists(e, e.label == 'fraud')" };
         let mut database = running(&pack_over(&schema(id_type, &rest), event, "", when));
-        let mut decide = |id: &str| database.call("p", (1, Value::Timestamp(5), id)).expect("a decision");
+        let at_us = database.now_us - 10;
+        let mut decide = |id: &str| database.call("p", (1, Value::Timestamp(at_us), id)).expect("a decision");
         assert_eq!([id, "11"].map(|id| decide(id).get::<String>("action")), ["PASS"; 2]);
         if id_type != "VARBINARY(4)" {
-            move_events(&mut database, 4);
+            move_events(&mut database, at_us - 1);
         }
         let policy = PolicyName { pack: "p".to_string(), policy: "p".to_string() };
         let labels = vec![EventLabel { id: id.to_string(), label: Some("fraud".to_string()) }];
         let report = database.call_own(&Label { policy, column: None, labels });
         assert_eq!(report.map(|report| report.unknown), Ok(Vec::new()), "{rest}");
-        let answer = database.call("p", (1, Value::Timestamp(6), "22")).expect("a decision");
+        let answer = database.call("p", (1, Value::Timestamp(at_us + 1), "22")).expect("a decision");
         assert_eq!(answer.get::<String>("action"), "STOP", "{rest}");
         assert_eq!(database.table("e").column::<Option<String>>("label").iter().flatten().count(), 1);
     }

@@ -438,7 +438,7 @@ fn a_column_with_default_now_gets_the_time_of_the_first_call() {
     let first_us = database.now_us;
     for _ in 0..2 {
         database
-            .call("things", (1, Value::Timestamp(5), 1, 1, "first"))
+            .call("things", (1, Value::Timestamp(first_us - 5), 1, 1, "first"))
             .expect("a decision, and the same again");
         database.now_us += 1_000;
     }
@@ -446,7 +446,7 @@ fn a_column_with_default_now_gets_the_time_of_the_first_call() {
         database.table("things").rows,
         [[
             Value::BigInt(1),
-            Value::Timestamp(5),
+            Value::Timestamp(first_us - 5),
             Value::BigInt(1),
             Value::Decimal(Decimal::from_integer(1)),
             Value::from("first"),

@@ -266,7 +266,7 @@ impl<'a> RecordReader<'a> {
             Some(door) => {
                 let message =
                     door.format.read(value.unwrap_or_default(), &door.inputs, &policy.event.parameters);
-                message?.events_for(policy, token_key)
+                message?.events_for(policy, token_key, crate::os::clock::wall_us())
             }
             None => {
                 let mut set = Vec::new();
