@@ -125,7 +125,31 @@ fn converted(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
         return Ok(Value::from(*text));
     }
     let value = raw.to_value().ok_or_else(|| format!("{} is not {to}", raw.type_name()))?;
-    convert(&value, to).map_err(|error| error.to_string())
+    convert(&value, to).or_else(|error| match (raw, to) {
+        (RawParam::Varchar(text), Type::Timestamp) => {
+            lenient_timestamp(text).ok_or_else(|| error.to_string())
+        }
+        _ => Err(error.to_string()),
+    })
+}
+
+/// Parses the other strings that VoltDB accepts for a TIMESTAMP parameter: epoch microseconds, fields without
+/// a leading zero (as in `java.sql.Timestamp.valueOf`), and either of them in quotes.
+fn lenient_timestamp(text: &str) -> Option<Value> {
+    let text = text.trim();
+    let text =
+        ['"', '\''].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote)).unwrap_or(text);
+    if let Ok(micros) = text.parse() {
+        return convert(&Value::BigInt(micros), Type::Timestamp).ok();
+    }
+    let mut padded = String::new();
+    for field in text.split_inclusive(['-', ' ', ':']) {
+        if field.bytes().take_while(u8::is_ascii_digit).count() == 1 {
+            padded.push('0');
+        }
+        padded.push_str(field);
+    }
+    timestamp::parse_timestamp(&padded).map(Value::Timestamp)
 }
 
 fn slow(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
@@ -286,5 +310,23 @@ pub fn partition_of(ring: &Ring, key_type: Type, raw: &RawParam<'_>) -> Result<u
             Vec::<u8>::from_parameter(raw).map(|key| ring.partition_of_bytes(&key))
         }
         (other, _) => Err(format!("{other} is no type for a partitioning key")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamp_strings_follow_voltdb() {
+        let parse = |text| value_of(&RawParam::Varchar(text), Type::Timestamp);
+        for text in
+            ["1714979289500000", "2024-5-6 7:8:9.5", "\"2024-05-06 07:08:09.5\"", "'1714979289500000'"]
+        {
+            assert_eq!(parse(text), Ok(Value::Timestamp(1_714_979_289_500_000)), "{text}");
+        }
+        for text in ["", "\"", "2024-2-30", "24-5-6", "\"2024-05-06", "99999999999999999999"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
     }
 }
