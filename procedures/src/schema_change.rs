@@ -25,6 +25,7 @@ use tollgate_schema::{
     catalog::{Catalog, PackDef, TableId},
     ddl::{self, DdlError, DdlWarning, Declarations},
     dynamic,
+    expression::check_row_cost,
     record::decode_row,
     store::{Frozen, NextCatalog, Preparation, ReplacedTables, RowCounts, Store},
     task::{TaskDef, TaskScope},
@@ -197,10 +198,11 @@ impl SchemaChange {
     ) -> Result<SchemaChange, SchemaChangeError> {
         let after = CompiledCatalog::from(Arc::new(after));
         registry.check(&after)?;
-        check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;
         if declared.is_none() {
+            check_row_cost(&before, &after).map_err(SchemaChangeError::Declaration)?;
             registry.check_sql(&before, &after)?;
         }
+        check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;
         paths::check(&before, &after)?;
         let rules = NewRules::new(&before, &after);
         if rules.ddl.len() > ddl::DDL_BYTES_MAX {

@@ -2,10 +2,12 @@
 //! for every row, the same one everywhere. Knows nothing of SQL text, of views and of how rows are kept.
 
 mod calendar;
+mod cost;
 mod evaluate;
 pub mod time_window;
 
 pub use calendar::DatePart;
+pub use cost::check_row_cost;
 pub(crate) use evaluate::cast;
 pub use evaluate::{Columns, ExpressionError};
 

@@ -4,6 +4,7 @@
 //! - [`types`]: VoltDB's column types; [`value`]: a value of one of them, with VoltDB's nulls and
 //!   conversions.
 //! - [`catalog`]: what a DDL text declares, once it is checked; [`ddl`]: the reader of that text.
+//! - [`lexer`]: the lexer for all SQL and DDL text.
 //! - [`expression`]: what views compute of a row.
 //! - [`row`]: how a row is laid out in bytes; [`record`]: a row as a list of values.
 //! - [`store`]: the rows of one partition, with their indexes, views, undo and effects.
@@ -21,6 +22,7 @@ pub mod ddl;
 pub mod dynamic;
 pub mod expression;
 pub mod fingerprint;
+pub mod lexer;
 pub mod mask;
 pub mod nearest;
 pub mod record;

@@ -2,7 +2,7 @@
 //! are.
 
 use crate::{
-    catalog::{Aggregate, Catalog, ColumnDef, GroupExpr, TableDef, TableId, TableKind},
+    catalog::{Aggregate, Catalog, ColumnDef, GroupExpr, Organisation, TableDef, TableId, TableKind},
     record::{decode_row, encode_row},
     row::{RowBuf, RowRef},
     types::Type,
@@ -81,6 +81,23 @@ impl Mask {
         let (mut fixed, mut tail) = (Vec::new(), Vec::new());
         encode_row(&self.table, &values, 0, &mut fixed, &mut tail).expect("a substitute fits its column");
         RowRef { fixed: &fixed, tail: &tail }.to_buf()
+    }
+}
+
+/// Returns whether the order in which a full scan finds the rows may depend on a personal column, through the
+/// partitioning or the storage layout.
+pub fn has_personal_order(catalog: &Catalog, id: TableId) -> bool {
+    let table = catalog.table(id);
+    let is_personal = |column: &usize| table.columns[*column].personal;
+    match &table.kind {
+        TableKind::View(view) => Mask::of(catalog, id).is_some() || has_personal_order(catalog, view.source),
+        TableKind::Table(Organisation::History { key, time }) => is_personal(key) || is_personal(time),
+        _ => table
+            .primary_key
+            .iter()
+            .flat_map(|key| &key.columns)
+            .chain(&table.partition_column)
+            .any(is_personal),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The reader of DDL in VoltDB's dialect: text to [`Catalog`] and back.
 //!
-//! - [`tokens`]: a cursor over sqlparser's tokens; [`statement`]: what a statement says, names not yet looked
+//! - [`tokens`]: a cursor over the lexer's tokens; [`statement`]: what a statement says, names not yet looked
 //!   up.
 //! - [`script`]: the files that people have, with all in them that is no DDL.
 //! - [`read`]: tokens to statements; [`check`]: statements to catalogue entries, by the rules of the dialect.
@@ -37,11 +37,37 @@ use statement::{DropKind, Name, Statement};
 /// A DDL text is at most this long: it arrives over the wire too.
 pub const DDL_BYTES_MAX: usize = 1 << 20;
 
-/// Reads a whole schema. [`extend`] has its warnings, too.
+/// Limit on the number of ALTER TABLE statements in a text times the length of the schema in bytes. Each one
+/// rebuilds the catalog.
+const ALTERED_BYTES_MAX: usize = 256 << 20;
+
+/// Reads a whole schema, which an earlier version may have stored. Use [`extend`] for new input: it returns
+/// warnings, and accepts only the current comment syntax.
 pub fn parse(text: &str) -> Result<Catalog, DdlError> {
     let mut catalog = Catalog::default();
-    extend(&mut catalog, text)?;
+    if let Err(error) = extend(&mut catalog, text) {
+        let upgraded = crate::lexer::upgrade_comments(text);
+        if upgraded == text || extend(&mut catalog, &upgraded).is_err() {
+            return Err(error);
+        }
+    }
     Ok(catalog)
+}
+
+fn check_alter_count(catalog: &Catalog, text: &str, statements: &[Statement]) -> Result<(), DdlError> {
+    let count = statements.iter().filter(|statement| matches!(statement, Statement::AlterTable(_))).count();
+    if count == 0 {
+        return Ok(());
+    }
+    let limit = ALTERED_BYTES_MAX / (render(catalog).len() + text.len()).min(DDL_BYTES_MAX);
+    if count > limit {
+        let message = format!(
+            "the text has {count} ALTER TABLE statements, and the limit for a schema of this size is {limit}: \
+             split it into several changes"
+        );
+        return Err(DdlError::at(Position { line: 1, column: 1 }, message));
+    }
+    Ok(())
 }
 
 /// Adds what the text declares behind what is there. The entries there keep their places: they can't be
@@ -49,6 +75,7 @@ pub fn parse(text: &str) -> Result<Catalog, DdlError> {
 /// is told by warnings, in the order of the text.
 pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlError> {
     let (statements, mut warnings) = read::script(text, true)?;
+    check_alter_count(catalog, text, &statements)?;
     let mut builder = check::Builder::new(catalog.clone());
     for statement in &statements {
         builder.apply(statement)?;
@@ -63,6 +90,7 @@ pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlE
 /// number. On an error the catalogue is as it was.
 pub fn change(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlError> {
     let (statements, mut warnings) = read::script(text, false)?;
+    check_alter_count(catalog, text, &statements)?;
     let mut builder = check::Builder::changing(catalog.clone());
     for statement in &statements {
         if let Some(name) = written(statement).filter(|name| name.text.starts_with(INTERNAL_PREFIX)) {

@@ -1,28 +1,14 @@
-//! A cursor over sqlparser's tokens, without white space and comments. Knows no statement.
+//! A cursor over the tokens of a DDL text. Knows no statement.
 
-use sqlparser::{
-    dialect::Dialect,
-    tokenizer::{Location, Token, Tokenizer, Word},
-};
+use sqlparser::tokenizer::{Token, Word};
 
 use super::{DDL_BYTES_MAX, DdlError, DdlWarning, Position, statement::Name};
+use crate::lexer::{Lexer, Locator};
 
 pub(super) const NAME_BYTES_MAX: usize = 128;
 
-/// VoltDB's lexical rules: names of letters, digits, `_` and `$`, double quotes around names, `--` and `/*
-/// */`.
-#[derive(Debug)]
-struct VoltDialect;
-
-impl Dialect for VoltDialect {
-    fn is_identifier_start(&self, ch: char) -> bool {
-        ch.is_ascii_alphabetic() || ch == '_'
-    }
-
-    fn is_identifier_part(&self, ch: char) -> bool {
-        ch.is_ascii_alphanumeric() || ch == '_' || ch == '$'
-    }
-}
+/// Memory for the operands that IN, BETWEEN and CASE repeat, in all expressions of one text.
+const COPIED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 struct Spanned {
@@ -40,28 +26,33 @@ pub(super) struct Tokens<'a> {
     tokens: Vec<Spanned>,
     next: usize,
     warnings: Vec<DdlWarning>,
+    copied_bytes: usize,
 }
 
 impl<'a> Tokens<'a> {
     pub(super) fn new(text: &'a str) -> Result<Tokens<'a>, DdlError> {
-        if text.len() > DDL_BYTES_MAX {
-            let message = format!("the text is {} bytes long; {DDL_BYTES_MAX} are allowed", text.len());
-            return Err(DdlError::at(Position { line: 1, column: 1 }, message));
+        check_length(text)?;
+        let (mut locator, mut tokens) = (Locator::new(text), Vec::new());
+        for lexeme in Lexer::new(text) {
+            let at = locator.position(lexeme.start);
+            let token = lexeme.decode().map_err(|message| DdlError::at(at, message))?;
+            tokens.push(Spanned { token, at, start: lexeme.start, end: lexeme.end() });
         }
-        let read = Tokenizer::new(&VoltDialect, text)
-            .tokenize_with_location()
-            .map_err(|error| DdlError::at(position(error.location), error.message))?;
-        let mut walker = Walker::new(text);
-        let mut tokens = Vec::with_capacity(read.len() / 2);
-        for token in read {
-            let (start, end) = (walker.byte_at(token.span.start), walker.byte_at(token.span.end));
-            if !matches!(token.token, Token::Whitespace(_)) {
-                tokens.push(Spanned { token: token.token, at: position(token.span.start), start, end });
-            }
-        }
-        let at = walker.end_of_text();
+        let at = locator.position(text.len());
         tokens.push(Spanned { token: Token::EOF, at, start: text.len(), end: text.len() });
-        Ok(Tokens { text, tokens, next: 0, warnings: Vec::new() })
+        Ok(Tokens { text, tokens, next: 0, warnings: Vec::new(), copied_bytes: 0 })
+    }
+
+    /// Accounts for a copy of an operand.
+    pub(super) fn count_copy(&mut self, bytes: usize) -> Result<(), DdlError> {
+        self.copied_bytes += bytes;
+        if self.copied_bytes > COPIED_BYTES_MAX {
+            let message = format!(
+                "IN, BETWEEN and CASE expand to more than {COPIED_BYTES_MAX} bytes: shorten their operands"
+            );
+            return Err(DdlError::at(self.at(), message));
+        }
+        Ok(())
     }
 
     pub(super) fn warn(&mut self, at: Position, message: String) {
@@ -319,40 +310,10 @@ pub(super) fn is_word(token: &Token, wanted: &str) -> bool {
     matches!(token, Token::Word(Word { value, quote_style: None, .. }) if value.eq_ignore_ascii_case(wanted))
 }
 
-fn position(location: Location) -> Position {
-    let narrow = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
-    Position { line: narrow(location.line), column: narrow(location.column) }
-}
-
-/// Turns the tokenizer's lines and columns, which only grow, into bytes.
-struct Walker<'a> {
-    chars: std::str::CharIndices<'a>,
-    length: usize,
-    line: u64,
-    column: u64,
-}
-
-impl<'a> Walker<'a> {
-    fn new(text: &'a str) -> Walker<'a> {
-        Walker { chars: text.char_indices(), length: text.len(), line: 1, column: 1 }
+pub(super) fn check_length(text: &str) -> Result<(), DdlError> {
+    if text.len() > DDL_BYTES_MAX {
+        let message = format!("the text is {} bytes long; {DDL_BYTES_MAX} are allowed", text.len());
+        return Err(DdlError::at(Position { line: 1, column: 1 }, message));
     }
-
-    fn byte_at(&mut self, wanted: Location) -> usize {
-        while (self.line, self.column) < (wanted.line, wanted.column) && self.step() {}
-        self.chars.clone().next().map_or(self.length, |(byte, _)| byte)
-    }
-
-    fn step(&mut self) -> bool {
-        match self.chars.next() {
-            Some((_, '\n')) => (self.line, self.column) = (self.line + 1, 1),
-            Some(_) => self.column += 1,
-            None => return false,
-        }
-        true
-    }
-
-    fn end_of_text(mut self) -> Position {
-        while self.step() {}
-        position(Location { line: self.line, column: self.column })
-    }
+    Ok(())
 }

@@ -1,7 +1,7 @@
 //! What the beginning of a word may become, by the word before it and by the tables that the statement names.
 //! Pure.
 
-use tollgate_schema::catalog::Catalog;
+use tollgate_schema::{catalog::Catalog, lexer::Lexer};
 
 const KEYWORDS: &str = "ALTER AND AS ASC AVG BEGIN BETWEEN BIGINT BY CASCADE CASE CAST COALESCE COLUMN COUNT CREATE \
     DECIMAL DEFAULT DELETE DESC DISTINCT DROP ELSE END EXISTS FLOAT FROM GROUP HAVING IN INDEX INNER INSERT INTEGER \
@@ -35,7 +35,8 @@ impl Names {
 
     /// What may stand in the place of `word`, in order. `before` and `after`: the rest of the statement.
     pub(super) fn candidates(&self, before: &str, word: &str, after: &str) -> Vec<String> {
-        let before = before.rsplit(';').next().unwrap_or_default().to_uppercase();
+        let start = Lexer::new(before).filter(|token| token.is(";")).last().map_or(0, |token| token.end());
+        let before = before[start..].to_uppercase();
         let statement = format!("{before} {}", after.to_uppercase());
         let words: Vec<&str> =
             statement.split(|c| !is_word_part(c)).filter(|word| !word.is_empty()).collect();

@@ -4,10 +4,11 @@
 use super::{
     copy::{CopyFormat, CopyOptions},
     error::{Error, Result, code},
-    words::{self, Kind, Tokens},
+    words::Tokens,
 };
 use crate::limits;
 use std::ops::Range;
+use tollgate_schema::lexer::{self, Kind};
 
 /// A text for the engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +73,7 @@ pub enum Control {
 /// The statements of a text, each with where it is.
 pub fn read_all(text: &str) -> Result<Vec<(Range<usize>, Command)>> {
     let most = limits::POSTGRES_STATEMENTS_MAX;
-    let places: Vec<_> = words::statements(text).take(most + 1).collect();
+    let places: Vec<_> = lexer::statements(text).take(most + 1).collect();
     if places.len() > most {
         let message = format!("a message has at most {most} statements: send them in several");
         return Err(Error::new(code::LIMIT_EXCEEDED, message));
@@ -239,6 +240,7 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
     }
     let mut value = String::new();
     for token in tokens {
+        token.decode().map_err(|message| Error::new(code::SYNTAX, message))?;
         // The schemas of a path keep their quotes, as SHOW gives them back.
         let keeps_quotes = token.kind == Kind::QuotedName && name == "search_path";
         value += &if keeps_quotes { token.text.to_string() } else { token.value() };

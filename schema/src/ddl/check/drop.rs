@@ -6,7 +6,6 @@ use super::{
         statement::{Drop, DropKind},
     },
     Builder,
-    query_view::readers_of,
     table::index_names,
 };
 use crate::{
@@ -63,7 +62,7 @@ impl Builder {
                 let position = self.catalog.query_views.iter().position(|view| is_name(&view.name));
                 self.refuse_base(position.expect("it exists") < self.base.query_views, drop)?;
                 self.drop_readers(&drop.name.text, drop)?;
-                self.catalog.query_views.retain(|view| !is_name(&view.name));
+                self.remove_query_views(is_name);
                 Ok(())
             }
             DropKind::Index => {
@@ -132,11 +131,11 @@ impl Builder {
 
     /// Drops the views that are not stored and read that table or view, if the statement says CASCADE.
     fn drop_readers(&mut self, name: &str, drop: &Drop) -> Result<(), DdlError> {
-        let readers = readers_of(&self.catalog, name);
+        let readers = self.view_readers().of(name);
         if let Some(reader) = readers.first().filter(|_| !drop.cascade) {
             return Err(depends(&format!("the view {reader}"), drop));
         }
-        self.catalog.query_views.retain(|view| !readers.contains(&view.name));
+        self.remove_query_views(|view| readers.iter().any(|reader| reader == view));
         Ok(())
     }
 

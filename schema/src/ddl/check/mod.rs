@@ -37,6 +37,8 @@ pub(super) struct Builder {
     keeps_numbers: bool,
     /// Names of keys and indexes that were declared ASSUMEUNIQUE.
     assumed_unique: Vec<String>,
+    /// Built on first use.
+    view_readers: Option<query_view::Readers>,
     pub(super) warnings: Vec<DdlWarning>,
 }
 
@@ -62,7 +64,14 @@ impl Builder {
             tasks: catalog.tasks.len(),
             roles: catalog.roles.len(),
         };
-        Builder { catalog, base, keeps_numbers: false, assumed_unique: Vec::new(), warnings: Vec::new() }
+        Builder {
+            catalog,
+            base,
+            keeps_numbers: false,
+            assumed_unique: Vec::new(),
+            view_readers: None,
+            warnings: Vec::new(),
+        }
     }
 
     /// The same, but what was there before can be changed and dropped, too.

@@ -1,5 +1,6 @@
 //! Views that are not stored. Whether their queries are right, the planner of SQL says.
 
+use rustc_hash::{FxHashMap, FxHashSet};
 use sqlparser::tokenizer::Token;
 
 use super::{
@@ -10,7 +11,7 @@ use super::{
     },
     Builder,
 };
-use crate::catalog::{Catalog, INTERNAL_PREFIX, QueryView, TableDef};
+use crate::catalog::{INTERNAL_PREFIX, QueryView, TableDef};
 
 /// What a `CREATE VIEW` makes.
 pub(in super::super) enum AnyView {
@@ -58,7 +59,8 @@ impl Builder {
             return error("the server's own tables have no views".to_string());
         }
         let columns: Vec<String> = create.column_names.iter().map(|name| name.text.clone()).collect();
-        if let Some((_, name)) = columns.iter().enumerate().find(|(at, name)| columns[..*at].contains(name)) {
+        let mut seen = FxHashSet::default();
+        if let Some(name) = columns.iter().find(|name| !seen.insert(name.as_str())) {
             return error(format!("the view has a column {name} already"));
         }
         Ok(QueryView { name: create.name.text.clone(), columns, sql: create.sql.clone() })
@@ -67,35 +69,63 @@ impl Builder {
     pub(super) fn create_query_view(&mut self, create: &CreateQueryView) -> Result<(), DdlError> {
         let view = self.query_view(create)?;
         self.refuse_known_table(&create.name)?;
-        let readers = readers_of(&self.catalog, &view.name);
-        if sources_of(&view.sql).iter().any(|source| *source == view.name || readers.contains(source)) {
+        let (readers, sources) = (self.view_readers().of(&view.name), sources_of(&view.sql));
+        if readers.iter().chain([&view.name]).any(|name| sources.binary_search(name).is_ok()) {
             return Err(DdlError::at(create.name.at, format!("the view {} would read itself", view.name)));
         }
         self.warnings.extend(create.warning());
+        self.view_readers().add(&view);
         self.catalog.query_views.push(view);
         Ok(())
     }
-}
 
-/// The names of the views that are not stored and read that table or view, themselves or through others.
-pub(super) fn readers_of(catalog: &Catalog, name: &str) -> Vec<String> {
-    // Few views have the name in their text at all, and those are quickly found.
-    let reads = |view: &QueryView, name: &String| {
-        view.sql.to_ascii_uppercase().contains(name) && sources_of(&view.sql).contains(name)
-    };
-    let (mut readers, mut open) = (Vec::new(), vec![name.to_ascii_uppercase()]);
-    while let Some(name) = open.pop() {
-        for view in catalog.query_views.iter().filter(|view| reads(view, &name)) {
-            if !readers.contains(&view.name) {
-                readers.push(view.name.clone());
-                open.push(view.name.clone());
-            }
+    pub(super) fn view_readers(&mut self) -> &mut Readers {
+        self.view_readers.get_or_insert_with(|| {
+            let mut readers = Readers::default();
+            self.catalog.query_views.iter().for_each(|view| readers.add(view));
+            readers
+        })
+    }
+
+    pub(super) fn remove_query_views(&mut self, is_removed: impl Fn(&str) -> bool) {
+        for view in self.catalog.query_views.extract_if(.., |view| is_removed(&view.name)) {
+            self.view_readers.iter_mut().for_each(|readers| readers.remove(&view));
         }
     }
-    readers
 }
 
-/// The names in the FROM clauses of a query, in upper case.
+/// The dependency graph of virtual views: for each table or view name, the views that read it directly.
+#[derive(Default)]
+pub(super) struct Readers(FxHashMap<String, Vec<String>>);
+
+impl Readers {
+    fn add(&mut self, view: &QueryView) {
+        for source in sources_of(&view.sql) {
+            self.0.entry(source).or_default().push(view.name.clone());
+        }
+    }
+
+    fn remove(&mut self, view: &QueryView) {
+        for source in sources_of(&view.sql) {
+            self.0.entry(source).or_default().retain(|reader| *reader != view.name);
+        }
+    }
+
+    /// Returns the virtual views that read a table or view, directly or indirectly.
+    pub(super) fn of(&self, name: &str) -> Vec<String> {
+        let name = name.to_ascii_uppercase();
+        let (mut readers, mut seen, mut open) = (Vec::new(), FxHashSet::default(), vec![&name]);
+        while let Some(name) = open.pop() {
+            for reader in self.0.get(name).into_iter().flatten().filter(|reader| seen.insert(*reader)) {
+                readers.push(reader.clone());
+                open.push(reader);
+            }
+        }
+        readers
+    }
+}
+
+/// Returns the distinct names in the FROM clauses of a query, sorted and in upper case.
 fn sources_of(sql: &str) -> Vec<String> {
     const ENDS: [&str; 9] =
         ["WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "WINDOW", "UNION", "INTERSECT", "EXCEPT"];
@@ -126,5 +156,7 @@ fn sources_of(sql: &str) -> Vec<String> {
             _ => {}
         }
     }
+    sources.sort_unstable();
+    sources.dedup();
     sources
 }

@@ -44,6 +44,20 @@ impl Expr {
         }
         Ok(Expr { kind, at, size })
     }
+
+    /// Clones the expression, within the text's memory budget.
+    fn copy(&self, tokens: &mut Tokens<'_>) -> Result<Expr, DdlError> {
+        tokens.count_copy(self.bytes()).map(|()| self.clone())
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Expr>()
+            + match &self.kind {
+                ExprKind::Literal(LiteralKind::Number(text) | LiteralKind::Text(text)) => text.len(),
+                ExprKind::Literal(LiteralKind::Binary(bytes)) => bytes.len(),
+                kind => kind.parts().into_iter().map(Expr::bytes).sum(),
+            }
+    }
 }
 
 /// Operators that bind more strongly than `above`, and what they stand between.
@@ -143,7 +157,7 @@ fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr,
         let low = operators(tokens, COMPARISON, depth + 1)?;
         tokens.expect_word("AND")?;
         let high = operators(tokens, COMPARISON, depth + 1)?;
-        let above = compare(CompareOp::GreaterOrEqual, left.clone(), low, at)?;
+        let above = compare(CompareOp::GreaterOrEqual, left.copy(tokens)?, low, at)?;
         Expr::new(ExprKind::And(vec![above, compare(CompareOp::LessOrEqual, left, high, at)?]), at)?
     } else if tokens.accept_word("IN") {
         if is_word(tokens.peek_second(), "SELECT") {
@@ -157,7 +171,7 @@ fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr,
             if size > SIZE_MAX {
                 return Err(DdlError::at(at, format!("the expression has more than {SIZE_MAX} parts")));
             }
-            compare(CompareOp::Equal, left.clone(), item, at)
+            compare(CompareOp::Equal, left.copy(tokens)?, item, at)
         })?;
         Expr::new(ExprKind::Or(any), at)?
     } else {
@@ -237,7 +251,7 @@ fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
             if size > SIZE_MAX {
                 return Err(DdlError::at(at, format!("the expression has more than {SIZE_MAX} parts")));
             }
-            when = compare(CompareOp::Equal, value.clone(), when, at)?;
+            when = compare(CompareOp::Equal, value.copy(tokens)?, when, at)?;
         }
         tokens.expect_word("THEN")?;
         branches.push([when, operators(tokens, 0, depth + 1)?]);

@@ -20,7 +20,7 @@ use foreign::Foreign;
 use super::{
     DdlError, DdlWarning,
     statement::{Drop, DropKind, KeyKind, Name, Statement},
-    tokens::Tokens,
+    tokens::{Tokens, check_length},
 };
 
 /// All statements of a text that this server has written itself.
@@ -32,6 +32,9 @@ pub(super) fn statements(text: &str) -> Result<Vec<Statement>, DdlError> {
 /// `is_script`: so are commands and other SQL than DDL.
 pub(super) fn script(text: &str, is_script: bool) -> Result<(Vec<Statement>, Vec<DdlWarning>), DdlError> {
     let mut foreign = Foreign::default();
+    if !is_script {
+        check_length(text)?;
+    }
     let text = foreign.passed.ddl_of(text, is_script);
     let mut tokens = Tokens::new(&text)?;
     let statements = read(&mut tokens, Some(&mut foreign))?;

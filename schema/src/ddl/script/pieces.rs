@@ -2,6 +2,7 @@
 //! not be SQL; a statement ends with its semicolon. It never knows what any of them means.
 
 use super::super::Position;
+use crate::lexer::{Kind, Lexer, Locator, StatementEnd, Token};
 
 /// What a piece is, by its first word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +43,6 @@ const COMMANDS: [&str; 13] = [
     "QUIT",
 ];
 
-const DDL: [&str; 7] = ["CREATE", "ALTER", "DROP", "PARTITION", "DR", "EXPORT", "IMPORT"];
-
 impl<'a> Piece<'a> {
     /// Its first word, in upper case.
     pub fn word(&self) -> String {
@@ -76,151 +75,105 @@ impl<'a> Piece<'a> {
     }
 }
 
-fn is_word_part(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'$'
-}
-
-/// A backslash may begin it.
+/// Returns the leading word, with its backslash if it has one.
 fn first_word(text: &str) -> &str {
     let sign = usize::from(text.starts_with('\\'));
-    &text[..sign + text.bytes().skip(sign).take_while(|byte| is_word_part(*byte)).count()]
-}
-
-fn is_among(words: &[&str], word: &str) -> bool {
-    words.iter().any(|known| known.eq_ignore_ascii_case(word))
+    let word = Lexer::new(&text[sign..]).next().filter(|token| token.kind == Kind::Word && token.start == 0);
+    &text[..sign + word.map_or(0, |word| word.end())]
 }
 
 /// The pieces of a text, in order. Any text has some.
 pub fn pieces(text: &str) -> Vec<Piece<'_>> {
-    let mut scanner = Scanner { text, next: 0, batch_end: None };
-    let (mut pieces, mut at, mut counted) = (Vec::new(), Position { line: 1, column: 1 }, 0);
-    while scanner.skip_to_piece() {
-        let start = scanner.next;
-        for letter in text[counted..start].chars() {
-            at = match letter {
-                '\n' => Position { line: at.line.saturating_add(1), column: 1 },
-                _ => Position { column: at.column.saturating_add(1), ..at },
-            };
-        }
-        counted = start;
-        let word = first_word(scanner.rest());
-        let (kind, (end, is_complete)) = if word.starts_with('\\') || is_among(&COMMANDS, word) {
-            (PieceKind::Command, (scanner.command(word), true))
+    let mut splitter = Splitter { lexer: Lexer::new(text), batch_end: None };
+    let (mut pieces, mut locator) = (Vec::new(), Locator::new(text));
+    while let Some(first) = splitter.first_token() {
+        let (kind, (end, is_complete)) = if first.is("\\") || first.is_any(&COMMANDS) {
+            (PieceKind::Command, (splitter.command(first), true))
         } else {
-            (if is_among(&DDL, word) { PieceKind::Ddl } else { PieceKind::Statement }, scanner.statement())
+            (
+                if first.starts_ddl() { PieceKind::Ddl } else { PieceKind::Statement },
+                splitter.statement(first),
+            )
         };
+        let (start, at) = (first.start, locator.position(first.start));
         let piece = Piece { kind, text: text[start..end].trim_end(), start, at, is_complete };
-        scanner.batch_end = piece.batch_end().or(scanner.batch_end);
+        splitter.batch_end = piece.batch_end().or(splitter.batch_end);
         pieces.push(piece);
     }
     pieces
 }
 
-struct Scanner<'a> {
-    text: &'a str,
-    next: usize,
+struct Splitter<'a> {
+    lexer: Lexer<'a>,
     batch_end: Option<&'a str>,
 }
 
-impl<'a> Scanner<'a> {
-    fn rest(&self) -> &'a str {
-        &self.text[self.next..]
+impl<'a> Splitter<'a> {
+    /// Skips the rest of the line, and returns where it ends.
+    fn skip_line(&mut self) -> usize {
+        let (text, offset) = (self.lexer.text(), self.lexer.offset());
+        self.lexer.seek(text[offset..].find('\n').map_or(text.len(), |at| offset + at));
+        self.lexer.offset()
     }
 
-    /// Steps over an opening of so many bytes and all up to `end`, or up to the end of the text. Whether
-    /// `end` was found.
-    fn skip_through(&mut self, opening: usize, end: &str) -> bool {
-        let found = self.rest()[opening..].find(end);
-        self.next = found.map_or(self.text.len(), |at| self.next + opening + at + end.len());
-        found.is_some()
+    /// Skips the line that ends an inline batch, if it begins with `token`.
+    fn skip_batch_end(&mut self, token: Token<'_>) -> bool {
+        let (text, blank) = (self.lexer.text(), [' ', '\t', '\r']);
+        let after = self
+            .batch_end
+            .filter(|_| text[..token.start].trim_end_matches(blank).ends_with('\n'))
+            .and_then(|word| text[token.start..].strip_prefix(word))
+            .map(|after| after.trim_start_matches(blank))
+            .filter(|after| after.is_empty() || after.starts_with(['\n', ';']));
+        let Some(after) = after else { return false };
+        self.lexer.seek(text.len() - after.len());
+        self.batch_end = None;
+        true
     }
 
-    /// Steps over one blank or one comment, if that comes next. A comment without an end is no such thing:
-    /// whoever reads the piece says so.
-    fn skip_blank(&mut self) -> bool {
-        let (rest, before) = (self.rest(), self.next);
-        if rest.starts_with("--") {
-            self.skip_through(2, "\n");
-        } else if rest.starts_with("/*") {
-            if !self.skip_through(2, "*/") {
-                self.next = before;
-            }
-        } else if let Some(blank) = rest.chars().next().filter(|c| c.is_whitespace() || *c == '\u{feff}') {
-            self.next += blank.len_utf8();
-        }
-        self.next > before
-    }
-
-    /// Steps over the line that ends a batch, if it comes next.
-    fn skip_batch_end(&mut self) -> bool {
-        let Some(after) = self.batch_end.and_then(|word| self.rest().strip_prefix(word)) else {
-            return false;
-        };
-        let blank = [' ', '\t', '\r'];
-        let before = self.text[..self.next].trim_end_matches(blank);
-        let after = after.trim_start_matches(blank);
-        let is_line = before.ends_with('\n') && (after.is_empty() || after.starts_with(['\n', ';']));
-        if is_line {
-            (self.next, self.batch_end) = (self.text.len() - after.len(), None);
-        }
-        is_line
-    }
-
-    /// Whether another piece comes.
-    fn skip_to_piece(&mut self) -> bool {
+    /// Returns the first token of the next piece. Between pieces, sqlcmd ignores lines that begin with `//`.
+    fn first_token(&mut self) -> Option<Token<'a>> {
         loop {
-            if self.rest().starts_with(';') {
-                self.next += 1;
-            } else if self.rest().starts_with("//") {
-                self.skip_through(2, "\n");
-            } else if !self.skip_blank() && !self.skip_batch_end() {
-                return !self.rest().is_empty();
+            let token = self.lexer.next()?;
+            if self.lexer.text()[token.start..].starts_with("//") {
+                self.skip_line();
+            } else if !token.is(";") && !self.skip_batch_end(token) {
+                return Some(token);
             }
         }
     }
 
-    /// Steps over a command; where it ends.
-    fn command(&mut self, word: &str) -> usize {
-        let is_text = word.starts_with('\\') || is_among(&["ECHO", "ECHOERROR"], word);
-        let ends: &[char] = if is_text { &['\n'] } else { &['\n', ';'] };
-        let command = &self.rest()[..self.rest().find(ends).unwrap_or(self.rest().len())];
-        self.next += command.find(" --").filter(|_| !is_text).unwrap_or(command.len());
-        self.next
-    }
-
-    /// Steps over a statement; where it ends, and whether it does before the text.
-    fn statement(&mut self) -> (usize, bool) {
-        let is_create = first_word(self.rest()).eq_ignore_ascii_case("CREATE");
-        let (mut end, mut brackets, mut blocks, mut before) = (self.next, 0_usize, 0_usize, "");
+    /// Skips a command, and returns where it ends.
+    fn command(&mut self, first: Token<'_>) -> usize {
+        if first.is_any(&["\\", "ECHO", "ECHOERROR"]) {
+            return self.skip_line();
+        }
         loop {
-            while self.skip_blank() {}
-            let rest = self.rest();
-            let Some(first) = rest.chars().next() else { return (end, false) };
-            if first == ';' && blocks == 0 || self.skip_batch_end() {
-                return (end, true);
+            let (text, end) = (self.lexer.text(), self.lexer.offset());
+            // A file name may contain two hyphens.
+            if first.is("FILE") && text[end..].starts_with("--") {
+                return text[..self.skip_line()].trim_end().trim_end_matches(';').len();
             }
-            let word = if first == '\\' { "" } else { first_word(rest) };
-            match first {
-                '\'' | '"' => _ = self.skip_through(1, &rest[..1]),
-                '#' if rest.starts_with("###") => _ = self.skip_through(3, "###"),
-                '/' if rest.starts_with("/*") => self.next = self.text.len(),
-                _ => self.next += word.len().max(first.len_utf8()),
-            }
-            let is = |wanted: &str| brackets == 0 && word.eq_ignore_ascii_case(wanted);
-            // An END in brackets belongs to a CASE there, or to TIME_WINDOW.
-            if is_create && is("BEGIN") && before.eq_ignore_ascii_case("AS") || blocks > 0 && is("CASE") {
-                blocks += 1;
-            } else if is("END") {
-                blocks = blocks.saturating_sub(1);
-            }
-            brackets = match first {
-                '(' => brackets + 1,
-                ')' => brackets.saturating_sub(1),
-                ';' => 0,
-                _ => brackets,
+            // An unterminated token becomes a statement, so that it is reported.
+            let is_argument = |token: &Token<'_>| {
+                !token.is(";") && token.kind != Kind::Unterminated && !text[end..token.end()].contains('\n')
             };
-            (end, before) = (self.next, word);
+            let Some(token) = self.lexer.peek().filter(is_argument) else { return end };
+            self.lexer.seek(token.end());
         }
+    }
+
+    /// Skips a statement, and returns where it ends and whether it is terminated.
+    fn statement(&mut self, mut last: Token<'a>) -> (usize, bool) {
+        let mut end = StatementEnd::default();
+        end.is_at(&last);
+        while let Some(token) = self.lexer.next() {
+            if end.is_at(&token) || self.skip_batch_end(token) {
+                return (last.end(), true);
+            }
+            last = token;
+        }
+        (last.end(), false)
     }
 }
 
@@ -228,6 +181,17 @@ impl<'a> Scanner<'a> {
 mod tests {
     use super::*;
     use expect_test::expect;
+
+    #[test]
+    fn a_comment_after_a_command_is_not_executed() {
+        for comment in ["/* ; DELETE FROM t; */", " /*\nDELETE FROM t;\n*/", "--; DELETE FROM t"] {
+            let text = format!("SHOW TABLES{comment}\nSELECT 1");
+            assert_eq!(
+                pieces(&text).iter().map(|piece| piece.text).collect::<Vec<_>>(),
+                ["SHOW TABLES", "SELECT 1"]
+            );
+        }
+    }
 
     #[test]
     fn a_script_is_cut_where_sqlcmd_cuts_it() {

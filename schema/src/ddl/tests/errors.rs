@@ -42,7 +42,7 @@ fn errors_of_syntax() {
     );
     check_error(
         "CREATE TABLE t (a VARCHAR DEFAULT 'never ends)",
-        expect!["line 1, column 35: Unterminated string literal"],
+        expect!["line 1, column 35: unterminated string literal"],
     );
     check_error(
         "CREATE TABLE \"a b\" (a INTEGER)",
@@ -280,4 +280,21 @@ fn errors_of_streams_topics_and_procedures() {
         "CREATE PROCEDURE ALLOW admin",
         expect!["line 2, column 18: expected a procedure's name: only FROM CLASS gives one by itself"],
     );
+}
+
+#[test]
+fn ddl_that_amplifies_is_rejected() {
+    let error = |more: &str| {
+        let text = format!("CREATE TABLE t (s VARCHAR(9)); {more}");
+        crate::ddl::change(&mut Default::default(), &text).unwrap_err().message
+    };
+    let (literal, list) = ("x".repeat(500_000), ["s"; 90].join(","));
+    assert!(
+        error(&format!("CREATE UNIQUE INDEX i ON t (s) WHERE '{literal}' IN ({list})")).contains("expand to")
+    );
+    assert!(error(&"ALTER TABLE t ALTER COLUMN s SET NULL;".repeat(20_000)).contains("20000 ALTER"));
+    let chain: String = (0..1_000)
+        .map(|n| format!("CREATE VIRTUAL VIEW v{n} AS SELECT * FROM v{};", (n + 1) % 1_000))
+        .collect();
+    assert_eq!(error(&chain), "the view V999 would read itself");
 }

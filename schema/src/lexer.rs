@@ -1,0 +1,363 @@
+//! The SQL lexer. Queries, DDL, the shell and the PostgreSQL port all use it, so they agree on where
+//! comments, strings and statements end. sqlparser only receives the tokens that are produced here.
+//!
+//! The rules are PostgreSQL's: block comments nest, and a line comment ends at a line feed or a carriage
+//! return. Scanning takes linear time, does not recurse and does not allocate.
+
+use crate::ddl::Position;
+use sqlparser::{
+    dialect::GenericDialect,
+    tokenizer::{Token as ParserToken, Tokenizer},
+};
+
+/// The lexical class of a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A keyword or an unquoted identifier.
+    Word,
+    QuotedName,
+    /// A string literal in any form: `'…'`, `E'…'`, `N'…'`, `U&'…'`, `X'…'` or `$tag$…$tag$`.
+    String,
+    Number,
+    /// `?` or `$1`.
+    Parameter,
+    /// An operator, punctuation, or any other character.
+    Symbol,
+    /// A string, quoted identifier or comment without its closing delimiter. It covers the rest of the text.
+    Unterminated,
+}
+
+/// A slice of the text that is neither whitespace nor a comment.
+#[derive(Clone, Copy, Debug)]
+pub struct Token<'a> {
+    pub kind: Kind,
+    /// The source text, including any quotes.
+    pub text: &'a str,
+    /// The byte offset in the whole text.
+    pub start: usize,
+}
+
+/// Operators of more than one character, longest first.
+const OPERATORS: [&str; 24] = [
+    "!~~*", "!~~", "!~*", "~~*", "->>", "<=>", "!~", "~~", "~*", "->", "<=", ">=", "<>", "!=", "<<", ">>",
+    "||", "::", ":=", "=>", "==", "^@", "&&", "@>",
+];
+
+impl Token<'_> {
+    /// Returns whether this is the given keyword or symbol, ignoring case.
+    pub fn is(&self, word: &str) -> bool {
+        self.text.eq_ignore_ascii_case(word)
+    }
+
+    /// Returns whether this is one of the given keywords or symbols.
+    pub fn is_any(&self, words: &[&str]) -> bool {
+        words.iter().any(|word| self.is(word))
+    }
+
+    /// Returns whether a statement that begins with this token is DDL.
+    pub fn starts_ddl(&self) -> bool {
+        self.is_any(&["CREATE", "ALTER", "DROP", "PARTITION", "DR", "EXPORT", "IMPORT"])
+    }
+
+    /// Returns the byte offset after the token.
+    pub fn end(&self) -> usize {
+        self.start + self.text.len()
+    }
+
+    /// Returns the content of a string or quoted identifier, and any other token in lower case.
+    pub fn value(&self) -> String {
+        match matches!(self.kind, Kind::String | Kind::QuotedName).then(|| self.decode()) {
+            Some(Ok(
+                ParserToken::SingleQuotedString(text)
+                | ParserToken::EscapedStringLiteral(text)
+                | ParserToken::NationalStringLiteral(text)
+                | ParserToken::UnicodeStringLiteral(text),
+            )) => text,
+
+            Some(Ok(ParserToken::Word(word))) => word.value,
+            _ => self.text.to_lowercase(),
+        }
+    }
+
+    /// Converts the token to exactly one sqlparser token, resolving escape sequences.
+    ///
+    /// # Errors
+    /// Returns a message if the token is unterminated or malformed.
+    pub fn decode(&self) -> Result<ParserToken, String> {
+        match (self.kind, self.text.as_bytes()[0]) {
+            (Kind::Word, _) => Ok(ParserToken::make_word(self.text, None)),
+            (Kind::Parameter, _) => Ok(ParserToken::Placeholder(self.text.to_string())),
+            (Kind::Unterminated, b'/') => {
+                Err("unterminated comment: block comments nest, so each /* needs its own */".to_string())
+            }
+            (Kind::Unterminated, b'"' | b'`') => Err("unterminated quoted identifier".to_string()),
+            (Kind::Unterminated, _) => Err("unterminated string literal".to_string()),
+            (Kind::String, b'$') => {
+                let tag = self.text[1..].find('$').map_or(0, |at| at + 2);
+                Ok(ParserToken::SingleQuotedString(self.text[tag..self.text.len() - tag].to_string()))
+            }
+            _ => match Tokenizer::new(&GenericDialect, self.text).tokenize().map(<[_; 1]>::try_from) {
+                Ok(Ok([token])) => Ok(token),
+                _ => Err(format!("malformed literal {:.40}", self.text)),
+            },
+        }
+    }
+}
+
+/// An iterator over the tokens of a text.
+#[derive(Clone, Debug)]
+pub struct Lexer<'a> {
+    text: &'a str,
+    offset: usize,
+}
+
+impl<'a> Lexer<'a> {
+    pub fn new(text: &'a str) -> Lexer<'a> {
+        Lexer { text, offset: 0 }
+    }
+
+    /// Returns the whole text.
+    pub fn text(&self) -> &'a str {
+        self.text
+    }
+
+    /// Returns the byte offset at which scanning continues.
+    pub fn offset(&self) -> usize {
+        self.offset
+    }
+
+    /// Continues scanning at a byte offset.
+    pub fn seek(&mut self, offset: usize) {
+        self.offset = offset;
+    }
+
+    /// Returns the next token without consuming it.
+    pub fn peek(&self) -> Option<Token<'a>> {
+        self.clone().next()
+    }
+}
+
+impl<'a> Iterator for Lexer<'a> {
+    type Item = Token<'a>;
+
+    fn next(&mut self) -> Option<Token<'a>> {
+        loop {
+            let (start, rest) = (self.offset, &self.text[self.offset..]);
+            let (kind, length) = scan(rest)?;
+            self.offset += length;
+            if let Some(kind) = kind {
+                return Some(Token { kind, text: &rest[..length], start });
+            }
+        }
+    }
+}
+
+/// Returns the kind and the length of the first lexeme. Whitespace and comments have no kind.
+fn scan(text: &str) -> Option<(Option<Kind>, usize)> {
+    let (first, bytes) = (text.chars().next()?, text.as_bytes());
+    let run = |from: usize, is_part: fn(char) -> bool| {
+        text[from..].find(|letter| !is_part(letter)).map_or(text.len(), |at| from + at)
+    };
+    let delimited = |tag: usize| text[tag..].find(&text[..tag]).map(|at| at + 2 * tag);
+    let (kind, length) = match bytes {
+        _ if first.is_whitespace() || first == '\u{feff}' => (None, Some(first.len_utf8())),
+        [b'-', b'-', ..] => (None, Some(run(2, |letter| !matches!(letter, '\n' | '\r')))),
+        [b'/', b'*', ..] => (None, comment_length(bytes)),
+        [b'"' | b'`', ..] => (Some(Kind::QuotedName), quoted_length(bytes, 0, false)),
+        [b'\'', ..] => (Some(Kind::String), quoted_length(bytes, 0, false)),
+        [b'e' | b'E', b'\'', ..] => (Some(Kind::String), quoted_length(bytes, 1, true)),
+        [b'b' | b'B' | b'n' | b'N' | b'x' | b'X', b'\'', ..] => {
+            (Some(Kind::String), quoted_length(bytes, 1, false))
+        }
+        [b'u' | b'U', b'&', b'\'', ..] => (Some(Kind::String), quoted_length(bytes, 2, false)),
+        // VoltDB's delimiter for a procedure body in another language.
+        [b'#', b'#', b'#', ..] => (Some(Kind::String), delimited(3)),
+        [b'$', b'0'..=b'9', ..] | [b'?', ..] => {
+            (Some(Kind::Parameter), Some(run(1, |letter| letter.is_ascii_digit())))
+        }
+        [b'$', ..] => match run(1, |letter| letter.is_alphanumeric() || letter == '_') {
+            end if bytes.get(end) == Some(&b'$') => (Some(Kind::String), delimited(end + 1)),
+            end => (Some(Kind::Parameter), Some(end)),
+        },
+        [b'0', b'x', ..] => (Some(Kind::Number), Some(run(2, |letter| letter.is_ascii_hexdigit()))),
+        [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => (Some(Kind::Number), Some(number_length(bytes))),
+        _ if first.is_alphabetic() || first == '_' => {
+            let is_part = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '$' | '#' | '@');
+            (Some(Kind::Word), Some(run(0, is_part)))
+        }
+        [b'(' | b')' | b',' | b';', ..] => (Some(Kind::Symbol), Some(1)),
+        _ => {
+            let operator = OPERATORS.iter().find(|operator| text.starts_with(**operator));
+            (Some(Kind::Symbol), Some(operator.map_or(first.len_utf8(), |operator| operator.len())))
+        }
+    };
+    Some(length.map_or((Some(Kind::Unterminated), text.len()), |length| (kind, length)))
+}
+
+/// Returns the length of a token whose opening quote is at `open`. A doubled quote does not close it.
+fn quoted_length(bytes: &[u8], open: usize, has_escapes: bool) -> Option<usize> {
+    let (quote, mut at) = (bytes[open], open + 1);
+    loop {
+        match *bytes.get(at)? {
+            b'\\' if has_escapes => at += 2,
+            byte if byte != quote => at += 1,
+            _ if bytes.get(at + 1) == Some(&quote) => at += 2,
+            _ => return Some(at + 1),
+        }
+    }
+}
+
+fn comment_length(bytes: &[u8]) -> Option<usize> {
+    let (mut at, mut depth) = (2, 1_usize);
+    while depth > 0 {
+        (at, depth) = match bytes[at..] {
+            [] => return None,
+            [b'/', b'*', ..] => (at + 2, depth + 1),
+            [b'*', b'/', ..] => (at + 2, depth - 1),
+            _ => (at + 1, depth),
+        };
+    }
+    Some(at)
+}
+
+fn number_length(bytes: &[u8]) -> usize {
+    let digits = |from: usize| from + bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let mut end = digits(0);
+    if bytes.get(end) == Some(&b'.') {
+        end = digits(end + 1);
+    }
+    if let [b'e' | b'E', b'0'..=b'9', ..] | [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] = bytes[end..] {
+        end = digits(end + 2);
+    }
+    end + usize::from(bytes.get(end) == Some(&b'L'))
+}
+
+/// Rewrites DDL stored by an earlier version so that it keeps its meaning. In those versions, block comments
+/// in DDL did not nest, and only a line feed ended a line comment.
+pub(crate) fn upgrade_comments(mut text: &str) -> String {
+    let mut upgraded = String::with_capacity(text.len());
+    loop {
+        if let Some((comment, rest)) = text.strip_prefix("/*").and_then(|rest| rest.split_once("*/")) {
+            upgraded.extend(["/*", &comment.replace('/', " "), "*/"]);
+            text = rest;
+        } else if text.starts_with("--") {
+            let (comment, rest) = text.split_at(text.find('\n').unwrap_or(text.len()));
+            upgraded += &comment.replace('\r', " ");
+            text = rest;
+        } else {
+            let Some((_, length)) = scan(text) else { return upgraded };
+            upgraded += &text[..length];
+            text = &text[length..];
+        }
+    }
+}
+
+/// A detector for the semicolon that ends a statement. Those inside `CREATE … AS BEGIN … END` do not.
+#[derive(Debug, Default)]
+pub struct StatementEnd {
+    is_create: Option<bool>,
+    follows_as: bool,
+    blocks: usize,
+    parentheses: usize,
+}
+
+impl StatementEnd {
+    /// Takes the next token of the statement, and returns whether it is the terminating semicolon.
+    pub fn is_at(&mut self, token: &Token<'_>) -> bool {
+        if *self.is_create.get_or_insert_with(|| token.is("CREATE")) {
+            match token.text {
+                "(" => self.parentheses += 1,
+                ")" => self.parentheses = self.parentheses.saturating_sub(1),
+                ";" => self.parentheses = 0,
+                // An END in parentheses belongs to a CASE there, or to TIME_WINDOW.
+                _ if self.parentheses > 0 => {}
+                _ if self.blocks == 0 => self.blocks = usize::from(self.follows_as && token.is("BEGIN")),
+                _ if token.is("CASE") => self.blocks += 1,
+                _ if token.is("END") => self.blocks -= 1,
+                _ => {}
+            }
+            self.follows_as = token.is("AS");
+        }
+        self.blocks == 0 && token.text == ";"
+    }
+}
+
+/// Returns the byte ranges of the non-empty statements, without semicolons and surrounding comments.
+pub fn statements(text: &str) -> impl Iterator<Item = std::ops::Range<usize>> {
+    let mut lexer = Lexer::new(text);
+    std::iter::from_fn(move || {
+        let (first, mut end) = (lexer.find(|token| token.text != ";")?, StatementEnd::default());
+        let last = std::iter::once(first).chain(&mut lexer).take_while(|token| !end.is_at(token)).last()?;
+        Some(first.start..last.end())
+    })
+}
+
+/// A converter from ascending byte offsets to lines and columns.
+#[derive(Debug)]
+pub struct Locator<'a> {
+    text: &'a str,
+    offset: usize,
+    position: Position,
+}
+
+impl<'a> Locator<'a> {
+    pub fn new(text: &'a str) -> Locator<'a> {
+        Locator { text, offset: 0, position: Position { line: 1, column: 1 } }
+    }
+
+    /// Returns the position of `offset`, which must not be less than that of the previous call.
+    pub fn position(&mut self, offset: usize) -> Position {
+        for letter in self.text[self.offset..offset].chars() {
+            let Position { line, column } = self.position;
+            self.position = match letter {
+                '\n' => Position { line: line.saturating_add(1), column: 1 },
+                _ => Position { line, column: column.saturating_add(1) },
+            };
+        }
+        self.offset = offset;
+        self.position
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ddl;
+
+    #[test]
+    fn the_shell_and_the_server_split_statements_alike() {
+        for expected in [
+            &["select ';''', \";\", `;`", "select E'\\';', x'\\'", "select 2"][..],
+            &["select $a$;$$;$a$, $1", "select 1 /* ; /* ; */ ; */ + -- ;\n 2"],
+            &["select 'a' ||/* ; */ 'b'", "select 1 -- ;\r + 2", "select 3 /* /* */ ; delete from t"],
+            &["create procedure p as begin select case when a then f(end) end; delete from t; end", "end"],
+            &["begin", "create table t (begin int)", "select 'never closed;"],
+        ] {
+            let text = format!("/* /* */ delete from t; */ ;{}", expected.join(" ;; "));
+            assert_eq!(statements(&text).map(|at| &text[at]).collect::<Vec<_>>(), expected);
+            assert_eq!(ddl::pieces(&text).iter().map(|piece| piece.text).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn each_lexeme_decodes_to_one_parser_token() {
+        let literals =
+            ["1", "1.", ".5", "1.5e-3", "2E4", "7L", "0xff", "x'00'", "N'é'", "U&'\\0041'", "$$ $$"];
+        for text in OPERATORS.into_iter().chain(literals) {
+            let token = Lexer::new(text).next().unwrap();
+            assert!(token.text == text && token.decode().is_ok(), "{text}");
+        }
+        let values: Vec<_> =
+            Lexer::new("Ab \"A\"\"b\" E'\\t''' $q$'$q$").map(|token| token.value()).collect();
+        assert_eq!(values, ["ab", "A\"b", "\t'", "'"]);
+    }
+
+    #[test]
+    fn ddl_comments_nest_and_older_stored_schemas_still_load() {
+        let old = "CREATE TABLE t (a INTEGER); /* from db/*.sql */ CREATE TABLE u (a INTEGER);";
+        let mut catalog = ddl::parse(old).unwrap();
+        assert!(ddl::change(&mut catalog, "/* /* */ DROP TABLE u;").is_err());
+        ddl::change(&mut catalog, "/* /* */ DROP TABLE u; */ DROP TABLE t").unwrap();
+        assert!(catalog.find("t").is_none() && catalog.find("u").is_some());
+    }
+}
