@@ -257,6 +257,10 @@ pub const VIEW_AGE_MAX_MS: u64 = 1_000;
 /// looks for them once more before it begins.
 pub const STATEMENT_LOOKS_MAX: usize = 20_000;
 
+/// The work, in rows, that a query without tables may do in a planning slot. A longer one restarts in the
+/// queue for table scans, so that it cannot keep other statements from being planned.
+pub const TABLELESS_QUERY_LOOKS_MAX: usize = 500_000;
+
 /// Rows that an ad hoc change with a query in it looks at inside its transaction: other calls wait meanwhile,
 /// up to a fifth of a second.
 pub const TRANSACTION_LOOKS_MAX: usize = 2_000_000;

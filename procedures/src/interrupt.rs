@@ -2,19 +2,33 @@
 //! and the transaction looks whenever its procedure asks for a table or for the time, or its rules for a
 //! history. One that asks for none of them can't be ended. It never knows: how long is too long.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicU64, Ordering},
+};
 
-/// The number of the transaction that has to end.
-#[derive(Debug, Default)]
-pub struct Interrupt(AtomicU64);
+/// A transaction's reservation of working memory. Calling it sets the size in bytes, or returns why the
+/// transaction has to end. Dropping it releases the memory.
+pub type MemoryReservation = Box<dyn FnMut(usize) -> Result<(), String>>;
+
+type MemorySource = Box<dyn Fn() -> MemoryReservation + Send + Sync>;
+
+/// The number of the transaction that has to end, and the source of working memory.
+#[derive(Default)]
+pub struct Interrupt(AtomicU64, OnceLock<MemorySource>);
 
 /// What the code of a transaction that was ended panics with, past the panic hook: nothing is wrong with it.
 pub struct Interrupted;
 
 /// Of transactions that nobody watches.
-pub(crate) static NEVER: Interrupt = Interrupt(AtomicU64::new(0));
+pub(crate) static NEVER: Interrupt = Interrupt(AtomicU64::new(0), OnceLock::new());
 
 impl Interrupt {
+    /// Makes transactions reserve their working memory from `source`. Only the first call has an effect.
+    pub fn limit_memory(&self, source: impl Fn() -> MemoryReservation + Send + Sync + 'static) {
+        self.1.get_or_init(|| Box::new(source));
+    }
+
     /// The transaction of that number ends at its next look. Another one is not touched.
     pub fn end(&self, number: u64) {
         self.0.store(number, Ordering::Relaxed);
@@ -39,6 +53,11 @@ impl Checkpoint<'_> {
     #[inline]
     pub(crate) fn pass(self) {
         self.0.check(self.1);
+    }
+
+    /// Returns an empty reservation, or `None` if memory is not limited.
+    pub(crate) fn memory(self) -> Option<MemoryReservation> {
+        self.0.1.get().map(|source| source())
     }
 }
 

@@ -18,8 +18,8 @@ use tollgate_schema::{
     types::Type,
 };
 use tollgate_sql::{
-    ChangeSize, Datum, Environment, ErrorKind, Partitions, Query, Script, Setting, SqlError, SqlType,
-    Statement, cast, describe_view, plan,
+    ChangeSize, Datum, Environment, ErrorKind, Partitions, PlanBudget, Query, Script, Setting, SqlError,
+    SqlType, Statement, Usage, cast, describe_view, limits::ARRAY_BYTES_MAX, plan,
 };
 
 /// What a statement may hold to sort, group and join: as much as VoltDB allows for its temporary tables.
@@ -34,42 +34,54 @@ pub(crate) fn procedure(
     declaration: &ProcedureDecl,
     catalog: &Catalog,
 ) -> Option<Result<Procedure, SqlError>> {
-    declaration.statements().map(|text| compile(declaration, text, catalog))
+    declaration.statements().map(|text| compile(declaration, text, catalog, &PlanBudget::default()))
 }
 
 /// What of `after` can't be planned although it could in `before`, or was not there: a change must not break
 /// a procedure or a view in silence.
 pub(crate) fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<String> {
-    let fault = |declaration: &ProcedureDecl, catalog| procedure(declaration, catalog)?.err();
+    // Every node plans the whole catalog when it loads it, so its procedures and views share one budget.
+    let (budget, earlier) = (&PlanBudget::default(), &PlanBudget::default());
+    let fault = |declaration: &ProcedureDecl, catalog, budget| {
+        compile(declaration, declaration.statements()?, catalog, budget).err()
+    };
     let procedure = after.procedures.iter().find_map(|declaration| {
         let was_broken =
-            |known: &ProcedureDecl| known.sql == declaration.sql && fault(known, before).is_some();
-        let error = fault(declaration, after).filter(|_| !before.procedures.iter().any(was_broken))?;
+            |known: &ProcedureDecl| known.sql == declaration.sql && fault(known, before, earlier).is_some();
+        let error =
+            fault(declaration, after, budget).filter(|_| !before.procedures.iter().any(was_broken))?;
         Some(format!("procedure {} would not run: {error}", declaration.name))
     });
-    procedure.or_else(|| {
-        let fault = |view, catalog| describe_view(view, &Setting::new(catalog)).err();
-        let mut sound = after
+    let reason = procedure.or_else(|| {
+        let fault = |view, catalog, budget| describe_view(view, &Setting::new(catalog), budget).err();
+        let was_sound = |view| !before.query_views.contains(view) || fault(view, before, earlier).is_none();
+        let error = after
             .query_views
             .iter()
-            .filter(|view| !before.query_views.contains(view) || fault(view, before).is_none());
-        sound
-            .find_map(|view| fault(view, after))
-            .map(|error| format!("a view would not run: {}", error.message))
-    })
+            .find_map(|view| fault(view, after, budget).filter(|_| was_sound(view)))?;
+        Some(format!("a view would not run: {}", error.message))
+    })?;
+    Some(reason + if budget.is_exhausted() { " (all procedures and views count together)" } else { "" })
 }
 
 /// Why views that are not stored can't be read, for the server's log.
 pub(crate) fn view_warnings(catalog: &Catalog) -> impl Iterator<Item = String> {
-    let faults =
-        catalog.query_views.iter().filter_map(|view| describe_view(view, &Setting::new(catalog)).err());
+    let faults = catalog
+        .query_views
+        .iter()
+        .filter_map(|view| describe_view(view, &Setting::new(catalog), &PlanBudget::default()).err());
     faults.map(|error| format!("a view can't be read: {}", error.message))
 }
 
-fn compile(declaration: &ProcedureDecl, text: &str, catalog: &Catalog) -> Result<Procedure, SqlError> {
+fn compile(
+    declaration: &ProcedureDecl,
+    text: &str,
+    catalog: &Catalog,
+    budget: &PlanBudget,
+) -> Result<Procedure, SqlError> {
     let refused = |message: String| SqlError::new(ErrorKind::Syntax, message);
-    let script =
-        Script::parse(text)?.ok_or_else(|| refused("a procedure can't change the schema".to_string()))?;
+    let script = Script::parse(text, budget)?
+        .ok_or_else(|| refused("a procedure can't change the schema".to_string()))?;
     let mut types = vec![SqlType::Unknown; script.parameters()];
     if let Some(clause) = &declaration.partition {
         let count = types.len();
@@ -191,9 +203,12 @@ impl Body {
         call: &Call<'_>,
         results: &mut Results<'_>,
     ) -> Result<(), Abort> {
-        let watch = &mut || {
+        // Short calls never report their usage, so they do not touch the memory pool.
+        let mut memory = None;
+        let watch = &mut |usage: Usage| {
             call.checkpoint.pass();
-            Ok(())
+            let Some(resize) = memory.get_or_insert_with(|| call.checkpoint.memory()) else { return Ok(()) };
+            resize(usage.bytes).map_err(|reason| SqlError::new(ErrorKind::Limit, reason))
         };
         let (parameters, now_us, ring) = (&mut SmallVec::new(), call.now_us, call.ring);
         self.read(call.parameters, parameters)?;
@@ -201,6 +216,7 @@ impl Body {
             &mut Environment { parameters, now_us, ring, memory_bytes: MEMORY_BYTES_MAX, watch };
         let (mut size, mut bytes_left) = (ChangeSize::default(), ANSWER_BYTES_MAX);
         for (header, statement) in &self.statements {
+            call.checkpoint.pass();
             match statement {
                 Statement::Query(query) => {
                     answer(query, header, (stores, environment), &mut bytes_left, results)?
@@ -250,10 +266,18 @@ fn answer(
     let mut outcome = Ok(());
     results.table(header, |table| {
         outcome = query.visit(Partitions::Stores(stores), environment, |row| {
-            table.row(|cells| {
-                query.columns().iter().zip(row.data()).for_each(|(column, datum)| column.put(datum, cells))
-            });
-            if table.len() > *bytes_left {
+            // Columns may share one large value, so a single row can be far larger than the limit.
+            let fits = row.data().map(Datum::bytes).sum::<usize>() <= ANSWER_BYTES_MAX;
+            if fits {
+                table.row(|cells| {
+                    query
+                        .columns()
+                        .iter()
+                        .zip(row.data())
+                        .for_each(|(column, datum)| column.put(datum, cells))
+                });
+            }
+            if !fits || table.len() > *bytes_left {
                 let message = format!(
                     "the answer has more than {} MiB: narrow it by WHERE or LIMIT",
                     ANSWER_BYTES_MAX >> 20
@@ -272,10 +296,12 @@ fn answer(
 #[inline]
 pub fn datum_of(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, String> {
     let array = |elements: &mut dyn Iterator<Item = RawParam<'_>>| {
-        elements
-            .map(|raw| datum_of(&raw, to.element().unwrap_or_default()))
-            .collect::<Result<_, _>>()
-            .map(Datum::Array)
+        let limit = ARRAY_BYTES_MAX / size_of::<Datum>();
+        let element = |(position, raw)| match position < limit {
+            true => datum_of(&raw, to.element().unwrap_or_default()),
+            false => Err(format!("the array has more than {limit} elements: split it over several calls")),
+        };
+        elements.enumerate().map(element).collect::<Result<_, _>>().map(Datum::Array)
     };
     match (*raw, to) {
         _ if is_null(raw, to.column_type()) => Ok(Datum::Null),

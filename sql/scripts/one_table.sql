@@ -274,4 +274,4 @@ SELECT * FROM generate_series(1, 1001);
 SELECT COUNT(*) FROM generate_series(1, 100000000);
 > error: it was ended
 SELECT COUNT(*) FROM (SELECT DISTINCT n, n + 1, n + 2 FROM generate_series(1, 50000) n) t;
-> error: the statement needs more than 4 MiB to sort, group, join and answer: narrow it by WHERE or LIMIT
+> error: the statement needs more than 4 MiB of memory: narrow it by WHERE or LIMIT, or compute smaller values

@@ -1,7 +1,12 @@
 //! Conversions of a datum to another type, and arithmetic. Between the types of columns they are those of
 //! [`tollgate_schema::value`], so that a view and a query compute the same. It never knows rows.
 
-use crate::{Datum, ErrorKind, Interval, SqlError, SqlType, error::Result, functions::time};
+use crate::{
+    Datum, ErrorKind, Interval, SqlError, SqlType,
+    budget::check_array,
+    error::Result,
+    functions::{check_length, time},
+};
 use tollgate_schema::{
     timestamp::{MICROS_PER_DAY, parse_moment},
     types::Type,
@@ -41,7 +46,12 @@ pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
             time::moment(micros.checked_sub(micros.rem_euclid(MICROS_PER_DAY)))?
         }
         (datum @ (Datum::Boolean(_) | Datum::Interval(_) | Datum::Array(_)), SqlType::Text) => {
-            Datum::text(datum.to_string())
+            check_length(
+                datum.elements().iter().map(|element| 1 + element.bytes() - size_of::<Datum>()).sum(),
+            )?;
+            let text = datum.to_string();
+            check_length(text.len())?;
+            Datum::text(text)
         }
         (datum @ (Datum::Interval(_) | Datum::Array(_)), _)
         | (datum, SqlType::Boolean | SqlType::Interval | SqlType::Array(_)) => {
@@ -86,6 +96,7 @@ fn array_of(text: &str) -> Result<Datum> {
                 let text = if was_quoted { &element } else { element.trim() };
                 let is_null = !was_quoted && text.eq_ignore_ascii_case("NULL");
                 elements.push(if is_null { Datum::Null } else { Datum::text(text) });
+                check_array(size_of_val(&elements[..]))?;
                 (element, was_quoted) = (String::new(), false);
             }
             _ if letter.is_whitespace() && !is_quoted && (element.is_empty() || was_quoted) => {}

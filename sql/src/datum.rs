@@ -50,6 +50,9 @@ impl Interval {
 }
 
 impl Datum {
+    /// The longest string that is charged to each row that contains it.
+    pub(crate) const SMALL_BYTES_MAX: usize = 256;
+
     pub fn text(text: impl AsRef<str>) -> Datum {
         Datum::Text(SmolStr::new(text))
     }
@@ -113,6 +116,22 @@ impl Datum {
                 Datum::Array(elements) => bytes_of(elements),
                 _ => 0,
             }
+    }
+
+    /// Returns the cost of comparing, hashing or copying the value.
+    #[inline(always)]
+    pub(crate) fn steps(&self) -> usize {
+        self.bytes().div_ceil(crate::budget::BYTES_PER_STEP)
+    }
+
+    /// Returns whether the value is [tracked](crate::budget::Budget::track) separately from its rows.
+    #[inline(always)]
+    pub(crate) fn is_large(&self) -> bool {
+        match self {
+            Datum::Text(text) => text.len() > Datum::SMALL_BYTES_MAX,
+            Datum::Binary(bytes) => bytes.len() > Datum::SMALL_BYTES_MAX,
+            other => matches!(other, Datum::Array(_)),
+        }
     }
 
     fn rank(&self) -> u8 {

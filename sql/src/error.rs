@@ -35,6 +35,8 @@ pub enum ErrorKind {
     Constraint(Constraint),
     /// The statement is too large, or needs too much.
     Limit,
+    /// Other requests hold the memory that the statement needs, so a retry may succeed.
+    Busy,
     /// The statement ran out of time, or its caller ended it.
     Cancellation,
     /// Others changed rows or the schema meanwhile; the same statement may succeed now.

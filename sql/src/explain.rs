@@ -111,5 +111,6 @@ fn scan(scan: &Scan, catalog: &Catalog) -> String {
     let tests =
         if scan.conditions.is_empty() && scan.ranges.is_empty() { "" } else { ", and test conditions" };
     let summary = if scan.summary.is_some() { ", with subtotals" } else { "" };
-    format!("{way}, in {place}{tests}{summary}")
+    let order = if scan.hides_order { ", sorted by the visible values" } else { "" };
+    format!("{way}, in {place}{tests}{summary}{order}")
 }

@@ -28,6 +28,11 @@ pub trait Extension: Send + Sync {
     fn cast(&self, _from: SqlType, _to: &str) -> Option<Function> {
         None
     }
+
+    /// Returns the function that converts result columns of this type, if clients cannot receive it.
+    fn output(&self, _from: SqlType) -> Option<Function> {
+        None
+    }
 }
 
 /// The rows of a table function, made one by one.

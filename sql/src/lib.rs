@@ -9,10 +9,13 @@
 //!   joins).
 //! - [`Query`] and [`Write`] run on [`Partitions`], by way of `execute` and `functions`.
 //! - [`Transaction`]: writes whose rows are looked for in frozen views first, so that calls need not wait.
+//! - [`PlanBudget`] and [`Usage`]: the CPU and memory accounting of all these stages.
 //! - [`Extension`]: what a front end adds.
 
+mod budget;
 mod cast;
 mod datum;
+mod dialect;
 mod error;
 mod execute;
 mod explain;
@@ -31,10 +34,11 @@ mod transaction;
 mod types;
 mod write;
 
+pub use budget::{PlanBudget, Usage};
 pub use cast::cast;
 pub use datum::{Datum, Interval};
 pub use error::{Constraint, ErrorKind, SqlError};
-pub use execute::{Environment, Freezer, Partitions, WORK_PER_WATCH};
+pub use execute::{Environment, Freezer, Partitions};
 pub use extension::{Extension, RowIterator, TableFunction};
 pub use functions::Function;
 pub use planner::{Conventions, Parameter, Plans, Setting, Statement, describe_view, plan};

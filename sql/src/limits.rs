@@ -23,6 +23,21 @@ pub(crate) const DEPTH_MAX: usize = 90;
 /// given, so a short text could have a huge plan.
 pub(crate) const PLAN_SIZE_MAX: usize = 600_000;
 
+/// The length of an identifier. The planner copies a name for each column that carries it.
+pub(crate) const NAME_BYTES_MAX: usize = 256;
+
+/// Columns of one SELECT or VALUES: four times the widest table.
+pub(crate) const COLUMNS_MAX: usize = 4_096;
+
+/// The work of parsing and planning under one budget: a few seconds at most.
+pub(crate) const PLAN_STEPS_MAX: usize = 400_000_000;
+
+/// The estimated size of the syntax trees and plans under one budget.
+pub(crate) const PLAN_BYTES_MAX: usize = 512 << 20;
+
+/// The size of one array, about two million numbers. An operation on a single value is not interruptible.
+pub const ARRAY_BYTES_MAX: usize = 64 << 20;
+
 /// Tables and queries in one statement's plan.
 pub(crate) const RELATIONS_MAX: usize = 1_000;
 

@@ -131,6 +131,8 @@ pub(crate) struct Scan {
     pub(crate) first: Slot,
     pub(crate) columns: Arc<[Load]>,
     pub(crate) mask: Option<Arc<Mask>>,
+    /// Whether the rows are found in an order that may depend on a masked column, and must be sorted.
+    pub(crate) hides_order: bool,
     pub(crate) placement: Placement,
     pub(crate) access: Access,
     /// Conditions that keep an integer or a timestamp between numbers are tested on the stored row, first.

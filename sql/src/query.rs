@@ -3,6 +3,7 @@
 
 use crate::{
     Column, Datum, Environment, ErrorKind, Partitions, ResultSet, SqlError, SqlType,
+    budget::{Budget, held_bytes},
     datum::bytes_of,
     error::Result,
     execute::{Context, Flow, Frame, scan::partition_of},
@@ -133,17 +134,30 @@ impl Query {
         environment: &mut Environment<'_>,
         mut visit: impl FnMut(Row<'_>) -> Result<()>,
     ) -> Result<()> {
+        self.run(partitions, &mut Context::new(self.frame, partitions, environment), |row, _| visit(row))
+    }
+
+    #[inline]
+    fn run(
+        &self,
+        partitions: Partitions<'_>,
+        context: &mut Context<'_>,
+        mut visit: impl FnMut(Row<'_>, &mut Budget<'_>) -> Result<()>,
+    ) -> Result<()> {
         if let Some(explanation) = &self.explanation {
-            return explanation.rows.iter().try_for_each(|data| visit(Row { data, slots: &[0] }));
+            return explanation
+                .rows
+                .iter()
+                .try_for_each(|data| visit(Row { data, slots: &[0] }, &mut context.budget));
         }
-        let mut context = Context::new(self.frame, partitions, environment);
         if let Partitions::InTurn(_) = partitions {
             context.freeze_replicated(&self.node)?;
         }
         let mut sink = |context: &mut Context<'_>| {
-            visit(Row { data: &context.slots, slots: &self.slots }).map(|()| Flow::More)
+            context.budget.spend(self.slots.iter().map(|slot| context.slots[*slot].steps()).sum())?;
+            visit(Row { data: &context.slots, slots: &self.slots }, &mut context.budget).map(|()| Flow::More)
         };
-        self.node.run(&mut context, &mut sink).map(drop)
+        self.node.run(context, &mut sink).map(drop)
     }
 
     /// The whole answer, which is refused if it has more than `rows_max` rows or does not fit the memory.
@@ -154,7 +168,8 @@ impl Query {
         rows_max: usize,
     ) -> Result<ResultSet> {
         let (mut rows, mut bytes, bytes_max) = (Vec::new(), 0, environment.memory_bytes);
-        self.visit(partitions, environment, |row| {
+        let context = &mut Context::new(self.frame, partitions, environment);
+        self.run(partitions, context, |row, budget| {
             let row: Vec<Datum> = row.data().cloned().collect();
             bytes += size_of_val(&row) + bytes_of(&row);
             if rows.len() == rows_max || bytes > bytes_max {
@@ -168,9 +183,11 @@ impl Query {
                     format!("the result has more than {size}: narrow it by WHERE or LIMIT"),
                 ));
             }
+            budget.hold(size_of_val(&row) + held_bytes(&row))?;
             rows.push(row);
             Ok(())
         })?;
+        context.budget.report()?;
         Ok(ResultSet { columns: self.columns.clone(), rows })
     }
 }

@@ -2,19 +2,24 @@
 //! words that the parser lacks is rewritten first. It never knows a table.
 
 use crate::{
-    ErrorKind, SqlError,
+    ErrorKind, PlanBudget, SqlError,
+    budget::interruptible,
+    dialect::{BoundedDialect, too_deep},
     error::Result,
-    limits::{NESTING_MAX, PARAMETERS_MAX, STATEMENTS_MAX, TEXT_BYTES_MAX, WORDS_MAX},
+    limits::{NAME_BYTES_MAX, NESTING_MAX, PARAMETERS_MAX, STATEMENTS_MAX, TEXT_BYTES_MAX, WORDS_MAX},
 };
 use sqlparser::{
     ast,
-    dialect::GenericDialect,
     parser::{Parser, ParserError},
-    tokenizer::{Span, Token, TokenWithSpan, Tokenizer, Word},
+    tokenizer::{Location, Span, Token, TokenWithSpan, Word},
 };
-use tollgate_schema::ddl::Position;
+use tollgate_schema::{
+    ddl::Position,
+    lexer::{self, Kind, Lexer, Locator},
+};
 
-/// The stack that the parser may take for a query in a query: 40 KB were seen in a debug build.
+/// Stack for each word, operator and level of parentheses. Every recursion over the syntax consumes one of
+/// them per level, and the largest level measured in a debug build is 40 KB.
 const LEVEL_STACK_BYTES: usize = 64 << 10;
 
 /// The statements of a text that is no DDL.
@@ -22,6 +27,26 @@ const LEVEL_STACK_BYTES: usize = 64 << 10;
 pub struct Script {
     pub(crate) statements: Vec<Syntax>,
     pub(crate) parameters: usize,
+    pub(crate) budget: PlanBudget,
+    /// The memory charged to the budget.
+    bytes: usize,
+    /// An upper bound on the depth of the syntax trees.
+    levels: usize,
+}
+
+impl Drop for Script {
+    fn drop(&mut self) {
+        let statements = std::mem::take(&mut self.statements);
+        // Dropping needs much smaller frames than parsing.
+        with_stack(self.levels / 32, || drop(statements));
+        self.budget.release(self.bytes);
+    }
+}
+
+/// Runs `work` with enough stack for that many levels. Pages that it does not touch use no memory.
+fn with_stack<T>(levels: usize, work: impl FnOnce() -> T) -> T {
+    let bytes = (4 + levels) * LEVEL_STACK_BYTES;
+    stacker::maybe_grow(bytes, bytes, work)
 }
 
 /// One statement as it is written. Its parameters are `$1`, `$2`, ….
@@ -38,42 +63,46 @@ pub(crate) struct Syntax {
 impl Script {
     /// Reads a text of statements between semicolons, whose parameters are all `?` or all `$n`. `None`: it
     /// begins with DDL, which [`tollgate_schema::ddl`] reads.
-    pub fn parse(text: &str) -> Result<Option<Script>> {
+    /// The budget also covers planning the script.
+    pub fn parse(text: &str, budget: &PlanBudget) -> Result<Option<Script>> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(SqlError::new(
                 ErrorKind::Limit,
                 format!("the text is longer than {TEXT_BYTES_MAX} bytes"),
             ));
         }
-        let mut tokens = tokenize(text)?;
-        if tokens
-            .iter()
-            .find(|token| token.token != Token::SemiColon)
-            .is_some_and(|first| is_ddl(&first.token))
-        {
-            return Ok(None);
+        if Lexer::new(text).find(|token| !token.is(";")).is_some_and(|first| first.starts_ddl()) {
+            // The caller goes on to parse the DDL, whose syntax tree has small nodes.
+            return budget.hold(Lexer::new(text).count() * 2 * size_of::<TokenWithSpan>()).map(|()| None);
         }
-        let mut script = Script { statements: Vec::new(), parameters: number_parameters(&mut tokens)? };
+        let bytes = syntax_bytes(text);
+        let mut script =
+            Script { statements: Vec::new(), parameters: 0, budget: budget.clone(), bytes, levels: 0 };
+        budget.hold(bytes)?;
+        let mut tokens = tokenize(text)?;
+        script.parameters = number_parameters(&mut tokens)?;
         for tokens in
             tokens.split(|token| token.token == Token::SemiColon).filter(|tokens| !tokens.is_empty())
         {
-            if is_ddl(&tokens[0].token) {
-                return Err(
-                    SqlError::syntax("DDL can't stand in one call with other statements").at(tokens[0].span)
-                );
-            }
             if script.statements.len() == STATEMENTS_MAX {
                 return Err(SqlError::new(
                     ErrorKind::Limit,
                     format!("{STATEMENTS_MAX} statements are allowed"),
                 ));
             }
-            script.statements.push(syntax(tokens)?);
+            let levels = count_levels(tokens)?;
+            script.levels = script.levels.max(levels);
+            script.statements.push(with_stack(levels, || syntax(tokens, text.len(), budget))?);
         }
         if script.statements.is_empty() {
             return Err(SqlError::syntax("there is no statement"));
         }
         Ok(Some(script))
+    }
+
+    /// Runs `work`, which may recurse over the syntax trees, with enough stack.
+    pub(crate) fn with_stack<T>(&self, work: impl FnOnce() -> T) -> T {
+        with_stack(self.levels, work)
     }
 
     /// How many parameters its statements have together.
@@ -82,26 +111,80 @@ impl Script {
     }
 }
 
-/// Whether every statement of a text is a query, by its first word. A text that can't be read changes
-/// nothing, either.
+/// Returns whether every statement of a text is a query, by its first word.
 pub fn only_reads(text: &str) -> bool {
-    let is_query = |tokens: &[TokenWithSpan]| {
-        tokens.first().is_none_or(|TokenWithSpan { token, .. }| {
-            *token == Token::LParen || is_among(token, &["SELECT", "WITH", "VALUES", "EXPLAIN"])
-        })
-    };
+    let is_query = |first: lexer::Token<'_>| first.is_any(&["(", "SELECT", "WITH", "VALUES", "EXPLAIN"]);
     text.len() > TEXT_BYTES_MAX
-        || tokenize(text)
-            .map_or(true, |tokens| tokens.split(|token| token.token == Token::SemiColon).all(is_query))
+        || lexer::statements(text).all(|at| Lexer::new(&text[at]).next().is_none_or(is_query))
 }
 
-/// The tokens of a text without blanks and comments.
+/// Estimates the memory for the tokens and the syntax trees of a text, before either is allocated.
+fn syntax_bytes(text: &str) -> usize {
+    const QUERY_BYTES: usize = size_of::<ast::Query>() + size_of::<ast::SetExpr>() + size_of::<ast::Select>();
+    let (mut bytes, mut parentheses) = (4 * text.len(), 0);
+    for token in Lexer::new(text) {
+        bytes += 2 * size_of::<TokenWithSpan>()
+            + match token.text {
+                "," | ")" | ";" => 0,
+                "(" => 2 * size_of::<ast::Expr>(),
+                // Each pair of parentheses around a query is another query.
+                _ if token.is_any(&["SELECT", "VALUES", "WITH", "TABLE", "FROM"]) => {
+                    (1 + parentheses) * QUERY_BYTES
+                }
+                _ if matches!(token.kind, Kind::Word | Kind::QuotedName) => size_of::<ast::TableFactor>(),
+                _ => size_of::<ast::Expr>(),
+            };
+        parentheses = if token.is("(") { NESTING_MAX.min(parentheses + 1) } else { 0 };
+    }
+    bytes
+}
+
+/// Converts the lexer's tokens for the parser.
 fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
-    let mut tokens = Tokenizer::new(&GenericDialect {}, text)
-        .tokenize_with_location()
-        .map_err(|error| SqlError::syntax(error.message).at(Span::new(error.location, error.location)))?;
-    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    let (mut locator, mut tokens, mut is_first) = (Locator::new(text), Vec::new(), true);
+    for lexeme in Lexer::new(text) {
+        let Position { line, column } = locator.position(lexeme.start);
+        let start = Location::new(line.into(), column.into());
+        let span = Span::new(start, start);
+        if std::mem::replace(&mut is_first, lexeme.is(";")) && lexeme.starts_ddl() {
+            return Err(SqlError::syntax("DDL can't stand in one call with other statements").at(span));
+        }
+        let token = lexeme.decode().map_err(|message| SqlError::syntax(message).at(span))?;
+        if let Token::Word(word) = &token {
+            check_name(&word.value, span)?;
+        }
+        tokens.push(TokenWithSpan { token, span });
+    }
     Ok(tokens)
+}
+
+pub(crate) fn check_name(name: &str, span: Span) -> Result<()> {
+    if name.len() > NAME_BYTES_MAX {
+        let message = format!("the identifier {name:.40}… is too long: use at most {NAME_BYTES_MAX} bytes");
+        return Err(SqlError::new(ErrorKind::Limit, message).at(span));
+    }
+    Ok(())
+}
+
+/// Returns an upper bound on the depth of a statement's syntax tree, and enforces the limits on it.
+fn count_levels(tokens: &[TokenWithSpan]) -> Result<usize> {
+    let (mut words, mut depth, mut deepest) = (0, 0_usize, 0);
+    for TokenWithSpan { token, span } in tokens {
+        match token {
+            Token::LParen => depth += 1,
+            Token::RParen => depth = depth.saturating_sub(1),
+            _ => words += usize::from(is_counted(token)),
+        }
+        deepest = deepest.max(depth);
+        if depth > NESTING_MAX {
+            return Err(too_deep().at(*span));
+        }
+        if words > WORDS_MAX {
+            let message = format!("more than {WORDS_MAX} words and operators");
+            return Err(SqlError::new(ErrorKind::Limit, message).at(*span));
+        }
+    }
+    Ok(words + deepest)
 }
 
 /// Turns each `?` into `$n`, and answers how many parameters there are.
@@ -129,11 +212,7 @@ fn number_parameters(tokens: &mut [TokenWithSpan]) -> Result<usize> {
 }
 
 /// `tokens` is not empty.
-fn syntax(tokens: &[TokenWithSpan]) -> Result<Syntax> {
-    if let Some(token) = tokens.iter().filter(|token| is_counted(&token.token)).nth(WORDS_MAX) {
-        let message = format!("more than {WORDS_MAX} words and operators");
-        return Err(SqlError::new(ErrorKind::Limit, message).at(token.span));
-    }
+fn syntax(tokens: &[TokenWithSpan], text_bytes: usize, budget: &PlanBudget) -> Result<Syntax> {
     let is_explanation = tokens.len() > 1 && is_among(&tokens[0].token, &["EXPLAIN"]);
     let mut tokens = rewrite(&enclose_first_items(&tokens[usize::from(is_explanation)..]));
     let TokenWithSpan { token: first, span } = &mut tokens[0];
@@ -145,12 +224,10 @@ fn syntax(tokens: &[TokenWithSpan]) -> Result<Syntax> {
         let message = "expected SELECT, INSERT, UPSERT, UPDATE, DELETE, TRUNCATE, EXPLAIN or DDL";
         return Err(SqlError::syntax(message).at(span));
     }
-    let is_level = |token: &&TokenWithSpan| token.token == Token::LParen || is_among(&token.token, &verbs);
-    let stack_bytes = (2 + tokens.iter().filter(is_level).count().min(NESTING_MAX)) * LEVEL_STACK_BYTES;
+    let dialect = BoundedDialect::new(budget, tokens.len(), text_bytes);
     let mut parser =
-        Parser::new(&GenericDialect {}).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
-    let tree = stacker::maybe_grow(stack_bytes, 2 * stack_bytes, || parser.parse_statement())
-        .map_err(parse_error)?;
+        Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
+    let tree = interruptible(|| parser.parse_statement())?.map_err(parse_error)?;
     let next = parser.peek_token();
     if next.token != Token::EOF {
         return Err(SqlError::syntax(format!("unexpected {}", next.token)).at(next.span));
@@ -256,7 +333,7 @@ fn ends_in_varchar(tokens: &[TokenWithSpan]) -> bool {
 /// The parser tells the place at the end of its message.
 fn parse_error(error: ParserError) -> SqlError {
     let (ParserError::TokenizerError(message) | ParserError::ParserError(message)) = error else {
-        return SqlError::new(ErrorKind::Limit, "the statement is nested too deeply");
+        return too_deep();
     };
     let place = message.rsplit_once(" at Line: ").and_then(|(text, place)| {
         let (line, column) = place.split_once(", Column: ")?;
@@ -271,10 +348,6 @@ fn parse_error(error: ParserError) -> SqlError {
 fn is_among(token: &Token, words: &[&str]) -> bool {
     let Token::Word(Word { value, quote_style: None, .. }) = token else { return false };
     words.iter().any(|word| value.eq_ignore_ascii_case(word))
-}
-
-fn is_ddl(token: &Token) -> bool {
-    is_among(token, &["CREATE", "ALTER", "DROP", "PARTITION", "DR", "EXPORT", "IMPORT"])
 }
 
 /// Whether the token can make the tree deeper.

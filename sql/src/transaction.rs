@@ -74,12 +74,15 @@ impl Transaction {
     /// Looks for the rows to change, but only where something has changed since the last time. `views` are of
     /// the partitions that it runs in, in their order. Answers how many rows it looked at.
     pub fn look(&mut self, views: Vec<Frozen>, environment: &mut Environment<'_>) -> Result<usize> {
-        let mut looks = 0;
+        let (mut looks, mut bytes) = (0, 0);
         for (write, findings) in &mut self.statements {
             let Some(change) = walk_of(write) else { continue };
             let mut search = Search::new(write, change, views[0].catalog(), environment)?;
             search.update(findings, views.iter().map(|view| view.pages(write.table)), &self.views)?;
             looks += search.looks;
+            // The rows of all statements stay in memory until the transaction runs.
+            bytes += findings.iter().map(|found| found.bytes + size_of_val(&found.rows[..])).sum::<usize>();
+            search.context.budget.hold(bytes)?;
         }
         self.views = views;
         Ok(looks)

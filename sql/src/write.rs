@@ -3,7 +3,7 @@
 //! has to.
 
 use crate::{
-    Constraint, Datum, Environment, ErrorKind, Partitions, Reach, SqlError,
+    Constraint, Datum, Environment, ErrorKind, Partitions, Reach, SqlError, Usage,
     error::Result,
     execute::{Context, Flow, Frame, scan::StoredRow, sort},
     expression::Expr,
@@ -88,7 +88,9 @@ pub(crate) struct FoundRow {
 impl FoundRow {
     pub(crate) fn bytes(&self) -> usize {
         let of = |row: &RowBuf| row.fixed.len() + row.tail.len();
-        of(&self.change.old) + self.change.new.as_ref().map_or(0, of)
+        // A short sort key does not reduce the number of rows that may change.
+        let key = crate::datum::bytes_of(&self.order).saturating_sub(Datum::SMALL_BYTES_MAX);
+        of(&self.change.old) + self.change.new.as_ref().map_or(0, of) + key
     }
 }
 
@@ -175,7 +177,7 @@ impl Write {
         let (catalog, mut values) = (stores[0].catalog(), Vec::with_capacity(insert.cells.len()));
         let (table, is_replicated) = (catalog.table(self.table), catalog.is_replicated(self.table));
         let copies = if is_replicated { stores.len() } else { 1 };
-        let mut homes = SmallVec::<[usize; 4]>::new();
+        let (mut homes, mut buffered) = (SmallVec::<[usize; 4]>::new(), 0);
         insert.source.run(
             &mut Context::new(self.frame, Partitions::Stores(stores), environment),
             &mut |context| {
@@ -183,8 +185,12 @@ impl Write {
                 for cell in &insert.cells {
                     let datum = cell.value(context)?;
                     bytes += datum.bytes() - size_of::<Datum>();
+                    self.check(ChangeSize { rows: 1, bytes }, table)?;
                     values.push(datum.to_value());
                 }
+                let held = size_of_val(&values[start..]) + bytes - table.layout.fixed_width;
+                buffered += held;
+                context.budget.hold(held)?;
                 homes.push(match (table.partition_column, ring) {
                     (Some(column), Some(ring)) => home_of(&values[start + column], table, column, ring)?,
                     _ => 0,
@@ -194,6 +200,10 @@ impl Write {
             },
         )?;
         for (number, (row, home)) in values.chunks(insert.cells.len()).zip(&homes).enumerate() {
+            // Views and indexes can make a row expensive to store.
+            if number % 256 == 255 {
+                (environment.watch)(Usage { rows: 0, bytes: buffered })?;
+            }
             for store in &mut stores[*home..][..copies] {
                 let written = match self.verb {
                     Verb::Upsert => dynamic::upsert(store, self.table, row, &insert.kept, now_us),
@@ -377,6 +387,9 @@ impl Change {
         table: &TableDef,
         context: &mut Context<'_>,
     ) -> Result<FoundRow> {
+        context
+            .budget
+            .spend((stored.row.fixed.len() + stored.row.tail.len()) / crate::budget::BYTES_PER_STEP)?;
         let mut order = Vec::new();
         context.compute(self.order.iter().map(|key| &key.expr), &mut order)?;
         let new =
@@ -391,10 +404,12 @@ impl Change {
 
     /// Integers and timestamps are put into a copy of the row; for anything else it is encoded anew.
     fn updated(&self, old: RowRef<'_>, table: &TableDef, context: &mut Context<'_>) -> Result<RowBuf> {
-        let (mut new, mut others) = (old.to_buf(), Vec::new());
+        let (mut new, mut others, mut copied) = (old.to_buf(), Vec::new(), 0);
         for (column, value) in &self.assignments {
             let datum = value.value(context)?;
             if !put_number(&datum, &self.scan.columns[*column], &mut new.fixed) {
+                context.budget.hold(datum.bytes())?;
+                copied += datum.bytes();
                 others.push((*column, datum.to_value()));
             }
         }
@@ -404,6 +419,7 @@ impl Change {
             let encoded = encode_row(table, &values, 0, &mut new.fixed, &mut new.tail);
             encoded.map_err(|error| misfit(&error))?;
         }
+        context.budget.release(copied);
         let assigned = self.assignments.iter().map(|(column, _)| *column);
         for column in assigned.filter(|column| table.partition_column == Some(*column)) {
             if self.scan.columns[column].read(old) != self.scan.columns[column].read(new.as_ref()) {

@@ -170,6 +170,17 @@ pub(crate) async fn call<C: OwnCall>(
     Calls::new(router).run_with(partition, call).await
 }
 
+/// Like [`call`], but hands the work to the executor's own thread instead of the network thread.
+pub(crate) async fn call_on_executor<C: OwnCall>(
+    router: &CallRouter,
+    partition: Option<PartitionId>,
+    call: C,
+) -> Result<C::Answer, CallError> {
+    let mut calls = Calls::new(router);
+    let place = calls.add(partition, &call)?;
+    calls.submit(RunOn::Owner).await?.answers().await?.take(place)
+}
+
 /// Makes one call in each partition, and gives the answers in their order. They travel together, so those
 /// that change nothing share their proofs of leadership.
 pub(crate) async fn call_each<C: OwnCall>(

@@ -8,6 +8,7 @@ use super::thread::join;
 use crate::{
     config::{Milliseconds, ProceduresConfig},
     limits,
+    memory_pool::MemoryPool,
     os::{clock, stop::Stop},
 };
 use anyhow::{Context, Result};
@@ -31,6 +32,7 @@ use tollgate_schema::nearest::did_you_mean;
 
 /// Interrupts and ends calls by how long it has seen them run.
 pub struct Watchdog {
+    memory_pool: MemoryPool,
     registry: Arc<SharedRegistry>,
     /// What a call may take at most; `None`: as long as it likes.
     limit: Option<Duration>,
@@ -100,7 +102,11 @@ const ENDS_WITHIN: Duration = Duration::from_secs(1);
 impl Watchdog {
     /// # Errors
     /// If the configuration names a procedure that there is not.
-    pub fn new(config: &ProceduresConfig, registry: Arc<SharedRegistry>) -> Result<Watchdog> {
+    pub fn new(
+        config: &ProceduresConfig,
+        registry: Arc<SharedRegistry>,
+        memory_pool: MemoryPool,
+    ) -> Result<Watchdog> {
         let limit = |ms: u64| (ms > 0).then(|| Duration::from_millis(ms));
         let known = registry.get();
         let mut limits = FxHashMap::default();
@@ -116,7 +122,7 @@ impl Watchdog {
         drop(known);
         let limit = limit(config.time_limit_ms);
         let (watched, stop, has_work, thread) = Default::default();
-        Ok(Watchdog { registry, limit, limits, watched, stop, has_work, thread })
+        Ok(Watchdog { memory_pool, registry, limit, limits, watched, stop, has_work, thread })
     }
 
     fn limit_of(&self, procedure: &Procedure) -> Option<Duration> {
@@ -125,6 +131,11 @@ impl Watchdog {
 
     /// Calls that run there are looked after, until nobody else knows the place.
     pub(crate) fn watch(&self, running: &Arc<Running>) {
+        let pool = self.memory_pool.clone();
+        running.interrupt.limit_memory(move || {
+            let mut memory = pool.reservation();
+            Box::new(move |bytes| memory.try_resize(bytes).map_err(|error| error.to_string()))
+        });
         self.watched.lock().push(Watched { running: running.clone(), seen: None });
         self.wake();
     }
@@ -358,13 +369,14 @@ mod tests {
         let mut config = ProceduresConfig::default();
         config.time_limits_ms.insert("validateentry".to_string(), Milliseconds(5));
         let registry = Arc::new(SharedRegistry::from(crate::product_registry()));
-        let watchdog = Watchdog::new(&config, registry.clone()).expect("it is there, in any case");
+        let watchdog =
+            Watchdog::new(&config, registry.clone(), MemoryPool::new(0)).expect("it is there, in any case");
         let known = registry.get();
         let limit_of = |name| watchdog.limit_of(&known.get(known.find(name).expect("it is there")).procedure);
         assert_eq!(limit_of("ValidateEntry"), Some(Duration::from_millis(5)));
         assert_eq!(limit_of("RechargeCard"), Some(Duration::from_millis(config.time_limit_ms)));
         config.time_limits_ms.insert("ValidateEntri".to_string(), Milliseconds(5));
-        let error = Watchdog::new(&config, registry).err().expect("refused").to_string();
+        let error = Watchdog::new(&config, registry, MemoryPool::new(0)).err().expect("refused").to_string();
         assert!(error.contains("did you mean ValidateEntry?"), "{error}");
     }
 }

@@ -16,15 +16,15 @@ pub(crate) use refusal::{Reason, Refusal};
 pub(crate) use watch::Cancellation;
 
 use crate::{
-    calls::schema_change::SchemaRefusal, limits, node::executors::LocalCopy, os::clock, security::Caller,
-    status::node::Shared,
+    calls::schema_change::SchemaRefusal, limits, memory_pool::Reservation, node::executors::LocalCopy,
+    os::clock, security::Caller, status::node::Shared,
 };
 use std::{sync::Arc, time::Duration};
 use tollgate_procedures::{rights::Permission, schema_change::SchemaChangeError};
 use tollgate_schema::{catalog::Catalog, ddl};
 use tollgate_sql::{
-    Column, Conventions, Datum, ErrorKind, Extension, Plans, Reach, ResultSet, Script, Setting, SqlError,
-    SqlType, Statement, Verb, Write,
+    Column, Conventions, Datum, ErrorKind, Extension, PlanBudget, Plans, Reach, ResultSet, Script, Setting,
+    SqlError, SqlType, Statement, Usage, Verb, Write,
 };
 use watch::Watch;
 
@@ -79,12 +79,14 @@ impl Request {
 }
 
 /// What one statement answers; a text of DDL has one answer.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Debug)]
 pub(crate) enum Answer {
     /// `age`: how old the rows were that the query saw, when it began.
     Rows {
         rows: ResultSet,
         age: Duration,
+        /// Charges the rows to the memory pool. Keep it for as long as they are buffered.
+        memory: Reservation,
     },
     Change {
         verb: Verb,
@@ -161,11 +163,12 @@ async fn attempt(
 ) -> Result<Vec<Answer>, Refusal> {
     let catalog = shared.router.registry().catalog().clone();
     let planning = (request.clone(), catalog.clone(), shared.clone(), access::masks_personal(caller));
-    let planned = shared.plan_slots.clone().run(move || {
+    let watch = Watch::new(&request);
+    let planned = plan_within_budget(shared, watch, move |budget| {
         let (request, catalog, shared, masks_personal) = planning;
-        groups(&request, &catalog, &shared, masks_personal)
+        groups(&request, &catalog, &shared, masks_personal, budget)
     });
-    let groups = planned.await?;
+    let (groups, _plan_memory) = planned.await?;
     let reads_no_rows = |groups: &Vec<Group>| groups.iter().all(|group| group.reads_no_rows(shared));
     let is_from_memory = groups.as_ref().map_or(true, |groups| groups.as_ref().is_some_and(reads_no_rows));
     if is_from_memory && request.copy.is_none() {
@@ -220,6 +223,21 @@ async fn attempt(
     Ok(answers)
 }
 
+/// Runs `plan` off the network thread. Returns its outcome, and the reservation for the plans that it made.
+async fn plan_within_budget<T: Send + 'static>(
+    shared: &Shared,
+    watch: Watch,
+    plan: impl FnOnce(&PlanBudget) -> Result<T, SqlError> + Send + 'static,
+) -> Result<(Result<T, SqlError>, Reservation), Reason> {
+    let (pool, queued) = (shared.memory_pool.clone(), clock::now());
+    let work = move || {
+        watch.excuse(queued.elapsed());
+        let (budget, mut memory) = (PlanBudget::new(watch.monitor(pool.reservation())), pool.reservation());
+        (plan(&budget).inspect(|_| memory.force_resize(budget.bytes())), memory)
+    };
+    Ok(shared.plan_slots.clone().run(work).await?)
+}
+
 /// Plans a text with open parameters; its `values` are not looked at. A text of DDL takes and gives nothing.
 pub(crate) async fn describe(
     shared: &Arc<Shared>,
@@ -229,8 +247,8 @@ pub(crate) async fn describe(
     caller.require(Permission::SqlRead, "ask by SQL")?;
     let (catalog, masks_personal) =
         (shared.router.registry().catalog().clone(), access::masks_personal(caller));
-    let described = shared.plan_slots.clone().run(move || {
-        let Some(script) = Script::parse(&request.text)? else { return Ok(Description::default()) };
+    let described = plan_within_budget(shared, Watch::new(&request), move |budget| {
+        let Some(script) = Script::parse(&request.text, budget)? else { return Ok(Description::default()) };
         let Plans { statements, parameters } =
             tollgate_sql::plan(&script, &request.setting(&catalog, masks_personal))?;
         let query = |statement| if let Statement::Query(query) = statement { Some(query) } else { None };
@@ -241,7 +259,7 @@ pub(crate) async fn describe(
             explanations: queries.iter().flatten().filter_map(|query| query.explanation().cloned()).collect(),
         })
     });
-    let described = described.await?;
+    let (described, _plan_memory) = described.await?;
     if described.is_err() {
         prove_leadership(shared).await?;
     }
@@ -254,8 +272,9 @@ fn groups(
     catalog: &Catalog,
     shared: &Shared,
     masks_personal: bool,
+    budget: &PlanBudget,
 ) -> Result<Option<Vec<Group>>, SqlError> {
-    let Some(script) = Script::parse(&request.text)? else { return Ok(None) };
+    let Some(script) = Script::parse(&request.text, budget)? else { return Ok(None) };
     let setting = Setting { values: Some(&request.values), ..request.setting(catalog, masks_personal) };
     let statements = tollgate_sql::plan(&script, &setting)?.statements;
     let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.reach(shared.router.ring()) != Reach::None);
@@ -295,6 +314,11 @@ struct Job {
 }
 
 impl Job {
+    /// Returns a progress callback with a memory reservation of its own.
+    fn monitor(&self) -> impl FnMut(Usage) -> Result<(), SqlError> + use<> {
+        self.watch.monitor(self.shared.memory_pool.reservation())
+    }
+
     /// Whether what was planned can go on with rows under that catalogue.
     fn check_catalog(&self, present: &Arc<Catalog>) -> Result<(), SqlError> {
         if Arc::ptr_eq(&self.catalog, present) || self.catalog == *present {
@@ -306,7 +330,8 @@ impl Job {
 
 /// DDL that says what is there already succeeds: scripts that create their tables first can be run.
 async fn change_schema(shared: &Shared, text: &str) -> Result<(), Reason> {
-    let difference = ddl::difference(shared.router.registry().catalog(), text);
+    let (catalog, ddl_text) = (shared.router.registry().catalog().clone(), text.to_string());
+    let difference = shared.plan_slots.clone().run(move || ddl::difference(&catalog, &ddl_text)).await?;
     let Some(difference) = difference.map_err(|error| Reason::Schema(error.to_string()))? else {
         return Ok(shared.schema_changes.confirm().await?);
     };

@@ -2,10 +2,14 @@
 //! nothing. All others, and those that turn out to be long, run on frozen views, on a thread with low
 //! priority. It never knows who asks.
 
-use super::{Answer, Job, Reason, Request, watch::budget};
+use super::{
+    Answer, Job, Reason, Request,
+    watch::{budget, charge},
+};
 use crate::{
     calls::{own, slots::beside_calls},
     limits,
+    memory_pool::Reservation,
     node::executors::LocalCopy,
     os::{clock, throttle::Throttle},
     status::shared_views::Views,
@@ -22,7 +26,7 @@ use tollgate_schema::{
     catalog::Catalog,
     store::{Frozen, HistorySlice, SlicePlace, Store},
 };
-use tollgate_sql::{Environment, ErrorKind, Freezer, Partitions, Query, Reach, ResultSet, SqlError};
+use tollgate_sql::{Environment, ErrorKind, Freezer, Partitions, Query, Reach, ResultSet, SqlError, Usage};
 
 /// One query, planned both ways.
 pub(super) struct Plans {
@@ -49,20 +53,35 @@ pub(super) async fn run(job: Job, queries: Vec<Plans>, request: Arc<Request>) ->
         .fold(Reach::None, Reach::and);
     let walks = queries.iter().any(|plans| plans.indexed.walks());
     let queries: Arc<[Plans]> = queries.into();
-    if reach != Reach::None && !walks && request.copy.is_none() {
-        match look_up(&job, &queries, reach, request.rows_max).await? {
-            Err(error) if error.kind == ErrorKind::Limit => {}
-            outcome => return Ok(answers(outcome?, Duration::ZERO)),
+    let quick = match reach {
+        Reach::None => Some(compute(&job, &queries, request.rows_max).await?),
+        _ if !walks && request.copy.is_none() => {
+            Some(look_up(&job, &queries, reach, request.rows_max).await?)
         }
+        _ => None,
+    };
+    match quick {
+        None | Some(Err(SqlError { kind: ErrorKind::Limit, .. })) => {}
+        Some(outcome) => return Ok(answers(outcome?, Duration::ZERO)),
     }
-    // What reads no table does not wait for those that read all of one.
-    let slots = if reach == Reach::None { &job.shared.plan_slots } else { &job.shared.slots }.clone();
-    let asked = clock::now();
+    let (slots, watch, asked) = (job.shared.slots.clone(), job.watch.clone(), clock::now());
     let work = move || {
         job.watch.excuse(asked.elapsed());
+        job.watch.check()?;
         walk(&job, &queries, reach, &request)
     };
-    slots.run(work).await?
+    watch.within_timeout(slots.run(work)).await??
+}
+
+/// Runs short queries that read no table in a planning slot, so that they do not wait for table scans.
+async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<Outcome, Reason> {
+    let (slots, job, queries) = (job.shared.plan_slots.clone(), job.clone(), queries.clone());
+    let work = move || {
+        let watch = &mut budget(limits::TABLELESS_QUERY_LOOKS_MAX, job.monitor());
+        let queries = queries.iter().map(Plans::without_indexes);
+        answer_all(queries, Partitions::Frozen(&[]), &job, (watch, limits::LOOKUP_BYTES_MAX), rows_max)
+    };
+    Ok(slots.run(work).await?)
 }
 
 /// Answers on frozen views. It blocks.
@@ -70,9 +89,10 @@ fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result
     let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
     let answer = |partitions: Partitions<'_>| {
         let (mut throttle, mut has_calls) = (Throttle::new(), job.shared.board.watch_calls());
-        let watch = &mut || {
+        let mut monitor = job.monitor();
+        let watch = &mut |usage| {
             job.watch.excuse(throttle.long_step(&mut has_calls));
-            job.watch.check()
+            monitor(usage)
         };
         answer_all(
             queries.iter().copied(),
@@ -156,8 +176,8 @@ impl Freezer for Turns<'_> {
     }
 }
 
-fn answers(results: Vec<ResultSet>, age: Duration) -> Vec<Answer> {
-    results.into_iter().map(|rows| Answer::Rows { rows, age }).collect()
+fn answers(results: Vec<(ResultSet, Reservation)>, age: Duration) -> Vec<Answer> {
+    results.into_iter().map(|(rows, memory)| Answer::Rows { rows, age, memory }).collect()
 }
 
 /// The answers of several queries share the memory.
@@ -165,16 +185,20 @@ fn answer_all<'q>(
     queries: impl Iterator<Item = &'q Query>,
     partitions: Partitions<'_>,
     job: &Job,
-    (watch, memory_bytes): (&mut dyn FnMut() -> Result<(), SqlError>, usize),
+    (watch, memory_bytes): (&mut dyn FnMut(Usage) -> Result<(), SqlError>, usize),
     rows_max: usize,
-) -> Result<Vec<ResultSet>, SqlError> {
+) -> Outcome {
     let ring = Some(job.shared.router.ring());
     let mut environment = Environment { parameters: &[], now_us: job.now_us, ring, memory_bytes, watch };
     let answer = |query: &Query| {
         let answer = query.answer(partitions, &mut environment, rows_max)?;
         let bytes: usize = answer.rows.iter().flatten().map(tollgate_sql::Datum::bytes).sum();
         environment.memory_bytes = environment.memory_bytes.saturating_sub(bytes);
-        Ok(answer)
+        // The rows move from the working memory to a reservation that lasts until they are sent.
+        (environment.watch)(Usage::default())?;
+        let mut memory = job.shared.memory_pool.reservation();
+        charge(&mut memory, bytes + size_of_val(&answer.rows[..]))?;
+        Ok((answer, memory))
     };
     queries.map(answer).collect()
 }
@@ -208,7 +232,7 @@ fn freeze(job: &Job, reach: Reach, request: &Request) -> Result<(Views, Duration
     })
 }
 
-type Outcome = Result<Vec<ResultSet>, SqlError>;
+type Outcome = Result<Vec<(ResultSet, Reservation)>, SqlError>;
 
 /// Queries as a transaction that only reads.
 struct Lookup {
@@ -222,7 +246,7 @@ impl Task for Lookup {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         let queries = self.queries.iter().map(|plans| &plans.indexed);
         *self.outcome.lock() = self.job.check_catalog(stores[0].catalog()).and_then(|()| {
-            let watch = &mut budget(limits::STATEMENT_LOOKS_MAX);
+            let watch = &mut budget(limits::STATEMENT_LOOKS_MAX, self.job.monitor());
             answer_all(
                 queries,
                 Partitions::Stores(stores),
@@ -253,9 +277,13 @@ async fn look_up(
     let number = ticket.number();
     let call = async {
         match reach {
-            Reach::All => own::call(router, None, ReadTaskEverywhere { number }).await,
-            Reach::One(partition) => own::call(router, Some(partition), ReadTaskInPartition { number }).await,
-            Reach::None | Reach::Any => own::call(router, Some(0), ReadTaskInPartition { number }).await,
+            Reach::All => own::call_on_executor(router, None, ReadTaskEverywhere { number }).await,
+            Reach::One(partition) => {
+                own::call_on_executor(router, Some(partition), ReadTaskInPartition { number }).await
+            }
+            Reach::None | Reach::Any => {
+                own::call_on_executor(router, Some(0), ReadTaskInPartition { number }).await
+            }
         }
     };
     tokio::time::timeout(job.watch.left(), call).await.map_err(|_| job.watch.timeout())??;

@@ -5,7 +5,7 @@ use crate::{
     security::Denial,
 };
 use std::fmt;
-use tollgate_sql::SqlError;
+use tollgate_sql::{ErrorKind, SqlError};
 
 /// A statement has failed. It has changed nothing, unless a call says that its outcome is unknown.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct Refusal {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Reason {
     #[error(transparent)]
-    Statement(#[from] SqlError),
+    Statement(SqlError),
     #[error("{0}")]
     Denial(Denial),
     /// DDL is refused.
@@ -32,9 +32,19 @@ pub(crate) enum Reason {
     /// Too much else waits, or the work has panicked.
     #[error(transparent)]
     Slot(#[from] SlotError),
-    /// No view of the rows could be had; another node may give one, or this one later.
+    /// No snapshot or no memory is available; a retry may succeed.
     #[error("{0}")]
     Unavailable(String),
+}
+
+impl From<SqlError> for Reason {
+    fn from(error: SqlError) -> Reason {
+        if error.kind == ErrorKind::Busy {
+            Reason::Unavailable(error.message)
+        } else {
+            Reason::Statement(error)
+        }
+    }
 }
 
 impl From<Denial> for Reason {

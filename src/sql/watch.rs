@@ -2,7 +2,11 @@
 //! partition for long enough. It never knows what they do.
 
 use super::Request;
-use crate::{limits, os::clock};
+use crate::{
+    limits,
+    memory_pool::{OutOfMemory, Reservation},
+    os::clock,
+};
 use parking_lot::Mutex;
 use std::{
     sync::{
@@ -11,7 +15,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tollgate_sql::{ErrorKind, SqlError, WORK_PER_WATCH};
+use tollgate_sql::{ErrorKind, SqlError, Usage};
 
 /// Lets another task end a request. Its clones are one.
 #[derive(Clone, Debug, Default)]
@@ -67,6 +71,23 @@ impl Watch {
         if self.left().is_zero() { Err(self.timeout()) } else { Ok(()) }
     }
 
+    /// Awaits read-only work, but not beyond the caller's timeout, even if the work is still queued.
+    pub(super) async fn within_timeout<T>(&self, work: impl Future<Output = T>) -> Result<T, SqlError> {
+        let Some(timeout) = self.timeout else { return Ok(work.await) };
+        tokio::time::timeout(timeout.saturating_sub(self.start.elapsed()), work)
+            .await
+            .map_err(|_| self.timeout())
+    }
+
+    /// Returns a progress callback that enforces the deadline and cancellation, and charges `memory`.
+    pub(super) fn monitor(
+        &self,
+        mut memory: Reservation,
+    ) -> impl FnMut(Usage) -> Result<(), SqlError> + use<> {
+        let watch = self.clone();
+        move |usage| watch.check().and_then(|()| charge(&mut memory, usage.bytes))
+    }
+
     pub(super) fn timeout(&self) -> SqlError {
         let seconds = self.longest().as_secs_f64();
         let message =
@@ -75,13 +96,24 @@ impl Watch {
     }
 }
 
-/// Ends statements that hold partitions once they have looked at about so many rows.
-pub(super) fn budget(rows: usize) -> impl FnMut() -> Result<(), SqlError> {
+/// Resizes a statement's reservation in the node's memory pool.
+pub(super) fn charge(memory: &mut Reservation, bytes: usize) -> Result<(), SqlError> {
+    memory.try_resize(bytes).map_err(|error| {
+        let kind = if matches!(error, OutOfMemory::Busy { .. }) { ErrorKind::Busy } else { ErrorKind::Limit };
+        SqlError::new(kind, error.to_string())
+    })
+}
+
+/// Adds a limit to `monitor` for statements that block others: the work of reading that many rows.
+pub(super) fn budget(
+    rows: usize,
+    mut monitor: impl FnMut(Usage) -> Result<(), SqlError>,
+) -> impl FnMut(Usage) -> Result<(), SqlError> {
     let mut looks = 0;
-    move || {
-        looks += WORK_PER_WATCH;
+    move |usage| {
+        looks += usage.rows;
         if looks <= rows {
-            return Ok(());
+            return monitor(usage);
         }
         let message = format!(
             "a transaction looks at {rows} rows at most, since calls wait meanwhile: narrow it by a key or an index, \

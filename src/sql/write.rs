@@ -16,7 +16,7 @@ use tollgate_procedures::{
     tasks::{RunTaskEverywhere, RunTaskInPartition, Task},
 };
 use tollgate_schema::store::Store;
-use tollgate_sql::{Environment, ErrorKind, SqlError, Transaction, Write};
+use tollgate_sql::{Environment, ErrorKind, SqlError, Transaction, Usage, Write};
 
 /// Times that rows are looked for: each time only at what changed during the time before, so that it is less
 /// and less.
@@ -36,8 +36,8 @@ pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<Answer>, Rea
     let ticket = registry.tasks().put(task);
     let number = ticket.number();
     let counts = match home {
-        Some(_) => own::call(&shared.router, home, RunTaskInPartition { number }).await,
-        None => own::call(&shared.router, None, RunTaskEverywhere { number }).await,
+        Some(_) => own::call_on_executor(&shared.router, home, RunTaskInPartition { number }).await,
+        None => own::call_on_executor(&shared.router, None, RunTaskEverywhere { number }).await,
     };
     shared.views.forget();
     match (counts, error.lock().take()) {
@@ -62,7 +62,7 @@ struct WriteTask {
 }
 
 impl Job {
-    fn environment<'a>(&'a self, watch: &'a mut dyn FnMut() -> Result<(), SqlError>) -> Environment<'a> {
+    fn environment<'a>(&'a self, watch: &'a mut dyn FnMut(Usage) -> Result<(), SqlError>) -> Environment<'a> {
         let ring = Some(self.shared.router.ring());
         Environment {
             parameters: &[],
@@ -85,7 +85,7 @@ impl WriteTask {
             let views = views.map_err(|error| Reason::Unavailable(format!("{error:#}")))?;
             views.iter().try_for_each(|view| job.check_catalog(view.rows.catalog()))?;
             let views = views.into_iter().map(|view| view.rows).collect();
-            if self.transaction.look(views, &mut job.environment(&mut || job.watch.check()))?
+            if self.transaction.look(views, &mut job.environment(&mut job.monitor()))?
                 <= limits::STATEMENT_LOOKS_MAX
             {
                 return Ok(());
@@ -99,7 +99,7 @@ impl WriteTask {
 
 impl Task for WriteTask {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        let watch = &mut budget(limits::TRANSACTION_LOOKS_MAX);
+        let watch = &mut budget(limits::TRANSACTION_LOOKS_MAX, self.job.monitor());
         let counts = self
             .job
             .check_catalog(stores[0].catalog())

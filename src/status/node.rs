@@ -106,11 +106,12 @@ impl Shared {
         let now_ms = clock::wall_us() / 1000;
         let high_watermarks = Arc::new(HighWatermarks::new(config.partitions));
         let exports = Arc::new(ExportFacts::default());
-        let watchdog = Arc::new(Watchdog::new(&config.procedures, registry.clone())?);
         let short_procedures = Arc::new(ShortProcedures::new(&registry.get()));
         let router = Arc::new(CallRouter::new(registry, ring, executors.clone(), config.token_key()?));
         let memory_pool =
             MemoryPool::new(usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes));
+        let watchdog =
+            Arc::new(Watchdog::new(&config.procedures, router.shared_registry(), memory_pool.clone())?);
         let schemas = Arc::new(Schemas::new(&config.schema_registry, router.clone())?);
         let (config, board) = (Arc::new(config), Arc::new(StatusBoard::new(executors.count())));
         let memory = MemoryProvider { config: config.clone(), board: board.clone() };

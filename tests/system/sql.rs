@@ -360,3 +360,22 @@ fn a_query_ends_when_its_time_is_over() {
     let answer = server.sql_within(&format!("SELECT COUNT(*) FROM cards WHERE {conditions}"), 1);
     assert!(answer.contains("after 0.001 seconds because it exceeded the query timeout"), "{answer}");
 }
+
+#[test]
+fn amplifying_statements_are_rejected_and_the_node_keeps_serving() {
+    let mut server = Server::start();
+    server.sql("INSERT INTO cards (card_id, name, cents) VALUES (1, 'A', 0)");
+    let long = ["length(repeat(name, 1000000))"; 200].join(",");
+    let constants = ["repeat('x', 1000000)"; 500].join(",");
+    for (text, error) in [
+        (format!("SELECT {}'1'", "INTERVAL ".repeat(2_900)), "nested too deeply"),
+        (format!("CREATE PROCEDURE p AS SELECT {}1 +{}", "FLOOR(".repeat(40), ")".repeat(40)), "too complex"),
+        ((0..4).map(|n| format!("CREATE PROCEDURE p{n} AS SELECT {constants};")).collect(), "count together"),
+        (format!("UPDATE cards SET cents = greatest({long}) WHERE card_id = 1"), "2000000 rows"),
+        (format!("CREATE UNIQUE INDEX i ON cards (card_id, name || '{}')", "x".repeat(200_000)), "per row"),
+    ] {
+        let answer = server.sql(&text);
+        assert!(answer.contains(error), "{text:.60}: {answer:.300}");
+    }
+    assert!(server.sql("SELECT name FROM cards WHERE card_id = 1").contains("  A"));
+}

@@ -3,8 +3,8 @@
 use super::{Cache, Context, Flow, Reservation, Sink, pass, row_set::RowSet, sort, summary::Amount};
 use crate::{
     Datum, SqlError,
+    budget::{Budget, held_bytes},
     cast::arithmetic,
-    datum::bytes_of,
     error::Result,
     expression::{Expr, Slot},
     plan::{Aggregate, AggregateKind, Node, Subtotal},
@@ -70,7 +70,9 @@ impl Accumulator {
             }
             (_, state, _) => {
                 *state = State::Datum(value.clone());
-                return Ok(value.bytes());
+                // A later minimum or maximum may be longer.
+                let may_grow = matches!(value, Datum::Text(_) | Datum::Binary(_));
+                return Ok(if may_grow { Datum::SMALL_BYTES_MAX } else { 0 });
             }
         }
         Ok(0)
@@ -109,10 +111,10 @@ impl Accumulator {
             State::Rows(cells) => cells.extend_from_slice(row),
             state => *state = State::Rows(row.to_vec()),
         }
-        Ok(bytes_of(row))
+        Ok(held_bytes(row))
     }
 
-    pub(super) fn result(&self, aggregate: &Aggregate) -> Result<Datum> {
+    pub(super) fn result(&self, aggregate: &Aggregate, budget: &mut Budget<'_>) -> Result<Datum> {
         let is_average = aggregate.kind == AggregateKind::Average;
         match (&self.state, aggregate.kind) {
             (_, AggregateKind::Count) => Ok(self.count.into()),
@@ -129,14 +131,18 @@ impl Accumulator {
                 let variance = squares / (self.count - i64::from(is_sample)) as f64;
                 Ok(Datum::Float(if is_root { variance.sqrt() } else { variance }))
             }
-            (State::Rows(cells), _) => aggregate.of_rows(cells),
+            (State::Rows(cells), _) => {
+                let value = aggregate.of_rows(cells, budget)?;
+                budget.spend(cells.len() + value.steps())?;
+                budget.track(&value).map(|()| value)
+            }
             _ => Ok(Datum::Null),
         }
     }
 }
 
 impl Aggregate {
-    fn keeps_rows(&self) -> bool {
+    pub(super) fn keeps_rows(&self) -> bool {
         matches!(self.kind, AggregateKind::Percentile { .. } | AggregateKind::Array | AggregateKind::Text)
     }
 
@@ -155,8 +161,8 @@ impl Aggregate {
         self.order.len() + self.arguments.len()
     }
 
-    fn of_rows(&self, cells: &[Datum]) -> Result<Datum> {
-        let order = sort::order(cells, self.width(), |a, b| sort::compare(&self.order, a, b));
+    fn of_rows(&self, cells: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
+        let order = sort::order(cells, self.width(), &self.order, budget)?;
         let rows: Vec<&[Datum]> =
             order.iter().map(|number| &cells[*number as usize * self.width() + self.order.len()..]).collect();
         match self.kind {
@@ -225,7 +231,10 @@ impl Groups<'_> {
     fn add(&mut self, keys: &[(Slot, Expr)], context: &mut Context<'_>) -> Result<usize> {
         let (group, mut bytes) = match keys {
             [] => (0, 0),
-            [(_, Expr::Slot(slot))] => self.keys.insert(std::slice::from_ref(&context.slots[*slot])),
+            [(_, Expr::Slot(slot))] => {
+                context.budget.spend(context.slots[*slot].steps())?;
+                self.keys.insert(std::slice::from_ref(&context.slots[*slot]))
+            }
             _ => {
                 self.row.clear();
                 context.compute(keys.iter().map(|(_, key)| key), &mut self.row)?;
@@ -233,6 +242,7 @@ impl Groups<'_> {
             }
         };
         let count = self.aggregates.len();
+        context.budget.spend(count)?;
         if bytes > 0 {
             self.accumulators.resize_with((group + 1) * count, Accumulator::default);
             bytes += count * size_of::<Accumulator>();
@@ -253,6 +263,7 @@ impl Groups<'_> {
                 [] if is_plain => accumulator.count += 1,
                 [Expr::Slot(slot)] if is_plain && context.slots[slot].is_null() => {}
                 [Expr::Slot(slot)] if is_plain => {
+                    context.budget.spend(context.slots[slot].steps())?;
                     bytes += accumulator.add_value(aggregate.kind, &context.slots[slot])?
                 }
                 _ => bytes += self.add_to(group, number, context)?,
@@ -305,7 +316,7 @@ pub(super) fn group(
     })?;
     let mut order: Vec<usize> = (0..groups.keys.len().max(keys.is_empty().into())).collect();
     if order.len() <= SORTED_GROUPS_MAX {
-        order.sort_unstable_by_key(|group| groups.keys.row(*group));
+        context.budget.sort(&mut order, |group| groups.keys.row(*group), <[Datum]>::cmp)?;
     }
     let mut emit = |context: &mut Context<'_>| {
         for &group in &order {
@@ -315,9 +326,9 @@ pub(super) fn group(
             for ((slot, aggregate), accumulator) in
                 aggregates.iter().zip(&groups.accumulators[group * aggregates.len()..])
             {
-                context.slots[*slot] = accumulator.result(aggregate)?;
+                context.slots[*slot] = accumulator.result(aggregate, &mut context.budget)?;
             }
-            context.spend(1)?;
+            context.spend(1 + (keys.len() + aggregates.len()) / 8)?;
             pass!(sink(context));
         }
         Ok(Flow::More)

@@ -1,9 +1,10 @@
 //! The values of expressions, with SQL's logic of three values. It never knows where the slots were filled
 //! from.
 
-use super::{Cache, Context, Environment, Flow, Frame, Partitions, row_set::RowSet};
+use super::{Cache, Context, Environment, Flow, Frame, Partitions, Reservation, row_set::RowSet};
 use crate::{
-    Datum, Function, SqlError,
+    Datum, Function, PlanBudget, SqlError, Usage,
+    budget::{STEPS_PER_ROW, held_bytes, steps_of},
     cast::{arithmetic, cast},
     datum::bytes_of,
     error::Result,
@@ -12,23 +13,45 @@ use crate::{
 use smallvec::SmallVec;
 use tollgate_schema::catalog::CompareOp;
 
-/// A function that is given or gives so many bytes has done as much work as for one row.
-const BYTES_PER_ROW: usize = 128;
+/// A function processes this many bytes of its arguments and result in one step.
+const FUNCTION_BYTES_PER_STEP: usize = 4;
 
-/// The value of an expression that reads no slot and no table.
-pub(crate) fn constant(expr: &Expr) -> Result<Datum> {
-    let watch = &mut || Ok(());
-    let mut environment = Environment { parameters: &[], now_us: 0, ring: None, memory_bytes: 0, watch };
-    expr.value(&mut Context::new(Frame::default(), Partitions::Frozen(&[]), &mut environment))
+/// Constant folding gives up beyond this much work or memory.
+const FOLDING_STEPS_MAX: usize = 1 << 20;
+const FOLDING_BYTES_MAX: usize = 4 << 20;
+
+/// Evaluates an expression that reads no slot and no table. Returns `None` if it fails or is expensive.
+pub(crate) fn constant(expr: &Expr, budget: &PlanBudget) -> Result<Option<Datum>> {
+    let mut steps = 0;
+    let watch = &mut |usage: Usage| {
+        steps += usage.rows * STEPS_PER_ROW;
+        if steps > FOLDING_STEPS_MAX { Err(SqlError::value("too expensive to fold")) } else { Ok(()) }
+    };
+    let mut environment =
+        Environment { parameters: &[], now_us: 0, ring: None, memory_bytes: FOLDING_BYTES_MAX, watch };
+    let value = {
+        let context = &mut Context::new(Frame::default(), Partitions::Frozen(&[]), &mut environment);
+        expr.value(context).and_then(|value| context.budget.report().map(|()| value)).ok()
+    };
+    // A function that fails is not charged for the result that it was building.
+    let has_failed_call = value.is_none() && matches!(expr, Expr::Call(..));
+    budget.spend(steps.max(if has_failed_call { FOLDING_STEPS_MAX } else { 0 })).map(|()| value)
 }
 
 impl Expr {
+    /// Evaluates the expression. The charge covers comparing, hashing or copying the value once.
     #[inline]
     pub(crate) fn value(&self, context: &mut Context<'_>) -> Result<Datum> {
-        match self.at_hand(context) {
-            Some(datum) => Ok(datum.clone()),
-            None => self.compute(context),
-        }
+        let datum = match self.at_hand(context) {
+            Some(datum) => datum.clone(),
+            None => {
+                let datum = self.compute(context)?;
+                context.budget.track(&datum)?;
+                datum
+            }
+        };
+        context.budget.spend(datum.steps())?;
+        Ok(datum)
     }
 
     /// The value, if nothing has to be computed for it.
@@ -47,7 +70,11 @@ impl Expr {
             Expr::Arithmetic(op, sides) => {
                 with_both(sides, context, |left, right| arithmetic(*op, left, right))?
             }
-            Expr::Cast(of, to) => cast(of.value(context)?, *to),
+            Expr::Cast(of, to) => {
+                let value = of.value(context)?;
+                context.budget.spend(value.bytes() - size_of::<Datum>())?;
+                cast(value, *to)
+            }
             Expr::Case(parts) => {
                 let (branches, otherwise) = parts.as_chunks::<2>();
                 for [condition, value] in branches {
@@ -98,13 +125,7 @@ impl Expr {
             }
             Expr::IsNull(of) => Some(of.value(context)?.is_null()),
             Expr::Identical(sides) => Some(with_both(sides, context, |left, right| left == right)?),
-            Expr::Any(op, sides) => {
-                let (outcome, work) = with_both(sides, context, |value, array| {
-                    (any(*op, value, array), array.elements().len())
-                })?;
-                context.spend(work / 8)?;
-                outcome
-            }
+            Expr::Any(op, sides) => with_both(sides, context, |value, array| any(*op, value, array))?,
             Expr::In(value, sorted) => {
                 let value = value.value(context)?;
                 among(
@@ -135,7 +156,8 @@ fn with_both<R>(
     with: impl FnOnce(&Datum, &Datum) -> R,
 ) -> Result<R> {
     if let (Some(left), Some(right)) = (sides[0].at_hand(context), sides[1].at_hand(context)) {
-        return Ok(with(left, right));
+        let (steps, outcome) = (left.steps().max(right.steps()), with(left, right));
+        return context.budget.spend(steps).map(|()| outcome);
     }
     Ok(with(&sides[0].value(context)?, &sides[1].value(context)?))
 }
@@ -170,18 +192,20 @@ fn call(function: &Function, arguments: &[Expr], context: &mut Context<'_>) -> R
     if !function.takes_nulls && values.iter().any(Datum::is_null) {
         return Ok(Datum::Null);
     }
-    let value = (function.code)(&values)?;
-    context.spend((bytes_of(&values) + value.bytes()) / BYTES_PER_ROW)?;
+    context.budget.spend(bytes_of(&values) / FUNCTION_BYTES_PER_STEP)?;
+    let value = (function.code)(&values, &mut context.budget)?;
+    context.budget.spend(value.bytes() / FUNCTION_BYTES_PER_STEP)?;
     Ok(value)
 }
 
 impl Subquery {
     /// Whether its cache has the answer for what the outer slots hold now.
-    fn is_cached(&self, context: &Context<'_>) -> bool {
-        let (Cache::Datum(outer, _) | Cache::Set(outer, _)) = &context.caches[self.cache] else {
-            return false;
+    fn is_cached(&self, context: &mut Context<'_>) -> Result<bool> {
+        let (Cache::Datum(outer, _) | Cache::Set(outer, ..)) = &context.caches[self.cache] else {
+            return Ok(false);
         };
-        self.outer.iter().zip(outer).all(|(slot, datum)| context.slots[*slot] == *datum)
+        context.budget.spend(steps_of(outer))?;
+        Ok(self.outer.iter().zip(outer).all(|(slot, datum)| context.slots[*slot] == *datum))
     }
 
     /// Shows the value of each row until `take` has enough. `take` answers the bytes that it keeps.
@@ -189,29 +213,25 @@ impl Subquery {
         &self,
         context: &mut Context<'_>,
         take: &mut dyn FnMut(Datum) -> Result<(usize, Flow)>,
-    ) -> Result<Vec<Datum>> {
-        let mut reservation = super::Reservation::default();
+    ) -> Result<(Vec<Datum>, Reservation)> {
+        let mut reservation = Reservation::default();
         self.node.run(context, &mut |context| {
             let (bytes, flow) = take(self.column.map_or(Datum::Null, |slot| context.slots[slot].clone()))?;
             context.reserve(&mut reservation, bytes).map(|()| flow)
         })?;
-        // The answer for the next outer row takes the place of this one.
-        if !self.outer.is_empty() {
-            context.release(&mut reservation);
-        }
-        Ok(self.outer.iter().map(|slot| context.slots[*slot].clone()).collect())
+        Ok((self.outer.iter().map(|slot| context.slots[*slot].clone()).collect(), reservation))
     }
 
     fn answer(&self, usage: SubqueryUse, context: &mut Context<'_>) -> Result<Datum> {
-        if let (true, Cache::Datum(_, answer)) = (self.is_cached(context), &context.caches[self.cache]) {
+        if let (true, Cache::Datum(_, answer)) = (self.is_cached(context)?, &context.caches[self.cache]) {
             return Ok(answer.clone());
         }
         let mut values = SmallVec::<[Datum; 1]>::new();
-        let outer = self.visit(context, &mut |datum| {
+        let (outer, mut reservation) = self.visit(context, &mut |datum| {
             if usage == SubqueryUse::Value && !values.is_empty() {
                 return Err(SqlError::value("a subquery that stands for one value gives more than one row"));
             }
-            let bytes = datum.bytes();
+            let bytes = held_bytes(std::slice::from_ref(&datum));
             values.push(datum);
             Ok((bytes, if usage == SubqueryUse::Exists { Flow::Enough } else { Flow::More }))
         })?;
@@ -220,17 +240,23 @@ impl Subquery {
             SubqueryUse::Value => values.pop().unwrap_or_default(),
             SubqueryUse::Array => Datum::Array(values.into_iter().collect()),
         };
+        context.release(&mut reservation);
+        context.budget.track(&answer)?;
         context.caches[self.cache] = Cache::Datum(outer, answer.clone());
         Ok(answer)
     }
 
     fn set<'c>(&self, context: &'c mut Context<'_>) -> Result<&'c RowSet> {
-        if !self.is_cached(context) {
+        if !self.is_cached(context)? {
+            if let Cache::Set(_, _, mut previous) = std::mem::take(&mut context.caches[self.cache]) {
+                context.release(&mut previous);
+            }
             let mut set = RowSet::new(1);
-            let outer = self.visit(context, &mut |datum| Ok((set.insert(&[datum]).1, Flow::More)))?;
-            context.caches[self.cache] = Cache::Set(outer, set);
+            let (outer, reservation) =
+                self.visit(context, &mut |datum| Ok((set.insert(&[datum]).1, Flow::More)))?;
+            context.caches[self.cache] = Cache::Set(outer, set, reservation);
         }
-        let Cache::Set(_, set) = &context.caches[self.cache] else { unreachable!("it was just made") };
+        let Cache::Set(_, set, _) = &context.caches[self.cache] else { unreachable!("it was just made") };
         Ok(set)
     }
 }

@@ -5,6 +5,7 @@
 mod aggregate;
 mod columns;
 mod evaluate;
+mod masked;
 mod partitions;
 mod row_set;
 pub(crate) mod scan;
@@ -17,7 +18,8 @@ pub(crate) use evaluate::constant;
 pub use partitions::{Freezer, Partitions};
 
 use crate::{
-    Datum, ErrorKind, SqlError,
+    Datum, Usage,
+    budget::{Budget, STEPS_PER_ROW},
     error::Result,
     expression::{Expr, Slot},
     plan::{JoinKind, Node},
@@ -34,14 +36,15 @@ pub struct Environment<'a> {
     pub now_us: i64,
     /// Says where a key is, if the statement sees several partitions.
     pub ring: Option<&'a Ring>,
-    /// About how many bytes it may hold to sort, group and join.
+    /// The approximate limit on its computed values, working memory and buffered result together.
     pub memory_bytes: usize,
-    /// Is called after about [`WORK_PER_WATCH`] rows, and may end the statement with an error.
-    pub watch: &'a mut dyn FnMut() -> Result<()>,
+    /// Receives regular progress reports, and may end the statement with an error.
+    pub watch: &'a mut dyn FnMut(Usage) -> Result<()>,
 }
 
-/// So many rows are looked at between two calls of [`Environment::watch`]; long texts count as several.
-pub const WORK_PER_WATCH: usize = 1_024;
+/// The stack that one node may take with its expressions and the sinks above it. Joins run their inputs
+/// inside each other's sinks, so a statement may need this for each of its nodes.
+const STACK_BYTES: usize = 1 << 20;
 
 /// Whether a sink wants more rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,10 +81,7 @@ pub(crate) struct Context<'a> {
     turn: partitions::Turn,
     ring: Option<&'a Ring>,
     now_us: i64,
-    watch: &'a mut dyn FnMut() -> Result<()>,
-    work_left: usize,
-    bytes: usize,
-    bytes_max: usize,
+    pub(crate) budget: Budget<'a>,
     /// The rounds of all recursions so far.
     rounds: i64,
 }
@@ -93,7 +93,7 @@ enum Cache {
     Empty,
     /// The answer of a subquery, with what its outer slots held.
     Datum(Vec<Datum>, Datum),
-    Set(Vec<Datum>, RowSet),
+    Set(Vec<Datum>, RowSet, Reservation),
     Table(Rc<sets::HashTable>),
     Round(Rc<Vec<Datum>>),
     Amount(summary::Amount),
@@ -123,47 +123,25 @@ impl<'a> Context<'a> {
             turn: partitions::Turn::default(),
             ring: environment.ring,
             now_us: environment.now_us,
-            bytes_max: environment.memory_bytes,
-            watch: environment.watch,
-            work_left: WORK_PER_WATCH,
-            bytes: 0,
+            budget: Budget::new(environment.memory_bytes, environment.watch),
             rounds: 0,
         }
     }
 
     /// Counts work, in rows.
     #[inline]
-    fn spend(&mut self, work: usize) -> Result<()> {
-        if let Some(left) = self.work_left.checked_sub(work) {
-            self.work_left = left;
-            return Ok(());
-        }
-        self.work_left = WORK_PER_WATCH;
-        (self.watch)()
-    }
-
-    /// Counts memory that is held until the statement ends.
-    #[inline]
-    pub(crate) fn hold(&mut self, bytes: usize) -> Result<()> {
-        self.bytes += bytes;
-        if self.bytes > self.bytes_max {
-            let message = format!(
-                "the statement needs more than {} MiB to sort, group, join and answer: narrow it by WHERE or LIMIT",
-                self.bytes_max >> 20
-            );
-            return Err(SqlError::new(ErrorKind::Limit, message));
-        }
-        Ok(())
+    fn spend(&mut self, rows: usize) -> Result<()> {
+        self.budget.spend(rows * STEPS_PER_ROW)
     }
 
     #[inline]
     fn reserve(&mut self, reservation: &mut Reservation, bytes: usize) -> Result<()> {
         reservation.0 += bytes;
-        self.hold(bytes)
+        self.budget.hold(bytes)
     }
 
     fn release(&mut self, reservation: &mut Reservation) {
-        self.bytes -= std::mem::take(&mut reservation.0);
+        self.budget.release(std::mem::take(&mut reservation.0));
     }
 
     /// Appends what the slots hold.
@@ -181,7 +159,7 @@ impl<'a> Context<'a> {
                 (held, _) => *held = datum.clone(),
             }
         }
-        self.spend(1)
+        self.budget.spend(STEPS_PER_ROW.max(slots.len()))
     }
 
     /// Appends the values of the expressions.
@@ -211,6 +189,11 @@ impl<'a> Context<'a> {
 impl Node {
     /// Gives its rows to the sink. Answers `Enough` if the sink did.
     pub(crate) fn run(&self, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
+        context.budget.spend(1)?;
+        stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || self.run_operator(context, sink))
+    }
+
+    fn run_operator(&self, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
         match self {
             Node::Values { rows, slots } => values(rows, slots, context, sink),
             Node::Rows { table, slots } => emit(table.rows.iter(), slots, context, sink),
@@ -226,6 +209,7 @@ impl Node {
                 });
                 emit(rows, slots, context, sink)
             }
+            Node::Scan(scan) if scan.hides_order => masked::run(scan, context, sink),
             Node::Scan(scan) => scan.visit(context, |context, _| sink(context)),
             Node::Filter { input, conditions } => input.run(context, &mut |context| {
                 if context.all_hold(conditions)? { sink(context) } else { Ok(Flow::More) }
@@ -316,6 +300,7 @@ fn partners(
     if has_partner {
         return Ok(if kind == JoinKind::Anti { Flow::More } else { flow });
     }
+    context.budget.spend(nulled.len())?;
     nulled.iter().for_each(|slot| context.slots[*slot] = Datum::Null);
     sink(context)
 }

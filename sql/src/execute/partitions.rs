@@ -131,7 +131,7 @@ pub(super) fn in_turn(
         (context.turn.partition, context.turn.view) = (None, None);
         for cache in caches {
             if let Cache::Table(table) = std::mem::take(&mut context.caches[*cache]) {
-                context.bytes -= table.bytes;
+                context.budget.release(table.bytes);
             }
         }
         pass!(flow);

@@ -1,7 +1,7 @@
 //! Different rows, numbered in the order in which they came. It is what groups, DISTINCT and hash joins stand
 //! on, and never knows which of them asks.
 
-use crate::{Datum, datum::bytes_of};
+use crate::{Datum, budget::held_bytes};
 use rustc_hash::{FxHashMap, FxHasher};
 use std::hash::{Hash, Hasher};
 
@@ -69,6 +69,6 @@ impl RowSet {
             [Datum::Integer(key)] => _ = integers.insert(*key, number as u32),
             _ => _ = others.insert_unique(hash(row), number as u32, hash_of),
         }
-        (number, bytes_of(row) + ENTRY_BYTES)
+        (number, held_bytes(row) + ENTRY_BYTES)
     }
 }

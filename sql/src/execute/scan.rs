@@ -2,12 +2,15 @@
 //! executor only it, `columns` and `summary` know how rows are kept. It never knows what becomes of them.
 
 use super::{
-    Context, Flow, Freezer, Partitions, columns::keep_within, pass, row_set::RowSet, summary::Classes,
+    Context, Flow, Freezer, Partitions, Reservation, columns::keep_within, pass, row_set::RowSet,
+    summary::Classes,
 };
 use crate::{
     Datum, SqlError,
+    budget::{BYTES_PER_STEP, STEPS_PER_ROW},
     cast::arithmetic,
     error::Result,
+    expression::Expr,
     plan::{Load, Path, Placement, Scan},
 };
 use std::ops::{Bound, Range};
@@ -35,6 +38,16 @@ pub(crate) struct StoredRow<'r> {
 trait Visitor: FnMut(&mut Context<'_>, StoredRow<'_>) -> Result<Flow> {}
 
 impl<F: FnMut(&mut Context<'_>, StoredRow<'_>) -> Result<Flow>> Visitor for F {}
+
+/// Evaluates the conditions of a scan for the row in the slots.
+pub(super) trait Filter: Fn(&mut Context<'_>, &[Expr]) -> Result<bool> + Copy {}
+
+impl<F: Fn(&mut Context<'_>, &[Expr]) -> Result<bool> + Copy> Filter for F {}
+
+#[inline(always)]
+fn all_hold(context: &mut Context<'_>, conditions: &[Expr]) -> Result<bool> {
+    context.all_hold(conditions)
+}
 
 impl Load {
     pub(crate) fn read(&self, row: RowRef<'_>) -> Datum {
@@ -141,27 +154,53 @@ impl Scan {
     pub(crate) fn visit(
         &self,
         context: &mut Context<'_>,
+        visit: impl FnMut(&mut Context<'_>, Option<StoredRow<'_>>) -> Result<Flow>,
+    ) -> Result<Flow> {
+        self.visit_where(context, all_hold, visit)
+    }
+
+    /// Like [`Scan::visit`], with another way to evaluate the conditions.
+    #[inline]
+    pub(super) fn visit_where(
+        &self,
+        context: &mut Context<'_>,
+        filter: impl Filter,
         mut visit: impl FnMut(&mut Context<'_>, Option<StoredRow<'_>>) -> Result<Flow>,
     ) -> Result<Flow> {
         let partitions = self.partitions(context)?;
         if matches!(self.placement, Placement::Parts) && partitions.len() > 1 {
-            for row in self.merge_parts(partitions, context)? {
+            let (mut reservation, mut flow) = (Reservation::default(), Flow::More);
+            for row in self.merge_parts(partitions, &mut reservation, context)? {
                 context.spend(1)?;
-                if self.test(context, |load, slot| *slot = row[load.slot - self.first].clone())? {
-                    pass!(visit(context, None));
+                if self.test(context, filter, |load, slot| *slot = row[load.slot - self.first].clone())?
+                    && visit(context, None)? == Flow::Enough
+                {
+                    flow = Flow::Enough;
+                    break;
                 }
             }
-            return Ok(Flow::More);
+            context.release(&mut reservation);
+            return Ok(flow);
         }
         self.find(partitions, context, &mut |context: &mut Context<'_>, stored: StoredRow<'_>| {
-            if self.passes(stored.row, context)? { visit(context, Some(stored)) } else { Ok(Flow::More) }
+            if self.passes_where(stored.row, context, filter)? {
+                visit(context, Some(stored))
+            } else {
+                Ok(Flow::More)
+            }
         })
     }
 
     /// Whether a row passes the conditions. If so, its columns are in their slots.
     #[inline(always)]
     pub(crate) fn passes(&self, row: RowRef<'_>, context: &mut Context<'_>) -> Result<bool> {
-        context.spend(1)?;
+        self.passes_where(row, context, all_hold)
+    }
+
+    #[inline(always)]
+    fn passes_where(&self, row: RowRef<'_>, context: &mut Context<'_>, filter: impl Filter) -> Result<bool> {
+        let columns = self.ranges.len() + self.early.len() + self.late.len();
+        context.budget.spend(STEPS_PER_ROW.max(columns))?;
         if !self
             .ranges
             .iter()
@@ -171,31 +210,44 @@ impl Scan {
         }
         self.test(
             context,
+            filter,
             #[inline(always)]
             |load, slot| load.read_into(row, slot),
         )
     }
 
     #[inline(always)]
-    fn test(&self, context: &mut Context<'_>, read: impl Fn(&Load, &mut Datum)) -> Result<bool> {
+    fn test(
+        &self,
+        context: &mut Context<'_>,
+        filter: impl Filter,
+        read: impl Fn(&Load, &mut Datum),
+    ) -> Result<bool> {
         if !self.conditions.is_empty() {
-            self.load(&self.early, context, &read);
-            if !context.all_hold(&self.conditions)? {
+            self.load(&self.early, context, &read)?;
+            if !filter(context, &self.conditions)? {
                 return Ok(false);
             }
         }
-        self.load(&self.late, context, &read);
+        self.load(&self.late, context, &read)?;
         Ok(true)
     }
 
     #[inline(always)]
-    fn load(&self, loads: &[Load], context: &mut Context<'_>, read: &impl Fn(&Load, &mut Datum)) {
+    fn load(
+        &self,
+        loads: &[Load],
+        context: &mut Context<'_>,
+        read: &impl Fn(&Load, &mut Datum),
+    ) -> Result<()> {
         for load in loads {
             read(load, &mut context.slots[load.slot]);
+            context.budget.track(&context.slots[load.slot])?;
         }
         if let Some(mask) = &self.mask {
             self.hide(mask, loads, context);
         }
+        Ok(())
     }
 
     /// Conditions, groups and orders see no more of a personal column than the caller may, so they tell him
@@ -236,13 +288,15 @@ impl Scan {
         let Some(list) = self.access.list else {
             return self.look_up(&Datum::Null, partitions, context, visit);
         };
-        let mut values = self.access.keys[list].0.value(context)?.elements().to_vec();
-        values.sort_unstable();
+        let array = self.access.keys[list].0.value(context)?;
+        let (mut values, mut reservation) = (Vec::from_iter(array.elements()), Reservation::default());
+        context.reserve(&mut reservation, size_of_val(&values[..]))?;
+        context.budget.sort(&mut values, |value| std::slice::from_ref(*value), <[Datum]>::cmp)?;
         values.dedup();
-        for value in &values {
-            pass!(self.look_up(value, partitions.clone(), context, visit));
-        }
-        Ok(Flow::More)
+        let mut flows = values.iter().map(|value| self.look_up(value, partitions.clone(), context, visit));
+        let flow = flows.find(|flow| !matches!(flow, Ok(Flow::More))).unwrap_or(Ok(Flow::More));
+        context.release(&mut reservation);
+        flow
     }
 
     fn walk(&self, partition: usize, context: &mut Context<'_>, visit: &mut impl Visitor) -> Result<Flow> {
@@ -286,6 +340,8 @@ impl Scan {
         let (mut classes, mut numbers) = (self.summary.as_ref().map(Classes::new), Vec::new());
         let mut take = |rows: &mut Vec<RowRef<'_>>| {
             let count = rows.len();
+            let subtotals = self.summary.as_ref().map_or(0, |summary| summary.subtotals.len());
+            context.budget.spend(count * (self.ranges.len() + subtotals))?;
             keep_within(&self.ranges, rows, &mut numbers);
             // A row that is shown counts then.
             context.spend(count - if classes.is_some() { 0 } else { rows.len() })?;
@@ -295,6 +351,7 @@ impl Scan {
                 }
                 return Ok(Flow::More);
             };
+            context.budget.spend(rows.iter().map(|row| row.tail.len()).sum::<usize>() / BYTES_PER_STEP)?;
             classes.add(rows);
             if classes.is_full() { classes.give(context, &mut visit) } else { Ok(Flow::More) }
         };
@@ -367,7 +424,7 @@ impl Scan {
         key: &[u8],
         context: &mut Context<'_>,
     ) -> Result<Box<dyn Iterator<Item = RowCow<'s>> + 's>> {
-        let mut bound = |bound: &Option<(crate::expression::Expr, Type)>| {
+        let mut bound = |bound: &Option<(Expr, Type)>| {
             bound
                 .as_ref()
                 .map(|(expr, column_type)| expr.value(context).map(|value| (value, *column_type)))
@@ -401,7 +458,12 @@ impl Scan {
 
     /// The rows of a view that does not group by the partitioning column, of whose groups each partition has
     /// a part.
-    fn merge_parts(&self, partitions: Range<usize>, context: &mut Context<'_>) -> Result<Vec<Vec<Datum>>> {
+    fn merge_parts(
+        &self,
+        partitions: Range<usize>,
+        reservation: &mut Reservation,
+        context: &mut Context<'_>,
+    ) -> Result<Vec<Vec<Datum>>> {
         let catalog = context.partitions.catalog();
         let table = catalog.table(self.table);
         let TableKind::View(view) = &table.kind else { unreachable!("only a view is in parts") };
@@ -423,6 +485,7 @@ impl Scan {
         let (mut keys, mut rows) = (RowSet::new(groups), Vec::<Vec<Datum>>::new());
         self.find(partitions, context, &mut |context: &mut Context<'_>, stored: StoredRow<'_>| {
             let part: Vec<Datum> = self.columns.iter().map(|load| load.read(stored.row)).collect();
+            part.iter().try_for_each(|datum| context.budget.track(datum))?;
             let (number, bytes) = keys.insert(&part[..groups]);
             match rows.get_mut(number) {
                 Some(whole) => {
@@ -433,12 +496,7 @@ impl Scan {
                     }
                 }
                 None => {
-                    // A lookup has few parts, and may be repeated for each row of a join.
-                    context.hold(if self.access.path == Path::Walk {
-                        bytes + crate::datum::bytes_of(&part)
-                    } else {
-                        0
-                    })?;
+                    context.reserve(reservation, bytes + crate::budget::held_bytes(&part))?;
                     rows.push(part);
                 }
             }

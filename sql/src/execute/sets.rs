@@ -4,7 +4,7 @@
 use super::{Cache, Context, Flow, Reservation, Sink, pass, row_set::RowSet};
 use crate::{
     Datum, ErrorKind, SqlError,
-    datum::bytes_of,
+    budget::held_bytes,
     error::Result,
     expression::{Expr, Slot},
     limits::ROUNDS_MAX,
@@ -68,9 +68,9 @@ impl HashTable {
             }
             table.next.push(0);
             context.save(carried, &mut table.cells);
-            let bytes = bytes + bytes_of(&table.cells[start..]) + 12;
+            let bytes = bytes + held_bytes(&table.cells[start..]) + 12;
             table.bytes += bytes;
-            context.hold(bytes).map(|()| Flow::More)
+            context.budget.hold(bytes).map(|()| Flow::More)
         })?;
         Ok(table)
     }
@@ -83,6 +83,9 @@ impl HashTable {
         context: &mut Context<'_>,
         sink: Sink<'_>,
     ) -> Result<Flow> {
+        context
+            .budget
+            .spend(probes.first().and_then(|probe| probe.at_hand(context)).map_or(0, Datum::steps))?;
         let found = match probes.first().and_then(|probe| probe.at_hand(context)) {
             Some(key) if probes.len() == 1 => self.keys.find(std::slice::from_ref(key)),
             _ => self.keys.find(
@@ -171,10 +174,11 @@ pub(super) fn recursion(
                 cells.truncate(start);
                 return Ok(Flow::More);
             }
-            context.reserve(&mut reservation, bytes_of(&cells[start..]))?;
+            context.reserve(&mut reservation, held_bytes(&cells[start..]) * if is_all { 1 } else { 2 })?;
             sink(context)
         })?;
         if flow == Flow::Enough || cells.is_empty() {
+            context.caches[round.cache] = Cache::Empty;
             context.release(&mut reservation);
             return Ok(flow);
         }

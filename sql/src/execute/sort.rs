@@ -4,7 +4,7 @@
 use super::{Context, Flow, Reservation, Sink, emit};
 use crate::{
     Datum, SqlError,
-    datum::bytes_of,
+    budget::{Budget, held_bytes},
     error::Result,
     expression::{Expr, Slot},
     plan::{Node, SortKey},
@@ -45,11 +45,16 @@ pub(super) fn range(offset: &Expr, limit: &Expr, context: &mut Context<'_>) -> R
 pub(super) fn order(
     cells: &[Datum],
     width: usize,
-    compare: impl Fn(&[Datum], &[Datum]) -> Ordering,
-) -> Vec<u32> {
+    keys: &[SortKey],
+    budget: &mut Budget<'_>,
+) -> Result<Vec<u32>> {
     let mut numbers: Vec<u32> = (0..(cells.len() / width) as u32).collect();
-    numbers.sort_by(|a, b| compare(&cells[*a as usize * width..], &cells[*b as usize * width..]));
-    numbers
+    budget.sort(
+        &mut numbers,
+        |number| &cells[*number as usize * width..][..keys.len()],
+        |a, b| compare(keys, a, b),
+    )?;
+    Ok(numbers)
 }
 
 pub(super) fn run(
@@ -79,18 +84,18 @@ pub(super) fn run(
             return Ok(Flow::More);
         }
         context.save(carried, &mut cells);
-        context.reserve(&mut reservation, bytes_of(&cells[start..]))?;
+        context.reserve(&mut reservation, held_bytes(&cells[start..]))?;
         if cells.len() >= most {
-            let best = order(&cells, width, |a, b| compare(keys, a, b)).into_iter().take(range.end);
+            let best = order(&cells, width, keys, &mut context.budget)?.into_iter().take(range.end);
             cells = best.flat_map(|number| &cells[number as usize * width..][..width]).cloned().collect();
             last = Some(cells.len() - width);
             context.release(&mut reservation);
-            context.reserve(&mut reservation, bytes_of(&cells))?;
+            context.reserve(&mut reservation, held_bytes(&cells))?;
         }
         Ok(Flow::More)
     })?;
     let wanted =
-        order(&cells, width, |a, b| compare(keys, a, b)).into_iter().take(range.end).skip(range.start);
+        order(&cells, width, keys, &mut context.budget)?.into_iter().take(range.end).skip(range.start);
     let flow =
         emit(wanted.map(|number| &cells[number as usize * width + keys.len()..]), carried, context, sink);
     context.release(&mut reservation);

@@ -20,6 +20,9 @@ const CLASSES_MAX: usize = if cfg!(test) { 5 } else { 1 << 17 };
 /// The same with so many bytes in the first rows of the classes.
 const FIRSTS_BYTES_MAX: usize = 16 << 20;
 
+/// The same with this many subtotals in all classes together.
+const AMOUNTS_MAX: usize = 1 << 19;
+
 /// The amounts of so many classes stay in the processor's cache.
 const CLASSES_NEAR: usize = 1 << 12;
 
@@ -154,7 +157,9 @@ impl<'p> Classes<'p> {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.firsts.len() >= CLASSES_MAX || self.firsts_bytes.len() >= FIRSTS_BYTES_MAX
+        self.firsts.len() >= CLASSES_MAX
+            || self.firsts_bytes.len() >= FIRSTS_BYTES_MAX
+            || self.firsts.len() * self.amounts.len() >= AMOUNTS_MAX
     }
 
     /// Shows a row of each class, with its subtotals in their caches, and forgets all.

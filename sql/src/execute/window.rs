@@ -4,8 +4,8 @@
 use super::{Context, Flow, Reservation, Sink, aggregate::Accumulator, pass, row_set::RowSet, sort};
 use crate::{
     Datum, SqlError,
+    budget::{held_bytes, steps_of},
     cast::arithmetic,
-    datum::bytes_of,
     error::Result,
     expression::Slot,
     plan::{Aggregate, FrameBound, Node, Window, WindowFunction},
@@ -52,16 +52,23 @@ impl Window {
                 cells.push(Datum::Null);
                 cells[start + self.order.len()] = aggregate.read(context, &mut cells)?.into();
                 cells.resize(start + start_of_carried, Datum::Null);
+                if aggregate.keeps_rows() {
+                    context.reserve(&mut reservation, held_bytes(&cells[start..]))?;
+                }
             }
             context.save(carried, &mut cells);
-            context.reserve(&mut reservation, bytes + bytes_of(&cells[start..]) + 8).map(|()| Flow::More)
+            context.reserve(&mut reservation, bytes + held_bytes(&cells[start..]) + 8).map(|()| Flow::More)
         })?;
         numbers.sort_unstable();
         let mut emit = |context: &mut Context<'_>| {
             for numbers in numbers.chunk_by(|a, b| a.0 == b.0) {
                 let mut rows: Vec<_> =
                     numbers.iter().map(|(_, row)| &cells[*row as usize * width..][..width]).collect();
-                rows.sort_by(|a, b| sort::compare(&self.order, a, b));
+                context.budget.sort(
+                    &mut rows,
+                    |&row| &row[..self.order.len()],
+                    |a, b| sort::compare(&self.order, a, b),
+                )?;
                 let mut partition =
                     Partition { window: self, rows, peers: 0..0, runs: 0, accumulator: Default::default() };
                 for at in 0..numbers.len() {
@@ -87,8 +94,16 @@ impl<'p> Partition<'p> {
     fn value(&mut self, at: usize, context: &mut Context<'_>) -> Result<Datum> {
         let (window, count) = (self.window, self.rows.len());
         if at == self.peers.end {
-            let is_peer = |row: &&&[Datum]| sort::compare(&window.order, row, self.rows[at]).is_eq();
-            self.peers = at..at + self.rows[at..].iter().take_while(is_peer).count();
+            self.peers = at..at + 1;
+            while self
+                .rows
+                .get(self.peers.end)
+                .is_some_and(|row| sort::compare(&window.order, row, self.rows[at]).is_eq())
+            {
+                context.budget.spend(steps_of(&self.rows[at][..window.order.len()]))?;
+                self.peers.end += 1;
+            }
+            context.budget.spend(steps_of(&self.rows[at][..window.order.len()]))?;
             self.runs += 1;
         }
         let arguments = &self.arguments(at)[..window.arguments.len()];
@@ -130,13 +145,13 @@ impl<'p> Partition<'p> {
         }
         for at in self.accumulator.0.end..frame.end {
             if let [Datum::Boolean(true), row @ ..] = self.arguments(at) {
+                context.budget.spend(steps_of(&row[..aggregate.width()]))?;
                 self.accumulator.1.add(aggregate, &row[..aggregate.width()])?;
             }
             context.spend(1)?;
         }
         self.accumulator.0.end = frame.end;
-        let result = self.accumulator.1.result(aggregate)?;
-        context.spend(result.elements().len() + result.as_str().len() / 64).map(|()| result)
+        self.accumulator.1.result(aggregate, &mut context.budget)
     }
 
     fn frame(&self, at: usize) -> Result<Range<usize>> {

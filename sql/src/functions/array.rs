@@ -1,8 +1,9 @@
 //! Functions of arrays, whose elements count from 1, and the built-in functions that give rows.
 
-use super::{Entry, text::join};
+use super::{Entry, MeteredEntry, text::join};
 use crate::{
-    Column, Datum, Interval, RowIterator, SqlError, SqlType, TableFunction, cast::arithmetic, error::Result,
+    Column, Datum, Interval, RowIterator, SqlError, SqlType, TableFunction, budget::check_array,
+    cast::arithmetic, error::Result,
 };
 use tollgate_schema::{types::VALUE_BYTES_MAX, value::ArithmeticOp};
 
@@ -35,11 +36,18 @@ pub(super) const ENTRIES: &[Entry] = &[
         Ok(a[0].elements().iter().position(|element| *element == a[1]).map(|place| place as i64 + 1).into())
     }),
     ("array_to_string", "array, text -> text", |a| join(a[0].elements(), a[1].as_str())),
-    ("string_to_array", "text, text -> text[]", |a| {
-        let parts = a[0].as_str().split(a[1].as_str()).filter(|_| !a[0].as_str().is_empty());
-        Ok(Datum::Array(parts.map(Datum::text).collect()))
-    }),
 ];
+
+pub(super) const METERED: &[MeteredEntry] = &[("string_to_array", "text, text -> text[]", |a, budget| {
+    let parts = a[0].as_str().split(a[1].as_str()).filter(|_| !a[0].as_str().is_empty());
+    let mut elements = Vec::new();
+    for part in parts {
+        budget.spend(8)?;
+        elements.push(Datum::text(part));
+        check_array(size_of_val(&elements[..]))?;
+    }
+    Ok(Datum::Array(elements.into()))
+})];
 
 /// An empty array has no bounds, and none has a second dimension.
 fn bound(arguments: &[Datum], bound: i64) -> Datum {

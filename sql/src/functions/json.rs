@@ -1,27 +1,30 @@
 //! VoltDB's functions of texts that are JSON. A path is like `a.b[2].c`; the index -1 is the last one.
 
-use super::{Entry, text::text};
-use crate::{Datum, SqlError, error::Result};
+use super::{
+    MeteredEntry,
+    text::{check_length, text},
+};
+use crate::{Datum, SqlError, budget::Budget, error::Result};
 use serde_json::Value as Json;
 
-pub(super) const ENTRIES: &[Entry] = &[
-    ("field", "text, text -> text", |a| {
-        let document = document(&a[0])?;
+pub(super) const METERED: &[MeteredEntry] = &[
+    ("field", "text, text -> text", |a, budget| {
+        let document = document(&a[0], budget)?;
         shown(path(a[1].as_str())?.into_iter().try_fold(&document, |json, step| match step {
             Step::Field(name) => json.get(name),
             Step::Last => json.as_array()?.last(),
             Step::Index(index) => json.get(index),
         }))
     }),
-    ("array_element", "text, bigint -> text", |a| {
-        shown(document(&a[0])?.get(usize::try_from(a[1].integer()).unwrap_or(usize::MAX)))
+    ("array_element", "text, bigint -> text", |a, budget| {
+        shown(document(&a[0], budget)?.get(usize::try_from(a[1].integer()).unwrap_or(usize::MAX)))
     }),
-    ("array_length", "text -> bigint", |a| {
-        Ok(document(&a[0])?.as_array().map(|array| array.len() as i64).into())
+    ("array_length", "text -> bigint", |a, budget| {
+        Ok(document(&a[0], budget)?.as_array().map(|array| array.len() as i64).into())
     }),
-    ("set_field", "text, text, text -> text", |a| {
-        let mut whole = document(&a[0])?;
-        let new = document(&a[2])?;
+    ("set_field", "text, text, text -> text", |a, budget| {
+        let mut whole = document(&a[0], budget)?;
+        let new = document(&a[2], budget)?;
         if let Some(place) = path(a[1].as_str())?.into_iter().try_fold(&mut whole, place) {
             *place = new;
         }
@@ -40,10 +43,21 @@ enum Step<'a> {
 }
 
 /// An empty text has no fields.
-fn document(datum: &Datum) -> Result<Json> {
+fn document(datum: &Datum, budget: &mut Budget<'_>) -> Result<Json> {
     if datum.as_str().is_empty() {
         return Ok(Json::Null);
     }
+    check_length(datum.as_str().len())?;
+    // The tree is dropped when the function returns, but it has to fit. A container allocates four values.
+    let values = |byte| match byte {
+        b'[' | b'{' => 4,
+        b',' | b':' => 1,
+        _ => 0,
+    };
+    let bytes = datum.as_str().bytes().map(values).sum::<usize>() * size_of::<Json>();
+    budget.hold(bytes)?;
+    budget.release(bytes);
+    budget.spend(datum.as_str().len())?;
     serde_json::from_str(datum.as_str())
         .map_err(|error| SqlError::value(format!("a text is no JSON: {error}")))
 }
@@ -51,6 +65,7 @@ fn document(datum: &Datum) -> Result<Json> {
 fn path(text: &str) -> Result<Vec<Step<'_>>> {
     let wrong =
         || SqlError::value(format!("'{text:.40}' is no path; write a.b[2].c, with indexes to {INDEX_MAX}"));
+    check_length(text.len())?;
     let mut steps = Vec::new();
     for part in text.split('.') {
         let mut pieces = part.split('[');

@@ -6,21 +6,30 @@ mod array;
 mod json;
 mod number;
 mod pattern;
+mod regex;
 mod text;
 pub(crate) mod time;
 
 pub(crate) use array::table_function;
+pub(crate) use text::check_length;
 
-use crate::{Datum, SqlType, error::Result};
+use crate::{Datum, SqlType, budget::Budget, error::Result};
 use std::{fmt, sync::Arc};
 
-type Code = dyn Fn(&[Datum]) -> Result<Datum> + Send + Sync;
+type Code = dyn Fn(&[Datum], &mut Budget<'_>) -> Result<Datum> + Send + Sync;
 
 /// A built-in function: its names between blanks, its signature as [`Function::new`] reads it, and its code.
 type Entry = (&'static str, &'static str, fn(&[Datum]) -> Result<Datum>);
 
-const ENTRIES: [&[Entry]; 6] =
-    [number::ENTRIES, text::ENTRIES, pattern::ENTRIES, time::ENTRIES, json::ENTRIES, array::ENTRIES];
+/// A built-in function that charges the budget itself. The others are charged by the size of their arguments
+/// and result, so their work must be proportional to that.
+type MeteredEntry = (&'static str, &'static str, fn(&[Datum], &mut Budget<'_>) -> Result<Datum>);
+
+const ENTRIES: [&[Entry]; 4] = [number::ENTRIES, text::ENTRIES, time::ENTRIES, array::ENTRIES];
+const METERED: [&[MeteredEntry]; 4] = [pattern::METERED, time::METERED, json::METERED, array::METERED];
+
+/// The cost of calling a function of an extension, which typically searches the catalog.
+const EXTENSION_STEPS: usize = 2_048;
 
 /// A function that gives one value.
 #[derive(Clone)]
@@ -65,6 +74,20 @@ impl Function {
         name: &str,
         signature: &str,
         code: impl Fn(&[Datum]) -> Result<Datum> + Send + Sync + 'static,
+    ) -> Function {
+        Function::metered(name, signature, move |arguments, budget| {
+            budget.spend(EXTENSION_STEPS + crate::datum::bytes_of(arguments))?;
+            arguments.iter().try_for_each(|argument| check_length(argument.as_str().len()))?;
+            let value = code(arguments)?;
+            check_length(value.as_str().len()).map(|()| value)
+        })
+    }
+
+    /// Creates a function that charges any work beyond reading its arguments and writing its result.
+    pub(crate) fn metered(
+        name: &str,
+        signature: &str,
+        code: impl Fn(&[Datum], &mut Budget<'_>) -> Result<Datum> + Send + Sync + 'static,
     ) -> Function {
         let takes_nulls = signature.contains("=>");
         let (taken, given) = signature.split_once(if takes_nulls { "=>" } else { "->" }).expect("an arrow");
@@ -130,14 +153,27 @@ impl fmt::Debug for Function {
 
 /// The built-in functions of a name in lower case.
 pub(crate) fn named(name: &str) -> impl Iterator<Item = Function> {
-    let entries =
-        ENTRIES.into_iter().flatten().filter(move |entry| entry.0.split(' ').any(|known| known == name));
-    entries.map(move |(_, signature, code)| Function::new(name, signature, *code))
+    matching(move |names| names.split(' ').find(|known| *known == name))
+}
+
+/// Returns the built-in functions for which `pick` chooses one of their names.
+fn matching(pick: impl Fn(&'static str) -> Option<&'static str> + Copy) -> impl Iterator<Item = Function> {
+    let plain = ENTRIES.into_iter().flatten().filter_map(move |&(names, signature, code)| {
+        Some(Function::metered(pick(names)?, signature, move |arguments, _| code(arguments)))
+    });
+    let metered = METERED.into_iter().flatten();
+    plain.chain(
+        metered.filter_map(move |&(names, signature, code)| {
+            Some(Function::metered(pick(names)?, signature, code))
+        }),
+    )
 }
 
 /// The names of the built-in functions that give one value, in lower case.
 pub(crate) fn function_names() -> impl Iterator<Item = &'static str> {
-    ENTRIES.into_iter().flatten().flat_map(|entry| entry.0.split(' ')).filter(|name| !name.starts_with('_'))
+    let plain = ENTRIES.into_iter().flatten().map(|entry| entry.0);
+    let names = plain.chain(METERED.into_iter().flatten().map(|entry| entry.0));
+    names.flat_map(|names| names.split(' ')).filter(|name| !name.starts_with('_'))
 }
 
 #[cfg(test)]
@@ -160,7 +196,7 @@ mod tests {
         data.push(Datum::Interval(Interval { months: i32::MIN, micros: i64::MIN }));
         data.push(Datum::Array([Datum::Null, Datum::Integer(1)].into()));
         let mut random = SmallRng::seed_from_u64(1);
-        for function in ENTRIES.into_iter().flatten().map(|entry| Function::new(entry.0, entry.1, entry.2)) {
+        for function in matching(Some) {
             for _ in 0..300 {
                 let count = random.random_range(function.counts.0..=function.parameters.len());
                 let argument = |position| {
@@ -176,7 +212,7 @@ mod tests {
                     }
                 };
                 if let Some(arguments) = (0..count).map(argument).collect::<Option<Vec<_>>>() {
-                    drop((function.code)(&arguments));
+                    drop((function.code)(&arguments, &mut Budget::new(usize::MAX, &mut |_| Ok(()))));
                 }
             }
         }

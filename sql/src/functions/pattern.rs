@@ -1,58 +1,55 @@
-//! Texts against patterns: LIKE, and regular expressions, whose time is linear in the text.
+//! Pattern matching functions: LIKE and regular expressions.
 
 use super::{
-    Entry,
+    MeteredEntry,
+    regex::Regex,
     text::{check_length, text},
 };
-use crate::{Datum, ErrorKind, SqlError, error::Result};
-use regex::{Regex, RegexBuilder};
-use std::{cell::RefCell, collections::VecDeque, rc::Rc};
+use crate::{Datum, ErrorKind, SqlError, budget::Budget, error::Result};
+use std::rc::Rc;
 
-pub(super) const ENTRIES: &[Entry] = &[
-    ("_like", "text, text, text -> boolean", |a| like_of(a[0].as_str(), a[1].as_str(), &a[2])),
-    ("_ilike", "text, text, text -> boolean", |a| {
-        like_of(&a[0].as_str().to_lowercase(), &a[1].as_str().to_lowercase(), &a[2])
+pub(super) const METERED: &[MeteredEntry] = &[
+    ("_like", "text, text, text -> boolean", |a, budget| {
+        like_of(a[0].as_str(), a[1].as_str(), &a[2], budget)
     }),
-    ("regexp_like", "text, text, text? -> boolean", |a| {
-        Ok(regex(&a[1], a.get(2))?.is_match(a[0].as_str()).into())
+    ("_ilike", "text, text, text -> boolean", |a, budget| {
+        like_of(&a[0].as_str().to_lowercase(), &a[1].as_str().to_lowercase(), &a[2], budget)
     }),
-    ("regexp_position", "text, text, text? -> bigint", |a| {
-        let found = regex(&a[1], a.get(2))?.find(a[0].as_str());
-        Ok(found.map_or(0, |found| a[0].as_str()[..found.start()].chars().count() as i64 + 1).into())
+    ("regexp_like", "text, text, text? -> boolean", |a, budget| {
+        Ok(regex(&a[1], a.get(2), budget)?.is_match(a[0].as_str(), budget)?.into())
+    }),
+    ("regexp_position", "text, text, text? -> bigint", |a, budget| {
+        let found = regex(&a[1], a.get(2), budget)?.first(a[0].as_str(), budget)?;
+        Ok(found.map_or(0, |found| a[0].as_str()[..found.whole().start].chars().count() as i64 + 1).into())
     }),
     ("regexp_replace", "text, text, text, text? -> text", replace),
     // PostgreSQL's: what the first parentheses match, or else all that matches.
-    ("substring", "text, text -> text", |a| {
-        let found = regex(&a[1], None)?.captures(a[0].as_str());
-        Ok(found.and_then(|found| Some(found.get(usize::from(found.len() > 1))?.as_str())).into())
+    ("substring", "text, text -> text", |a, budget| {
+        let (whole, regex) = (a[0].as_str(), regex(&a[1], None, budget)?);
+        Ok(regex.first(whole, budget)?.and_then(|found| found.group(regex.has_groups().into(), whole)).into())
     }),
 ];
 
 /// LIKE takes at most the product of the two lengths in steps, and is refused beyond this one.
 const LIKE_STEPS_MAX: usize = 1 << 26;
 
-/// The bytes of a compiled regular expression.
-const REGEX_BYTES_MAX: usize = 1 << 20;
-
-/// So many compiled regular expressions are kept by a thread, for a statement asks for the same at each row.
-const REGEXES_KEPT: usize = 8;
-
-fn like_of(text: &str, pattern: &str, escape: &Datum) -> Result<Datum> {
+fn like_of(text: &str, pattern: &str, escape: &Datum, budget: &mut Budget<'_>) -> Result<Datum> {
     if text.len().saturating_mul(pattern.len()) > LIKE_STEPS_MAX {
         return Err(SqlError::new(
             ErrorKind::Limit,
             "the text and the pattern of LIKE are too long together",
         ));
     }
-    Ok(like(text, pattern, escape.as_str().chars().next()).into())
+    Ok(like(text, pattern, escape.as_str().chars().next(), budget)?.into())
 }
 
 /// Whether the whole text matches: `%` is any run of characters, `_` any one of them.
-fn like(text: &str, pattern: &str, escape: Option<char>) -> bool {
+fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>) -> Result<bool> {
     let (mut text, mut pattern) = (text.chars(), pattern.chars());
     // Where to go on when what follows the last % turns out not to match.
     let mut retry = None;
     loop {
+        budget.spend(1)?;
         let is_match = match pattern.next() {
             Some(letter) if Some(letter) == escape => text.next() == pattern.next().or(escape),
             Some('%') => {
@@ -61,13 +58,13 @@ fn like(text: &str, pattern: &str, escape: Option<char>) -> bool {
             }
             Some('_') => text.next().is_some(),
             Some(letter) => text.next() == Some(letter),
-            None if text.as_str().is_empty() => return true,
+            None if text.as_str().is_empty() => return Ok(true),
             None => false,
         };
         if !is_match {
-            let Some((from, rest)) = &mut retry else { return false };
+            let Some((from, rest)) = &mut retry else { return Ok(false) };
             if from.next().is_none() {
-                return false;
+                return Ok(false);
             }
             (text, pattern) = (from.clone(), rest.clone());
         }
@@ -75,43 +72,26 @@ fn like(text: &str, pattern: &str, escape: Option<char>) -> bool {
 }
 
 /// The flag `i` ignores case.
-fn regex(pattern: &Datum, flags: Option<&Datum>) -> Result<Rc<Regex>> {
-    thread_local!(static KEPT: RefCell<VecDeque<(bool, Rc<Regex>)>> = const { RefCell::new(VecDeque::new()) });
-    let (pattern, ignores_case) = (pattern.as_str(), flags.is_some_and(|flags| flags.as_str().contains('i')));
-    KEPT.with_borrow_mut(|kept| {
-        if let Some((_, regex)) =
-            kept.iter().find(|(case, regex)| *case == ignores_case && regex.as_str() == pattern)
-        {
-            return Ok(regex.clone());
-        }
-        let regex =
-            RegexBuilder::new(pattern).case_insensitive(ignores_case).size_limit(REGEX_BYTES_MAX).build();
-        let regex = Rc::new(regex.map_err(|error| {
-            let error = error.to_string();
-            SqlError::value(format!(
-                "'{pattern:.40}' is no regular expression: {}",
-                error.lines().last().unwrap_or("")
-            ))
-        })?);
-        kept.truncate(REGEXES_KEPT - 1);
-        kept.push_front((ignores_case, regex.clone()));
-        Ok(regex)
-    })
+fn regex(pattern: &Datum, flags: Option<&Datum>, budget: &mut Budget<'_>) -> Result<Rc<Regex>> {
+    Regex::cached(pattern.as_str(), flags.is_some_and(|flags| flags.as_str().contains('i')), budget)
 }
 
 /// Replaces the first match, or all with the flag `g`. `\1` stands for what the first parentheses match.
-fn replace(arguments: &[Datum]) -> Result<Datum> {
-    let (whole, regex) = (arguments[0].as_str(), regex(&arguments[1], arguments.get(3))?);
+fn replace(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
+    let (whole, regex) = (arguments[0].as_str(), regex(&arguments[1], arguments.get(3), budget)?);
     let is_global = arguments.get(3).is_some_and(|flags| flags.as_str().contains('g'));
     let (mut replaced, mut end) = (String::new(), 0);
-    for found in regex.captures_iter(whole).take(if is_global { usize::MAX } else { 1 }) {
-        replaced += &whole[end..found.get_match().start()];
-        end = found.get_match().end();
+    let mut next = regex.first(whole, budget)?;
+    while let Some(found) = next {
+        budget.spend(arguments[2].as_str().len())?;
+        replaced += &whole[end..found.whole().start];
+        end = found.whole().end;
+        next = if is_global { regex.next(whole, end, budget)? } else { None };
         let mut letters = arguments[2].as_str().chars();
         while let Some(letter) = letters.next() {
             match (letter == '\\').then(|| letters.next()).flatten() {
                 Some(digit @ '1'..='9') => {
-                    replaced += found.get(digit as usize - '0' as usize).map_or("", |group| group.as_str());
+                    replaced += found.group(digit as usize - '0' as usize, whole).unwrap_or("");
                 }
                 escaped => replaced.push(escaped.unwrap_or(letter)),
             }
@@ -125,6 +105,10 @@ fn replace(arguments: &[Datum]) -> Result<Datum> {
 mod tests {
     use super::*;
     use rand::{Rng, SeedableRng, rngs::SmallRng};
+
+    fn like(text: &str, pattern: &str, escape: Option<char>) -> bool {
+        super::like(text, pattern, escape, &mut Budget::new(0, &mut |_| Ok(()))).unwrap()
+    }
 
     /// The definition, at exponential cost.
     fn naive(text: &[char], pattern: &[char]) -> bool {

@@ -75,7 +75,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
 ];
 
-pub(super) fn check_length(bytes: usize) -> Result<()> {
+pub(crate) fn check_length(bytes: usize) -> Result<()> {
     if bytes > VALUE_BYTES_MAX as usize {
         return Err(SqlError::value(format!("a text would be longer than {VALUE_BYTES_MAX} bytes")));
     }

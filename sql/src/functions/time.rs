@@ -1,7 +1,7 @@
 //! Functions of moments and intervals. The calendar is that of UTC, unless a zone is named. Nothing here
 //! reads a clock: NOW is the transaction's time.
 
-use super::{Entry, text::text};
+use super::{Entry, MeteredEntry, text::text};
 use crate::{Datum, Interval, SqlError, cast::scale, error::Result};
 use tollgate_schema::{
     catalog::TimeUnit,
@@ -72,9 +72,24 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("min_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(FIRST_US))),
     ("max_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(LAST_US))),
     ("is_valid_timestamp", "timestamp -> boolean", |a| Ok(valid(&a[0]).is_ok().into())),
-    ("timezone", "text, timestamp -> timestamp", |a| in_zone(&a[1], a[0].as_str())),
-    ("format_timestamp", "timestamp, text -> text", |a| text(&in_zone(&a[0], a[1].as_str())?.to_string())),
-    ("to_char", "timestamp, text -> text", to_char),
+];
+
+/// The cost of loading the rules of a time zone.
+const ZONE_STEPS: usize = 1_024;
+
+pub(super) const METERED: &[MeteredEntry] = &[
+    ("timezone", "text, timestamp -> timestamp", |a, budget| {
+        budget.spend(ZONE_STEPS)?;
+        in_zone(&a[1], a[0].as_str())
+    }),
+    ("format_timestamp", "timestamp, text -> text", |a, budget| {
+        budget.spend(ZONE_STEPS)?;
+        text(&in_zone(&a[0], a[1].as_str())?.to_string())
+    }),
+    ("to_char", "timestamp, text -> text", |a, budget| {
+        budget.spend(8 * a[1].as_str().len())?;
+        to_char(a)
+    }),
 ];
 
 /// VoltDB computes with the years from 1583 to 9999.

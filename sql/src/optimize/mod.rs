@@ -106,7 +106,8 @@ impl Optimizer<'_> {
 
     /// Whether the conditions can go past what is computed without leaving a join's key behind.
     fn passes(&self, conditions: &[Expr], computed: &[(Slot, Expr)], runs: Runs) -> bool {
-        let reads = |condition: &Expr| computed.iter().any(|(slot, _)| condition.slots().contains(slot));
+        let written: Slots = computed.iter().map(|(slot, _)| *slot).collect();
+        let reads = |condition: &Expr| !condition.slots().is_disjoint(&written);
         runs == Runs::Once || !conditions.iter().any(reads)
     }
 
@@ -226,10 +227,10 @@ impl Optimizer<'_> {
                 }
             }
         }
-        let mut next = 0;
+        let (mut next, mut known): (_, Slots) = (0, constants.iter().map(|(slot, _)| *slot).collect());
         while let Some((slot, constant)) = constants.get(next).cloned() {
             for (_, other) in pairs.iter().filter(|(one, _)| *one == slot) {
-                if constants.iter().all(|(known, _)| known != other) {
+                if known.insert(*other) {
                     constants.push((*other, constant.clone()));
                     conditions.push(Expr::compare(CompareOp::Equal, Expr::Slot(*other), constant.clone()));
                 }
@@ -248,6 +249,8 @@ impl Optimizer<'_> {
             scan.placement = Placement::Key(key.other.into_owned());
         }
         let (access, fulfilled) = self.access(scan, &conditions);
+        // An index orders rows by its remaining columns, and equal entries by their location.
+        scan.hides_order |= scan.mask.is_some() && matches!(access.path, Path::Index(_));
         scan.access = access;
         let rest = conditions.into_iter().enumerate().filter(|(position, _)| !fulfilled.contains(position));
         for (_, condition) in rest {

@@ -2,7 +2,7 @@
 //! replicated tables and to those that are partitioned by the same key. Its hash tables are smaller then, and
 //! it needs a frozen view of only one partition at a time. It never knows how many partitions there are.
 
-use super::{Optimizer, is_masked};
+use super::Optimizer;
 use crate::{
     expression::{Expr, Slots},
     plan::{Node, Placement, visit_scans},
@@ -39,13 +39,8 @@ impl Optimizer<'_> {
     /// It looks at no subquery: one with partitioned rows leaves the count of scans short.
     fn locality(&self, node: &Node) -> Option<Locality> {
         match node {
-            Node::Scan(scan) if matches!(scan.placement, Placement::All) => {
-                // Keys of different partitions may look the same behind a mask.
-                let column = self
-                    .catalog
-                    .table(scan.table)
-                    .partition_column
-                    .filter(|column| !is_masked(scan, *column));
+            Node::Scan(scan) if matches!(scan.placement, Placement::All) && !scan.hides_order => {
+                let column = self.catalog.table(scan.table).partition_column;
                 let key = column.map(|column| scan.first + column);
                 Some(Locality { keys: key.into_iter().collect(), scans: 1, caches: Vec::new() })
             }

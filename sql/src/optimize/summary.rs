@@ -29,6 +29,7 @@ impl Optimizer<'_> {
         let Node::Group { input, keys, aggregates } = node else { return None };
         let scan = leading_scan(input)?;
         if scan.access.path != Path::Walk
+            || scan.hides_order
             || !matches!(self.catalog.table(scan.table).kind, TableKind::Table(_))
         {
             return None;
@@ -48,7 +49,8 @@ impl Optimizer<'_> {
         }
         let read: Slots = readers.iter().flat_map(|expr| expr.slots()).collect();
         let keys = columns.iter().filter(|load| read.contains(&load.slot)).map(|load| key(*load, &readers));
-        let keys: Vec<SummaryKey> = keys.collect::<Option<_>>()?;
+        // Each key takes at least a byte, so nine are already too many.
+        let keys: Vec<SummaryKey> = keys.take(9).collect::<Option<_>>()?;
         if keys.iter().map(|key| key.bits).sum::<u32>() > u64::BITS {
             return None;
         }

@@ -13,6 +13,9 @@ use sqlparser::ast::{self, Expr as E};
 use std::sync::Arc;
 use tollgate_schema::{catalog::CompareOp, nearest::did_you_mean};
 
+/// The cost of looking a function up by its name.
+const LOOKUP_STEPS: usize = 1_000;
+
 impl<'a> Planner<'a> {
     pub(super) fn call(&mut self, call: &'a ast::Function) -> Result<Typed> {
         let name = split_name(&call.name)?.1.value.to_ascii_lowercase();
@@ -36,6 +39,7 @@ impl<'a> Planner<'a> {
             return Err(SqlError::syntax(format!("{} is no aggregate", name.to_uppercase())));
         }
         let written = arguments(list.map_or(&[], |list| &list.args))?;
+        self.spend(LOOKUP_STEPS)?;
         let candidates = self.candidates(&name);
         let is_unit = |position: usize| {
             candidates.iter().any(|function| {
@@ -83,7 +87,7 @@ impl<'a> Planner<'a> {
             ("decode", 3..) => self.decode(arguments),
             ("greatest" | "least", 1..) => {
                 let ((all, sql_type), is_greatest) = (self.unify(arguments, "compare")?, name == "greatest");
-                let extreme = Function::new(name, "any... => any", move |all| {
+                let extreme = Function::metered(name, "any... => any", move |all, _| {
                     let values = all.iter().filter(|datum| !datum.is_null());
                     Ok(if is_greatest { values.max() } else { values.min() }.cloned().unwrap_or_default())
                 });
@@ -199,6 +203,7 @@ impl<'a> Planner<'a> {
     /// Calls the first function of that name that takes the arguments, and best one that takes what stands in
     /// quotes as a text.
     pub(super) fn apply(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed> {
+        self.spend(LOOKUP_STEPS)?;
         let candidates = self.candidates(name);
         if candidates.is_empty() {
             let hint = did_you_mean(name, functions::function_names());
@@ -266,7 +271,7 @@ impl<'a> Planner<'a> {
             return Ok(Expr::Literal(Datum::Integer(unit_of(&word)? as i64)));
         }
         let find = |word: &[Datum]| Ok(Datum::Integer(time::find_unit(word[0].as_str())? as i64));
-        let find = Function::new("unit", "text -> bigint", find);
+        let find = Function::metered("unit", "text -> bigint", move |word, _| find(word));
         Ok(Expr::Call(Arc::new(find), vec![self.convert(word, SqlType::Text)?]))
     }
 

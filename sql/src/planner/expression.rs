@@ -3,7 +3,7 @@
 
 use super::{Field, Planner, Relation, Typed, settled, type_error};
 use crate::{
-    Datum, ErrorKind, SqlError, SqlType,
+    Datum, ErrorKind, PlanBudget, SqlError, SqlType,
     error::Result,
     execute::constant,
     expression::{Expr, Slot, Subquery, SubqueryUse},
@@ -22,6 +22,10 @@ const FOLDED_BYTES_MAX: usize = 1_024;
 impl<'a> Planner<'a> {
     pub(super) fn expr(&mut self, expr: &'a ast::Expr) -> Result<Typed> {
         self.grow(1)?;
+        // Names are resolved by linear search.
+        if !matches!(expr, ast::Expr::Value(_)) {
+            self.spend(self.scopes.iter().map(|scope| scope.fields.len() + scope.aliases.len()).sum())?;
+        }
         let typed = self.deeper(1, |planner| match expr {
             ast::Expr::Nested(inner) | ast::Expr::Collate { expr: inner, .. } => planner.expr(inner),
             ast::Expr::Value(value) => planner.literal(&value.value),
@@ -33,7 +37,7 @@ impl<'a> Planner<'a> {
             ast::Expr::Function(function) => planner.call(function),
             _ => planner.operator(expr),
         });
-        typed.map(folded).map_err(|error| error.at(start_of(expr)))
+        typed.and_then(|typed| folded(typed, &self.state.budget)).map_err(|error| error.at(start_of(expr)))
     }
 
     /// An expression that has to be true, false or NULL.
@@ -58,15 +62,15 @@ impl<'a> Planner<'a> {
 
     pub(super) fn literal(&mut self, value: &ast::Value) -> Result<Typed> {
         use ast::Value as V;
-        Ok(Typed::literal(match value {
+        let datum = match value {
             V::Null => Datum::Null,
             V::Boolean(truth) => Datum::Boolean(*truth),
-            V::Number(digits, _) => number_of(digits)?,
+            V::Number(digits, _) => self.spend(digits.len()).and_then(|()| number_of(digits))?,
             V::SingleQuotedString(text)
             | V::EscapedStringLiteral(text)
             | V::NationalStringLiteral(text)
             | V::UnicodeStringLiteral(text) => Datum::text(text),
-            V::DollarQuotedString(text) => Datum::text(&text.value),
+
             V::HexStringLiteral(digits) => {
                 let bytes = bytes_of_hex(digits)
                     .ok_or_else(|| SqlError::syntax("expected two hexadecimal digits a byte"));
@@ -74,7 +78,8 @@ impl<'a> Planner<'a> {
             }
             V::Placeholder(name) => return self.parameter(name),
             _ => return Err(SqlError::unsupported("this kind of literal")),
-        }))
+        };
+        self.state.budget.hold(datum.bytes()).map(|()| Typed::literal(datum))
     }
 
     fn parameter(&mut self, name: &str) -> Result<Typed> {
@@ -84,9 +89,12 @@ impl<'a> Planner<'a> {
             SqlError::syntax(format!("{name}: parameters are written as ?, or as $1, $2, …"))
         })?;
         let sql_type = self.state.parameters[slot].sql_type;
+        self.spend(self.setting.values.map_or(0, |values| values[slot].steps()))?;
         Ok(match self.setting.values {
             Some(values) if sql_type == SqlType::Unknown => Typed::literal(values[slot].clone()),
-            Some(values) => Typed::new(Expr::Literal(crate::cast(values[slot].clone(), sql_type)?), sql_type),
+            Some(values) => {
+                Typed::new(Expr::Literal(self.cast_literal(values[slot].clone(), sql_type)?), sql_type)
+            }
             None => Typed::new(Expr::Slot(slot), sql_type),
         })
     }
@@ -152,9 +160,15 @@ impl<'a> Planner<'a> {
             return Ok(typed.expr);
         }
         match typed.expr {
-            Expr::Literal(datum) => crate::cast(datum, to).map(Expr::Literal),
+            Expr::Literal(datum) => self.cast_literal(datum, to).map(Expr::Literal),
             expr => Ok(Expr::Cast(Box::new(expr), to)),
         }
+    }
+
+    fn cast_literal(&self, datum: Datum, to: SqlType) -> Result<Datum> {
+        self.spend(datum.bytes())?;
+        let datum = crate::cast(datum, to)?;
+        self.state.budget.hold(datum.bytes()).map(|()| datum)
     }
 
     /// The expressions as ones of one type, and that type. `verb` says what they are for.
@@ -185,12 +199,12 @@ impl<'a> Planner<'a> {
         }
     }
 
-    pub(super) fn subquery(&mut self, node: Node, column: Option<Expr>) -> Arc<Subquery> {
+    pub(super) fn subquery(&mut self, node: Node, column: Option<Expr>) -> Result<Arc<Subquery>> {
         let column = column.map(|expr| (self.slot(), expr));
         let slot = column.as_ref().map(|(slot, _)| *slot);
-        let node = self.finish(node.project(Vec::from_iter(column)), slot.as_slice());
+        let node = self.finish(node.project(Vec::from_iter(column)), slot.as_slice())?;
         let outer = node.outer(self.state.parameters.len()).into_iter().collect();
-        Arc::new(Subquery { node, column: slot, outer, cache: self.cache() })
+        Ok(Arc::new(Subquery { node, column: slot, outer, cache: self.cache() }))
     }
 
     pub(super) fn subquery_value(&mut self, usage: SubqueryUse, query: &'a ast::Query) -> Result<Typed> {
@@ -199,7 +213,7 @@ impl<'a> Planner<'a> {
             return Err(SqlError::unsupported("an array of arrays"));
         }
         let sql_type = if usage == SubqueryUse::Array { sql_type.array() } else { sql_type };
-        Ok(Typed::new(Expr::Subquery(usage, self.subquery(node, Some(expr))), sql_type))
+        Ok(Typed::new(Expr::Subquery(usage, self.subquery(node, Some(expr))?), sql_type))
     }
 }
 
@@ -259,7 +273,7 @@ fn number_of(digits: &str) -> Result<Datum> {
 
 /// Computes now what reads nothing but literals. What fails is left for when it is asked for, which may be
 /// never.
-fn folded(typed: Typed) -> Typed {
+fn folded(typed: Typed, budget: &PlanBudget) -> Result<Typed> {
     let is_small = |datum: &Datum| datum.bytes() <= FOLDED_BYTES_MAX;
     let is_constant =
         matches!(typed.expr, Expr::Arithmetic(..) | Expr::Cast(..) | Expr::Call(..) | Expr::Array(_))
@@ -268,9 +282,9 @@ fn folded(typed: Typed) -> Typed {
                 .operands()
                 .iter()
                 .all(|operand| matches!(operand, Expr::Literal(datum) if is_small(datum)));
-    match is_constant.then(|| constant(&typed.expr)) {
-        Some(Ok(datum)) if is_small(&datum) => Typed { expr: Expr::Literal(datum), ..typed },
-        _ => typed,
+    match is_constant.then(|| constant(&typed.expr, budget)).transpose()?.flatten().filter(is_small) {
+        Some(datum) => budget.hold(datum.bytes()).map(|()| Typed { expr: Expr::Literal(datum), ..typed }),
+        None => Ok(typed),
     }
 }
 

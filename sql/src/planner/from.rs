@@ -12,7 +12,7 @@ use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 use std::sync::Arc;
 use tollgate_schema::{
     catalog::{CompareOp, QueryView, TableId},
-    mask::Mask,
+    mask::{Mask, has_personal_order},
     nearest::did_you_mean,
 };
 
@@ -65,6 +65,13 @@ impl<'a> Planner<'a> {
         constraint: &'a JoinConstraint,
     ) -> Result<Relation> {
         self.count_joins(1)?;
+        // The columns of both sides are copied, and searched for each shared name.
+        let searches = match constraint {
+            JoinConstraint::Using(names) => names.len(),
+            JoinConstraint::Natural => left.fields.len(),
+            JoinConstraint::On(_) | JoinConstraint::None => 0,
+        };
+        self.spend((left.fields.len() + right.fields.len()) * (64 + searches))?;
         let is_in = |field: &Field, others: &[Field]| {
             others.iter().any(|other| !other.is_replaced && other.name == field.name)
         };
@@ -163,7 +170,9 @@ impl<'a> Planner<'a> {
             }
             _ => return Err(SqlError::unsupported("this kind of table")),
         };
-        self.aliased(relation, alias.as_ref())
+        let relation = self.aliased(relation, alias.as_ref())?;
+        let bytes = |field: &Field| size_of::<Field>() + field.table.len() + field.name.len();
+        self.state.budget.hold(relation.fields.iter().map(bytes).sum()).map(|()| relation)
     }
 
     pub(super) fn aliased(
@@ -177,12 +186,11 @@ impl<'a> Planner<'a> {
             let message = format!("{} has {} columns, and more are named", alias.name, relation.fields.len());
             return Err(SqlError::syntax(message).at(alias.name.span));
         }
-        relation.fields.iter_mut().for_each(|field| field.table = self.name_of(&alias.name));
-        relation
-            .fields
-            .iter_mut()
-            .zip(&alias.columns)
-            .for_each(|(field, column)| field.name = self.name_of(&column.name));
+        let table = self.name_of(&alias.name)?;
+        relation.fields.iter_mut().for_each(|field| field.table = table.clone());
+        for (field, column) in relation.fields.iter_mut().zip(&alias.columns) {
+            field.name = self.name_of(&column.name)?;
+        }
         Ok(relation)
     }
 
@@ -208,7 +216,7 @@ impl<'a> Planner<'a> {
         };
         relation.fields.iter_mut().for_each(|field| field.table = name.clone());
         if let Some(alias) = alias.filter(|_| relation.fields.len() == 1 + usize::from(is_numbered)) {
-            relation.fields[0].name = self.name_of(&alias.name);
+            relation.fields[0].name = self.name_of(&alias.name)?;
         }
         Ok(relation)
     }
@@ -236,6 +244,7 @@ impl<'a> Planner<'a> {
             }
             (Err(error), None) => {
                 let table = added().ok_or(error)?;
+                self.state.budget.hold(table.rows.iter().map(|row| crate::datum::bytes_of(row)).sum())?;
                 let field =
                     |column: &crate::Column| Field::new(column.name.clone(), self.slot(), column.sql_type);
                 let fields: Vec<Field> = table.columns.iter().map(field).collect();
@@ -300,6 +309,7 @@ impl<'a> Planner<'a> {
                 first,
                 columns,
                 mask,
+                hides_order: self.setting.masks_personal && has_personal_order(catalog, id),
                 placement,
                 access: Access::WALK,
                 ranges,
@@ -316,9 +326,11 @@ impl<'a> Planner<'a> {
     pub(super) fn query_view(&mut self, view: &QueryView) -> Result<Relation> {
         let in_view =
             |error: SqlError| SqlError { message: format!("view {}: {}", view.name, error.message), ..error };
-        let script = Script::parse(&view.sql).map_err(in_view)?.filter(|script| script.parameters == 0);
-        let Some([crate::script::Syntax { tree: ast::Statement::Query(query), .. }]) =
-            script.as_ref().map(|script| &script.statements[..])
+        let script = Script::parse(&view.sql, &self.state.budget)
+            .map_err(in_view)?
+            .filter(|script| script.parameters == 0);
+        let Some((script, [crate::script::Syntax { tree: ast::Statement::Query(query), .. }])) =
+            script.as_ref().map(|script| (script, &script.statements[..]))
         else {
             return Err(in_view(SqlError::syntax("expected one query without parameters")));
         };
@@ -326,7 +338,7 @@ impl<'a> Planner<'a> {
         let setting =
             super::Setting { conventions: super::Conventions::VoltDb, extension: None, ..*self.setting };
         let mut planner = Planner::new(&setting, std::mem::take(&mut self.state));
-        let relation = planner.query(query);
+        let relation = script.with_stack(|| planner.query(query));
         self.state = planner.state;
         let mut relation = relation.map_err(in_view)?;
         if !view.columns.is_empty() && view.columns.len() != relation.fields.len() {

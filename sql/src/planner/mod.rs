@@ -11,21 +11,27 @@ mod select;
 mod write;
 
 use crate::{
-    Column, Datum, ErrorKind, Extension, Query, Script, SqlError, SqlType, Write,
+    Column, Datum, ErrorKind, Extension, PlanBudget, Query, Script, SqlError, SqlType, Write,
     error::Result,
     execute::Frame,
     explain,
     expression::{Expr, Slot},
-    limits::{DEPTH_MAX, JOINS_MAX, PLAN_SIZE_MAX, RELATIONS_MAX},
+    limits::{COLUMNS_MAX, DEPTH_MAX, JOINS_MAX, PLAN_SIZE_MAX, RELATIONS_MAX},
     optimize::{Optimizer, Runs},
     plan::{Aggregate, Node, Window},
-    script::Syntax,
+    script::{Syntax, check_name},
 };
 use sqlparser::ast;
 use tollgate_schema::{
     catalog::{Catalog, QueryView},
     types::Type,
 };
+
+/// The approximate memory for one expression or column of a plan.
+const EXPR_BYTES: usize = 96;
+
+/// The stack that planning one level may take, including the optimizer's recursion over the plan below it.
+const STACK_BYTES: usize = 1 << 20;
 
 /// What a text is planned for.
 #[derive(Clone, Copy)]
@@ -107,8 +113,15 @@ pub fn plan(script: &Script, setting: &Setting<'_>) -> Result<Plans> {
         ((0..script.parameters).map(parameter).collect::<Vec<_>>(), Vec::new(), 0);
     for syntax in &script.statements {
         let frame = Frame { slots: parameters.len(), caches: 0 };
-        let mut planner = Planner::new(setting, State { parameters, frame, size, ..State::default() });
-        statements.push(planner.statement(syntax).map_err(|error| error.at(syntax.span))?);
+        let mut planner = Planner::new(
+            setting,
+            State { parameters, frame, size, budget: script.budget.clone(), ..State::default() },
+        );
+        statements.push(
+            script
+                .with_stack(|| planner.deeper(0, |planner| planner.statement(syntax)))
+                .map_err(|error| error.at(syntax.span))?,
+        );
         (parameters, size) = (planner.state.parameters, planner.state.size);
     }
     parameters.iter_mut().for_each(|parameter| parameter.sql_type = settled(parameter.sql_type));
@@ -116,8 +129,9 @@ pub fn plan(script: &Script, setting: &Setting<'_>) -> Result<Plans> {
 }
 
 /// The columns of a view that is not stored. An error says why its query can't run over this catalogue.
-pub fn describe_view(view: &QueryView, setting: &Setting<'_>) -> Result<Vec<Column>> {
-    Ok(Planner::new(setting, State::default()).query_view(view)?.fields.iter().map(Field::column).collect())
+pub fn describe_view(view: &QueryView, setting: &Setting<'_>, budget: &PlanBudget) -> Result<Vec<Column>> {
+    let state = State { budget: budget.clone(), ..State::default() };
+    Ok(Planner::new(setting, state).query_view(view)?.fields.iter().map(Field::column).collect())
 }
 
 /// What nothing has given a type is a text.
@@ -143,6 +157,7 @@ struct Planner<'a> {
 /// What all parts of a statement share, those in its views too.
 #[derive(Default)]
 struct State {
+    budget: PlanBudget,
     parameters: Vec<Parameter>,
     frame: Frame,
     size: usize,
@@ -245,9 +260,10 @@ impl<'a> Planner<'a> {
             let query = Query::new(Node::unit(), self.state.frame, Vec::new(), Vec::new());
             return Ok(Statement::Query(query.explained_by(heading, explain::write(&write, catalog))));
         };
-        let Relation { node, fields } = self.query(query)?;
+        let relation = self.query(query)?;
+        let Relation { node, fields } = self.output(relation)?;
         let slots: Vec<Slot> = fields.iter().map(|field| field.slot).collect();
-        let mut node = self.finish(node, &slots);
+        let mut node = self.finish(node, &slots)?;
         self.optimizer().run_partitionwise(&mut node);
         let explanation = syntax.is_explanation.then(|| explain::query(&node, catalog));
         let query = Query::new(node, self.state.frame, fields.iter().map(Field::column).collect(), slots);
@@ -257,6 +273,21 @@ impl<'a> Planner<'a> {
         }))
     }
 
+    /// Applies the extension's conversions to the result columns.
+    fn output(&mut self, Relation { node, mut fields }: Relation) -> Result<Relation> {
+        let mut computed = Vec::new();
+        for field in &mut fields {
+            if let Some(function) =
+                self.setting.extension.and_then(|extension| extension.output(field.sql_type))
+            {
+                let converted = self.invoke(function, vec![field.typed()])?;
+                (field.slot, field.sql_type) = (self.slot(), converted.sql_type);
+                computed.push((field.slot, converted.expr));
+            }
+        }
+        Ok(Relation { node: node.project(computed), fields })
+    }
+
     fn optimizer(&mut self) -> Optimizer<'_> {
         let (Setting { catalog, has_indexes, .. }, State { parameters, frame, .. }) =
             (*self.setting, &mut self.state);
@@ -264,12 +295,14 @@ impl<'a> Planner<'a> {
     }
 
     /// Makes a query or a subquery ready to run. `needed` are the slots that are read of its rows.
-    fn finish(&mut self, node: Node, needed: &[Slot]) -> Node {
+    fn finish(&mut self, node: Node, needed: &[Slot]) -> Result<Node> {
+        // At each level, the optimizer inspects the expressions and slots below it.
+        self.spend(16 * height(&node) * (size_of_node(&node) + node.written().len()))?;
         let runs = if node.outer(self.state.parameters.len()).is_empty() { Runs::Once } else { Runs::Often };
         let mut node = self.optimizer().optimize(node, Vec::new(), runs);
         node.prune(&mut needed.iter().copied().collect());
         self.optimizer().summarise(&mut node);
-        node
+        Ok(node)
     }
 
     fn is_postgresql(&self) -> bool {
@@ -281,8 +314,14 @@ impl<'a> Planner<'a> {
         if self.is_postgresql() { name.to_ascii_lowercase() } else { name.to_ascii_uppercase() }
     }
 
-    fn name_of(&self, ident: &ast::Ident) -> String {
-        if ident.quote_style.is_some() { ident.value.clone() } else { self.folded(&ident.value) }
+    fn name_of(&self, ident: &ast::Ident) -> Result<String> {
+        // An alias may be written as a string literal, whose length is not limited.
+        check_name(&ident.value, ident.span)?;
+        Ok(if ident.quote_style.is_some() { ident.value.clone() } else { self.folded(&ident.value) })
+    }
+
+    fn spend(&self, steps: usize) -> Result<()> {
+        self.state.budget.spend(steps)
     }
 
     fn slot(&mut self) -> Slot {
@@ -301,7 +340,7 @@ impl<'a> Planner<'a> {
         if self.state.size > PLAN_SIZE_MAX {
             Err(too_large("is too large, with all that it repeats"))
         } else {
-            Ok(())
+            self.state.budget.hold(size * EXPR_BYTES)
         }
     }
 
@@ -333,7 +372,7 @@ impl<'a> Planner<'a> {
             return Err(too_large("is nested too deeply"));
         }
         self.state.depth += weight;
-        let planned = plan(self);
+        let planned = stacker::maybe_grow(STACK_BYTES, 4 * STACK_BYTES, || plan(self));
         self.state.depth -= weight;
         planned
     }
@@ -354,8 +393,26 @@ impl<'a> Planner<'a> {
 /// How many expressions it is made of. A subquery is shared by its copies, but each is walked over.
 fn size_of_expr(expr: &Expr) -> usize {
     let mut size = 0;
-    expr.visit(&mut |expr| size += 1 + expr.subquery().map_or(0, |subquery| size_of_node(&subquery.node)));
+    expr.visit(&mut |expr| {
+        size += 1 + match expr {
+            // Copies share their constants, but comparing two expressions reads them.
+            Expr::Literal(datum) => datum.bytes() / 1_024,
+            Expr::In(_, list) => crate::datum::bytes_of(list) / 1_024,
+            _ => expr.subquery().map_or(0, |subquery| subquery.outer.len() + size_of_node(&subquery.node)),
+        }
+    });
     size
+}
+
+fn height(node: &Node) -> usize {
+    1 + node.inputs().into_iter().map(height).max().unwrap_or(0)
+}
+
+fn check_width(columns: usize) -> Result<()> {
+    if columns > COLUMNS_MAX {
+        return Err(too_large(&format!("has a query with more than {COLUMNS_MAX} columns: select fewer")));
+    }
+    Ok(())
 }
 
 fn size_of_node(node: &Node) -> usize {

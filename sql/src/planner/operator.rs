@@ -39,7 +39,7 @@ impl<'a> Planner<'a> {
             }
             E::Exists { subquery, negated } => {
                 let node = self.query(subquery)?.node;
-                Expr::Subquery(SubqueryUse::Exists, self.subquery(node, None)).negated_if(*negated)
+                Expr::Subquery(SubqueryUse::Exists, self.subquery(node, None)?).negated_if(*negated)
             }
             E::Like { negated, any: false, expr: text, pattern, escape_char }
             | E::ILike { negated, any: false, expr: text, pattern, escape_char } => {
@@ -162,6 +162,7 @@ impl<'a> Planner<'a> {
 
     /// Two values that are to be compared.
     pub(super) fn pair(&mut self, left: Typed, right: Typed) -> Result<Box<[Expr; 2]>> {
+        self.spend(self.scopes.last().map_or(0, |scope| scope.fields.len()))?;
         for (column, other) in [(&left, &right), (&right, &left)] {
             let mut fields = self.scopes.last().into_iter().flat_map(|scope| &scope.fields);
             if other.sql_type == SqlType::Unknown
@@ -267,6 +268,7 @@ impl<'a> Planner<'a> {
         Ok(match list.iter().map(literal).collect::<Option<Vec<Datum>>>() {
             _ if list.len() == 1 => Expr::compare(CompareOp::Equal, value, list.remove(0)),
             Some(mut literals) => {
+                self.spend(crate::budget::steps_of(&literals) * (literals.len() + 1).ilog2() as usize)?;
                 literals.sort_unstable();
                 Expr::In(Box::new(value), literals.into())
             }
@@ -278,7 +280,7 @@ impl<'a> Planner<'a> {
         let E::Tuple(values) = value else {
             let (value, (node, column)) = (self.expr(value)?, self.column_query(query)?);
             let [value, column] = *self.pair(value, column)?;
-            return Ok(Expr::InSubquery(Box::new(value), self.subquery(node, Some(column))));
+            return Ok(Expr::InSubquery(Box::new(value), self.subquery(node, Some(column))?));
         };
         // A row is in it if one equals it. Else that is unknown if one would but for NULLs.
         let (values, Relation { node, fields }) = (self.exprs(values)?, self.query(query)?);
@@ -287,12 +289,13 @@ impl<'a> Planner<'a> {
         self.grow(size_of_node(&node) + super::size_of_expr(&equal))?;
         let maybe = Expr::Coalesce(vec![equal.clone(), Expr::Literal(true.into())]);
         let [surely, maybe] = [equal.conjuncts(), vec![maybe]].map(|conditions| {
-            Expr::Subquery(SubqueryUse::Exists, self.subquery(node.clone().filter(conditions), None))
+            self.subquery(node.clone().filter(conditions), None)
+                .map(|subquery| Expr::Subquery(SubqueryUse::Exists, subquery))
         });
         Ok(Expr::Case(vec![
-            surely,
+            surely?,
             Expr::Literal(true.into()),
-            maybe,
+            maybe?,
             Expr::NULL,
             Expr::Literal(false.into()),
         ]))
@@ -356,6 +359,7 @@ impl<'a> Planner<'a> {
 
     fn cast(&mut self, mut of: Typed, to: &ast::DataType) -> Result<Typed> {
         let written = to.to_string().to_ascii_lowercase().replace("pg_catalog.", "").replace('"', "");
+        self.spend(written.len())?;
         let (name, rest) = written.split_once('(').unwrap_or((&written, ")"));
         let (sizes, rest) = rest.split_once(')').unwrap_or_default();
         let name = format!("{name}{rest}");

@@ -165,6 +165,7 @@ impl<'a> Planner<'a> {
         if width == 0 || written.iter().any(|row| row.len() != width) {
             return Err(SqlError::syntax("all rows of VALUES have the same number of values, one at least"));
         }
+        super::check_width(width)?;
         let (mut rows, mut fields) = (vec![Vec::new(); written.len()], Vec::new());
         for column in 0..width {
             let cells =

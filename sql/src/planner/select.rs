@@ -1,9 +1,11 @@
 //! One SELECT, clause by clause: WHERE, groups, HAVING, windows, the list, DISTINCT, the order. It never
 //! knows what stands around it.
 
-use super::{Field, Planner, Relation, Scope, Typed, expression::start_of, query::Ending, split_name};
+use super::{
+    Field, Planner, Relation, Scope, Typed, expression::start_of, query::Ending, size_of_expr, split_name,
+};
 use crate::{
-    ErrorKind, SqlError, SqlType,
+    ErrorKind, PlanBudget, SqlError, SqlType,
     error::Result,
     expression::{Expr, Slot, Slots},
     plan::{JoinKind, Node, SortKey},
@@ -55,6 +57,8 @@ impl<'a> Planner<'a> {
         let mut columns = Vec::new();
         for item in &select.projection {
             self.add_item(item, &mut columns)?;
+            super::check_width(columns.len())?;
+            self.spend(self.scopes.iter().map(|scope| scope.fields.len()).sum())?;
         }
         // A parameter that an INSERT selects has the type of its column.
         for ((_, typed), wanted) in
@@ -87,7 +91,8 @@ impl<'a> Planner<'a> {
     fn add_item(&mut self, item: &'a ast::SelectItem, columns: &mut Vec<(String, Typed)>) -> Result<()> {
         let (table, options) = match item {
             ast::SelectItem::ExprWithAlias { expr, alias } => {
-                return self.expr(expr).map(|typed| columns.push((self.name_of(alias), typed)));
+                columns.push((self.name_of(alias)?, self.expr(expr)?));
+                return Ok(());
             }
             ast::SelectItem::UnnamedExpr(expr) => {
                 let typed = self.expr(expr)?;
@@ -150,7 +155,7 @@ impl<'a> Planner<'a> {
             };
             return match (self.scopes.iter().flat_map(|scope| &scope.fields).find(is_it), name) {
                 (Some(field), _) => field.name.clone(),
-                (None, Some(name)) if is_postgresql => self.name_of(name),
+                (None, Some(name)) if is_postgresql => self.name_of(name).unwrap_or_default(),
                 _ if is_postgresql => "?column?".to_string(),
                 _ => format!("C{}", position + 1),
             };
@@ -162,6 +167,7 @@ impl<'a> Planner<'a> {
         let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) = expr else {
             return Ok(None);
         };
+        self.spend(digits.len())?;
         let column = digits
             .parse::<usize>()
             .ok()
@@ -174,14 +180,17 @@ impl<'a> Planner<'a> {
     /// A key of ORDER BY, in which the names of the result come before those of the tables.
     pub(super) fn result_key(&mut self, expr: &'a ast::Expr) -> Result<Expr> {
         if let ast::Expr::Identifier(name) = expr {
+            self.spend(self.scopes.last().map_or(0, |scope| scope.aliases.len()))?;
             let mut found =
                 self.scope().aliases.iter().filter(|(alias, _)| alias.eq_ignore_ascii_case(&name.value));
             if let Some((_, typed)) = found.next().cloned() {
-                if found.any(|(_, other)| other.expr != typed.expr) {
+                let mut compared = 0;
+                if found.inspect(|_| compared += 1).any(|(_, other)| other.expr != typed.expr) {
                     return Err(
                         SqlError::syntax(format!("the result has several columns {name}")).at(start_of(expr))
                     );
                 }
+                self.spend(compared * size_of_expr(&typed.expr))?;
                 return Ok(self.copy(&typed)?.expr);
             }
         }
@@ -217,7 +226,7 @@ impl<'a> Planner<'a> {
             };
             fields.push(Field { declared, ..Field::new(name, slot, sql_type) });
         }
-        order.iter_mut().for_each(|key| replace(&mut key.expr, &computed));
+        order.iter_mut().try_for_each(|key| replace(&mut key.expr, &computed, &self.state.budget))?;
         node = node.project(computed);
         if is_distinct {
             let slots: Slots = fields.iter().map(|field| field.slot).collect();
@@ -252,6 +261,7 @@ impl<'a> Planner<'a> {
                 _ => (self.slot(), key),
             });
         }
+        let budget = self.state.budget.clone();
         let Scope { fields, windows, .. } = self.scope();
         let mut results: Slots = aggregates.iter().map(|(slot, _)| *slot).collect();
         results.extend(windows.iter().flatten().map(|window| window.slot));
@@ -270,7 +280,7 @@ impl<'a> Planner<'a> {
             .chain(clauses.distinct.iter_mut().flatten())
             .chain(clauses.order.iter_mut().map(|key| &mut key.expr));
         for expr in exprs.chain(windows.iter_mut().flatten().flat_map(|window| window.expressions_mut())) {
-            replace(expr, &keys);
+            replace(expr, &keys, &budget)?;
             if let Some(slot) = expr.slots().intersection(&of_rows).next() {
                 let name =
                     fields.iter().find(|field| field.slot == *slot).map_or("a column", |field| &field.name);
@@ -304,11 +314,13 @@ fn side_by_side(functions: Vec<Node>) -> Vec<Node> {
 }
 
 /// Lets an expression read the slots of what is computed already.
-fn replace(expr: &mut Expr, computed: &[(Slot, Expr)]) {
+fn replace(expr: &mut Expr, computed: &[(Slot, Expr)], budget: &PlanBudget) -> Result<()> {
+    budget.spend(computed.len() * size_of_expr(expr))?;
     match computed.iter().find(|(_, known)| known == expr && !matches!(known, Expr::Literal(_))) {
         Some((slot, _)) => *expr = Expr::Slot(*slot),
-        None => expr.operands_mut().iter_mut().for_each(|operand| replace(operand, computed)),
+        None => expr.operands_mut().iter_mut().try_for_each(|operand| replace(operand, computed, budget))?,
     }
+    Ok(())
 }
 
 /// The parser reads the clauses of many dialects. None of those is passed over in silence.

@@ -148,6 +148,8 @@ impl<'a> Planner<'a> {
             )));
         }
         let mut cells: Vec<Expr> = table.visible().iter().map(default_of).collect();
+        let default_bytes = |cell: &Expr| if let Expr::Literal(datum) = cell { datum.bytes() } else { 0 };
+        self.state.budget.hold(cells.iter().map(default_bytes).sum())?;
         // Whether an UPSERT lacks a value shows when its row is looked for.
         if let Some(column) = others
             .iter()
@@ -166,7 +168,7 @@ impl<'a> Planner<'a> {
             value.add_slots(&mut needed);
             cells[column] = value;
         }
-        let source = self.finish(node, &Vec::from_iter(needed));
+        let source = self.finish(node, &Vec::from_iter(needed))?;
         Ok((
             id,
             verb,
@@ -235,6 +237,7 @@ impl<'a> Planner<'a> {
         match if is_cast { self.convert(typed, to).map_err(in_column)? } else { typed.expr } {
             Expr::Literal(Datum::Null) if !column.nullable => Err(not_null(table, column)),
             Expr::Literal(datum) => {
+                self.state.budget.hold(datum.bytes() - size_of::<Datum>())?;
                 let value = convert(&datum.to_value(), column.column_type)
                     .map_err(|error| in_column(error.into()))?;
                 Ok(Expr::Literal(Datum::from(&value)))

@@ -7,6 +7,7 @@
 //! those conventions, and `-- masked` lets it see no personal values.
 
 mod bounds;
+mod masking;
 mod model;
 
 use crate::*;
@@ -23,7 +24,7 @@ const NOW_US: i64 = 1_714_979_289_000_000;
 
 pub(crate) fn environment<'a>(
     ring: &'a Ring,
-    watch: &'a mut dyn FnMut() -> Result<(), SqlError>,
+    watch: &'a mut dyn FnMut(Usage) -> Result<(), SqlError>,
 ) -> Environment<'a> {
     Environment { parameters: &[], now_us: NOW_US, ring: Some(ring), memory_bytes: 4 << 20, watch }
 }
@@ -46,7 +47,7 @@ impl Database {
 
     /// The lines of the answer. Rows are sorted unless the text orders them.
     fn run(&mut self, text: &str, values: &[Datum]) -> Result<Vec<String>, SqlError> {
-        let script = Script::parse(text)?.ok_or_else(|| SqlError::value("DDL"))?;
+        let script = Script::parse(text, &Default::default())?.ok_or_else(|| SqlError::value("DDL"))?;
         let catalog = self.catalog.clone();
         let (conventions, masks_personal) = (self.conventions, self.masks_personal);
         let setting = Setting { conventions, masks_personal, values: Some(values), ..Setting::new(&catalog) };
@@ -136,11 +137,11 @@ impl Freezer for Vec<&mut Store> {
 }
 
 /// Ends a statement after about 200,000 rows.
-fn impatience() -> impl FnMut() -> Result<(), SqlError> {
-    let mut calls = 0;
-    move || {
-        calls += 1;
-        if calls < 200 { Ok(()) } else { Err(SqlError::new(ErrorKind::Cancellation, "it was ended")) }
+fn impatience() -> impl FnMut(Usage) -> Result<(), SqlError> {
+    let mut rows = 0;
+    move |usage| {
+        rows += usage.rows;
+        if rows < 200 * 1_024 { Ok(()) } else { Err(SqlError::new(ErrorKind::Cancellation, "it was ended")) }
     }
 }
 
@@ -198,12 +199,13 @@ fn answered(script: &str) -> String {
 }
 
 fn literals(text: &str) -> Vec<Datum> {
-    let (script, catalog) = (Script::parse(&format!("SELECT {text}")).unwrap().unwrap(), Catalog::default());
+    let (script, catalog) =
+        (Script::parse(&format!("SELECT {text}"), &Default::default()).unwrap().unwrap(), Catalog::default());
     let Statement::Query(query) = plan(&script, &Setting::new(&catalog)).unwrap().statements.remove(0) else {
         panic!("{text}")
     };
     query
-        .answer(Partitions::Frozen(&[]), &mut environment(&Ring::new(1), &mut || Ok(())), 1)
+        .answer(Partitions::Frozen(&[]), &mut environment(&Ring::new(1), &mut |_| Ok(())), 1)
         .unwrap()
         .rows
         .remove(0)
@@ -225,7 +227,9 @@ fn open_parameters_take_their_types_and_names_from_where_they_stand() {
         ddl::parse("CREATE TABLE t (id INTEGER, at TIMESTAMP, name VARCHAR(5), worth DECIMAL)").unwrap();
     let check = |text: &str, expected: &str| {
         let parameters =
-            plan(&Script::parse(text).unwrap().unwrap(), &Setting::new(&catalog)).unwrap().parameters;
+            plan(&Script::parse(text, &Default::default()).unwrap().unwrap(), &Setting::new(&catalog))
+                .unwrap()
+                .parameters;
         let shown = |parameter: &Parameter| {
             format!("{} {}", parameter.column.as_deref().unwrap_or("-"), parameter.sql_type)
         };
@@ -249,7 +253,7 @@ fn walks_go_partition_by_partition_and_make_subtotals_where_they_can() {
     let script = include_str!("../../scripts/summaries.sql");
     let catalog = ddl::parse(script.split_once("-- end of schema").unwrap().0).unwrap();
     let ways = |text: &str| {
-        let script = Script::parse(&format!("EXPLAIN {text}")).unwrap().unwrap();
+        let script = Script::parse(&format!("EXPLAIN {text}"), &Default::default()).unwrap().unwrap();
         let mut plans = plan(&script, &Setting { has_indexes: false, ..Setting::new(&catalog) }).unwrap();
         let Statement::Query(query) = plans.statements.remove(0) else { panic!("{text}") };
         let mut lines = query.explanation().unwrap().rows.iter();

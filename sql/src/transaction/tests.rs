@@ -55,7 +55,7 @@ fn each(changes: impl Fn(&Row) -> bool + 'static, new: impl Fn(&Row) -> Option<R
 }
 
 fn transaction(text: &str, catalog: &Catalog, ring: &Ring) -> Transaction {
-    let script = Script::parse(text).expect(text).expect("it is no DDL");
+    let script = Script::parse(text, &Default::default()).expect(text).expect("it is no DDL");
     let statements = plan(&script, &Setting::new(catalog)).expect(text).statements.into_iter();
     let writes = statements
         .map(|statement| if let Statement::Write(write) = statement { write } else { panic!("{text}") });
@@ -85,7 +85,7 @@ impl World {
             transaction
                 .look(
                     stores.iter().map(Store::freeze).collect(),
-                    &mut environment(&self.ring, &mut || Ok(())),
+                    &mut environment(&self.ring, &mut |_| Ok(())),
                 )
                 .expect("few rows");
         }
@@ -99,7 +99,7 @@ impl World {
         let mut stores: Vec<&mut Store> = self.stores[home].iter_mut().collect();
         stores.iter_mut().for_each(|store| store.guard(scope));
         let changed = transaction
-            .run(&mut stores, &mut environment(&self.ring, &mut || Ok(())))
+            .run(&mut stores, &mut environment(&self.ring, &mut |_| Ok(())))
             .expect("nothing is refused");
         assert!(stores.iter_mut().all(|store| store.unguard().is_none()), "each row is where it belongs");
         changed.into_iter().map(|rows| rows as i64).collect()
@@ -247,7 +247,7 @@ fn no_more_rows_change_than_a_transaction_may() {
     }
     let mut refused = |text: &str| {
         let mut transaction = world.plan(text);
-        let (ring, watch) = (world.ring.clone(), &mut || Ok(()));
+        let (ring, watch) = (world.ring.clone(), &mut |_| Ok(()));
         let looked =
             transaction.look(vec![world.stores[0].freeze()], &mut environment(&ring, watch)).expect_err(text);
         let abort = world

@@ -136,7 +136,7 @@ async fn answer(
     let (mut age_ms, mut row_count, mut has_written) = (0, 0, false);
     for answer in &answers {
         match answer {
-            Answer::Rows { rows, age } => {
+            Answer::Rows { rows, age, .. } => {
                 age_ms = age_ms.max(age.as_millis() as u64);
                 row_count += rows.rows.len();
             }
@@ -301,6 +301,7 @@ fn status_of(kind: ErrorKind) -> (StatusCode, &'static str) {
         ErrorKind::Unsupported => wrong("unsupported"),
         ErrorKind::Value | ErrorKind::DivisionByZero => wrong("invalid_value"),
         ErrorKind::Limit => wrong("too_large"),
+        ErrorKind::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
         ErrorKind::Cancellation => wrong("timeout"),
         ErrorKind::Constraint(_) => (StatusCode::CONFLICT, "constraint_violation"),
         ErrorKind::Conflict => (StatusCode::CONFLICT, "conflict"),

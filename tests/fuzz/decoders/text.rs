@@ -21,7 +21,9 @@ use tollgate_schema::{
     types::Type,
     value::{Value, convert},
 };
-use tollgate_sql::{ChangeSize, Environment, Partitions, Script, Setting, SqlError, Statement, plan};
+use tollgate_sql::{
+    ChangeSize, Environment, Partitions, PlanBudget, Script, Setting, SqlError, Statement, Usage, plan,
+};
 
 pub(super) const VALUE: Decoder = Decoder {
     name: "value_text",
@@ -92,6 +94,7 @@ pub(super) const DDL: Decoder = Decoder {
     target: |bytes| match ddl::parse(&text(bytes)) {
         Ok(catalog) => {
             let rendered = ddl::render(&catalog);
+            drop(tollgate_schema::expression::check_row_cost(&Catalog::default(), &catalog));
             Store::new(Arc::new(catalog));
             said(ddl::parse(&rendered).map_err(|error| panic!("{error} in {rendered}")))
         }
@@ -137,6 +140,13 @@ pub(super) const DDL: Decoder = Decoder {
         b"99999999999999999999",
         b"-",
         b"BEGIN ",
+        b" IN (a, a, a, a, a, a, a, a, a)",
+        b" BETWEEN a AND a",
+        b" || b || b || b || b",
+        b"ALTER TABLE t ALTER COLUMN a SET NULL;",
+        b"CREATE VIRTUAL VIEW w AS SELECT * FROM v, v, w;",
+        b"*/",
+        b"$$",
         b"END ",
     ],
     held_fixed: 8 << 20,
@@ -159,6 +169,9 @@ pub(super) const SQL: Decoder = Decoder {
             "UPDATE cards SET balance = balance + 1, name = NULL WHERE card_id = 1",
             "DELETE FROM cards WHERE balance < 5 ORDER BY card_id LIMIT 3",
             "TRUNCATE TABLE cards",
+            "SELECT regexp_replace(repeat('A', 20), '.*[^A-Z]|([A-Z]){1,9}', '\\1\\1', 'g') LIKE '%A%B'",
+            "SELECT ARRAY[s, s]::text, string_to_array(s, ','), field('[[1]]', '[0]') FROM repeat(',', 99) s",
+            "WITH a AS (SELECT 1 x), b AS (SELECT * FROM a, a c) SELECT *, * FROM b, generate_series(1, 9)",
             "SELECT c.name, RANK() OVER (ORDER BY balance) FROM cards c LEFT JOIN stations s ON s.name = c.name",
             "WITH t AS (SELECT card_id FROM cards) SELECT * FROM t WHERE card_id IN (SELECT 1 UNION SELECT 2)",
             "INSERT INTO cards (card_id, name) SELECT card_id + 900000, SUBSTRING(name, 2) || 'x' FROM cards",
@@ -204,10 +217,26 @@ pub(super) const SQL: Decoder = Decoder {
         b"expires",
         b"'2009-01-01'",
         b"x'00'",
+        b"0000",
+        b"FLOOR(FLOOR(FLOOR(FLOOR(FLOOR(FLOOR(FLOOR(FLOOR(FLOOR(FLOOR(FLOOR(FLOOR(",
+        b"INTERVAL INTERVAL INTERVAL INTERVAL INTERVAL INTERVAL INTERVAL INTERVAL ",
+        b"((SELECT * FROM ((SELECT * FROM ((SELECT * FROM ((SELECT * FROM ",
+        b"ARRAY<ARRAY<",
+        b"repeat(name, 99999), ",
     ],
     held_fixed: 16 << 20,
     held_times: 4096,
 };
+
+/// Stops a statement by the usage that it reports. Work or memory that it fails to report then exceeds the
+/// limits of the fuzz driver.
+fn small_budget() -> impl FnMut(Usage) -> Result<(), SqlError> {
+    let mut rows = 0;
+    move |usage| {
+        rows += usage.rows;
+        if rows > 30_000 || usage.bytes > 4 << 20 { Err(SqlError::value("over budget")) } else { Ok(()) }
+    }
+}
 
 /// Plans a text, and runs it for a while on a few of the metro's rows.
 fn sql_text(bytes: &[u8]) -> String {
@@ -217,12 +246,12 @@ fn sql_text(bytes: &[u8]) -> String {
         (catalog.clone(), store::filled(&catalog).freeze())
     });
     let text = text(bytes);
-    let script = match Script::parse(&text) {
+    let script = match Script::parse(&text, &PlanBudget::new(small_budget())) {
         Ok(Some(script)) => script,
         Ok(None) => return said(ddl::difference(catalog, &text)),
         Err(error) => return error.to_string(),
     };
-    let watch = &mut || Err(SqlError::value("that is enough"));
+    let watch = &mut small_budget();
     let environment =
         &mut Environment { parameters: &[], now_us: 0, ring: None, memory_bytes: 1 << 20, watch };
     let setting = Setting { values: Some(&[]), ..Setting::new(catalog) };

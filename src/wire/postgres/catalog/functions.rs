@@ -88,7 +88,7 @@ const NAMES: &[Entry] = &[
     // The fields of what `_pg_expandarray` gives.
     (".x", "bigint[] -> bigint", |_, a| Ok(a[0].elements().first().cloned().into())),
     (".n", "bigint[] -> integer", |_, a| Ok(a[0].elements().get(1).cloned().into())),
-    ("json_build_object", "any...? => text", |_, a| Ok(json_object(a))),
+    ("json_build_object", "any...? => text", |_, a| json_object(a)),
 ];
 
 const DEFINITIONS: &[Entry] = &[
@@ -280,7 +280,11 @@ fn format(pattern: &str, values: &[Datum]) -> Outcome {
     Ok(text.into())
 }
 
-fn json_object(arguments: &[Datum]) -> Datum {
+fn json_object(arguments: &[Datum]) -> Outcome {
+    let limit = tollgate_schema::types::VALUE_BYTES_MAX as usize;
+    if arguments.iter().map(Datum::bytes).sum::<usize>() > limit {
+        return Err(SqlError::value(format!("the arguments of json_build_object exceed {limit} bytes")));
+    }
     let members = arguments.chunks_exact(2).map(|pair| {
         let value = match &pair[1] {
             Datum::Null => serde_json::Value::Null,
@@ -291,5 +295,5 @@ fn json_object(arguments: &[Datum]) -> Datum {
         };
         (pair[0].to_string(), value)
     });
-    serde_json::Value::Object(members.collect()).to_string().into()
+    Ok(serde_json::Value::Object(members.collect()).to_string().into())
 }

@@ -25,7 +25,7 @@ use relations::Relation;
 use std::sync::{Arc, OnceLock};
 use table::Table;
 use tollgate_procedures::{Registry, rights::Permission};
-use tollgate_sql::{Column, Datum, Extension, Function, ResultSet, SqlType, TableFunction};
+use tollgate_sql::{Extension, Function, ResultSet, SqlType, TableFunction};
 
 /// A schema, in PostgreSQL's sense of the word.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -102,17 +102,6 @@ impl PgCatalog {
         let (registry, relations, storage) = (shared.router.registry(), OnceLock::new(), OnceLock::new());
         PgCatalog(Arc::new(Facts { shared, sessions, registry, viewer, relations, storage }))
     }
-
-    /// Turns the values of types that only the catalogue has into the texts that clients expect.
-    pub(super) fn spell_out(&self, columns: &mut [Column], rows: &mut [Vec<Datum>]) {
-        for (position, column) in columns.iter_mut().enumerate() {
-            if let Some(to_text) = references::to_text(column.sql_type) {
-                column.sql_type = SqlType::Text;
-                let cells = rows.iter_mut().map(|row| &mut row[position]).filter(|cell| !cell.is_null());
-                cells.for_each(|cell| *cell = to_text(&self.0, cell));
-            }
-        }
-    }
 }
 
 impl Extension for PgCatalog {
@@ -133,5 +122,9 @@ impl Extension for PgCatalog {
 
     fn cast(&self, from: SqlType, to: &str) -> Option<Function> {
         references::cast(&self.0, from, to)
+    }
+
+    fn output(&self, from: SqlType) -> Option<Function> {
+        self.cast(from, "text")
     }
 }

@@ -95,7 +95,7 @@ pub(super) fn type_named(name: &str) -> Option<SqlType> {
 }
 
 /// How a value of one of these types that is not NULL becomes its text.
-pub(super) fn to_text(sql_type: SqlType) -> Option<impl Fn(&Facts, &Datum) -> Datum + use<>> {
+fn to_text(sql_type: SqlType) -> Option<impl Fn(&Facts, &Datum) -> Datum + use<>> {
     let name_of = match sql_type {
         SqlType::Reference(kind) => Some(REFERENCE_TYPES.get(usize::from(kind))?.2),
         SqlType::Vector => None,

@@ -9,7 +9,7 @@ use tollgate_schema::{
     ddl,
     value::Value,
 };
-use tollgate_sql::{Column, Datum, Setting, describe_view};
+use tollgate_sql::{Column, Datum, PlanBudget, Setting, describe_view};
 
 /// A table's number comes of its id, so it stays. Its indexes, their constraints and its columns' defaults
 /// have the numbers behind it.
@@ -207,7 +207,7 @@ fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
 
 /// A view that is not stored has no id, so its number comes of its name.
 fn query_view(catalog: &Catalog, view: &QueryView) -> Option<Relation> {
-    let columns = describe_view(view, &Setting::new(catalog)).ok()?;
+    let columns = describe_view(view, &Setting::new(catalog), &PlanBudget::default()).ok()?;
     Some(Relation {
         oid: QUERY_VIEW_OIDS + i64::from(crc32c::crc32c(view.name.as_bytes()) >> 4),
         name: view.name.to_lowercase(),

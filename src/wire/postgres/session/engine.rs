@@ -61,7 +61,7 @@ impl Session {
         Err(if is_overtaken { Error::fatal(code::SHUTDOWN, error.message) } else { error })
     }
 
-    fn request(&self, sql: &Sql, Arguments { values, types }: Arguments) -> (Request, Arc<PgCatalog>) {
+    fn request(&self, sql: &Sql, Arguments { values, types }: Arguments) -> Request {
         let viewer = Viewer {
             caller: self.caller.clone(),
             database: self.database.clone(),
@@ -70,32 +70,29 @@ impl Session {
         };
         let catalog = Arc::new(PgCatalog::new(self.shared.clone(), self.sessions.clone(), viewer));
         let timeout = self.settings.time("statement_timeout");
-        let request = Request {
+        Request {
             values,
             types,
             conventions: Conventions::PostgreSql,
-            extension: Some(catalog.clone()),
+            extension: Some(catalog),
             timeout: Some(timeout).filter(|timeout| !timeout.is_zero()),
             may_be_stale: self.settings.get("tollgate.may_be_stale") == "on",
             // The memory of a query bounds them.
             rows_max: usize::MAX,
             ..Request::new(&sql.text)
-        };
-        (request, catalog)
+        }
     }
 
     pub(super) async fn describe_sql(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
         self.check_leading().await?;
-        let (request, catalog) = self.request(sql, Arguments { values: Vec::new(), types });
+        let request = self.request(sql, Arguments { values: Vec::new(), types });
         let described = sql::describe(&self.shared, &self.caller, request).await;
-        let mut description = self.unless_refused(described, sql).await?;
-        description.columns.iter_mut().for_each(|columns| catalog.spell_out(columns, &mut []));
-        Ok(description)
+        self.unless_refused(described, sql).await
     }
 
     pub(super) async fn run_sql(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<Answer>> {
         self.check_leading().await?;
-        let (request, catalog) = self.request(sql, arguments);
+        let request = self.request(sql, arguments);
         let (cancellation, cancel_request) =
             (request.cancellation.clone(), self.registration.cancellation.notified());
         self.registration
@@ -109,13 +106,7 @@ impl Session {
                 running.await
             }
         };
-        let mut answers = self.unless_refused(outcome, sql).await?;
-        for answer in &mut answers {
-            if let Answer::Rows { rows, .. } = answer {
-                catalog.spell_out(&mut rows.columns, &mut rows.rows);
-            }
-        }
-        Ok(answers)
+        self.unless_refused(outcome, sql).await
     }
 }
 
@@ -148,6 +139,7 @@ fn code_of(reason: &Reason) -> Code {
             ErrorKind::Constraint(Constraint::NotNull) => code::NOT_NULL_VIOLATION,
             ErrorKind::Constraint(Constraint::Other) => code::CONSTRAINT_VIOLATION,
             ErrorKind::Limit => code::LIMIT_EXCEEDED,
+            ErrorKind::Busy => code::INSUFFICIENT_RESOURCES,
             ErrorKind::Cancellation => code::QUERY_CANCELLED,
             ErrorKind::Conflict => code::SERIALIZATION_FAILURE,
         },

@@ -8,7 +8,8 @@ use super::super::{
     reply::{Replies, Signal},
     types, value,
 };
-use std::{io, vec};
+use crate::memory_pool::Reservation;
+use std::{io, sync::Arc, vec};
 use tollgate_sql::{Column, Datum, ResultSet};
 
 /// So many rows take longer to free than the net thread should be away from its sockets.
@@ -22,6 +23,8 @@ pub(super) struct Cursor {
     verb: &'static str,
     /// The formats in which a simple query gets them.
     pub(super) formats: Formats,
+    /// Charges the rows to the memory pool, until the cursor and its fetched parts are dropped.
+    memory: Arc<Reservation>,
 }
 
 pub(super) fn write_columns(replies: &mut Replies, columns: &[Column], formats: &Formats) {
@@ -29,8 +32,14 @@ pub(super) fn write_columns(replies: &mut Replies, columns: &[Column], formats: 
 }
 
 impl Cursor {
-    pub(super) fn new(answer: ResultSet, verb: &'static str) -> Cursor {
-        Cursor { columns: answer.columns, rows: answer.rows.into_iter(), verb, formats: Formats::default() }
+    pub(super) fn new(answer: ResultSet, memory: Reservation, verb: &'static str) -> Cursor {
+        Cursor {
+            columns: answer.columns,
+            rows: answer.rows.into_iter(),
+            verb,
+            formats: Formats::default(),
+            memory: Arc::new(memory),
+        }
     }
 
     pub(super) fn unread_rows(&self) -> usize {
@@ -43,7 +52,13 @@ impl Cursor {
             Some(count) => self.rows.by_ref().take(count).collect::<Vec<_>>().into_iter(),
             None => std::mem::take(&mut self.rows),
         };
-        Cursor { columns: self.columns.clone(), rows, verb: "FETCH", formats: self.formats.clone() }
+        Cursor {
+            columns: self.columns.clone(),
+            rows,
+            verb: "FETCH",
+            formats: self.formats.clone(),
+            memory: self.memory.clone(),
+        }
     }
 
     /// The client reads the values by the types that it was told when it prepared the statement.

@@ -100,7 +100,7 @@ impl Session {
     /// Tells the client of a change, or gives the rows that it is to get.
     fn answer(&mut self, command: &Command, answer: Option<Answer>) -> Option<Cursor> {
         let rows = match answer {
-            Some(Answer::Rows { rows, .. }) => return Some(Cursor::new(rows, "SELECT")),
+            Some(Answer::Rows { rows, memory, .. }) => return Some(Cursor::new(rows, memory, "SELECT")),
             Some(Answer::Change { rows, .. }) => rows,
             _ => 0,
         };
@@ -121,7 +121,7 @@ impl Session {
             return Err(Error::new(code::LIMIT_EXCEEDED, message));
         }
         match self.run_sql(sql, arguments).await?.pop() {
-            Some(Answer::Rows { rows, .. }) => Ok(Cursor::new(rows, "SELECT")),
+            Some(Answer::Rows { rows, memory, .. }) => Ok(Cursor::new(rows, memory, "SELECT")),
             _ => Err(Error::new(code::SYNTAX, "the statement gives no rows")),
         }
     }
@@ -171,7 +171,13 @@ impl Session {
                 }
                 self.link.replies.complete(&format!("MOVE {}", part.unread_rows()));
             }
-            Command::Show(name) => return Ok(Some(Cursor::new(self.show(name)?, "SHOW"))),
+            Command::Show(name) => {
+                return Ok(Some(Cursor::new(
+                    self.show(name)?,
+                    self.shared.memory_pool.reservation(),
+                    "SHOW",
+                )));
+            }
             _ => {
                 let tag = self.change_session(command)?;
                 self.link.replies.complete(tag);

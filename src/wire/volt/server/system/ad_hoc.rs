@@ -13,9 +13,12 @@ use tollgate_engine::failure::{Failure, FailureKind};
 use tollgate_procedures::sql::datum_of;
 use tollgate_schema::{
     codec::{ParamReader, TableHeader, frame::FRAME_BYTES_MAX, status::Status},
-    ddl::pieces,
+    lexer,
 };
-use tollgate_sql::{Datum, ErrorKind, ResultSet, SqlError, SqlType, limits::PARAMETERS_MAX};
+use tollgate_sql::{
+    Datum, ErrorKind, ResultSet, SqlError, SqlType,
+    limits::{PARAMETERS_MAX, STATEMENTS_MAX},
+};
 
 /// What a response has besides its tables.
 const HEAD_BYTES_MAX: usize = 1024;
@@ -57,6 +60,7 @@ pub(super) async fn explain(
     caller: &Caller,
     subject: Subject,
     params: &[u8],
+    cancellation: &Cancellation,
 ) -> Result<ResultTables, SystemError> {
     let given = read_params(params)?.text;
     let text = match subject {
@@ -76,11 +80,28 @@ pub(super) async fn explain(
         }
     };
     let statements = front.shared.plan_slots.clone().run(move || {
-        pieces(&text).iter().map(|piece| format!("EXPLAIN {};\n", piece.text)).collect::<String>()
+        // One statement beyond the limit is enough for the text to be rejected.
+        lexer::statements(&text)
+            .take(STATEMENTS_MAX + 1)
+            .map(|at| format!("EXPLAIN {};\n", &text[at]))
+            .collect::<String>()
     });
-    let description = sql::describe(&front.shared, caller, Request::new(statements.await?)).await?;
+    let description = sql::describe(
+        &front.shared,
+        caller,
+        Request { cancellation: cancellation.clone(), ..Request::new(statements.await?) },
+    )
+    .await?;
     tables(
-        description.explanations.into_iter().map(|rows| Answer::Rows { rows, age: Duration::ZERO }).collect(),
+        description
+            .explanations
+            .into_iter()
+            .map(|rows| Answer::Rows {
+                rows,
+                age: Duration::ZERO,
+                memory: front.shared.memory_pool.reservation(),
+            })
+            .collect(),
     )
 }
 

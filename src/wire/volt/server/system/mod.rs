@@ -106,6 +106,8 @@ enum Answer {
 
 /// System procedures that wait for executors, compute, or touch a disk.
 enum Slow {
+    /// `@SystemCatalog COLUMNS`, which plans every virtual view.
+    Columns,
     Statistics(statistics::Request),
     AdHoc,
     Explain(ad_hoc::Subject),
@@ -163,7 +165,10 @@ impl Scope {
                 let cluster = facts::cluster(&self.front, self.local);
                 information::answer(selector, &cluster, clock::wall_us() / 1000)
             }),
-            Known::SystemCatalog => catalog::Selector::read(call.params).map(|s| self.catalog(s)),
+            Known::SystemCatalog => match catalog::Selector::read(call.params) {
+                Ok(catalog::Selector::Columns) => return Answer::Later(Slow::Columns),
+                selector => selector.map(|selector| self.catalog(selector)),
+            },
             Known::GetPartitionKeys => partition_keys::answer(call.params, self.front.shared.router.ring()),
             Known::Pause(pause) => {
                 operations::pause(&self.front.shared, pause);
@@ -224,9 +229,18 @@ impl Slow {
     ) -> Result<ResultTables, SystemError> {
         match self {
             Slow::Statistics(request) => stats::answer(front, local, request).await,
+            Slow::Columns => {
+                let scope = Scope { front: front.clone(), local, subscriber: None };
+                Ok(front
+                    .shared
+                    .plan_slots
+                    .clone()
+                    .run(move || scope.catalog(catalog::Selector::Columns))
+                    .await?)
+            }
             Slow::Explain(subject) => {
                 let call = Invocation::read(frame).expect("it was read before");
-                ad_hoc::explain(front, caller, subject, call.params).await
+                ad_hoc::explain(front, caller, subject, call.params, cancellation).await
             }
             Slow::AdHoc => {
                 let call = Invocation::read(frame).expect("it was read before");

@@ -7,7 +7,7 @@ use tollgate_schema::{
     types::Type,
     value::Value,
 };
-use tollgate_sql::{Setting, describe_view};
+use tollgate_sql::{PlanBudget, Setting, describe_view};
 
 use super::jdbc;
 use crate::wire::volt::system::tables::{INTEGER, ResultTables, SMALLINT, STRING, TINYINT};
@@ -140,7 +140,7 @@ fn stored_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnFacts<'_>> {
 /// Those of the views that are not stored. One whose query can't be planned has none.
 fn computed_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnFacts<'_>> {
     catalog.query_views.iter().flat_map(|view| {
-        let columns = describe_view(view, &Setting::new(catalog)).unwrap_or_default();
+        let columns = describe_view(view, &Setting::new(catalog), &PlanBudget::default()).unwrap_or_default();
         columns.into_iter().enumerate().map(|(position, column)| ColumnFacts {
             table: &view.name,
             position,

@@ -1,0 +1,281 @@
+//! CPU and memory accounting: [`PlanBudget`] for parsing and planning, [`Budget`] for execution.
+//!
+//! Work is counted in steps of a few nanoseconds, such as one comparison. This crate reads no clock. Instead,
+//! both budgets regularly report their [`Usage`] to a callback, which enforces timeouts, cancellation and the
+//! node's memory limit by returning an error.
+
+use crate::{
+    Datum, ErrorKind, SqlError,
+    error::Result,
+    limits::{ARRAY_BYTES_MAX, PLAN_BYTES_MAX, PLAN_STEPS_MAX},
+};
+use std::{
+    cell::{Cell, RefCell},
+    cmp::Ordering,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    rc::Rc,
+    sync::Arc,
+};
+
+/// The cost of reading one row.
+pub(crate) const STEPS_PER_ROW: usize = 32;
+
+/// Bytes that are copied, compared or hashed in one step.
+pub(crate) const BYTES_PER_STEP: usize = 32;
+
+/// Usage is reported after this much work, and whenever memory has grown by [`REPORT_BYTES`].
+const REPORT_STEPS: usize = 1_024 * STEPS_PER_ROW;
+const REPORT_BYTES: usize = 256 << 10;
+
+/// A progress report of a statement.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    /// The work since the previous report, as the number of rows that take as long to read.
+    pub rows: usize,
+    /// The approximate memory in use now.
+    pub bytes: usize,
+}
+
+/// The budget for parsing and planning. Clones share it, so one budget can cover several texts.
+#[derive(Clone)]
+pub struct PlanBudget(Rc<PlanAccount>);
+
+struct PlanAccount {
+    watch: RefCell<Box<dyn FnMut(Usage) -> Result<()>>>,
+    steps: Cell<usize>,
+    reported_steps: Cell<usize>,
+    bytes: Cell<usize>,
+}
+
+impl Default for PlanBudget {
+    /// Returns a budget with only the fixed limits.
+    fn default() -> PlanBudget {
+        PlanBudget::new(|_| Ok(()))
+    }
+}
+
+impl std::fmt::Debug for PlanBudget {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} steps, {} bytes", self.0.steps.get(), self.0.bytes.get())
+    }
+}
+
+impl PlanBudget {
+    /// Creates a budget that reports to `watch`.
+    pub fn new(watch: impl FnMut(Usage) -> Result<()> + 'static) -> PlanBudget {
+        let (steps, reported_steps, bytes) = Default::default();
+        PlanBudget(Rc::new(PlanAccount {
+            watch: RefCell::new(Box::new(watch)),
+            steps,
+            reported_steps,
+            bytes,
+        }))
+    }
+
+    /// Returns the approximate size of the live syntax trees and of all plans made so far.
+    pub fn bytes(&self) -> usize {
+        self.0.bytes.get()
+    }
+
+    /// Returns whether a fixed limit was exceeded.
+    pub fn is_exhausted(&self) -> bool {
+        self.0.steps.get() > PLAN_STEPS_MAX || self.bytes() > PLAN_BYTES_MAX
+    }
+
+    pub(crate) fn spend(&self, steps: usize) -> Result<()> {
+        let total = self.0.steps.get().saturating_add(steps);
+        self.0.steps.set(total);
+        if self.is_exhausted() {
+            self.0.steps.set(usize::MAX);
+            let message = format!(
+                "planning needs more than {PLAN_STEPS_MAX} steps or {} MiB: simplify or split the SQL",
+                PLAN_BYTES_MAX >> 20
+            );
+            return Err(SqlError::new(ErrorKind::Limit, message));
+        }
+        if total - self.0.reported_steps.get() < REPORT_STEPS {
+            return Ok(());
+        }
+        let rows = (total - self.0.reported_steps.replace(total)) / STEPS_PER_ROW;
+        (self.0.watch.borrow_mut())(Usage { rows, bytes: self.bytes() })
+    }
+
+    pub(crate) fn hold(&self, bytes: usize) -> Result<()> {
+        self.0.bytes.set(self.bytes() + bytes);
+        self.spend(bytes / (REPORT_BYTES / REPORT_STEPS))
+    }
+
+    pub(crate) fn release(&self, bytes: usize) {
+        self.0.bytes.set(self.bytes() - bytes);
+    }
+}
+
+/// The budget of a running statement.
+///
+/// Operators [`hold`](Budget::hold) memory for the rows they keep. A large value is shared between slots,
+/// arguments, caches and rows, so it is [`track`](Budget::track)ed instead: it is charged once, from its
+/// creation until its last reference is gone.
+pub(crate) struct Budget<'a> {
+    watch: &'a mut dyn FnMut(Usage) -> Result<()>,
+    /// Since the last report.
+    steps: usize,
+    bytes: usize,
+    bytes_max: usize,
+    report_at_bytes: usize,
+    /// The tracked values, with their sizes.
+    values: Vec<(Datum, usize)>,
+    /// Bytes that may be tracked before unreferenced values are freed.
+    bytes_until_sweep: usize,
+    /// Whether the budget has ended the statement.
+    pub(crate) is_exhausted: bool,
+}
+
+impl<'a> Budget<'a> {
+    pub(crate) fn new(bytes_max: usize, watch: &'a mut dyn FnMut(Usage) -> Result<()>) -> Budget<'a> {
+        Budget {
+            watch,
+            steps: 0,
+            bytes: 0,
+            bytes_max,
+            report_at_bytes: REPORT_BYTES.min(bytes_max),
+            values: Vec::new(),
+            bytes_until_sweep: REPORT_BYTES,
+            is_exhausted: false,
+        }
+    }
+
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    #[inline(always)]
+    pub(crate) fn spend(&mut self, steps: usize) -> Result<()> {
+        self.steps += steps;
+        if self.steps < REPORT_STEPS { Ok(()) } else { self.report() }
+    }
+
+    #[cold]
+    pub(crate) fn report(&mut self) -> Result<()> {
+        self.report_at_bytes = (self.bytes + REPORT_BYTES).min(self.bytes_max);
+        let usage = Usage { rows: std::mem::take(&mut self.steps) / STEPS_PER_ROW, bytes: self.bytes };
+        (self.watch)(usage).inspect_err(|_| self.is_exhausted = true)
+    }
+
+    #[inline]
+    pub(crate) fn hold(&mut self, bytes: usize) -> Result<()> {
+        self.bytes += bytes;
+        self.steps += bytes / BYTES_PER_STEP;
+        if self.bytes <= self.report_at_bytes { Ok(()) } else { self.check_memory() }
+    }
+
+    pub(crate) fn release(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+    }
+
+    #[cold]
+    fn check_memory(&mut self) -> Result<()> {
+        if self.bytes > self.bytes_max {
+            self.sweep();
+        }
+        if self.bytes > self.bytes_max {
+            self.is_exhausted = true;
+            let message = format!(
+                "the statement needs more than {} MiB of memory: narrow it by WHERE or LIMIT, or compute \
+                 smaller values",
+                self.bytes_max >> 20
+            );
+            return Err(SqlError::new(ErrorKind::Limit, message));
+        }
+        self.report()
+    }
+
+    /// Charges a value that was just computed or read, unless it is small or already shared.
+    #[inline(always)]
+    pub(crate) fn track(&mut self, datum: &Datum) -> Result<()> {
+        if datum.is_large() && is_only_reference(datum) { self.track_new(datum) } else { Ok(()) }
+    }
+
+    fn track_new(&mut self, datum: &Datum) -> Result<()> {
+        let mut bytes = datum.bytes();
+        if let Datum::Array(elements) = datum {
+            // Elements may share their content, which a conversion would copy for each of them.
+            check_array(bytes)?;
+            bytes = held_bytes(elements);
+        }
+        bytes += size_of::<(Datum, usize)>();
+        self.values.push((datum.clone(), bytes));
+        match self.bytes_until_sweep.checked_sub(bytes) {
+            Some(left) => self.bytes_until_sweep = left,
+            None => self.sweep(),
+        }
+        self.hold(bytes)?;
+        datum.elements().iter().try_for_each(|element| self.track(element))
+    }
+
+    /// Frees the values that nothing else refers to. The interval grows with the number of live values, so
+    /// the amortized cost is constant.
+    fn sweep(&mut self) {
+        self.steps += self.values.len();
+        let unused = self.values.extract_if(.., |(datum, _)| is_only_reference(datum));
+        self.bytes -= unused.map(|(_, bytes)| bytes).sum::<usize>();
+        self.bytes_until_sweep = REPORT_BYTES + self.values.len() * size_of::<(Datum, usize)>();
+    }
+
+    /// Sorts items stably by their keys, charging each comparison.
+    pub(crate) fn sort<'k, T>(
+        &mut self,
+        items: &mut [T],
+        key: impl Fn(&T) -> &'k [Datum],
+        compare: impl Fn(&[Datum], &[Datum]) -> Ordering,
+    ) -> Result<()> {
+        interruptible(|| {
+            items.sort_by(|left, right| {
+                let (left, right) = (key(left), key(right));
+                self.spend(steps_of(left)).unwrap_or_else(|error| interrupt(error));
+                compare(left, right)
+            })
+        })
+    }
+}
+
+fn is_only_reference(datum: &Datum) -> bool {
+    match datum {
+        // The conversion returns the shared allocation, which is a second reference.
+        Datum::Text(text) => Arc::strong_count(&Arc::<str>::from(text.clone())) == 2,
+        Datum::Binary(bytes) => Arc::strong_count(bytes) == 1,
+        Datum::Array(elements) => Arc::strong_count(elements) == 1,
+        _ => false,
+    }
+}
+
+/// Returns the memory needed to keep a row, excluding the large values, which are tracked separately.
+#[inline]
+pub(crate) fn held_bytes(row: &[Datum]) -> usize {
+    row.iter().map(|datum| if datum.is_large() { size_of::<Datum>() } else { datum.bytes() }).sum()
+}
+
+/// Returns the cost of comparing or hashing a row.
+#[inline]
+pub(crate) fn steps_of(row: &[Datum]) -> usize {
+    row.iter().map(Datum::steps).sum()
+}
+
+pub(crate) fn check_array(bytes: usize) -> Result<()> {
+    if bytes > ARRAY_BYTES_MAX {
+        let message = format!("an array would exceed {} MiB: use rows instead", ARRAY_BYTES_MAX >> 20);
+        return Err(SqlError::new(ErrorKind::Limit, message));
+    }
+    Ok(())
+}
+
+/// Runs library code whose callbacks cannot return an error, and lets them call [`interrupt`] instead.
+pub(crate) fn interruptible<T>(work: impl FnOnce() -> T) -> Result<T> {
+    catch_unwind(AssertUnwindSafe(work))
+        .map_err(|payload| *payload.downcast::<SqlError>().unwrap_or_else(|other| resume_unwind(other)))
+}
+
+/// Unwinds to the enclosing [`interruptible`], without running the panic hook.
+#[cold]
+pub(crate) fn interrupt(error: SqlError) -> ! {
+    resume_unwind(Box::new(error))
+}

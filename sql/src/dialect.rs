@@ -1,0 +1,132 @@
+//! The sqlparser dialect: the generic grammar, with hooks that bound the parser's work.
+//!
+//! sqlparser backtracks, which takes exponential time on nested input, and its own depth limit covers only
+//! some of its recursions. It consults the dialect throughout, so the limits are enforced here, without a
+//! list of the affected constructs. The hooks unwind, because the parser would backtrack on an error.
+
+use crate::{
+    ErrorKind, PlanBudget, SqlError,
+    budget::interrupt,
+    limits::{NESTING_MAX, TEXT_BYTES_MAX},
+};
+use sqlparser::{
+    ast::Expr,
+    dialect::{Dialect, GenericDialect},
+    parser::{Parser, ParserError},
+};
+use std::{any::TypeId, cell::Cell};
+
+/// The approximate parser work between two calls of a hook.
+const STEPS_PER_HOOK: usize = 8;
+
+#[derive(Debug)]
+pub(crate) struct BoundedDialect {
+    budget: PlanBudget,
+    /// For each token, how many more times an expression may be parsed from there.
+    attempts_left: Vec<Cell<u8>>,
+    /// Bounds the backtracking in clauses without expressions.
+    hooks_left: Cell<usize>,
+    depth: Cell<usize>,
+    /// Set while `parse_prefix` hands control back to the parser's own implementation.
+    is_delegating: Cell<bool>,
+}
+
+impl BoundedDialect {
+    /// Creates the dialect for one statement of a text. The longer the text, the less it may be reparsed.
+    pub(crate) fn new(budget: &PlanBudget, tokens: usize, text_bytes: usize) -> BoundedDialect {
+        let attempts = (4 * TEXT_BYTES_MAX / text_bytes).min(128);
+        BoundedDialect {
+            budget: budget.clone(),
+            attempts_left: vec![Cell::new(attempts as u8); tokens + 1],
+            hooks_left: Cell::new(16 * attempts * (tokens + 1)),
+            depth: Cell::new(0),
+            is_delegating: Cell::new(false),
+        }
+    }
+
+    fn count_hook(&self) {
+        self.hooks_left.set(self.hooks_left.get().checked_sub(1).unwrap_or_else(|| too_ambiguous()));
+        self.budget.spend(STEPS_PER_HOOK).unwrap_or_else(|error| interrupt(error));
+    }
+}
+
+fn too_ambiguous() -> ! {
+    let message = "the statement is too complex to parse: check its nested expressions and subqueries for a \
+                   syntax error, or nest them less deeply";
+    interrupt(SqlError::syntax(message))
+}
+
+pub(crate) fn too_deep() -> SqlError {
+    let message = format!("the statement is nested too deeply: use at most {NESTING_MAX} levels");
+    SqlError::new(ErrorKind::Limit, message)
+}
+
+macro_rules! enable {
+    ($($feature:ident),* $(,)?) => {
+        $(fn $feature(&self) -> bool {
+            true
+        })*
+    };
+}
+
+impl Dialect for BoundedDialect {
+    fn dialect(&self) -> TypeId {
+        self.count_hook();
+        TypeId::of::<GenericDialect>()
+    }
+
+    fn prec_unknown(&self) -> u8 {
+        self.count_hook();
+        GenericDialect.prec_unknown()
+    }
+
+    fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
+        if self.is_delegating.take() {
+            return None;
+        }
+        let attempts = &self.attempts_left[parser.index().min(self.attempts_left.len() - 1)];
+        attempts.set(attempts.get().checked_sub(1).unwrap_or_else(|| too_ambiguous()));
+        let depth = self.depth.replace(self.depth.get() + 1);
+        if depth >= NESTING_MAX {
+            interrupt(too_deep());
+        }
+        self.is_delegating.set(true);
+        let expr = parser.parse_prefix();
+        self.depth.set(depth);
+        // The parser would retry `NOT` or `CASE` as a column name, and could misread the statement.
+        if matches!(expr, Err(ParserError::RecursionLimitExceeded)) {
+            interrupt(too_deep());
+        }
+        Some(expr)
+    }
+
+    fn is_identifier_start(&self, letter: char) -> bool {
+        GenericDialect.is_identifier_start(letter)
+    }
+
+    fn is_identifier_part(&self, letter: char) -> bool {
+        GenericDialect.is_identifier_part(letter)
+    }
+
+    // The features of the generic dialect that the planner either supports or rejects by name.
+    enable!(
+        allow_extract_custom,
+        allow_extract_single_quotes,
+        supports_array_typedef_with_brackets,
+        supports_connect_by,
+        supports_empty_projections,
+        supports_filter_during_aggregation,
+        supports_from_first_select,
+        supports_group_by_expr,
+        supports_group_by_with_modifier,
+        supports_interval_options,
+        supports_left_associative_joins_without_parens,
+        supports_limit_comma,
+        supports_named_fn_args_with_assignment_operator,
+        supports_projection_trailing_commas,
+        supports_select_wildcard_except,
+        supports_select_wildcard_exclude,
+        supports_window_clause_named_window_reference,
+        supports_window_function_null_treatment_arg,
+    );
+}
