@@ -135,7 +135,7 @@ fn a_stolen_or_ended_cookie_is_refused_and_recorded() {
     add_user(&server, "ann", &["monitor"]);
     let body = json!({ "user": "ann", "password": PASSWORD }).to_string();
     let login = Exchange::make(&server, 1, "POST /api/v1/session", &[], &body);
-    assert!(login.header("set-cookie: ").contains("; HttpOnly; SameSite=Lax"));
+    assert!(login.header("set-cookie: ").contains("; HttpOnly; SameSite=Strict"));
     assert_eq!(login.header("x-frame-options: "), "DENY");
     let cookie = login.cookie("tollgate_session");
     server.kill();

@@ -121,7 +121,11 @@ fn check_page(request: &Parts) -> Result<(), ApiError> {
         // `none`: no page asks, but somebody who typed the address.
         (Some("same-origin" | "none"), _) | (None, None) => true,
         // Following a link from another page, which can't see what is there.
-        (Some(_), _) => is_read(&request.method) && text(SEC_FETCH_DEST) == Some("document"),
+        (Some(_), _) => {
+            is_read(&request.method)
+                && text(SEC_FETCH_DEST) == Some("document")
+                && is_link_target(request.uri.path())
+        }
         (None, Some(origin)) => text("host").is_some_and(|host| is_origin(origin, host)),
     };
     if is_let_in {
@@ -133,6 +137,14 @@ fn check_page(request: &Parts) -> Result<(), ApiError> {
          have a program ask"
     );
     Err(ApiError::new(StatusCode::FORBIDDEN, "foreign_page", text))
+}
+
+/// Returns whether another site may link to a path. Browsers attach credentials to links, so only paths that
+/// do no work on the user's behalf qualify.
+fn is_link_target(path: &str) -> bool {
+    matches!(path, "/" | "/console" | "/openapi.json" | "/api/v1/health")
+        || path.starts_with("/console/")
+        || path.starts_with("/api/v1/session/oidc")
 }
 
 /// Whether an origin, `scheme://host[:port]`, is the host that is asked.

@@ -52,7 +52,9 @@ fn with_cookie(
 ) -> Response {
     let secure = if shared.config.is_encrypted() { "; Secure" } else { "" };
     let age = seconds.map(|seconds| format!("; Max-Age={seconds}")).unwrap_or_default();
-    let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}{age}");
+    // The identity provider redirects back from another site, and that request needs the sign-on cookie.
+    let same_site = if name == SIGN_ON_COOKIE { "Lax" } else { "Strict" };
+    let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite={same_site}{secure}{age}");
     response
         .headers_mut()
         .append(header::SET_COOKIE, HeaderValue::try_from(cookie).expect("it is made of base64"));

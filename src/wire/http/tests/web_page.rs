@@ -59,6 +59,7 @@ fn a_page_of_another_site_reads_and_changes_nothing() {
     };
     let requests = [
         (SCRIPT.to_string(), 403),
+        (SCRIPT.replace("&jsonp=steal", "").replace("Dest: script", "Dest: document"), 403),
         (IMAGE.to_string(), 403),
         (CALL.to_string(), 403),
         (without(SCRIPT), 403),
