@@ -97,6 +97,7 @@ pub fn avro_schema(text: &[u8]) -> Result<(), String> {
     let schema = super::avro::Schema::parse(&String::from_utf8_lossy(text));
     let schema = schema.map_err(|error| error.to_string())?;
     let _ = super::avro::incompatibilities(&schema, &schema);
+    super::avro::AvroReader::default().learn(0, &String::from_utf8_lossy(text), &[]);
     Ok(())
 }
 

@@ -3,9 +3,13 @@
 use super::schema::{Kind, Node, Primitive, Schema, short_name};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Types that are compared before it is given up: unions of types that differ deep within take a product of
-/// attempts.
-const STEPS_MAX: u32 = 50_000;
+/// Types, fields and symbols that one comparison may visit. Unions of types that differ deep inside take
+/// exponentially many attempts.
+const STEPS_MAX: usize = 200_000;
+/// The same for all comparisons of a request, which may cover every version of a subject.
+const TOTAL_STEPS_MAX: usize = 4_000_000;
+/// Incompatibilities that one comparison reports.
+const REPORTED_MAX: usize = 20;
 /// Types within types that are compared.
 const DEPTH_MAX: u32 = 200;
 
@@ -21,12 +25,35 @@ pub(crate) struct Incompatibility {
     pub description: String,
 }
 
-/// All reasons why `reader` cannot read what `writer` wrote; none: it can.
+/// The first reasons why `reader` cannot read what `writer` wrote; none: it can.
 pub(crate) fn incompatibilities(reader: &Schema, writer: &Schema) -> Vec<Incompatibility> {
-    let (seen, seen_order, found) = (BTreeSet::new(), Vec::new(), Vec::new());
-    let mut check = Check { reader, writer, seen, seen_order, found, steps: 0, depth: 0 };
-    check.node(&reader.root, &writer.root, "");
-    check.found
+    Comparisons::default().incompatibilities(reader, writer)
+}
+
+/// A series of comparisons that share one work limit.
+#[derive(Default)]
+pub(crate) struct Comparisons {
+    steps: usize,
+}
+
+impl Comparisons {
+    /// Returns the same as [`incompatibilities`]. Schemas beyond the work limit count as incompatible.
+    pub(crate) fn incompatibilities(&mut self, reader: &Schema, writer: &Schema) -> Vec<Incompatibility> {
+        let (seen, seen_order, found) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let steps_max = STEPS_MAX.min(TOTAL_STEPS_MAX.saturating_sub(self.steps));
+        let mut check = Check { reader, writer, seen, seen_order, found, steps: 0, steps_max, depth: 0 };
+        check.node(&reader.root, &writer.root, "");
+        self.steps += check.steps;
+        if check.steps > steps_max {
+            let description = "The schemas are too complex to compare; simplify them or delete old versions";
+            return vec![Incompatibility {
+                kind: TOO_COMPLEX,
+                path: "/".into(),
+                description: description.into(),
+            }];
+        }
+        check.found.into_iter().flatten().map(|found| *found).collect()
+    }
 }
 
 struct Check<'s> {
@@ -35,25 +62,31 @@ struct Check<'s> {
     /// Pairs of named types that were looked at, or are being.
     seen: BTreeSet<(&'s str, &'s str)>,
     seen_order: Vec<(&'s str, &'s str)>,
-    found: Vec<Incompatibility>,
-    steps: u32,
+    /// Entries after the first [`REPORTED_MAX`] are only counted.
+    found: Vec<Option<Box<Incompatibility>>>,
+    steps: usize,
+    steps_max: usize,
     depth: u32,
 }
 
 impl<'s> Check<'s> {
     fn add(&mut self, kind: &'static str, path: &str, description: String) {
         let path = if path.is_empty() { "/".to_owned() } else { path.to_owned() };
-        self.found.push(Incompatibility { kind, path, description });
+        let is_reported = self.found.len() < REPORTED_MAX;
+        self.found.push(is_reported.then(|| Box::new(Incompatibility { kind, path, description })));
     }
 
     fn node(&mut self, reader: &'s Node, writer: &'s Node, path: &str) {
         self.steps += 1;
-        if self.steps > STEPS_MAX || self.depth > DEPTH_MAX {
-            // Once said is enough.
-            if self.found.last().is_none_or(|last| last.kind != TOO_COMPLEX) {
-                self.add(TOO_COMPLEX, path, format!("The types at path '{path}' are too many to compare"));
-            }
+        if self.steps > self.steps_max {
             return;
+        }
+        if self.depth > DEPTH_MAX {
+            return self.add(
+                TOO_COMPLEX,
+                path,
+                format!("The types at path '{path}' are too many to compare"),
+            );
         }
         self.depth += 1;
         self.resolve(reader, writer, path);
@@ -119,6 +152,7 @@ impl<'s> Check<'s> {
         }
         self.seen_order.push((reader_name, writer_name));
         let (reader, writer) = (self.reader.definition(reader_name), self.writer.definition(writer_name));
+        self.steps += reader.aliases.len();
         let is_known = short_name(reader_name) == short_name(writer_name)
             || reader.aliases.iter().any(|alias| alias == writer_name);
         if !is_known && std::mem::discriminant(&reader.kind) == std::mem::discriminant(&writer.kind) {
@@ -128,6 +162,7 @@ impl<'s> Check<'s> {
         }
         match (&reader.kind, &writer.kind) {
             (Kind::Record(reads), Kind::Record(wrote)) => {
+                self.steps += wrote.len() + reads.iter().map(|field| 1 + field.aliases.len()).sum::<usize>();
                 let wrote: BTreeMap<&str, _> =
                     wrote.iter().map(|field| (field.name.as_str(), field)).collect();
                 for (number, field) in reads.iter().enumerate() {
@@ -147,10 +182,11 @@ impl<'s> Check<'s> {
                 }
             }
             (Kind::Enum { symbols: reads, default }, Kind::Enum { symbols: wrote, .. }) => {
+                self.steps += reads.len() + wrote.len();
                 let reads: BTreeSet<&String> = reads.iter().collect();
-                let missing = wrote.iter().filter(|symbol| !reads.contains(symbol)).map(String::as_str);
+                let missing = wrote.iter().filter(|symbol| !reads.contains(symbol));
                 // An error need not have them all.
-                let missing: Vec<&str> = missing.take(20).collect();
+                let missing: Vec<_> = missing.take(20).map(|symbol| format!("{symbol:.100}")).collect();
                 if default.is_none() && !missing.is_empty() {
                     let text = format!("The enum at path '{path}' lacks the symbols {}", missing.join(", "));
                     self.add("MISSING_ENUM_SYMBOLS", &format!("{path}/symbols"), text);

@@ -3,31 +3,57 @@
 use super::schema::{Kind, Node, Primitive, Schema};
 use serde_json::Value as Json;
 
-/// The first branch of a union should have it; any may.
-pub(super) fn fits(schema: &Schema, node: &Node, default: &Json) -> bool {
-    match node {
-        Node::Primitive { primitive, .. } => primitive_fits(*primitive, default),
-        Node::Array(items) => {
-            default.as_array().is_some_and(|list| list.iter().all(|item| fits(schema, items, item)))
+/// Validation steps for all defaults of a schema. Nested unions of records take exponentially many.
+pub(super) const STEPS_MAX: usize = 1_000_000;
+
+/// Validates the defaults of one schema with bounded work.
+pub(super) struct Validator<'s> {
+    schema: &'s Schema,
+    steps: usize,
+}
+
+impl<'s> Validator<'s> {
+    pub(super) fn new(schema: &'s Schema) -> Validator<'s> {
+        Validator { schema, steps: 0 }
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.steps > STEPS_MAX
+    }
+
+    /// Returns whether `default` is a value of the type; for a union, of any branch. Returns false once the
+    /// validator is exhausted.
+    pub(super) fn fits(&mut self, node: &Node, default: &Json) -> bool {
+        self.steps += 1 + default.as_str().map_or(0, |text| text.len() / 16);
+        if self.is_exhausted() {
+            return false;
         }
-        Node::Map(values) => {
-            default.as_object().is_some_and(|map| map.values().all(|value| fits(schema, values, value)))
+        match node {
+            Node::Primitive { primitive, .. } => primitive_fits(*primitive, default),
+            Node::Array(items) => {
+                default.as_array().is_some_and(|list| list.iter().all(|item| self.fits(items, item)))
+            }
+            Node::Map(values) => {
+                default.as_object().is_some_and(|map| map.values().all(|value| self.fits(values, value)))
+            }
+            Node::Union(branches) => branches.iter().any(|branch| self.fits(branch, default)),
+            Node::Named(name) => match &self.schema.definition(name).kind {
+                Kind::Record(fields) => default.as_object().is_some_and(|members| {
+                    self.steps += fields.len();
+                    fields.iter().all(|field| match members.get(&field.name) {
+                        Some(member) => self.fits(&field.node, member),
+                        None => field.default.is_some(),
+                    })
+                }),
+                Kind::Enum { symbols, .. } => {
+                    self.steps += symbols.len();
+                    default.as_str().is_some_and(|symbol| symbols.iter().any(|known| known == symbol))
+                }
+                Kind::Fixed { size, .. } => {
+                    default.as_str().is_some_and(|text| is_bytes(text) && text.chars().count() == *size)
+                }
+            },
         }
-        Node::Union(branches) => branches.iter().any(|branch| fits(schema, branch, default)),
-        Node::Named(name) => match &schema.definition(name).kind {
-            Kind::Record(fields) => default.as_object().is_some_and(|members| {
-                fields.iter().all(|field| match members.get(&field.name) {
-                    Some(member) => fits(schema, &field.node, member),
-                    None => field.default.is_some(),
-                })
-            }),
-            Kind::Enum { symbols, .. } => {
-                default.as_str().is_some_and(|symbol| symbols.iter().any(|known| known == symbol))
-            }
-            Kind::Fixed { size, .. } => {
-                default.as_str().is_some_and(|text| is_bytes(text) && text.chars().count() == *size)
-            }
-        },
     }
 }
 

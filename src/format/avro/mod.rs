@@ -18,7 +18,7 @@ mod write;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use compatibility::{Incompatibility, incompatibilities};
+pub(crate) use compatibility::{Comparisons, Incompatibility, incompatibilities};
 pub(super) use read::AvroReader;
 pub(crate) use redundancy::without_redundancy;
 pub(crate) use schema::Schema;

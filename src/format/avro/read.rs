@@ -12,7 +12,7 @@ use super::{
     schema::{Kind, Logical, Node, Primitive, RecordField, Schema},
     write::{MAGIC, MICROS_PER_MILLI},
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::{
     codec::ParamWriter,
     timestamp::MICROS_PER_DAY,
@@ -30,7 +30,7 @@ pub(in super::super) struct AvroReader {
 /// How the records of one schema are read.
 #[derive(Clone, Debug)]
 struct Plan {
-    steps: Vec<Step>,
+    steps: Arc<[Step]>,
 }
 
 /// One of the writer's fields.
@@ -52,7 +52,7 @@ enum Shape {
 enum Leaf {
     Primitive(Primitive, Logical),
     Fixed(usize, Logical),
-    Enum(Vec<String>),
+    Enum(Arc<[String]>),
 }
 
 /// A field's value.
@@ -120,15 +120,20 @@ impl Plan {
                 return Err(DecodeError::Twice { name, position });
             }
             let shape = shape(&schema, field).map_err(malformed)?;
-            steps.push(Step { name: field.name.clone(), shape, target });
+            // Skipping fields that occupy no bytes would make even an empty record expensive to read.
+            let is_empty =
+                matches!(shape, Shape::One(Leaf::Primitive(Primitive::Null, _) | Leaf::Fixed(0, _)));
+            if target.is_some() || !is_empty {
+                steps.push(Step { name: field.name.clone(), shape, target });
+            }
         }
-        Ok(Plan { steps })
+        Ok(Plan { steps: steps.into() })
     }
 
     fn read<'a>(&'a self, body: &'a [u8], fields: &[Field]) -> Result<Vec<Option<Item<'a>>>, DecodeError> {
         let mut items = vec![None; fields.len()];
         let mut cursor = Cursor(body);
-        for step in &self.steps {
+        for step in self.steps.iter() {
             let item = step.shape.read(&mut cursor).map_err(|reason| match step.target {
                 Some(target) => fields[target].wrong(reason),
                 None => DecodeError::Malformed { reason: format!("field {}: {reason}", step.name) },

@@ -1,8 +1,12 @@
 //! Avro schemas: from their JSON text to a tree whose named types stand in one table, so that types that
 //! contain themselves are no trouble. Any schema is read, flat or not.
 
+use super::default::{STEPS_MAX, Validator};
 use serde_json::{Map, Value as Json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// A schema, checked.
 #[derive(Clone, Debug, PartialEq)]
@@ -64,7 +68,7 @@ pub(crate) struct Definition {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Kind {
     Record(Vec<RecordField>),
-    Enum { symbols: Vec<String>, default: Option<String> },
+    Enum { symbols: Arc<[String]>, default: Option<String> },
     Fixed { size: usize, logical: Logical },
 }
 
@@ -87,6 +91,12 @@ pub(crate) enum SchemaError {
 
 /// Each branch of a union is compared with all before.
 const BRANCHES_MAX: usize = 1_000;
+
+/// Length of a field name or a full type name. A namespace is copied into every name that it qualifies.
+const NAME_BYTES_MAX: usize = 512;
+
+/// Aliases of one named type.
+const ALIASES_MAX: usize = 100;
 
 const PRIMITIVES: [(&str, Primitive); 8] = [
     ("null", Primitive::Null),
@@ -128,11 +138,18 @@ impl Schema {
     }
 
     pub(crate) fn of_json(json: &Json) -> Result<Schema, SchemaError> {
-        let mut parser = Parser { types: BTreeMap::new() };
+        let mut parser = Parser { types: BTreeMap::new(), has_limits: true };
         let root = parser.node(json, "", "schema")?;
         let schema = Schema { root, types: parser.types };
         schema.check_defaults()?;
         Ok(schema)
+    }
+
+    /// Parses a schema that was accepted earlier, possibly by a version with fewer limits.
+    pub(crate) fn of_stored_json(json: &Json) -> Result<Schema, SchemaError> {
+        let mut parser = Parser { types: BTreeMap::new(), has_limits: false };
+        let root = parser.node(json, "", "schema")?;
+        Ok(Schema { root, types: parser.types })
     }
 
     /// # Panics
@@ -142,13 +159,19 @@ impl Schema {
     }
 
     fn check_defaults(&self) -> Result<(), SchemaError> {
+        let mut validator = Validator::new(self);
         for (name, definition) in &self.types {
             let Kind::Record(fields) = &definition.kind else { continue };
             for field in fields {
                 if let Some(default) = &field.default
-                    && !super::default::fits(self, &field.node, default)
+                    && !validator.fits(&field.node, default)
                 {
                     let place = format!("{name}.{}", field.name);
+                    if validator.is_exhausted() {
+                        let reason =
+                            format!("the defaults take over {STEPS_MAX} steps to validate; simplify them");
+                        return Err(wrong(&place, reason));
+                    }
                     return Err(wrong(&place, format!("the default {default} is not of the field's type")));
                 }
             }
@@ -163,9 +186,17 @@ fn wrong(place: &str, reason: impl Into<String>) -> SchemaError {
 
 struct Parser {
     types: BTreeMap<String, Definition>,
+    has_limits: bool,
 }
 
 impl Parser {
+    fn check_limit(&self, what: &str, count: usize, max: usize, place: &str) -> Result<(), SchemaError> {
+        if self.has_limits && count > max {
+            return Err(wrong(place, format!("{what} is {count}; the maximum is {max}")));
+        }
+        Ok(())
+    }
+
     /// `namespace`: of the type around it. `place`: for errors.
     fn node(&mut self, json: &Json, namespace: &str, place: &str) -> Result<Node, SchemaError> {
         match json {
@@ -261,6 +292,7 @@ impl Parser {
             let place = format!("{name}, field {number}");
             let Json::Object(field) = field else { return Err(wrong(&place, "it is no object")) };
             let field_name = name_of(field, &place)?;
+            self.check_limit("the length of the name", field_name.len(), NAME_BYTES_MAX, &place)?;
             if !names.insert(field_name) {
                 return Err(wrong(&name, format!("there are two fields {field_name:?}")));
             }
@@ -297,7 +329,7 @@ impl Parser {
         if let Some(default) = default.as_ref().filter(|default| !symbols.contains(default)) {
             return Err(wrong(place, format!("the default {default:?} is no symbol")));
         }
-        self.define(object, around, place, Kind::Enum { symbols, default }).map(Node::Named)
+        self.define(object, around, place, Kind::Enum { symbols: symbols.into(), default }).map(Node::Named)
     }
 
     fn fixed(&mut self, object: &Map<String, Json>, around: &str, place: &str) -> Result<Node, SchemaError> {
@@ -321,12 +353,14 @@ impl Parser {
             .ok_or_else(|| wrong(place, "its \"name\" is missing"))?;
         let namespace = object.get("namespace").and_then(Json::as_str).unwrap_or(around);
         let name = qualify(given, namespace);
+        self.check_limit("the length of the full name", name.len(), NAME_BYTES_MAX, place)?;
         name.split('.').try_for_each(|part| check_name(part, place))?;
         if Primitive::of_name(&name).is_some() {
             return Err(wrong(place, format!("{name} cannot be defined anew")));
         }
         let own = name.rsplit_once('.').map_or("", |(namespace, _)| namespace);
         let aliases = strings_of(object, "aliases", place)?;
+        self.check_limit("the number of aliases", aliases.len(), ALIASES_MAX, place)?;
         let aliases = aliases.iter().map(|alias| qualify(alias, own)).collect();
         if self.types.insert(name.clone(), Definition { aliases, kind }).is_some() {
             return Err(wrong(place, format!("{name} is defined twice")));

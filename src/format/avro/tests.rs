@@ -274,3 +274,14 @@ fn types_too_many_to_compare_end_soon() {
     assert!(!incompatibilities(&pyramid("string"), &pyramid("int")).is_empty());
     assert!(incompatibilities(&pyramid("int"), &pyramid("int")).is_empty());
 }
+
+#[test]
+fn comparisons_of_one_request_share_a_work_limit() {
+    let symbols = Vec::from_iter((0..20_000).map(|number| format!("s{number}")));
+    let schema =
+        Schema::of_json(&serde_json::json!({ "type": "enum", "name": "e", "symbols": symbols })).unwrap();
+    let mut work = super::Comparisons::default();
+    assert!(work.incompatibilities(&schema, &schema).is_empty());
+    let first = (0..1000).find_map(|_| work.incompatibilities(&schema, &schema).pop());
+    assert_eq!(first.map(|found| found.kind), Some("TOO_COMPLEX"));
+}

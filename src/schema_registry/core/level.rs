@@ -1,6 +1,6 @@
 //! What the next schema of a subject must be able to do for the earlier ones, or they for it.
 
-use crate::format::avro::{Incompatibility, Schema, incompatibilities};
+use crate::format::avro::{Comparisons, Incompatibility, Schema};
 
 /// A level of compatibility.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -45,16 +45,21 @@ impl Level {
     }
 
     /// What stands between a new schema and an earlier one.
-    pub(super) fn compare(self, new: &Schema, earlier: &Schema) -> Vec<Incompatibility> {
+    pub(super) fn compare(
+        self,
+        new: &Schema,
+        earlier: &Schema,
+        work: &mut Comparisons,
+    ) -> Vec<Incompatibility> {
         let (backward, forward) = match self {
             Level::None => (false, false),
             Level::Backward | Level::BackwardTransitive => (true, false),
             Level::Forward | Level::ForwardTransitive => (false, true),
             Level::Full | Level::FullTransitive => (true, true),
         };
-        let mut found = if backward { incompatibilities(new, earlier) } else { Vec::new() };
+        let mut found = if backward { work.incompatibilities(new, earlier) } else { Vec::new() };
         if forward {
-            found.extend(incompatibilities(earlier, new));
+            found.extend(work.incompatibilities(earlier, new));
         }
         found
     }

@@ -7,6 +7,11 @@ use super::{
 };
 use serde_json::{Value as Json, json};
 
+/// Memory for a list of schemas. A schema is stored once, but listed for every version that uses it.
+const LIST_BYTES_MAX: usize = 32 << 20;
+/// Memory of a list entry without its schema.
+const ENTRY_BYTES: usize = 1 << 10;
+
 impl Registry {
     pub(super) fn list_subjects(&self, query: Query<'_>) -> Outcome {
         let (deleted, prefix) = (query.flag("deleted"), query.text("subjectPrefix").unwrap_or_default());
@@ -35,11 +40,19 @@ impl Registry {
     pub(super) fn list_schemas(&self, query: Query<'_>) -> Outcome {
         let (deleted, latest) = (query.flag("deleted"), query.flag("latestOnly"));
         let prefix = query.text("subjectPrefix").unwrap_or_default();
-        let mut list = Vec::new();
+        let (mut list, mut bytes) = (Vec::new(), 0);
         for (name, subject) in self.subjects.iter().filter(|(name, _)| name.starts_with(&prefix)) {
             let shown: Vec<(u32, Version)> = subject.shown(deleted).collect();
             let first = if latest { shown.len().saturating_sub(1) } else { 0 };
-            list.extend(shown[first..].iter().map(|(number, version)| self.entry(name, *number, *version)));
+            for (number, version) in &shown[first..] {
+                bytes += ENTRY_BYTES + self.schema(version.id).map_or(0, str::len);
+                if bytes > LIST_BYTES_MAX {
+                    return Err(Refusal::NotPermitted(format!(
+                        "the list exceeds {LIST_BYTES_MAX} bytes; narrow it with subjectPrefix or latestOnly"
+                    )));
+                }
+                list.push(self.entry(name, *number, *version));
+            }
         }
         only(Json::Array(list))
     }
@@ -83,7 +96,7 @@ impl Registry {
     fn stored(&self, id: &str) -> Result<(u32, &Stored), Refusal> {
         let missing = || Refusal::NoSchemaId(id.chars().take(20).collect());
         let number = id.parse().map_err(|_| missing())?;
-        self.schemas.get(&number).map(|stored| (number, stored)).ok_or_else(missing)
+        self.schemas.get(&number).map(|stored| (number, &**stored)).ok_or_else(missing)
     }
 
     /// A version as it is told to clients.

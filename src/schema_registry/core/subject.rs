@@ -4,10 +4,10 @@ use super::{
     change::{Change, ChangeError},
     level::Level,
 };
-use crate::format::avro::{Schema, without_redundancy};
+use crate::format::avro::{Schema, schema::SchemaError, without_redundancy};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Tells schemas apart: the digest of their text, without what can be written in several ways.
 pub(super) type Identity = [u8; 32];
@@ -16,7 +16,7 @@ pub(super) type Identity = [u8; 32];
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Registry {
     pub(super) subjects: BTreeMap<String, Subject>,
-    pub(super) schemas: BTreeMap<u32, Stored>,
+    pub(super) schemas: BTreeMap<u32, Arc<Stored>>,
     /// The first number of each schema. There are registries whose earlier versions told more schemas apart:
     /// they have several numbers for one.
     pub(super) ids: BTreeMap<Identity, u32>,
@@ -49,9 +49,12 @@ pub(super) struct Stored {
 }
 
 /// A text as a schema, and what tells it apart.
-pub(super) fn parse(text: &str) -> Result<(Schema, Identity), String> {
+pub(super) fn parse(
+    text: &str,
+    of_json: fn(&Json) -> Result<Schema, SchemaError>,
+) -> Result<(Schema, Identity), String> {
     let json: Json = serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
-    let schema = Schema::of_json(&json).map_err(|error| error.to_string())?;
+    let schema = of_json(&json).map_err(|error| error.to_string())?;
     // The order of members is lost in any case.
     let plain = serde_json::to_vec(&without_redundancy(json)).expect("it was JSON before");
     Ok((schema, Sha256::digest(plain).into()))
@@ -117,7 +120,7 @@ impl Registry {
 
     fn register(&mut self, subject: &str, version: u32, id: u32, text: &str) -> Result<(), ChangeError> {
         let wrong = |reason| ChangeError::Schema { subject: subject.to_owned(), id, reason };
-        let (schema, identity) = parse(text).map_err(wrong)?;
+        let (schema, identity) = parse(text, Schema::of_stored_json).map_err(wrong)?;
         match self.schemas.get(&id) {
             // What tells schemas apart has changed once; what their records look like has not.
             Some(stored) if stored.identity != identity && stored.schema != schema => {
@@ -129,7 +132,9 @@ impl Registry {
             let (subject, reason) = (subject.to_owned(), "it was given before");
             return Err(ChangeError::Version { subject, version, reason });
         }
-        self.schemas.entry(id).or_insert_with(|| Stored { text: text.to_owned(), schema, identity });
+        self.schemas
+            .entry(id)
+            .or_insert_with(|| Arc::new(Stored { text: text.to_owned(), schema, identity }));
         self.ids.entry(identity).or_insert(id);
         self.last_id = self.last_id.max(id);
         let subject = self.subjects.entry(subject.to_owned()).or_default();

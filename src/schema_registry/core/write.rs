@@ -7,7 +7,7 @@ use super::{
     request::{Query, body, check_subject},
     subject::{Identity, Registry, Version, parse},
 };
-use crate::format::avro::{Incompatibility, Schema};
+use crate::format::avro::{Comparisons, Incompatibility, Schema};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -54,7 +54,7 @@ fn given(bytes: &[u8]) -> Result<NewSchema, Refusal> {
     if text.len() > SCHEMA_BYTES_MAX {
         return Err(wrong(format!("it has {} bytes, {SCHEMA_BYTES_MAX} are allowed", text.len())));
     }
-    let (schema, identity) = parse(&text).map_err(|reason| wrong(short(&reason)))?;
+    let (schema, identity) = parse(&text, Schema::of_json).map_err(|reason| wrong(short(&reason)))?;
     Ok(NewSchema { text: compact(&text), schema, identity })
 }
 
@@ -115,8 +115,10 @@ impl Registry {
             return Vec::new();
         }
         let first = if level.is_transitive() { 0 } else { earlier.len().saturating_sub(1) };
+        let mut work = Comparisons::default();
         let compare = |entry: &(u32, Version)| {
-            let found = self.schemas.get(&entry.1.id).map(|stored| level.compare(new, &stored.schema));
+            let found =
+                self.schemas.get(&entry.1.id).map(|stored| level.compare(new, &stored.schema, &mut work));
             found.filter(|found| !found.is_empty()).map(|found| (*entry, found))
         };
         earlier[first..].iter().filter_map(compare).collect()
