@@ -4,7 +4,7 @@
 //! `tollgate_procedures` (what may change data), `tollgate_cluster` (the replicated log) and
 //! `tollgate_engine` (partitions). Here is the server around them, in reading order:
 //! - [`server`] starts and stops everything; [`config`] says how, [`limits`] how much;
-//! - [`memory_pool`]: memory accounting for requests and responses;
+//! - [`memory_pool`]: memory accounting for requests and responses; `offload`: their worker threads;
 //! - [`os`]: clock, memory, threads; `ports`: who comes in; `tls`: certificates; `outgoing`: requests to
 //!   other services; `traces`: spans of sampled calls;
 //! - [`node`]: the threads around the engine; [`peers`]: the other nodes; `calls`: how calls get there;
@@ -27,6 +27,7 @@ pub mod format;
 pub mod limits;
 pub mod memory_pool;
 pub mod node;
+mod offload;
 pub mod os;
 mod outgoing;
 mod packs;

@@ -22,6 +22,18 @@ pub const GUARANTEED_REQUEST_BYTES: usize = 16 << 10;
 /// Request memory shared by all clients that have not authenticated.
 pub const UNAUTHENTICATED_MEMORY_BYTES: usize = 16 << 20;
 
+/// How long a request waits for memory before it is rejected. Its socket is not read meanwhile.
+pub const REQUEST_MEMORY_WAIT_MAX_MS: u64 = 10_000;
+
+/// How long a large frame may take to arrive once memory is reserved for it.
+pub const LARGE_FRAME_MAX_MS: u64 = 30_000;
+
+/// Largest input that the network thread decodes or encodes in one step; about a millisecond of work.
+pub const NETWORK_THREAD_BYTES_MAX: usize = 128 << 10;
+
+/// Threads that decode and encode larger inputs. They share the processors with the executors.
+pub const REQUEST_WORKERS: usize = 2;
+
 /// Read from a socket in one go; what one read holds becomes one batch for the executor.
 pub const READ_BYTES: usize = 64 << 10;
 
@@ -122,13 +134,17 @@ pub const ROUNDS_IN_FLIGHT_MAX: usize = 12;
 /// A request over the Kafka port: a producer's batches for all partitions together.
 pub const KAFKA_FRAME_BYTES_MAX: usize = 32 << 20;
 
-/// Requests of all Kafka connections that are read or wait for their response, but for [`READ_BYTES`] of each
-/// connection. Then larger ones are not read any more.
-pub const KAFKA_REQUEST_BYTES_MAX: usize = 256 << 20;
+/// Decompressed size of a Produce request after which its remaining batches are rejected.
+pub const KAFKA_REQUEST_PLAIN_BYTES_MAX: usize = 64 << 20;
 
-/// How long a request that is larger than [`READ_BYTES`] may take to arrive once there is room for it: as
-/// long as clients wait for an answer.
-pub const KAFKA_REQUEST_MAX_MS: u64 = 30_000;
+/// Memory for the calls and dead letters of one Produce request, however large the pool is.
+pub const KAFKA_REQUEST_DECODED_BYTES_MAX: usize = 1 << 30;
+
+/// Largest batch that the network thread decompresses itself: the size limit of an uncompressed one.
+pub const KAFKA_INLINE_PLAIN_BYTES_MAX: usize = 1 << 20;
+
+/// Topics, partitions and groups in a request that the network thread handles itself.
+pub const KAFKA_INLINE_ELEMENTS_MAX: usize = 512;
 
 /// What the records of one batch become when they are decompressed: a few times what a batch may be that is
 /// not compressed.
@@ -237,8 +253,8 @@ pub const LOOKUP_BYTES_MAX: usize = 8 << 20;
 /// written.
 pub const SQL_ATTEMPTS_MAX: usize = 3;
 
-/// A statement goes on so long after its caller at the Volt port has stopped sending. He may still be
-/// reading, but mostly he has gone, and others wait for the statement's slot.
+/// How long a statement continues after its client has stopped sending. The client may still be reading, but
+/// usually it has left, and other statements are waiting.
 pub const QUERY_AFTER_HANG_UP_MAX_MS: u64 = 1_000;
 
 /// A dashboard's query freezes about so many rows of a history at a time: some milliseconds of its work, and
@@ -264,9 +280,6 @@ pub const TABLELESS_QUERY_LOOKS_MAX: usize = 500_000;
 /// Rows that an ad hoc change with a query in it looks at inside its transaction: other calls wait meanwhile,
 /// up to a fifth of a second.
 pub const TRANSACTION_LOOKS_MAX: usize = 2_000_000;
-
-/// The answers of `POST /api/v1/sql` that their clients have not read yet, all together.
-pub const HTTP_SQL_ANSWERS_BYTES_MAX: usize = 1 << 30;
 
 /// Rows of a query that an assistant is shown, and about their bytes: it can take in no more.
 pub const MCP_RESULT_ROWS_MAX: usize = 1_000;
@@ -345,5 +358,5 @@ const _: () = assert!(READ_BYTES <= FRAME_BYTES_MAX);
 const _: () = assert!(FRAME_BYTES_MAX < 22 << 24 && KAFKA_FRAME_BYTES_MAX <= FRAME_BYTES_MAX);
 const _: () = assert!(HTTP_BODY_BYTES_MAX <= FRAME_BYTES_MAX);
 const _: () = assert!(CONNECTION_REPLY_BYTES_MAX < FRAME_BYTES_MAX);
-const _: () = assert!(KAFKA_FRAME_BYTES_MAX <= KAFKA_REQUEST_BYTES_MAX, "or the largest never fits");
+const _: () = assert!(FRAME_BYTES_MAX <= REQUEST_MEMORY_BYTES_MIN, "or the largest never fits");
 const _: () = assert!(ROUNDS_IN_FLIGHT_MAX >= 2, "or the executor idles while the disk syncs");

@@ -10,12 +10,16 @@
 //! - Unauthenticated clients share a separate allowance, so they take nothing from authenticated ones.
 
 use crate::limits::{
-    GUARANTEED_REQUEST_BYTES, REQUEST_MEMORY_BYTES_MIN, SMALL_REQUEST_BYTES_MAX,
+    GUARANTEED_REQUEST_BYTES, REQUEST_MEMORY_BYTES_MIN, REQUEST_MEMORY_WAIT_MAX_MS, SMALL_REQUEST_BYTES_MAX,
     SMALL_REQUESTS_RESERVE_BYTES, UNAUTHENTICATED_MEMORY_BYTES,
 };
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, AtomicUsize, Ordering},
+use bytes::Bytes;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+    },
+    time::Duration,
 };
 use tokio::sync::Notify;
 
@@ -54,6 +58,12 @@ pub enum OutOfMemory {
     TooLarge { needed: usize, capacity: usize },
 }
 
+impl From<OutOfMemory> for std::io::Error {
+    fn from(error: OutOfMemory) -> std::io::Error {
+        std::io::Error::new(std::io::ErrorKind::OutOfMemory, error)
+    }
+}
+
 impl MemoryPool {
     /// Creates the pool of a node whose effective memory limit is `limit_bytes`. 0 means unlimited.
     pub fn new(limit_bytes: u64) -> MemoryPool {
@@ -89,6 +99,25 @@ impl MemoryPool {
     /// Returns an empty reservation for a client that has not authenticated yet.
     pub fn unauthenticated_reservation(&self) -> Reservation {
         Reservation { account: self.unauthenticated.clone(), bytes: 0 }
+    }
+
+    /// Moves a reservation to the main pool once its client has authenticated.
+    pub fn authenticate(&self, reservation: &mut Reservation) {
+        if !Arc::ptr_eq(&reservation.account, &self.authenticated) {
+            *reservation = self.force_reserve(reservation.bytes);
+        }
+    }
+
+    /// Reserves `bytes` that are already allocated, even beyond the capacity.
+    pub fn force_reserve(&self, bytes: usize) -> Reservation {
+        let mut reservation = self.reservation();
+        reservation.force_resize(bytes);
+        reservation
+    }
+
+    /// Returns whether authenticated requests hold the whole capacity.
+    pub fn is_exhausted(&self) -> bool {
+        self.authenticated.used.load(Ordering::Relaxed) >= self.capacity()
     }
 
     /// Reserves `bytes` for an authenticated client.
@@ -143,6 +172,44 @@ impl Reservation {
         })
     }
 
+    /// Sets the reserved size, waiting up to [`REQUEST_MEMORY_WAIT_MAX_MS`] for other requests to finish.
+    pub async fn resize(&mut self, bytes: usize) -> Result<(), OutOfMemory> {
+        if self.acquire(bytes).is_ok() {
+            return Ok(());
+        }
+        let account = self.account.clone();
+        let wait = async {
+            loop {
+                let released = account.released.notified();
+                let Err(OutOfMemory::Busy { .. }) = self.acquire(bytes) else { return };
+                released.await;
+                // Every finished request releases memory; thousands of waiters must not wake up for each.
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let _ = Box::pin(tokio::time::timeout(Duration::from_millis(REQUEST_MEMORY_WAIT_MAX_MS), wait)).await;
+        self.try_resize(bytes)
+    }
+
+    /// Moves the reserved bytes into a new reservation, and leaves this one empty.
+    pub fn take(&mut self) -> Reservation {
+        Reservation { account: self.account.clone(), bytes: std::mem::take(&mut self.bytes) }
+    }
+
+    /// Keeps the reservation until the last clone or slice of the returned bytes is dropped.
+    pub fn attach(self, bytes: Bytes) -> Bytes {
+        struct Owner {
+            bytes: Bytes,
+            _memory: Reservation,
+        }
+        impl AsRef<[u8]> for Owner {
+            fn as_ref(&self) -> &[u8] {
+                &self.bytes
+            }
+        }
+        Bytes::from_owner(Owner { bytes, _memory: self })
+    }
+
     /// Sets the reserved size even beyond the capacity. Use it for memory that is already allocated and
     /// cannot be discarded, such as the reply to a committed write.
     pub fn force_resize(&mut self, bytes: usize) {
@@ -177,5 +244,55 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.force_resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn capacity_follows_stored_data_but_not_requests() {
+        let pool = MemoryPool::new(1000 << 20);
+        let _request = pool.try_reserve(100 << 20).unwrap();
+        pool.update_capacity(500 << 20);
+        assert_eq!(pool.capacity(), 300 << 20);
+        pool.update_capacity(2000 << 20);
+        assert_eq!(pool.capacity(), REQUEST_MEMORY_BYTES_MIN);
+    }
+
+    #[test]
+    fn large_requests_cannot_starve_small_ones() {
+        let pool = MemoryPool::new(1);
+        assert!(matches!(pool.try_reserve(pool.capacity() + 1), Err(OutOfMemory::TooLarge { .. })));
+        let large = pool.try_reserve(pool.capacity()).unwrap();
+        assert!(matches!(pool.try_reserve(SMALL_REQUEST_BYTES_MAX + 1), Err(OutOfMemory::Busy { .. })));
+        let small: Vec<_> = std::iter::from_fn(|| pool.try_reserve(SMALL_REQUEST_BYTES_MAX).ok()).collect();
+        assert_eq!(small.len(), SMALL_REQUESTS_RESERVE_BYTES / SMALL_REQUEST_BYTES_MAX);
+        assert!(pool.try_reserve(GUARANTEED_REQUEST_BYTES).is_ok());
+        drop((large, small));
+        assert_eq!((pool.used(), pool.rejections()), (0, 3));
+    }
+
+    #[test]
+    fn unauthenticated_clients_have_a_separate_allowance() {
+        let pool = MemoryPool::new(1);
+        let [mut first, mut second] = [(); 2].map(|()| pool.unauthenticated_reservation());
+        first.try_grow(UNAUTHENTICATED_MEMORY_BYTES).unwrap();
+        assert!(second.try_grow(1 << 20).is_err());
+        assert!(pool.try_reserve(pool.capacity()).is_ok());
+        pool.authenticate(&mut first);
+        assert!(second.try_grow(1 << 20).is_ok());
+        assert!(pool.try_reserve(pool.capacity()).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_waiting_request_gets_released_memory() {
+        let pool = MemoryPool::new(1);
+        let slice = pool.try_reserve(pool.capacity()).unwrap().attach(Bytes::from_static(b"ab")).slice(1..);
+        assert!(pool.is_exhausted());
+        let mut waiting = pool.reservation();
+        let (outcome, ()) = tokio::join!(waiting.resize(2 << 20), async { drop(slice) });
+        assert_eq!((outcome, pool.used()), (Ok(()), 2 << 20));
     }
 }

@@ -86,6 +86,14 @@ pub trait ReplySink: Send + Sync {
     /// those that failed.
     fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]);
 
+    /// Reserves memory for a reply of more than [`UNRESERVED_REPLY_BYTES_MAX`] bytes. On an error, the call
+    /// is rolled back and fails with that message.
+    ///
+    /// [`UNRESERVED_REPLY_BYTES_MAX`]: crate::limits::UNRESERVED_REPLY_BYTES_MAX
+    fn reserve_reply(&self, _bytes: usize) -> Result<(), String> {
+        Ok(())
+    }
+
     /// An empty buffer for the next frames, best one that was used before.
     fn buffer(&self) -> Vec<u8> {
         Vec::new()

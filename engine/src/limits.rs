@@ -23,3 +23,6 @@ pub const SESSIONS_EXPIRED_PER_TICK_MAX: usize = 1_000;
 /// Ticks for which a node that no longer leads waits to hear what became of its last blocks: two seconds.
 /// Then their callers are told that the outcome is unknown.
 pub const OUTCOME_TICKS_MAX: u32 = 40;
+
+/// Largest reply that is buffered without asking the caller's connection for memory.
+pub const UNRESERVED_REPLY_BYTES_MAX: usize = 1 << 10;

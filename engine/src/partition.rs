@@ -275,6 +275,7 @@ impl Partition {
         let outcome = self.execute(registered, batch.parameters(call), timestamp_us, running);
         let outcome = outcome.and_then(|(tables, decision)| {
             response::end_success(&mut self.open.replies.bytes, start, call.handle, tables);
+            reserve_reply(batch, self.open.replies.bytes.len() - start)?;
             if call.identity.is_none() {
                 return Ok(decision);
             }
@@ -491,6 +492,15 @@ pub(crate) fn check_effect_bytes(bytes: usize) -> Result<(), Abort> {
     Err(Abort::user(format!(
         "the call changes more than {MIB} MiB in all partitions together: do it in parts"
     )))
+}
+
+/// Rejects a call if there is no memory for its reply. Small pipelined calls can have very large replies.
+#[inline]
+pub(crate) fn reserve_reply(batch: &Batch, bytes: usize) -> Result<(), Abort> {
+    if bytes <= limits::UNRESERVED_REPLY_BYTES_MAX {
+        return Ok(());
+    }
+    batch.sink.reserve_reply(bytes).map_err(Abort::Statement)
 }
 
 /// What a panic of a procedure's code means.

@@ -2,6 +2,7 @@
 
 use super::text::{put_decimal, put_float, put_hex, put_integer, put_timestamp};
 use serde::{Serialize, Serializer, ser::SerializeMap};
+use std::io;
 use tollgate_sql::{Datum, ResultSet, SqlType};
 
 /// What follows the day in a timestamp's text: ` HH:mm:ss.ffffff`.
@@ -26,7 +27,7 @@ fn put_datum(datum: &Datum, sql_type: SqlType, out: &mut Vec<u8>) {
 }
 
 /// As RFC 4180 has it, with the columns' names first. NULL is an empty field, and an empty text is `""`.
-pub(crate) fn csv(result: &ResultSet) -> Vec<u8> {
+pub(crate) fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
     let mut out = Vec::new();
     let names: Vec<Datum> = result.columns.iter().map(|column| Datum::text(&column.name)).collect();
     for row in std::iter::once(&names).chain(&result.rows) {
@@ -39,10 +40,12 @@ pub(crate) fn csv(result: &ResultSet) -> Vec<u8> {
                 Datum::Array(_) => put_csv_text(&datum.to_string(), &mut out),
                 _ => put_datum(datum, column.sql_type, &mut out),
             }
+            sink.write_all(&out)?;
+            out.clear();
         }
-        out.extend_from_slice(b"\r\n");
+        sink.write_all(b"\r\n")?;
     }
-    out
+    Ok(())
 }
 
 fn put_csv_text(text: &str, out: &mut Vec<u8>) {

@@ -8,10 +8,14 @@ use crate::{
     tls::{self, ClientCertificates, Renewable, Stream},
 };
 use anyhow::{Context, Result};
+use bytes::BytesMut;
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
-use tokio::net::TcpStream;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt},
+    net::TcpStream,
+};
 use tokio_rustls::TlsAcceptor;
 
 /// The first byte of every handshake of TLS.
@@ -77,6 +81,32 @@ pub(super) async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io:
 
 /// Waits until a client hangs up. To close on bytes that were not read resets the connection, and the client
 /// would lose the answers that it has not read yet.
-pub(crate) async fn discard_rest(client: &mut (impl tokio::io::AsyncRead + Unpin)) -> std::io::Result<()> {
+pub(crate) async fn discard_rest(client: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
     tokio::io::copy(client, &mut tokio::io::sink()).await.map(drop)
+}
+
+/// Reads a frame of `length` bytes whose first part, `start`, was already read. The caller has reserved
+/// memory for it, so the client must send it within [`limits::LARGE_FRAME_MAX_MS`].
+pub(crate) async fn read_large_frame(
+    client: &mut (impl AsyncRead + Unpin),
+    start: &[u8],
+    length: usize,
+) -> io::Result<BytesMut> {
+    let mut frame = BytesMut::with_capacity(length);
+    frame.extend_from_slice(start);
+    let read = async {
+        while frame.len() < length {
+            // Other connections wait during each read.
+            let step = (length - frame.len()).min(1 << 20);
+            if (&mut *client).take(step as u64).read_buf(&mut frame).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(frame)
+    };
+    let timeout = Duration::from_millis(limits::LARGE_FRAME_MAX_MS);
+    tokio::time::timeout(timeout, read).await.unwrap_or_else(|_| {
+        let message = format!("a request of {length} bytes did not arrive within {timeout:?}");
+        Err(io::Error::new(io::ErrorKind::TimedOut, message))
+    })
 }

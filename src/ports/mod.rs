@@ -5,6 +5,7 @@
 //! It never knows: a protocol.
 
 pub(crate) mod client;
+pub(crate) mod disconnect;
 pub(crate) mod listeners;
 pub(crate) mod notices;
 pub(crate) mod places;

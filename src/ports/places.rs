@@ -43,6 +43,7 @@ pub enum Reason {
     Late,
     Login,
     Unreadable,
+    Memory,
 }
 
 /// What a connection does. It says so itself, and takes no lock for it.

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     config::Config,
-    limits,
+    limits, offload,
     os::{clock, open_files, own_socket},
     tls::Stream,
 };
@@ -103,8 +103,15 @@ struct Refused {
 }
 
 impl Reason {
-    pub const ALL: [Reason; 6] =
-        [Reason::Full, Reason::Address, Reason::GaveWay, Reason::Late, Reason::Login, Reason::Unreadable];
+    pub const ALL: [Reason; 7] = [
+        Reason::Full,
+        Reason::Address,
+        Reason::GaveWay,
+        Reason::Late,
+        Reason::Login,
+        Reason::Unreadable,
+        Reason::Memory,
+    ];
 
     /// For metrics.
     pub fn label(self) -> &'static str {
@@ -115,6 +122,7 @@ impl Reason {
             Reason::Late => "late",
             Reason::Login => "login",
             Reason::Unreadable => "unreadable",
+            Reason::Memory => "memory",
         }
     }
 
@@ -129,6 +137,7 @@ impl Reason {
             Reason::Late => "cut: it did not log in or send a whole request in time",
             Reason::Login => "cut: its login was refused, or is none: does it speak this port's protocol?",
             Reason::Unreadable => "cut: what it sent cannot be read",
+            Reason::Memory => "closed: the node is out of request memory (limits.memory_bytes)",
         }
     }
 }
@@ -243,6 +252,7 @@ impl Port {
         served: impl Future<Output = io::Result<()>> + Send + 'static,
     ) {
         let port = self.clone();
+        let served = offload::task(served);
         let task = tokio::spawn(async move {
             if let Err(error) = served.await {
                 port.ended(peer, &error);
@@ -300,6 +310,7 @@ impl Port {
             _ if error.raw_os_error().is_some() => None,
             io::ErrorKind::InvalidData => Some(Reason::Unreadable),
             io::ErrorKind::TimedOut => Some(Reason::Late),
+            io::ErrorKind::OutOfMemory => Some(Reason::Memory),
             _ => None,
         };
         match reason {
@@ -372,6 +383,10 @@ impl Place {
 
     pub(crate) fn logged_in(&self) {
         self.conduct.has_logged_in.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_logged_in(&self) -> bool {
+        self.conduct.has_logged_in.load(Ordering::Relaxed)
     }
 
     /// It called, at this time of the front ends' clock.

@@ -2,20 +2,20 @@
 
 use super::{
     Answer, Request, SchemasError,
-    core::{self, Change, Registry},
+    core::{Change, Registry},
 };
-use crate::calls::{
-    CallError, own,
-    router::{CallRouter, Refusal},
+use crate::{
+    calls::{
+        CallError, own,
+        router::{CallRouter, Refusal},
+    },
+    offload,
 };
 use parking_lot::RwLock;
 use std::sync::Arc;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use tollgate_procedures::builtin::registry::{SchemaChanges, SchemaKeep};
 
-/// Whether a schema goes with many others can take a second; so many are compared at a time, on threads
-/// where nothing else waits.
-const DECISIONS_MAX: usize = 2;
 /// Somebody else's changes may come first so often.
 const ATTEMPTS_MAX: u32 = 10;
 
@@ -26,17 +26,11 @@ pub(super) struct LocalRegistry {
     known: RwLock<Option<Arc<Registry>>>,
     /// Changes are made one after the other.
     changing: Mutex<()>,
-    deciding: Semaphore,
 }
 
 impl LocalRegistry {
     pub(super) fn new(router: Arc<CallRouter>) -> LocalRegistry {
-        LocalRegistry {
-            router,
-            known: RwLock::default(),
-            changing: Mutex::default(),
-            deciding: Semaphore::new(DECISIONS_MAX),
-        }
+        LocalRegistry { router, known: RwLock::default(), changing: Mutex::default() }
     }
 
     pub(super) fn forget(&self) {
@@ -44,7 +38,6 @@ impl LocalRegistry {
     }
 
     pub(super) async fn answer(&self, request: Request) -> Result<Answer, SchemasError> {
-        let request = Arc::new(request);
         let _alone = match request.method.as_str() {
             "GET" => None,
             _ => Some(self.changing.lock().await),
@@ -52,13 +45,14 @@ impl LocalRegistry {
         for _ in 0..ATTEMPTS_MAX {
             let registry = self.known().await?;
             let number = registry.changes() as i64;
-            let decided = self.decide(registry, request.clone()).await?;
+            let Request { method, path, query, body } = &request;
+            let decided = offload::run(async move { registry.decide(method, path, query, body) }).await;
             let answer = Answer { status: decided.status, body: decided.body.into_bytes() };
             let Some(change) = decided.change else { return Ok(answer) };
             let call = SchemaKeep { number, change: change.to_bytes().into() };
             match own::call(&self.router, Some(0), call).await {
                 Ok(()) => {
-                    self.apply(number, &[change])?;
+                    offload::run(async { self.apply(number, &[change]) }).await?;
                     return Ok(answer);
                 }
                 // The number is taken, unless it is another failure.
@@ -70,19 +64,6 @@ impl LocalRegistry {
             }
         }
         Err(CallError::from(Refusal::Busy).into())
-    }
-
-    async fn decide(
-        &self,
-        registry: Arc<Registry>,
-        request: Arc<Request>,
-    ) -> Result<core::Answer, SchemasError> {
-        let _room = self.deciding.acquire().await.expect("it is never closed");
-        let decided = tokio::task::spawn_blocking(move || {
-            registry.decide(&request.method, &request.path, &request.query, &request.body)
-        });
-        // A decision that panics is the registry's bug, and one request's failure.
-        decided.await.map_err(|error| SchemasError::Damaged(error.to_string()))
     }
 
     async fn known(&self) -> Result<Arc<Registry>, SchemasError> {
@@ -104,7 +85,7 @@ impl LocalRegistry {
             let changes: Result<Vec<Change>, _> =
                 page.iter().map(|kept| Change::of_bytes(&kept.change)).collect();
             let changes = changes.map_err(|error| SchemasError::Damaged(error.to_string()))?;
-            self.apply(first.unwrap_or(from), &changes)?;
+            offload::run(async { self.apply(first.unwrap_or(from), &changes) }).await?;
             count += changes.len();
             if changes.is_empty() {
                 return Ok(count);

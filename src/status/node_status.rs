@@ -98,6 +98,10 @@ pub struct ProcessStatus {
     pub resident_bytes: u64,
     /// Writes are refused above it.
     pub memory_limit_bytes: u64,
+    /// Memory reserved by requests and responses.
+    pub request_memory_bytes: usize,
+    pub request_memory_limit_bytes: usize,
+    pub request_memory_rejections: u64,
     pub open_files: Option<u32>,
     pub open_files_max: u32,
 }
@@ -203,6 +207,9 @@ impl ProcessStatus {
                 usage::usage(&shared.config.data_dir),
                 shared.config.limits.memory_bytes,
             ),
+            request_memory_bytes: shared.memory_pool.used(),
+            request_memory_limit_bytes: shared.memory_pool.capacity(),
+            request_memory_rejections: shared.memory_pool.rejections(),
             open_files: process::open_files(),
             open_files_max: process::open_files_max(),
         }

@@ -1,6 +1,6 @@
 //! The Kafka port: more connections than there may be, and clients that take nothing.
 
-use super::{kafka, resident_bytes, under_attack};
+use super::{kafka, request_memory::wait_for_reserved, resident_bytes, under_attack, under_attack_with};
 use crate::support::{
     Server, files, http,
     kafka_client::{self, KafkaClient, PRODUCE_VERSION, batch, produce_request},
@@ -97,15 +97,13 @@ fn kafka_requests_behind_one_that_waits() {
     });
 }
 
-/// Requests of all connections that are read at a time.
-const REQUEST_BYTES_MAX: usize = 256 << 20;
-/// How long a large one may take.
-const REQUEST_MAX: Duration = Duration::from_secs(30);
+/// Leaves at most 350 MiB for requests.
+const MEMORY_LIMIT: &str = "[limits]\nmemory_bytes = '700MiB'\n";
 
 /// Many of them at once: their requests together stay in bounds, and small ones do not wait for them.
 #[test]
 fn kafka_large_requests_on_many_connections() {
-    under_attack(|server| {
+    under_attack_with(MEMORY_LIMIT, |server| {
         let before = resident_bytes(server);
         let (fetch, sync) = (fetch_that_waits(), sync_of_30_mib());
         let clients: Vec<(KafkaClient, bool)> = (0..30)
@@ -128,31 +126,30 @@ fn kafka_large_requests_on_many_connections() {
     });
 }
 
-/// They take all the room there is and send no more: an honest client's small requests are served at once, a
-/// large one when their time is over.
+/// Clients that reserve memory and then stall do not block small requests, and are disconnected.
 #[test]
 fn kafka_large_requests_that_do_not_come() {
-    under_attack(|server| {
+    under_attack_with(MEMORY_LIMIT, |server| {
         let claim = (32_i32 << 20).to_be_bytes();
-        let count = REQUEST_BYTES_MAX / (32 << 20);
-        let begun = wait::now();
-        let mut stalling: Vec<KafkaClient> = (0..count)
+        let mut stalling: Vec<KafkaClient> = (0..12)
             .map(|_| {
                 let mut client = KafkaClient::connect(server);
-                client.socket.write_all(&[&claim[..], &[0; 1 << 20]].concat()).unwrap();
+                client.socket.write_all(&[&claim[..], &[0; 80 << 10]].concat()).unwrap();
                 client
             })
             .collect();
+        wait_for_reserved(server, |bytes| bytes >= 128 << 20);
         kafka::is_served(server);
-        assert!(begun.elapsed() < REQUEST_MAX, "small requests took {:?}", begun.elapsed());
-        // Its room is there when that of the others is over, and not before.
-        let records: Vec<String> = (0..10).map(|_| "x".repeat(40 << 10)).collect();
+        let records: Vec<String> = (0..5).map(|_| "x".repeat(40 << 10)).collect();
         let large = batch(&records, Compression::None, None);
         let answer = KafkaClient::connect(server).produce("RECHARGE", 0, large.into());
         assert_eq!(answer.error, ErrorCode::None, "they go to the dead letters");
-        assert!(begun.elapsed() >= REQUEST_MAX, "there was room after {:?}", begun.elapsed());
-        assert!(begun.elapsed() < REQUEST_MAX * 3 / 2, "there was room after {:?}", begun.elapsed());
-        assert!(stalling.iter_mut().all(KafkaClient::is_closed_by_server));
+        wait_for_reserved(server, |bytes| bytes >= 128 << 20);
+        for client in &mut stalling {
+            client.socket.set_read_timeout(Some(3 * wait::PATIENCE)).unwrap();
+            assert!(client.is_closed_by_server());
+        }
+        wait_for_reserved(server, |bytes| bytes < 1 << 20);
         kafka::is_served(server);
     });
 }

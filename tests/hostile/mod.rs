@@ -8,6 +8,7 @@ mod honest;
 mod kafka;
 mod kafka_crowds;
 mod raw;
+mod request_memory;
 
 use crate::support::{Server, Settings, http};
 use honest::Honest;
@@ -38,9 +39,18 @@ impl Drop for Turn {
 
 /// A server, and an ordinary caller that is at work during `attack`.
 fn under_attack(attack: impl FnOnce(&Server)) {
+    under_attack_with("", attack);
+}
+
+/// Like [`under_attack`], with more sections in the configuration.
+fn under_attack_with(sections: &str, attack: impl FnOnce(&Server)) {
     let _turn = Turn::take();
     // What the node asks for ahead of its growth would be taken for the attack's.
-    let server = Server::with(&Settings { more: "[memory]\nahead_bytes = 0\n", ..Settings::default() });
+    let server = Server::with(&Settings {
+        more: "[memory]\nahead_bytes = 0\n",
+        made: sections.to_string(),
+        ..Settings::default()
+    });
     crate::support::line::load(&server);
     let honest = Honest::start(&server);
     attack(&server);

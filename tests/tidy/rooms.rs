@@ -30,9 +30,10 @@ const CRATES: [(&str, &str, &[&str]); 9] = [
 
 /// The rooms of `src/`: each may use those before it. Front ends (`wire`) use what decides and what runs it,
 /// never the other way round.
-const ROOMS: [&str; 24] = [
+const ROOMS: [&str; 25] = [
     "limits",
     "memory_pool",
+    "offload",
     "format",
     "tls",
     "outgoing",

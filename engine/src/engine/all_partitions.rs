@@ -51,6 +51,7 @@ impl Engine {
         let outcome = self.execute(registered, batch.parameters(call), timestamp_us, &mut tables);
         let reply = outcome.and_then(|(count, decision)| {
             response::write_success(&mut reply, call.handle, Tables { count, bytes: &tables });
+            partition::reserve_reply(batch, reply.len())?;
             self.here(home).keep_session(registered, batch, call, &reply, timestamp_us)?;
             Ok((reply, decision))
         });

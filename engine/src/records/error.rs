@@ -24,6 +24,8 @@ pub enum RecordsError {
     Decompress { name: &'static str, reason: String },
     #[error("records: more than {bytes_max} bytes when decompressed")]
     TooLarge { bytes_max: usize },
+    #[error("header count: a record has {count} headers; at most {max} are allowed")]
+    TooManyHeaders { count: usize, max: usize },
 }
 
 /// What kind of fault it is, for whoever has to tell the producer.

@@ -36,7 +36,7 @@ pub struct RecordRef<'a> {
 
 /// Reads one record after another; ends after the first that is wrong. As many come as the batch says, their
 /// offsets increase, and nothing stands behind them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Records {
     plain: Bytes,
     /// Where the next record begins.
@@ -50,6 +50,8 @@ pub struct Records {
 const RECORD_BYTES_MIN: usize = 7;
 /// A header's two lengths.
 const HEADER_BYTES_MIN: usize = 2;
+/// Headers of one record. A decoded header takes up to 32 times its encoded size.
+const HEADERS_MAX: usize = 1 << 15;
 
 impl Records {
     pub(super) fn new(plain: Bytes, count: i32, last_delta: i32) -> Result<Records, RecordsError> {
@@ -64,6 +66,11 @@ impl Records {
             Cursor::new(&plain).end("records")?;
         }
         Ok(Records { plain, at: 0, left, previous_delta: -1, last_delta })
+    }
+
+    /// Returns the decompressed size of the batch.
+    pub fn plain_bytes(&self) -> usize {
+        self.plain.len()
     }
 
     /// The next record, without a share in the batch's bytes: the quickest way to look at all of them.
@@ -136,6 +143,9 @@ fn read_record(mut cursor: Cursor<'_>) -> Result<RecordRef<'_>, RecordsError> {
     let count = cursor.length(field)?;
     if count > cursor.left() / HEADER_BYTES_MIN {
         return Err(RecordsError::Truncated { field, needed: count * HEADER_BYTES_MIN, left: cursor.left() });
+    }
+    if count > HEADERS_MAX {
+        return Err(RecordsError::TooManyHeaders { count, max: HEADERS_MAX });
     }
     let mut headers = Vec::with_capacity(count);
     for _ in 0..count {

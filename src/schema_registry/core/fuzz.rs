@@ -1,6 +1,6 @@
 //! Any bytes as a request to a registry with a subject or two, and as a change.
 
-use super::{Answer, Change, Registry, change::ChangeError};
+use super::{Change, Registry, answer::Answer, change::ChangeError};
 
 impl Registry {
     /// Answers a request and makes its change, for whoever keeps nothing.

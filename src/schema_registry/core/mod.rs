@@ -28,6 +28,5 @@ mod tests;
 /// What the bodies of requests and answers are, as Confluent's registry says it over HTTP.
 pub(crate) const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
-pub(crate) use answer::Answer;
 pub(crate) use change::Change;
 pub(crate) use subject::Registry;

@@ -2,7 +2,7 @@
 //! together in its own form. Each event has an id, so a message that failed half way can be sent again.
 
 use super::{
-    call,
+    budget, call,
     error::ApiError,
     policies::{self, Answer, PAST_DEADLINE, ReplyShape},
 };
@@ -18,6 +18,9 @@ use std::{
 };
 use tollgate_procedures::{registry::ProcedureId, rules::Policy};
 
+/// Approximate memory of a pending call and its reply.
+const CALL_BYTES: usize = 2048;
+
 const CHANGED_TWICE: &str =
     "the event was decided, and its rules were changed twice meanwhile: send it again";
 
@@ -31,6 +34,10 @@ pub(super) async fn decide(
     let door = policy.http.as_ref().expect("it was found by its path");
     let message = door.format.read(body, &door.inputs, &policy.event.parameters);
     let message = message.map_err(|error| policies::unreadable(policy, error))?;
+    // Fields that transactions share are copied into every event, its tokenized form and its fallback row.
+    budget::reserve_request(
+        body.len() + message.events.iter().map(|event| 3 * event.len() + CALL_BYTES).sum::<usize>(),
+    )?;
     let events =
         message.events_for(policy, shared.router.token_key(), clock::wall_us()).map_err(Refusal::from)?;
     let mut rows = Vec::new();

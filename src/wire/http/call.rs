@@ -1,13 +1,16 @@
 //! One call over HTTP: through the router to its executor, and its reply back.
 
-use super::error::ApiError;
+use super::{
+    budget::{self, ResponseBuffer},
+    error::ApiError,
+};
 use crate::{
     calls::{
         CallError,
         router::Refusal,
         single::{self, OneCall, Pending},
     },
-    limits,
+    limits, offload,
     status::node::Shared,
 };
 use std::{sync::Arc, time::Duration};
@@ -41,22 +44,16 @@ impl Reply {
     /// connections.
     pub(super) async fn written<F>(self, write: F) -> Result<Vec<u8>, ApiError>
     where
-        F: FnOnce(&Reply) -> Result<Vec<u8>, ApiError> + Send + 'static,
+        F: FnOnce(&Reply) -> Result<Vec<u8>, ApiError>,
     {
-        if self.frame.len() <= WRITTEN_HERE_BYTES_MAX {
-            return write(&self);
-        }
-        let written = tokio::task::spawn_blocking(move || write(&self)).await;
-        written.unwrap_or_else(|error| Err(ApiError::internal(error.to_string())))
+        budget::reserve_response(self.frame.len())?;
+        offload::if_large(self.frame.len(), async { write(&self) }).await
     }
 }
 
-/// A reply up to this size is turned into JSON in a fraction of a millisecond.
-const WRITTEN_HERE_BYTES_MAX: usize = 64 << 10;
-
-/// JSON as bytes.
+/// Encodes a response as JSON within the request's memory budget.
 pub(super) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, ApiError> {
-    serde_json::to_vec(value).map_err(|error| ApiError::internal(error.to_string()))
+    ResponseBuffer::new().fill(|out| serde_json::to_writer(out, value))
 }
 
 /// Runs the call. Waits a bounded time for room in the executor's queue, then as long as the call takes.

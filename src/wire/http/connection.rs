@@ -2,6 +2,7 @@
 //! answer untaken. One for which there was no place but an operator's gets one answer, about the node.
 
 use super::{
+    budget::Budget,
     error::ApiError,
     handlers::Handlers,
     pages::{self, Pages},
@@ -9,8 +10,10 @@ use super::{
 };
 use crate::{
     limits,
+    memory_pool::{MemoryPool, Reservation},
     ports::{
         client::{Client, Voucher},
+        disconnect::Disconnect,
         port::{Farewells, Place, Port, Reason, UnderWay},
     },
     tls::Stream,
@@ -26,7 +29,7 @@ use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::{
     io,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -40,6 +43,7 @@ use tokio::{
 /// What a request goes through, in this order.
 pub(super) struct Service {
     pub(super) pages: Pages,
+    pub(super) memory_pool: MemoryPool,
     /// In a cluster.
     pub(super) relay: Option<Arc<Relay>>,
     pub(super) handlers: Handlers,
@@ -49,7 +53,10 @@ impl Service {
     async fn answer(&self, request: Request, voucher: &Voucher) -> Response {
         let next = |request| async {
             match &self.relay {
-                Some(relay) => Box::pin(relay.route(request, voucher, &self.handlers)).await.into_response(),
+                Some(relay) => {
+                    let request = self.handlers.select_memory_allowance(request, voucher).await;
+                    Box::pin(relay.route(request, voucher, &self.handlers)).await.into_response()
+                }
                 None => self.handlers.answer(request, voucher).await,
             }
         };
@@ -88,15 +95,21 @@ fn is_for_operators(path: &str) -> bool {
 async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
     let Client { stream, place, voucher, is_relayed } = client;
     let place = Arc::new(place);
-    let guarded = Guarded::new(stream, place.clone());
+    let disconnect = Disconnect::of(&stream);
+    let guarded = Guarded::new(stream, place.clone(), service.memory_pool.clone());
     let (service, voucher) = (&*service, &voucher);
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let (under_way, is_operators) = (place.under_way(), place.is_operators());
         let is_answered = !is_operators || is_for_operators(request.uri().path());
+        let budget = Budget::new(&service.memory_pool, place.clone(), disconnect, request.method().is_safe());
         async move {
             let relayed = is_relayed.then(|| relay::voucher_of(request.headers())).flatten();
             let mut answer = match is_answered {
-                true => service.answer(request.map(Body::new), relayed.as_ref().unwrap_or(voucher)).await,
+                true => {
+                    let handler =
+                        pin!(service.answer(request.map(Body::new), relayed.as_ref().unwrap_or(voucher)));
+                    budget.scope(handler).await
+                }
                 false => ApiError::unavailable("busy", FULL).into_response(),
             };
             if is_operators {
@@ -132,6 +145,11 @@ struct Guarded {
     after_us: u64,
     /// Set while a write waits; its connection does not give way meanwhile.
     stalled: Option<(Pin<Box<Sleep>>, UnderWay)>,
+    pool: MemoryPool,
+    /// The memory of hyper's read buffer, which grows with the largest request on the connection.
+    buffer_memory: Reservation,
+    /// Bytes read since the last response.
+    request_bytes: usize,
 }
 
 fn sleep_ms(ms: u64) -> Pin<Box<Sleep>> {
@@ -139,8 +157,31 @@ fn sleep_ms(ms: u64) -> Pin<Box<Sleep>> {
 }
 
 impl Guarded {
-    fn new(stream: Stream, place: Arc<Place>) -> Guarded {
-        Guarded { stream, place, head_end: None, has_begun: false, after_us: 0, stalled: None }
+    fn new(stream: Stream, place: Arc<Place>, pool: MemoryPool) -> Guarded {
+        Guarded {
+            stream,
+            place,
+            head_end: None,
+            has_begun: false,
+            after_us: 0,
+            stalled: None,
+            buffer_memory: pool.unauthenticated_reservation(),
+            pool,
+            request_bytes: 0,
+        }
+    }
+
+    /// Charges bytes that were just read. Fails if an unauthenticated client exceeds the shared allowance.
+    fn charge(&mut self, bytes: usize) -> io::Result<()> {
+        self.request_bytes = (self.request_bytes + bytes).min(limits::HTTP_HEAD_BYTES_MAX);
+        let needed = self.buffer_memory.bytes().max(2 * self.request_bytes);
+        // A request in flight may be about to authenticate, and its body has a budget of its own.
+        if self.place.has_logged_in() || self.place.is_under_way() {
+            self.buffer_memory.force_resize(needed);
+            return Ok(());
+        }
+        let charged = self.buffer_memory.try_resize(needed);
+        Ok(charged.inspect_err(|error| self.place.refuse(Reason::Memory, &error.to_string()))?)
     }
 
     /// Whether the head at hand takes too long. The first one counts from the start, others from their first
@@ -177,6 +218,11 @@ impl AsyncRead for Guarded {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let outcome = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        if self.place.has_logged_in() {
+            let Guarded { pool, buffer_memory, .. } = &mut *self;
+            pool.authenticate(buffer_memory);
+        }
+        self.charge(buffer.filled().len() - before)?;
         if self.place.is_under_way() {
             return outcome;
         }
@@ -201,6 +247,7 @@ impl AsyncRead for Guarded {
 
 impl AsyncWrite for Guarded {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.request_bytes = 0;
         let outcome = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.watch(cx, outcome)
     }

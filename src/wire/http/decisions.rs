@@ -3,6 +3,7 @@
 
 use super::{
     arguments::{Options, ok},
+    budget,
     error::ApiError,
     histories,
 };
@@ -62,6 +63,8 @@ pub(super) async fn list(
     Extension(caller): Extension<Caller>,
     Options(wanted): Options<Wanted>,
 ) -> Result<Response, ApiError> {
+    // A filter may decode thousands of decisions.
+    budget::offload_handler().await;
     let mut outcomes = outcomes_of(wanted.outcome.as_deref())?;
     let limit = wanted.limit.unwrap_or(LIMIT).clamp(1, DECISIONS_MAX);
     let (registry, now_us) = (shared.router.registry(), clock::wall_us());

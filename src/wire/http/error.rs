@@ -2,6 +2,7 @@
 
 use crate::{
     calls::{CallError, router::Refusal},
+    memory_pool::OutOfMemory,
     security::{ChangeError, Denial, LoginRefusal, accounts::AccountsRefusal},
 };
 use axum::{
@@ -99,6 +100,17 @@ impl From<Failure> for ApiError {
             }
         };
         ApiError { parameter, ..ApiError::new(status, code, text) }
+    }
+}
+
+impl From<OutOfMemory> for ApiError {
+    fn from(error: OutOfMemory) -> ApiError {
+        match error {
+            OutOfMemory::Busy { .. } => ApiError::unavailable("busy", error.to_string()),
+            OutOfMemory::TooLarge { .. } => {
+                ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "too_large", error.to_string())
+            }
+        }
     }
 }
 

@@ -3,11 +3,11 @@
 
 use super::{
     access::{self, Action, Need},
-    body,
+    body, budget,
     error::ApiError,
     policies, schemas, spans,
 };
-use crate::{os::clock, ports::client::Voucher, security::Caller, status::node::Shared};
+use crate::{limits, os::clock, ports::client::Voucher, security::Caller, status::node::Shared};
 use axum::{
     Router,
     extract::Request,
@@ -52,7 +52,32 @@ impl Handlers {
         with_challenge(response, challenge)
     }
 
+    /// Charges a large body to the main pool if its sender has valid credentials. A cluster node buffers the
+    /// body before the leader authenticates the request, which still decides whether it is served.
+    pub(super) async fn select_memory_allowance(&self, request: Request, voucher: &Voucher) -> Request {
+        let (head, body) = request.into_parts();
+        if self.shared.security.is_open() {
+            budget::set_authenticated();
+        } else if body::length_max(&body) > limits::GUARANTEED_REQUEST_BYTES / 2 {
+            let _ = self.caller(Need::Nobody, &head.headers, voucher).await;
+        }
+        Request::from_parts(head, body)
+    }
+
     async fn caller(&self, need: Need, headers: &HeaderMap, voucher: &Voucher) -> Result<Caller, ApiError> {
+        let caller = self.authenticate(need, headers, voucher).await?;
+        if caller.is_admitted() {
+            budget::set_authenticated();
+        }
+        Ok(caller)
+    }
+
+    async fn authenticate(
+        &self,
+        need: Need,
+        headers: &HeaderMap,
+        voucher: &Voucher,
+    ) -> Result<Caller, ApiError> {
         let (security, origin) = (&self.shared.security, access::origin(&self.shared, headers, voucher));
         if need == Need::Nothing || security.is_open() {
             return Ok(security.anonymous(origin));

@@ -4,7 +4,7 @@
 
 use super::{
     arguments::ok,
-    body,
+    body, budget,
     call::to_json,
     error::ApiError,
     max_age::MaxAge,
@@ -62,6 +62,7 @@ pub(super) async fn answer(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, ApiError> {
+    budget::set_read_only(true);
     let refuse =
         |id, code, text: &str| json_response(StatusCode::BAD_REQUEST, to_json(&error(id, code, text))?);
     let Ok(message) = serde_json::from_slice::<Json>(&body::read(body).await?) else {

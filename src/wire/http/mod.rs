@@ -11,7 +11,7 @@
 //! go on to the leader, unless their [`max_age`] lets a follower answer;
 //! [`schemas`], the schema registry; [`openapi`], all of it described; [`console`],
 //! pages for people; [`error`], every refusal; [`pages`], which web pages may ask for any of it; [`body`] and
-//! [`connection`], what a peer may cost; [`spans`], which requests are traced.
+//! [`connection`], with [`budget`], what a peer may cost; [`spans`], which requests are traced.
 //!
 //! Runs on: net threads. It never knows: rows, the log.
 
@@ -22,6 +22,7 @@ mod arguments;
 mod backup;
 mod bank_messages;
 mod body;
+mod budget;
 mod call;
 mod casework;
 mod cluster;
@@ -69,6 +70,8 @@ use axum::{
     response::Response,
     routing::{get, post},
 };
+#[doc(hidden)]
+pub use body::decoded_bytes;
 use error::ApiError;
 use pages::Pages;
 use std::sync::Arc;
@@ -84,6 +87,7 @@ pub(crate) async fn serve(
     let relay = |cluster| relay::Relay::new(cluster, shared.clone());
     let service = connection::Service {
         pages: Pages::new(&shared.config),
+        memory_pool: shared.memory_pool.clone(),
         relay: shared.cluster.clone().map(relay),
         handlers: handlers::Handlers::new(shared.clone(), router(&shared, &front, kafka)),
     };

@@ -1,7 +1,7 @@
 //! `POST /api/v1/procedures/{name}`: calls a procedure.
 
 use super::{
-    body,
+    body, budget,
     call::{self, to_json},
     error::ApiError,
     parameters::Given,
@@ -42,6 +42,7 @@ pub(super) async fn call(
     let body = body::read(body).await?;
     let mut parameters = Vec::with_capacity(body.len() + 16);
     Given::of_body(&body)?.write(&shared.router.registry().get(procedure).procedure, &mut parameters)?;
+    budget::set_read_only(shared.router.registry().get(procedure).procedure.read_only);
     let destination = destination.partition;
     let reply = call::run(&shared, OneCall { procedure, parameters, destination, identity }).await?;
     let is_repeated = reply.is_repeated;

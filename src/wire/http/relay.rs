@@ -109,7 +109,7 @@ impl Relay {
             return Ok(here.answer(request, voucher).await);
         }
         let (parts, body) = request.into_parts();
-        let mut response = self.answer(&parts, body::read(body).await?.into(), voucher, here).await?;
+        let mut response = self.answer(&parts, body::read_raw(body).await?.into(), voucher, here).await?;
         if self.cluster.is_drained() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }

@@ -1,7 +1,7 @@
 //! The schema registry, with Confluent's interface: `/subjects`, `/schemas`, `/config`, `/mode`,
 //! `/compatibility`, `/contexts`. Errors have its form, not ours, for its clients read them.
 
-use super::{body, error::ApiError};
+use super::{body, budget, error::ApiError};
 use crate::{
     schema_registry::{Request, core::CONTENT_TYPE},
     status::node::Shared,
@@ -49,8 +49,20 @@ async fn answer(State(shared): State<Arc<Shared>>, method: Method, uri: Uri, bod
     };
     let (path, query) = (uri.path().to_string(), uri.query().unwrap_or_default().to_string());
     let request = Request { method: method.to_string(), path, query, body };
-    match shared.schemas.answer(request).await {
+    let is_read_only = method.is_safe() || uri.path().starts_with("/compatibility/");
+    budget::set_read_only(is_read_only);
+    let answer = tokio::select! {
+    answer = shared.schemas.answer(request) => answer,
+    () = budget::client_left(), if is_read_only => {
+    return error(StatusCode::REQUEST_TIMEOUT, 408, "the client closed the connection");
+    }
+    };
+    match answer {
         Ok(answer) => {
+            if let Err(rejection) = budget::reserve_response(answer.body.len()) {
+                return refusal(&rejection);
+            }
+
             let status = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             (status, [(header::CONTENT_TYPE, CONTENT_TYPE)], answer.body).into_response()
         }

@@ -4,7 +4,7 @@
 
 use super::{
     arguments::{JsonBody, Options},
-    call::to_json,
+    budget::{self, ResponseBuffer},
     error::ApiError,
     max_age::{AGE_HEADER, MaxAge},
 };
@@ -14,7 +14,6 @@ use crate::{
         columnar::{ColumnarFormat, write_result_set},
         result_text::{JsonResult, TimeForm, csv},
     },
-    limits::HTTP_SQL_ANSWERS_BYTES_MAX,
     security::Caller,
     sql::{self, Answer, Cancellation, Reason, Refusal, Request},
     status::node::Shared,
@@ -26,11 +25,9 @@ use axum::{
     response::{IntoResponse, Response},
     routing::post,
 };
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use std::{sync::Arc, time::Duration};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use std::{io, pin::pin, sync::Arc, time::Duration};
 use tollgate_schema::value::Decimal;
 use tollgate_sql::{Column, Conventions, Datum, ErrorKind, ResultSet, SqlType};
 
@@ -38,8 +35,7 @@ use tollgate_sql::{Column, Conventions, Datum, ErrorKind, ResultSet, SqlType};
 const MANY_ROWS: usize = 10_000;
 
 pub(super) fn routes(shared: &Arc<Shared>) -> Router {
-    let mebibytes = Arc::new(Semaphore::new(HTTP_SQL_ANSWERS_BYTES_MAX >> 20));
-    Router::new().route("/api/v1/sql", post(answer)).with_state((shared.clone(), mebibytes))
+    Router::new().route("/api/v1/sql", post(answer)).with_state(shared.clone())
 }
 
 /// The body of a request.
@@ -111,20 +107,8 @@ impl AnswerFormat {
     }
 }
 
-/// An answer's bytes, which count against [`HTTP_SQL_ANSWERS_BYTES_MAX`] until its client has them.
-struct CountedBytes {
-    bytes: Vec<u8>,
-    _permit: Option<OwnedSemaphorePermit>,
-}
-
-impl AsRef<[u8]> for CountedBytes {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
 async fn answer(
-    State((shared, mebibytes)): State<(Arc<Shared>, Arc<Semaphore>)>,
+    State(shared): State<Arc<Shared>>,
     Extension(caller): Extension<Caller>,
     Options(FormatChoice { format }): Options<FormatChoice>,
     headers: HeaderMap,
@@ -143,24 +127,17 @@ async fn answer(
             Answer::Change { .. } | Answer::SchemaChange => has_written = true,
         }
     }
+    budget::set_read_only(!has_written);
+    let buffer = ResponseBuffer::new();
     let (sender, bytes) = tokio::sync::oneshot::channel();
     // The rows are freed while their answer is on its way. Whoever asked may have gone.
-    let work = move || drop(sender.send(encode(&answers, format, age_ms)));
+    let work = move || drop(sender.send(buffer.fill(|out| encode(&answers, format, age_ms, out))));
     tokio::task::spawn_blocking(
         move || if row_count < MANY_ROWS { work() } else { drop(beside_calls(work)) },
     );
     let bytes = bytes.await.map_err(|_| ApiError::internal("the answer could not be encoded"))??;
-    let weight = bytes.len().min(HTTP_SQL_ANSWERS_BYTES_MAX) >> 20;
-    let permit = mebibytes.try_acquire_many_owned(weight as u32).ok();
-    // Who is told to try again would write again.
-    if permit.is_none() && !has_written {
-        return Err(ApiError::unavailable(
-            "busy",
-            "too many large answers are on their way; please try again",
-        ));
-    }
     let headers = [("content-type", format.content_type().to_string()), (AGE_HEADER, age_ms.to_string())];
-    Ok((headers, Bytes::from_owner(CountedBytes { bytes, _permit: permit })).into_response())
+    Ok((headers, bytes).into_response())
 }
 
 /// Ends a query whose client has gone.
@@ -170,6 +147,17 @@ impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.cancel();
     }
+}
+
+/// Awaits `statements`, and cancels them if the client leaves. They still finish by themselves, because a
+/// write may be past the point where it can stop.
+pub(super) async fn cancel_on_disconnect<F: Future>(cancellation: Cancellation, statements: F) -> F::Output {
+    let (cancel, mut statements) = (CancelOnDrop(cancellation), pin!(statements));
+    tokio::select! {
+    output = &mut statements => return output,
+    () = budget::client_left() => drop(cancel),
+    }
+    statements.await
 }
 
 pub(super) async fn run(
@@ -202,8 +190,8 @@ pub(super) async fn run(
         rows_max: usize::MAX,
         ..Request::new(sql)
     };
-    let _cancellation = CancelOnDrop(request.cancellation.clone());
-    Ok(sql::run(shared, caller, request).await?)
+    let cancellation = request.cancellation.clone();
+    Ok(cancel_on_disconnect(cancellation, sql::run(shared, caller, request)).await?)
 }
 
 /// A fraction is a DECIMAL where that loses nothing, as it is in a statement's text: 0.1 is mostly money.
@@ -238,7 +226,7 @@ enum JsonStatement<'a> {
 }
 
 /// JSON has the answer of each statement. The other formats have room for one table: the last statement's.
-fn encode(answers: &[Answer], format: AnswerFormat, age_ms: u64) -> Result<Vec<u8>, ApiError> {
+fn encode(answers: &[Answer], format: AnswerFormat, age_ms: u64, out: &mut ResponseBuffer) -> io::Result<()> {
     let count = |rows: u64| ResultSet {
         columns: vec![Column::new("changed_rows", SqlType::BigInt)],
         rows: vec![vec![Datum::Integer(rows as i64)]],
@@ -248,9 +236,7 @@ fn encode(answers: &[Answer], format: AnswerFormat, age_ms: u64) -> Result<Vec<u
         Some(Answer::Change { rows, .. }) => &count(*rows),
         Some(Answer::SchemaChange) | None => &count(0),
     };
-    let columnar = |format| {
-        write_result_set(format, last, Vec::new()).map_err(|error| ApiError::internal(error.to_string()))
-    };
+    let columnar = |format, out| write_result_set(format, last, out).map(drop).map_err(io::Error::other);
     match format {
         AnswerFormat::Json => {
             let results = answers.iter().map(|answer| match answer {
@@ -258,11 +244,11 @@ fn encode(answers: &[Answer], format: AnswerFormat, age_ms: u64) -> Result<Vec<u
                 Answer::Change { rows, .. } => JsonStatement::Change { changed_rows: *rows },
                 Answer::SchemaChange => JsonStatement::SchemaChange { changed_schema: true },
             });
-            to_json(&JsonAnswer { status: "ok", age_ms, results: results.collect() })
+            Ok(serde_json::to_writer(out, &JsonAnswer { status: "ok", age_ms, results: results.collect() })?)
         }
-        AnswerFormat::Csv => Ok(csv(last)),
-        AnswerFormat::Arrow => columnar(ColumnarFormat::Arrow),
-        AnswerFormat::Parquet => columnar(ColumnarFormat::Parquet),
+        AnswerFormat::Csv => csv(last, out),
+        AnswerFormat::Arrow => columnar(ColumnarFormat::Arrow, out),
+        AnswerFormat::Parquet => columnar(ColumnarFormat::Parquet, out),
     }
 }
 

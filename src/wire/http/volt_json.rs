@@ -3,16 +3,18 @@
 //! reads: any web page can have a browser send one.
 
 use super::{
-    access, body,
+    access, body, budget,
     call::{self, Reply, to_json},
     error::ApiError,
     parameters::Given,
     procedures::json_response,
     results::{ByTable, RowArrays, RowObjects},
+    sql::cancel_on_disconnect,
 };
 use crate::{
     calls::{CallError, single::OneCall},
     security::{Caller, verifier::PasswordHash},
+    sql::Cancellation,
     wire::volt::{
         invocation::Invocation,
         server::{Front, admit, answer_alone, changes_nothing, write_failure},
@@ -81,6 +83,7 @@ async fn answer(
     let admitted = async {
         let fields = fields(query.as_bytes(), &body)?;
         let caller = log_in(front, caller, &fields).await.map_err(|error| (error.status, error.message))?;
+        budget::set_authenticated();
         Ok((caller, check(front, may_write, fields)?))
     };
     let (caller, fields) = match admitted.await {
@@ -188,7 +191,9 @@ async fn system(front: &Arc<Front>, caller: &Caller, fields: &Fields) -> Result<
     let local = front.shared.addresses.get().expect("the ports are bound").http;
     // The answer takes the call's body, without the length in front.
     let body = Bytes::from(frame).slice(4..);
-    Ok(Reply::of_frame(answer_alone(front, caller, local, body).await))
+    let cancellation = Cancellation::default();
+    let answer = answer_alone(front, caller, local, body, &cancellation);
+    Ok(Reply::of_frame(cancel_on_disconnect(cancellation.clone(), answer).await))
 }
 
 /// Reads the fields; an error comes with its status over HTTP.

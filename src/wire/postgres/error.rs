@@ -1,6 +1,8 @@
 //! What a client is told when something fails: a SQLSTATE for its program, and a sentence for its user. It
 //! never knows: how that is framed.
 
+use crate::memory_pool::OutOfMemory;
+
 /// A SQLSTATE of PostgreSQL's appendix A.
 pub(super) type Code = &'static str;
 
@@ -42,6 +44,7 @@ pub(super) mod code {
     pub(crate) const DUPLICATE_STATEMENT: Code = "42P05";
     pub(crate) const INVALID_DEFINITION: Code = "42P17";
     pub(crate) const INSUFFICIENT_RESOURCES: Code = "53000";
+    pub(crate) const OUT_OF_MEMORY: Code = "53200";
     pub(crate) const TOO_MANY_CONNECTIONS: Code = "53300";
     pub(crate) const LIMIT_EXCEEDED: Code = "54000";
     pub(crate) const FIXED_SETTING: Code = "55P02";
@@ -76,5 +79,11 @@ impl Error {
     /// The same error about a part of a text, which has so many characters before it.
     pub(super) fn behind(self, characters: usize) -> Error {
         Error { position: self.position.map(|position| position + characters), ..self }
+    }
+}
+
+impl From<OutOfMemory> for Error {
+    fn from(error: OutOfMemory) -> Error {
+        Error::new(code::OUT_OF_MEMORY, error.to_string())
     }
 }

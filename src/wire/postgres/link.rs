@@ -1,7 +1,15 @@
 //! A client's connection as whole messages in and replies out. It never knows: what they mean.
 
 use super::{error::Error, message, reply::Replies};
-use crate::{limits, ports::client::discard_rest, tls::Stream};
+use crate::{
+    limits,
+    memory_pool::Reservation,
+    ports::{
+        client::{discard_rest, read_large_frame},
+        disconnect::Disconnect,
+    },
+    tls::Stream,
+};
 use std::{io, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader},
@@ -24,8 +32,17 @@ impl Link {
         Link { stream: BufReader::new(stream), replies: Replies::default() }
     }
 
-    /// The type and the body of the next message. `None`: the client has hung up.
-    pub(super) async fn receive(&mut self, bytes_max: usize) -> io::Result<Option<(u8, Vec<u8>)>> {
+    pub(super) fn disconnect(&self) -> Disconnect {
+        Disconnect::of(self.stream.get_ref())
+    }
+
+    /// The type and the body of the next message. `None`: the client has hung up. `memory` is resized
+    /// to cover the message and the copies of its text.
+    pub(super) async fn receive(
+        &mut self,
+        bytes_max: usize,
+        memory: &mut Reservation,
+    ) -> io::Result<Option<(u8, Vec<u8>)>> {
         let mut kind = [0];
         if self.stream.read(&mut kind).await? == 0 {
             return Ok(None);
@@ -35,10 +52,17 @@ impl Link {
             Ok(bytes) => bytes,
             Err(error) => return Err(self.refuse(error).await),
         };
-        // The buffer grows with what comes, not with what is announced.
-        let mut body = Vec::new();
-        if (&mut self.stream).take(bytes as u64).read_to_end(&mut body).await? < bytes {
+        // A length that is only claimed takes no memory from others.
+        let (mut body, first) = (Vec::new(), bytes.min(limits::GUARANTEED_REQUEST_BYTES));
+        if (&mut self.stream).take(first as u64).read_to_end(&mut body).await? < first {
             return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if let Err(error) = memory.resize(3 * bytes).await {
+            self.end(error.into()).await;
+            return Err(error.into());
+        }
+        if first < bytes {
+            body = read_large_frame(&mut self.stream, &body, bytes).await?.into();
         }
         Ok(Some((kind[0], body)))
     }

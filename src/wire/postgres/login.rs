@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     limits,
+    memory_pool::Reservation,
     os::clock,
     ports::client::{Client, Voucher},
     security::{
@@ -68,6 +69,7 @@ pub(super) async fn log_in(
     security: &Arc<Security>,
     startup: &Startup,
     voucher: &Voucher,
+    memory: Reservation,
 ) -> io::Result<Result<Caller>> {
     let options = startup.parameters.iter().map(|(name, _)| name.as_str());
     let options: Vec<&str> = options.filter(|name| name.starts_with("_pq_.")).collect();
@@ -81,7 +83,7 @@ pub(super) async fn log_in(
     } else if voucher.user.as_deref() == Some(user) {
         security.log_in_vouched(user, origin)
     } else {
-        scram(link, security, user, origin).await?
+        scram(link, security, user, origin, memory).await?
     };
     match outcome {
         Ok(_) => link.replies.authentication(Authentication::Done, &[]),
@@ -95,6 +97,7 @@ async fn scram(
     security: &Arc<Security>,
     user: &str,
     origin: Origin,
+    mut memory: Reservation,
 ) -> io::Result<std::result::Result<Caller, LoginRefusal>> {
     let malformed = || security.refuse("", origin, "a malformed or replayed message of SASL");
     let mut exchange = Exchange::for_user(user, *clock::secret().first_chunk().expect("a nonce is shorter"));
@@ -103,7 +106,7 @@ async fn scram(
     loop {
         link.flush().await?;
         // psql hangs up here, asks for the password, and comes back.
-        let received = link.receive(limits::POSTGRES_STARTUP_BYTES_MAX).await?;
+        let received = link.receive(limits::POSTGRES_STARTUP_BYTES_MAX, &mut memory).await?;
         let (kind, body) = received.ok_or(io::ErrorKind::UnexpectedEof)?;
         let message = match (kind, std::mem::take(&mut is_first), message::read_sasl_start(&body)) {
             (b'p', true, Ok((MECHANISM, message))) => message,

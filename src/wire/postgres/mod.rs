@@ -92,7 +92,8 @@ async fn connection(
         Opening::TlsRequest | Opening::GssRequest => unreachable!("`open` answers these"),
     };
     let mut link = Link::new(client.stream);
-    match in_time(login::log_in(&mut link, &shared.security, &startup, &client.voucher)).await? {
+    let memory = shared.memory_pool.unauthenticated_reservation();
+    match in_time(login::log_in(&mut link, &shared.security, &startup, &client.voucher, memory)).await? {
         Ok(caller) => {
             client.place.logged_in();
             let stop = async move { while service.changed().await.is_ok() {} };

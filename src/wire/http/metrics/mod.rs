@@ -62,6 +62,7 @@ fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
         .value(status.process.memory_limit_bytes);
     out.gauge("tollgate_disk_free_bytes", "Free space in the file system of the data directory.")
         .value(status.machine.disk_free_bytes);
+    request_memory(&mut out, &status.process);
     process(&mut out, &status.process);
     let mut build = out.gauge("tollgate_build_info", "The version that runs.");
     build.sample(&[("version", status.version)], 1);
@@ -290,6 +291,15 @@ fn limits(out: &mut Exposition, ports: &PortsStatus) {
     }
     out.gauge("tollgate_connections_max", "Connections of each protocol that are let in.")
         .value(ports.volt.connections_max);
+}
+
+fn request_memory(out: &mut Exposition, process: &ProcessStatus) {
+    out.gauge("tollgate_request_memory_bytes", "Memory reserved by requests and responses.")
+        .value(process.request_memory_bytes);
+    out.gauge("tollgate_request_memory_limit_bytes", "Current capacity of the request memory pool.")
+        .value(process.request_memory_limit_bytes);
+    out.counter("tollgate_request_memory_rejections_total", "Reservations that the pool rejected.")
+        .value(process.request_memory_rejections);
 }
 
 /// What every process tells of itself, under the names that Prometheus' client libraries use.

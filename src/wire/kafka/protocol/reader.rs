@@ -7,7 +7,7 @@ use bytes::Bytes;
 /// How many array elements one message may have, of all arrays together. An element takes up to a hundred
 /// times its bytes in memory once it is read, so a limit on the bytes of a frame alone would not bound
 /// memory.
-pub const ELEMENTS_MAX: usize = 1 << 20;
+pub const ELEMENTS_MAX: usize = 1 << 17;
 
 /// Room made ahead for an array; longer ones grow while their elements turn out to be there.
 const ROOM_AHEAD_MAX: usize = 1024;
@@ -22,11 +22,19 @@ pub struct Reader {
     /// Named by errors.
     field: &'static str,
     elements_left: usize,
+    string_bytes: usize,
 }
 
 impl Reader {
     pub fn new(bytes: Bytes, version: i16, flexible: bool) -> Reader {
-        Reader { rest: bytes, version, flexible, field: "message", elements_left: ELEMENTS_MAX }
+        Reader {
+            rest: bytes,
+            version,
+            flexible,
+            field: "message",
+            elements_left: ELEMENTS_MAX,
+            string_bytes: 0,
+        }
     }
 
     pub fn version(&self) -> i16 {
@@ -40,6 +48,16 @@ impl Reader {
     /// Bytes not read so far.
     pub fn left(&self) -> usize {
         self.rest.len()
+    }
+
+    /// Returns the number of array elements read so far.
+    pub fn elements(&self) -> usize {
+        ELEMENTS_MAX - self.elements_left
+    }
+
+    /// Returns the total length of the strings read so far.
+    pub fn string_bytes(&self) -> usize {
+        self.string_bytes
     }
 
     /// What is read next, for errors.
@@ -145,6 +163,7 @@ impl Reader {
             return Ok(None);
         };
         let bytes = self.take(length)?;
+        self.string_bytes += length;
         match std::str::from_utf8(&bytes) {
             Ok(text) => Ok(Some(text.to_owned())),
             Err(_) => Err(ProtocolError::Text { field: self.field }),

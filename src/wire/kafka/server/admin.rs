@@ -24,7 +24,7 @@ use crate::{
         delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse},
     },
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use tollgate_procedures::builtin::topics::{TopicChange, TopicMake};
 
 /// Of a topic's name; Kafka's limit.
@@ -141,8 +141,10 @@ fn new_id() -> TopicId {
 
 pub(super) async fn create(front: &Arc<KafkaFront>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
+    let mut counts = BTreeMap::<&str, usize>::new();
+    request.topics.iter().for_each(|topic| *counts.entry(&topic.name).or_default() += 1);
     for wanted in &request.topics {
-        let is_twice = request.topics.iter().filter(|other| other.name == wanted.name).count() > 1;
+        let is_twice = counts[wanted.name.as_str()] > 1;
         let made = if is_twice {
             Err((ErrorCode::InvalidRequest, format!("'{}' is asked for twice", wanted.name)))
         } else {

@@ -5,11 +5,11 @@
 use super::{front::KafkaFront, topics::Topic};
 use crate::{
     calls::{CallError, own},
-    limits,
+    limits, offload,
 };
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
-use tollgate_engine::records::{Batch, Batches, Record, Retained, retain};
+use tollgate_engine::records::{Batch, Batches, Compression, Record, Retained, retain};
 use tollgate_procedures::builtin::logs::{KeptBatch, LogReplace};
 
 /// Read at a time.
@@ -24,6 +24,12 @@ struct Kept {
 }
 
 impl Kept {
+    /// Returns whether reading the records may take too long for the network thread.
+    fn is_expensive(&self) -> bool {
+        self.batch.head.compression() != Ok(Compression::None)
+            || self.batch.bytes.len() > limits::NETWORK_THREAD_BYTES_MAX
+    }
+
     fn next_offset(&self) -> i64 {
         self.base_offset + i64::from(self.batch.head.last_offset_delta) + 1
     }
@@ -69,18 +75,21 @@ pub(super) async fn compact(
         end = next.max(end);
         let Some(behind) = batches.last().map(Kept::next_offset) else { break };
         for kept in &batches {
-            let Ok(records) = kept.batch.records(limits::KAFKA_PLAIN_BYTES_MAX) else { continue };
-            for record in records.map_while(Result::ok) {
-                let Some(key) = record.key.clone() else { continue };
-                let at = kept.offset(&record);
-                if let Some(known) = last.get_mut(&key) {
-                    *known = at;
-                } else if key_bytes < KEY_BYTES_MAX {
-                    key_bytes += key.len() + size_of::<(Bytes, i64)>();
-                    // A copy, or one key would hold its whole batch.
-                    last.insert(Bytes::copy_from_slice(&key), at);
+            let scan = async {
+                let Ok(records) = kept.batch.records(limits::KAFKA_PLAIN_BYTES_MAX) else { return };
+                for record in records.map_while(Result::ok) {
+                    let Some(key) = record.key.clone() else { continue };
+                    let at = kept.offset(&record);
+                    if let Some(known) = last.get_mut(&key) {
+                        *known = at;
+                    } else if key_bytes < KEY_BYTES_MAX {
+                        key_bytes += key.len() + size_of::<(Bytes, i64)>();
+                        // A copy, or one key would hold its whole batch.
+                        last.insert(Bytes::copy_from_slice(&key), at);
+                    }
                 }
-            }
+            };
+            offload::when(kept.is_expensive(), scan).await;
         }
         offset = behind;
     }
@@ -96,7 +105,8 @@ pub(super) async fn compact(
                 time_ms >= before_ms || is_last && (record.value.is_some() || time_ms >= deleted_before_ms)
             };
             // What can't be read stays.
-            let left = match retain(&kept.batch, limits::KAFKA_PLAIN_BYTES_MAX, is_needed) {
+            let rewrite = async { retain(&kept.batch, limits::KAFKA_PLAIN_BYTES_MAX, is_needed) };
+            let left = match offload::when(kept.is_expensive(), rewrite).await {
                 Ok(Retained::Some(bytes)) => bytes,
                 Ok(Retained::Nothing) => Bytes::new(),
                 Ok(Retained::All) | Err(_) => continue,

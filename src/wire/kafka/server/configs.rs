@@ -20,7 +20,10 @@ use crate::{
         incremental_alter_configs,
     },
 };
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tollgate_procedures::builtin::logs::LogSizes;
 use tollgate_schema::nearest::did_you_mean;
 
@@ -253,20 +256,22 @@ async fn sizes(
     front: &Arc<KafkaFront>,
     request: DescribeLogDirsRequest,
 ) -> Result<Vec<DescribeLogDirsTopic>, CallError> {
-    let mut kept = Vec::new();
+    let mut sizes = BTreeMap::new();
     for partition in 0..front.shared.config.partitions {
-        kept.extend(own::call(&front.shared.router, Some(partition), LogSizes {}).await?);
+        for log in own::call(&front.shared.router, Some(partition), LogSizes {}).await? {
+            *sizes.entry((log.topic, log.part)).or_insert(0) += log.bytes;
+        }
     }
-    let wanted = |name: &str, part: i32| match &request.topics {
-        None => true,
-        Some(topics) => topics.iter().any(|topic| topic.topic == name && topic.partitions.contains(&part)),
+    let mut requested = BTreeMap::<&str, BTreeSet<i32>>::new();
+    for topic in request.topics.iter().flatten() {
+        requested.entry(&topic.topic).or_default().extend(&topic.partitions);
+    }
+    let wanted = |name: &str, part: i32| {
+        request.topics.is_none() || requested.get(name).is_some_and(|parts| parts.contains(&part))
     };
     let topics = front.topics.all().into_iter().map(|topic| {
         let parts = (0..topic.partitions).filter(|&part| wanted(&topic.name, part));
-        let size_of = |part: i32| {
-            let of_part = kept.iter().filter(|log| (log.topic, log.part) == (topic.number(), part));
-            of_part.map(|log| log.bytes).sum()
-        };
+        let size_of = |part: i32| sizes.get(&(topic.number(), part)).copied().unwrap_or(0);
         let partition = |partition_index| DescribeLogDirsPartition {
             partition_index,
             partition_size: size_of(partition_index),

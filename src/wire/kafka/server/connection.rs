@@ -6,13 +6,18 @@ use super::{
     front::KafkaFront,
     late,
     login::{Login, REFUSED_FOR},
-    memory_budget::{ConnectionBudget, Reservation},
     metadata::Address,
 };
 use crate::{
     limits,
+    memory_pool::{MemoryPool, Reservation},
+    offload,
     os::clock,
-    ports::client::{Client, discard_rest},
+    ports::{
+        client::{Client, discard_rest, read_large_frame},
+        disconnect::Disconnect,
+        port::{Place, Reason},
+    },
     wire::kafka::protocol::{Out, read_head},
 };
 use bytes::{Buf, Bytes, BytesMut};
@@ -25,11 +30,15 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    sync::mpsc::{Receiver, Sender, channel},
+    sync::{
+        OwnedSemaphorePermit, Semaphore,
+        mpsc::{Receiver, Sender, channel},
+    },
 };
 
-/// Read from a socket in one go, of a large frame: other connections wait meanwhile.
-const READ_AT_ONCE: u64 = 1 << 20;
+/// Size of the read buffer before authentication.
+const LOGIN_READ_BYTES: usize = 2 << 10;
+
 /// Written together.
 const WRITE_BYTES: usize = 256 << 10;
 /// No connection outlasts its front by more.
@@ -44,13 +53,20 @@ pub(super) enum Due {
     Last(Out),
 }
 
-/// Something due, and the room that its request takes until then.
-type PendingResponse = (Due, Reservation);
+/// The resources that a request holds until it is answered.
+struct Admission {
+    memory: Reservation,
+    /// Its share of the bytes that one connection may pipeline.
+    _window: OwnedSemaphorePermit,
+}
+
+type PendingResponse = (Due, Option<Admission>);
 
 /// Serves a connection until it ends.
 pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()> {
     let Client { stream, place, voucher, .. } = client;
     let local = stream.socket().local_addr()?;
+    let disconnect = Disconnect::of(&stream);
     let (mut read, write) = stream.into_split();
     let own = front.shared.cluster.as_ref().map(|cluster| &cluster.own.kafka_advertised);
     let address = match own.map(|own| (&*own.host, own.port)).or(front.shared.config.kafka.advertised_parts())
@@ -61,16 +77,28 @@ pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()
     let (login, caller) = Login::new(&front.shared.security, &voucher);
     // It is taken until the last response is sent.
     let place = Arc::new(place);
-    let mut session =
-        Session { front: front.clone(), address, place: place.clone(), login, caller, is_producer: false };
+    let mut session = Session {
+        front: front.clone(),
+        address,
+        place: place.clone(),
+        login,
+        caller,
+        disconnect,
+        is_producer: false,
+    };
     let (due, outgoing) = channel(limits::KAFKA_REQUESTS_MAX);
     // The writer ends with this task, however that ends.
     let mut writer = tokio::task::JoinSet::new();
-    writer.spawn(write_responses(write, outgoing));
+    writer.spawn(offload::task(write_responses(
+        write,
+        outgoing,
+        front.shared.memory_pool.clone(),
+        place.clone(),
+    )));
     let serve = async {
         let outcome = read_requests(&mut read, &mut session, &due).await;
         if session.is_producer {
-            pause_before_end(&session.front, &due).await;
+            pause_before_end(&due);
         }
         drop(due);
         // A producer would send records again that are carried out. Others lose nothing by asking the next
@@ -97,15 +125,13 @@ pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()
 }
 
 /// kafka-python throws away the responses that it reads together with the end of their connection.
-async fn pause_before_end(front: &KafkaFront, due: &Sender<PendingResponse>) {
+fn pause_before_end(due: &Sender<PendingResponse>) {
     let pause = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
         Out::default()
     };
-    if let Ok(nothing) = front.room.of_connection().take(0).await {
-        // A writer that has no room for it is not at its end.
-        let _ = due.try_send((Due::Later(Box::pin(pause)), nothing));
-    }
+    // A writer that has no room for it is not at its end.
+    let _ = due.try_send((Due::Later(Box::pin(pause)), None));
 }
 
 /// Ends between two requests when the front is closed: what has begun gets its response.
@@ -114,32 +140,31 @@ async fn read_requests(
     session: &mut Session,
     due: &Sender<PendingResponse>,
 ) -> io::Result<()> {
-    let (front, room) = (session.front.clone(), session.front.room.of_connection());
+    let (front, window) = (session.front.clone(), Arc::new(Semaphore::new(limits::KAFKA_FRAME_BYTES_MAX)));
+    let pool = &front.shared.memory_pool;
     let login_end = clock::now() + Duration::from_millis(limits::LOGIN_MAX_MS);
     let mut closed = pin!(front.closed());
     // Whoever sends nothing takes no large buffer.
-    let mut first = BytesMut::with_capacity(size_of::<i32>());
+    let mut buffer = BytesMut::with_capacity(size_of::<i32>());
     let first_end = (!session.login.is_done()).then_some(login_end);
     let first_bytes = tokio::select! {
         () = &mut closed => 0,
-        bytes = read_some(read, &mut first, first_end) => bytes?,
+        bytes = before(first_end, read.read_buf(&mut buffer)) => bytes?,
     };
     if first_bytes == 0 {
         return Ok(());
     }
-    let mut buffer = BytesMut::with_capacity(limits::READ_BYTES);
-    buffer.extend_from_slice(&first);
     loop {
         let login_end = (!session.login.is_done()).then_some(login_end);
         let next = tokio::select! {
             biased;
             () = &mut closed => None,
-            next = read_frame(read, &mut buffer, &room, session.frame_bytes_max(), login_end) => next?,
+            next = read_frame(read, &mut buffer, pool, &window, session.frame_bytes_max(), login_end) => next?,
         };
-        let Some((frame, held)) = next else { return Ok(()) };
-        let begun = begin(session, frame).await?;
+        let Some((frame, mut held)) = next else { return Ok(()) };
+        let begun = begin(session, frame, &mut held.memory).await?;
         let is_last = matches!(begun, Due::Last(_));
-        if due.send((begun, held)).await.is_err() || is_last {
+        if due.send((begun, Some(held))).await.is_err() || is_last {
             return Ok(());
         }
     }
@@ -149,62 +174,58 @@ async fn read_requests(
 async fn read_frame(
     read: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
-    room: &ConnectionBudget,
+    pool: &MemoryPool,
+    window: &Arc<Semaphore>,
     bytes_max: usize,
     login_end: Option<Instant>,
-) -> io::Result<Option<(Bytes, Reservation)>> {
-    // Of the request, if it is large: until when it has to be there.
-    let mut taken: Option<(Reservation, Instant)> = None;
-    let frame = loop {
-        if let Some(frame) = take_frame(buffer, bytes_max)? {
-            break frame;
+) -> io::Result<Option<(Bytes, Admission)>> {
+    let (mut memory, read_bytes) = match login_end {
+        Some(_) => (pool.unauthenticated_reservation(), LOGIN_READ_BYTES),
+        None => (pool.reservation(), limits::READ_BYTES),
+    };
+    // A length that is only claimed takes no memory from others.
+    let (frame, length) = loop {
+        let length = length(buffer).unwrap_or(0) as usize;
+        let frame = take_frame(buffer, bytes_max)?;
+        if frame.is_some() || buffer.len() >= read_bytes {
+            break (frame, length);
         }
-        // A length that is only claimed takes no room from others.
-        if taken.is_none() && buffer.len() >= limits::READ_BYTES {
-            let held = room.take(length(buffer).unwrap_or(0) as usize).await?;
-            taken = Some((held, clock::now() + Duration::from_millis(limits::KAFKA_REQUEST_MAX_MS)));
+        if buffer.capacity() - buffer.len() < read_bytes / 4 {
+            buffer.reserve(read_bytes - buffer.len());
         }
-        let deadline = taken.as_ref().map(|(_, deadline)| *deadline).or(login_end);
-        // Its length alone is no reason to allocate; with room for it, it comes to lie where it stays.
-        let most = if taken.is_some() { usize::MAX } else { limits::READ_BYTES };
-        buffer.reserve(missing(buffer).clamp(limits::READ_BYTES / 4, most));
-        if read_some(read, buffer, deadline).await? == 0 {
+        if before(login_end, read.read_buf(buffer)).await? == 0 {
             return Ok(None);
         }
     };
-    let held = match taken {
-        Some((held, _)) => held,
-        None => room.take(frame.len()).await?,
+    let window = window.clone().acquire_many_owned(length as u32).await.map_err(io::Error::other)?;
+    memory.resize(length).await?;
+    let frame = match frame {
+        Some(frame) => frame,
+        None => before(login_end, read_large_frame(read, &buffer.split()[4..], length)).await?.freeze(),
     };
-    Ok(Some((frame, held)))
+    Ok(Some((frame, Admission { memory, _window: window })))
 }
 
-/// What one read brings, until the deadline, if there is one. Nothing: the peer has sent all it will send.
-async fn read_some(
-    read: &mut (impl AsyncRead + Unpin),
-    buffer: &mut BytesMut,
-    deadline: Option<Instant>,
-) -> io::Result<usize> {
-    let mut some = read.take(READ_AT_ONCE);
-    let read = some.read_buf(buffer);
-    let Some(deadline) = deadline else { return read.await };
-    let read = tokio::time::timeout_at(deadline.into(), read).await;
-    read.unwrap_or_else(|_| Err(late("a login, or the rest of a large request,")))
+/// Limits a read to the login deadline, if there is one.
+async fn before<T>(login_end: Option<Instant>, read: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let Some(deadline) = login_end else { return read.await };
+    tokio::time::timeout_at(deadline.into(), read).await.unwrap_or_else(|_| Err(late("a login")))
 }
 
 /// A request whose head can't be read ends the connection: nobody could be told.
-async fn begin(session: &mut Session, frame: Bytes) -> io::Result<Due> {
+async fn begin(session: &mut Session, frame: Bytes, memory: &mut Reservation) -> io::Result<Due> {
     if session.login.takes_raw_tokens() {
         return Ok(session.login_token(&frame).await);
     }
     let broken =
         |error: &dyn std::fmt::Display| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
-    match read_head(frame) {
+    match offload::when(frame.len() > limits::KAFKA_INLINE_PLAIN_BYTES_MAX, async { read_head(frame) }).await
+    {
         Ok((head, body)) => {
             if !Login::precedes(head.api) {
                 session.place.called();
             }
-            dispatch::begin(session, head, body).await
+            dispatch::begin(session, head, body, memory).await
         }
         Err(error) => match error.answer() {
             Some(answer) => Ok(Due::Now(answer)),
@@ -244,13 +265,13 @@ fn other_protocol(buffer: &[u8]) -> &'static str {
     if is_http { ": the client speaks HTTP, which is at [listen] http" } else { "" }
 }
 
-/// What the frame at hand still needs.
-fn missing(buffer: &[u8]) -> usize {
-    length(buffer).map_or(4, |length| (4 + length.max(0) as usize).saturating_sub(buffer.len()))
-}
-
-async fn write_responses(mut write: impl AsyncWrite + Unpin, mut outgoing: Receiver<PendingResponse>) {
-    let mut out = Out::default();
+async fn write_responses(
+    mut write: impl AsyncWrite + Unpin,
+    mut outgoing: Receiver<PendingResponse>,
+    pool: MemoryPool,
+    place: Arc<Place>,
+) {
+    let (mut out, mut unsent) = (Out::default(), pool.reservation());
     let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
     loop {
         let next = match outgoing.try_recv() {
@@ -259,7 +280,7 @@ async fn write_responses(mut write: impl AsyncWrite + Unpin, mut outgoing: Recei
             Err(_) => None,
         };
         let mut is_last = false;
-        let (next, _held) = next.unzip();
+        let (next, held) = next.unzip();
         match next {
             Some(Due::Now(response)) => out.append(response),
             Some(Due::Last(response)) => {
@@ -276,10 +297,16 @@ async fn write_responses(mut write: impl AsyncWrite + Unpin, mut outgoing: Recei
             None if out.is_empty() => return drop(write.shutdown().await),
             None => {}
         }
+        drop(held);
+        if let Err(error) = unsent.try_resize(out.len()) {
+            place.refuse(Reason::Memory, &error.to_string());
+            return drop(write.shutdown().await);
+        }
         if out.len() < WRITE_BYTES && !is_last && !outgoing.is_empty() {
             continue;
         }
         let is_taken = flush(&mut write, std::mem::take(&mut out), stall_max).await;
+        unsent.force_resize(0);
         if is_last {
             // Time for its client to read what it was told: hanging up on bytes that were not read may take
             // those from it that were sent.

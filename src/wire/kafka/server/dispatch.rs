@@ -11,8 +11,11 @@ use super::{
     offset_commits, offsets, produce,
 };
 use crate::{
+    limits,
+    memory_pool::Reservation,
+    offload,
     peers::cluster::NoRoute,
-    ports::port::Place,
+    ports::{disconnect::Disconnect, port::Place},
     security::Caller,
     wire::kafka::protocol::{
         ApiKey, ErrorCode, Out, Reader, Request, RequestHead, Response,
@@ -31,6 +34,7 @@ pub(super) struct Session {
     /// What the client is told of where this node is.
     pub(super) address: Address,
     pub(super) place: Arc<Place>,
+    pub(super) disconnect: Disconnect,
     pub(super) login: Login,
     pub(super) caller: Caller,
     /// Records have come on it whose producer waits for answers.
@@ -39,7 +43,12 @@ pub(super) struct Session {
 
 /// Begins a request: what must keep the order of requests is done now, the rest when its response is due. An
 /// error ends the connection.
-pub(super) async fn begin(session: &mut Session, head: RequestHead, mut body: Reader) -> io::Result<Due> {
+pub(super) async fn begin(
+    session: &mut Session,
+    head: RequestHead,
+    body: Reader,
+    memory: &mut Reservation,
+) -> io::Result<Due> {
     let broken = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
     session.caller.refresh();
     if !session.login.allows(head.api) || !session.caller.is_admitted() && !Login::precedes(head.api) {
@@ -55,8 +64,7 @@ pub(super) async fn begin(session: &mut Session, head: RequestHead, mut body: Re
         // Advertised for clients that look for it; none of them sends it.
         return Err(broken(format!("Produce version {} is not served", head.version)));
     }
-    let request = Request::read(head.api, &mut body);
-    let request = request.map_err(|error| broken(format!("{}: {error}", head.api.name())))?;
+    let (request, is_large) = decode(head.api, &body, memory).await?;
     Ok(match request {
         Request::SaslHandshake(request) => {
             Due::Now(written(&head, session.handshake(&request, head.version).into())?)
@@ -69,18 +77,21 @@ pub(super) async fn begin(session: &mut Session, head: RequestHead, mut body: Re
         }
         Request::Produce(request) => {
             session.is_producer |= request.acks != 0;
-            let produced = produce::start(&session.front, &session.caller, request).await;
-            Due::Later(Box::pin(async move {
+            let produced =
+                offload::when(is_large, Box::pin(produce::start(&session.front, &session.caller, request)))
+                    .await;
+            Due::Later(Box::pin(offload::when(is_large, async move {
                 match produced.response().await {
                     Some(response) => written_or_none(&head, response.into()),
                     None => Out::default(),
                 }
-            }))
+            })))
         }
         request => {
             let (front, address) = (session.front.clone(), session.address.clone());
             let caller = session.caller.clone();
-            Due::Later(Box::pin(async move {
+            let (api, disconnect) = (head.api, session.disconnect);
+            let respond = Box::pin(async move {
                 let response = match access::check(&front, &caller, &request) {
                     Err(refusal) => refusal.response(request, head.version),
                     Ok(None) => answer(&front, &address, &caller, &head, request).await,
@@ -92,9 +103,59 @@ pub(super) async fn begin(session: &mut Session, head: RequestHead, mut body: Re
                     }
                 };
                 written_or_none(&head, response)
+            });
+            Due::Later(Box::pin(async move {
+                tokio::select! {
+                biased;
+                response = offload::when(is_large || scans_state(api), respond) => response,
+                () = disconnect.wait(), if is_long_read(api) => Out::default(),
+                }
             }))
         }
     })
+}
+
+/// Decodes a request, and reserves memory for it and its response. Also returns whether it is too large for
+/// the network thread.
+async fn decode(api: ApiKey, body: &Reader, memory: &mut Reservation) -> io::Result<(Request, bool)> {
+    // Record batches are sliced out of the frame, not copied.
+    let (inline_bytes, element_bytes) = match api {
+        ApiKey::Produce => (limits::KAFKA_INLINE_PLAIN_BYTES_MAX, 512),
+        ApiKey::DescribeConfigs | ApiKey::CreateTopics => (limits::NETWORK_THREAD_BYTES_MAX, 4096),
+        _ => (limits::NETWORK_THREAD_BYTES_MAX, 512),
+    };
+    let (is_long, frame_bytes) = (body.left() > inline_bytes, memory.bytes());
+    loop {
+        let mut reader = body.clone();
+        let request = offload::when(is_long, async { Request::read(api, &mut reader) }).await;
+        let request = request.map_err(|error| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", api.name()))
+        })?;
+        // Strings are copied into the request, and often into the response.
+        let needed = frame_bytes + 2 * reader.string_bytes() + element_bytes * reader.elements();
+        if memory.try_resize(needed).is_ok() {
+            let is_large = reader.elements() > limits::KAFKA_INLINE_ELEMENTS_MAX
+                || reader.string_bytes() > limits::NETWORK_THREAD_BYTES_MAX;
+            return Ok((request, is_large));
+        }
+        // Waits without holding memory that is not reserved.
+        drop(request);
+        memory.resize(needed).await?;
+    }
+}
+
+/// Returns whether the cost of a request depends on the stored topics or groups, however short it is.
+fn scans_state(api: ApiKey) -> bool {
+    use ApiKey::*;
+    matches!(
+        api,
+        Metadata | ListOffsets | ListGroups | DescribeGroups | DescribeLogDirs | OffsetFetch | OffsetDelete
+    )
+}
+
+/// Returns whether a request may take long and changes nothing, so that it can stop when its client leaves.
+fn is_long_read(api: ApiKey) -> bool {
+    matches!(api, ApiKey::Fetch | ApiKey::ListOffsets | ApiKey::OffsetFetch | ApiKey::OffsetForLeaderEpoch)
 }
 
 fn written(head: &RequestHead, response: Response) -> io::Result<Out> {

@@ -6,6 +6,7 @@ use super::{
     batch_cache::Piece,
     front::{KafkaFront, LEADER_EPOCH},
     schemas,
+    settings::BATCH_BYTES_MAX,
     topics::{Content, StreamTopic, Topic},
 };
 use crate::{
@@ -16,6 +17,7 @@ use crate::{
         stream_read,
     },
     limits,
+    memory_pool::Reservation,
     node::mailbox::RunOn,
     os::clock,
     security::Caller,
@@ -75,8 +77,10 @@ pub(super) async fn answer(
         // Told of whatever comes after this: what came before is read now.
         let mut growing: Vec<_> = topics.iter().map(|topic| Box::pin(grown(topic))).collect();
         growing.iter_mut().for_each(|grown| _ = grown.as_mut().enable());
-        read(front, &mut wanted, request.max_bytes).await;
+        let mut memory = front.shared.memory_pool.reservation();
+        read(front, &mut wanted, request.max_bytes, &mut memory).await;
         let (bytes, is_final) = weigh(&wanted);
+        memory.force_resize(bytes);
         let left = deadline.saturating_duration_since(clock::now());
         if is_final || bytes >= request.min_bytes.max(0) as usize || left.is_zero() || growing.is_empty() {
             return response(request, wanted);
@@ -165,15 +169,20 @@ enum Reading {
 
 /// Reads what there is, up to so many bytes but something of one partition at least. In rounds: what many
 /// partitions could have is not known before they are asked, and mostly little.
-async fn read(front: &Arc<KafkaFront>, wanted: &mut [Wanted], bytes_max: i32) {
+async fn read(front: &Arc<KafkaFront>, wanted: &mut [Wanted], bytes_max: i32, memory: &mut Reservation) {
     let bytes = (bytes_max.max(0) as usize).min(limits::KAFKA_FETCH_BYTES_MAX);
     let mut budget = Budget { bytes, to_encode: ENCODED_BYTES_MAX };
     // A client that always asks in the same order must not starve its last partitions.
     let (count, turn) = (wanted.len(), front.encoded.turn(wanted.len()));
     let mut order: Vec<usize> = (0..count).map(|at| (at + turn) % count).collect();
     order.retain(|&at| !at_end(front, &mut wanted[at]));
-    let mut order = order.into_iter().peekable();
     let mut is_first = true;
+    // When memory is short, the response has one batch, or none.
+    if !order.is_empty() && memory.try_resize(bytes + BATCH_BYTES_MAX).is_err() {
+        is_first = memory.resize(BATCH_BYTES_MAX).await.is_ok();
+        budget.bytes = if is_first { bytes.min(BATCH_BYTES) } else { 0 };
+    }
+    let mut order = order.into_iter().peekable();
     while order.peek().is_some() && (is_first || budget.bytes > 0) {
         let mut calls = Calls::new(&front.shared.router);
         let (mut readings, mut promised) = (Vec::new(), 0);
@@ -234,7 +243,8 @@ async fn start(
         }
         _ => {
             let added = calls.add(Some(front.home(part)), &topic.log_read(part, offset, room));
-            (added.map(Reading::Log), room)
+            // A read returns at least one batch, however few bytes were requested.
+            (added.map(Reading::Log), room.max(BATCH_BYTES_MAX))
         }
     };
     match reading {

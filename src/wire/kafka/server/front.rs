@@ -4,7 +4,6 @@ use super::{
     batch_cache::Encoded,
     groups::Coordinator,
     login::Refusals,
-    memory_budget::SharedBudget,
     removal::Removals,
     settings::Settings,
     topics::{Content, Topic, Topics},
@@ -36,13 +35,10 @@ pub(crate) struct KafkaFront {
     pub(super) groups: Coordinator,
     pub(super) encoded: Encoded,
     pub(super) refusals: Refusals,
-    pub(super) room: SharedBudget,
     /// Producer ids that were taken and not given out.
     producer_ids: Mutex<Range<i64>>,
     /// One topic is made or changed at a time.
     pub(super) changing: tokio::sync::Mutex<()>,
-    /// Held by whoever pauses in a batch of records: only one lies decompressed while others have their turn.
-    pub(super) long_reading: tokio::sync::Mutex<()>,
     /// Held by those who count on it that no topic is deleted.
     pub(super) topics_stay: tokio::sync::RwLock<()>,
     pub(super) removals: Removals,
@@ -78,10 +74,10 @@ impl KafkaFront {
             groups,
             encoded: Encoded::default(),
             refusals: Refusals::default(),
-            room: SharedBudget::default(),
+
             producer_ids: Mutex::new(0..0),
             changing: tokio::sync::Mutex::default(),
-            long_reading: tokio::sync::Mutex::default(),
+
             topics_stay: tokio::sync::RwLock::default(),
             removals: Removals::default(),
             is_closed: tokio::sync::watch::Sender::default(),

@@ -2,6 +2,7 @@
 //! rows before anybody hears of it. Offsets are rows, too.
 
 use super::{
+    deduplicate,
     front::KafkaFront,
     metadata::{GROUP_OPERATIONS, operations},
 };
@@ -16,7 +17,7 @@ use crate::{
     wire::kafka::{
         groups::{
             Config, Effect, GroupError, Groups, Identity, JoinError, JoinGroup, Joined, Leaving, Left,
-            SyncGroup, Synced,
+            SyncGroup, Synced, limits::MEMBERS_MAX,
         },
         protocol::{
             ErrorCode,
@@ -36,7 +37,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -138,16 +139,14 @@ impl Coordinator {
 
     /// Puts something before the coordinator, and carries out what comes of it.
     fn ask<R>(&self, what: impl FnOnce(&mut Groups) -> R) -> R {
-        let (result, effects) = {
-            let mut groups = self.groups.lock();
-            let before_ms = groups.next_deadline_ms().unwrap_or(u64::MAX);
-            let result = what(&mut groups);
-            if groups.next_deadline_ms().is_some_and(|deadline_ms| deadline_ms < before_ms) {
-                self.earlier_deadline.notify_one();
-            }
-            (result, groups.drain())
-        };
-        for effect in effects {
+        // The lock is held until the changes are queued, so that they keep their order across threads.
+        let mut groups = self.groups.lock();
+        let before_ms = groups.next_deadline_ms().unwrap_or(u64::MAX);
+        let result = what(&mut groups);
+        if groups.next_deadline_ms().is_some_and(|deadline_ms| deadline_ms < before_ms) {
+            self.earlier_deadline.notify_one();
+        }
+        for effect in groups.drain() {
             match effect {
                 Effect::Joined { waiter, result } => self.answer(waiter, Answered::Joined(result)),
                 Effect::Synced { waiter, result } => self.answer(waiter, Answered::Synced(result)),
@@ -257,6 +256,11 @@ impl Coordinator {
     }
 }
 
+/// Copies bytes that a group retains, so that they do not keep their whole frame alive, and charges the copy.
+fn retain(front: &KafkaFront, bytes: &[u8]) -> Bytes {
+    front.shared.memory_pool.force_reserve(bytes.len()).attach(Bytes::copy_from_slice(bytes))
+}
+
 pub(super) async fn join(
     front: &KafkaFront,
     request: JoinGroupRequest,
@@ -264,12 +268,22 @@ pub(super) async fn join(
     client: (&str, String),
 ) -> JoinGroupResponse {
     let member_id = request.member_id.clone();
+    let failed = |error, member_id| JoinGroupResponse {
+        error,
+        member_id,
+        protocol_name: None,
+        ..JoinGroupResponse::default()
+    };
+    // Members outlive their connections, so nothing else bounds their total size.
+    if member_id.is_empty() && front.shared.memory_pool.is_exhausted() {
+        return failed(ErrorCode::CoordinatorNotAvailable, member_id);
+    }
     let join = JoinGroup {
         group: request.group_id,
         member_id: request.member_id,
         instance_id: request.group_instance_id,
         protocol_type: request.protocol_type,
-        protocols: request.protocols.into_iter().map(|p| (p.name, p.metadata)).collect(),
+        protocols: request.protocols.into_iter().map(|p| (p.name, retain(front, &p.metadata))).collect(),
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms: match version {
             0 => request.session_timeout_ms,
@@ -283,12 +297,6 @@ pub(super) async fn join(
     let suffix = u128::from(clock::entropy()) << 64 | u128::from(clock::entropy());
     let now_ms = now_ms();
     let answered = front.groups.wait(|groups, waiter| groups.join(join, suffix, waiter, now_ms)).await;
-    let failed = |error, member_id| JoinGroupResponse {
-        error,
-        member_id,
-        protocol_name: None,
-        ..JoinGroupResponse::default()
-    };
     let joined = match answered {
         Some(Answered::Joined(Ok(joined))) => joined,
         Some(Answered::Joined(Err(refused))) => return failed(code(refused.error), refused.member_id),
@@ -319,7 +327,11 @@ pub(super) async fn sync(front: &KafkaFront, request: SyncGroupRequest) -> SyncG
         instance_id: request.group_instance_id,
         protocol_type: request.protocol_type,
         protocol_name: request.protocol_name,
-        assignments: request.assignments.into_iter().map(|a| (a.member_id, a.assignment)).collect(),
+        assignments: request
+            .assignments
+            .into_iter()
+            .map(|a| (a.member_id, retain(front, &a.assignment)))
+            .collect(),
     };
     let now_ms = now_ms();
     match front.groups.wait(|groups, waiter| groups.sync(sync, waiter, now_ms)).await {
@@ -359,6 +371,9 @@ pub(super) async fn leave(
 ) -> LeaveGroupResponse {
     let (group, now_ms) = (std::mem::take(&mut request.group_id), now_ms());
     let leaving = request.into_members(version).into_iter();
+    if leaving.len() > MEMBERS_MAX {
+        return LeaveGroupResponse { error: ErrorCode::InvalidRequest, ..LeaveGroupResponse::default() };
+    }
     let leaving = leaving
         .map(|member| Leaving { member_id: member.member_id, instance_id: member.group_instance_id })
         .collect();
@@ -389,8 +404,9 @@ pub(super) fn list(front: &KafkaFront, request: &ListGroupsRequest) -> ListGroup
             group_type: CLASSIC.to_string(),
         })
         .collect();
+    let sorted = groups.len();
     for group in front.groups.with_offsets.lock().keys() {
-        if !groups.iter().any(|known| known.group_id == *group) {
+        if groups[..sorted].binary_search_by(|known| known.group_id.cmp(group)).is_err() {
             groups.push(ListedGroup {
                 group_id: group.clone(),
                 protocol_type: String::new(),
@@ -399,16 +415,17 @@ pub(super) fn list(front: &KafkaFront, request: &ListGroupsRequest) -> ListGroup
             });
         }
     }
-    let wanted = |filter: &[String], value: &str| {
-        filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
+    let [states, types] = [&request.states_filter, &request.types_filter]
+        .map(|filter| BTreeSet::from_iter(filter.iter().map(|value| value.to_ascii_lowercase())));
+    let wanted = |filter: &BTreeSet<String>, value: &str| {
+        filter.is_empty() || filter.contains(&value.to_ascii_lowercase())
     };
-    groups.retain(|group| {
-        wanted(&request.states_filter, &group.group_state) && wanted(&request.types_filter, &group.group_type)
-    });
+    groups.retain(|group| wanted(&states, &group.group_state) && wanted(&types, &group.group_type));
     ListGroupsResponse { throttle_time_ms: 0, error: ErrorCode::None, groups }
 }
 
-pub(super) fn describe(front: &KafkaFront, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+pub(super) fn describe(front: &KafkaFront, mut request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+    deduplicate(&mut request.groups, String::clone);
     let authorized_operations = operations(request.include_authorized_operations, GROUP_OPERATIONS);
     let describe = |group_id: String| {
         let described = front.groups.ask(|groups| groups.describe(&group_id));

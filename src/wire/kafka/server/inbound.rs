@@ -4,6 +4,7 @@
 use super::{
     front::KafkaFront,
     produce::Refused,
+    produce_budget::ProduceBudget,
     topics::{ProcedureTopic, Topic},
 };
 use crate::{
@@ -17,9 +18,9 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use tollgate_engine::{
-    call::{PartitionId, Target},
+    call::{Call, PartitionId, Target},
     ingest_batch::{self, Head, IngestCall, IngestRecord, IngestWriter},
-    records::Batch,
+    records::{Batch, Records},
 };
 use tollgate_procedures::{
     Kind, Procedure,
@@ -30,6 +31,8 @@ use tollgate_procedures::{
 
 /// Records that a refusal names.
 const NAMED_MAX: usize = 100;
+/// Records without a key that a rejection lists: more than an uncompressed batch can hold.
+const KEYLESS_MAX: usize = 150_000;
 
 /// A batch for a topic that runs a procedure.
 pub(super) struct Inbound<'a> {
@@ -38,6 +41,7 @@ pub(super) struct Inbound<'a> {
     pub(super) procedure: &'a ProcedureTopic,
     pub(super) part: i32,
     pub(super) batch: &'a Batch,
+    pub(super) records: &'a Records,
     /// The registry was asked for the schemas: those that are not known are nowhere.
     pub(super) has_asked: bool,
 }
@@ -58,6 +62,8 @@ struct IngestBatches<'a> {
     head: Head<'a>,
     /// `None`: nothing has to go there so far.
     writers: Vec<(Target, Option<IngestWriter>)>,
+    /// Bytes written since memory was last reserved.
+    unreserved_bytes: usize,
 }
 
 impl<'a> IngestBatches<'a> {
@@ -67,11 +73,13 @@ impl<'a> IngestBatches<'a> {
             let is_needed = head.producer >= 0 || partition == head.home;
             (Target::Partition(partition), is_needed.then(|| IngestWriter::new(&head)))
         };
-        let writers = match kind {
+        let writers: Vec<_> = match kind {
             Kind::Multi => vec![(Target::All, Some(IngestWriter::new(&head)))],
             _ => (0..partitions).map(of_partition).collect(),
         };
-        IngestBatches { head, writers }
+        let heads = writers.iter().flat_map(|(_, writer)| writer);
+        let unreserved_bytes = heads.map(|writer| writer.bytes.len() + size_of::<Call>()).sum();
+        IngestBatches { head, writers, unreserved_bytes }
     }
 
     fn push(&mut self, record: &IngestRecord<'_>) {
@@ -79,20 +87,27 @@ impl<'a> IngestBatches<'a> {
             [(Target::All, writer)] => writer,
             writers => &mut writers[usize::from(record.partition)].1,
         };
-        writer.get_or_insert_with(|| IngestWriter::new(&self.head)).push(record);
+        let writer = writer.get_or_insert_with(|| IngestWriter::new(&self.head));
+        let before = writer.bytes.len();
+        writer.push(record);
+        self.unreserved_bytes += writer.bytes.len() - before;
+    }
+
+    /// Reserves memory for the records written so far, and for their copy in the request's calls.
+    async fn reserve(&mut self, budget: &mut ProduceBudget) -> Result<(), Refused> {
+        budget.reserve(2 * std::mem::take(&mut self.unreserved_bytes)).await
     }
 }
 
 /// What is kept as it came is what consumers get: the records must be there, as many as the batch says. A
 /// compacted topic takes only records with a key; those without one are named, so that a producer can send
 /// the others again.
-pub(super) fn check_records(batch: &Batch, compacts: bool) -> Result<(), Refused> {
+pub(super) fn check_records(mut all: Records, compacts: bool) -> Result<(), Refused> {
     const TEXT: &str = "a compacted topic takes no record without a key";
     let mut records = Vec::new();
-    let mut all = batch.records(limits::KAFKA_PLAIN_BYTES_MAX)?;
     while let Some(record) = all.next_ref() {
         let record = record?;
-        if compacts && record.key.is_none() {
+        if compacts && record.key.is_none() && records.len() < KEYLESS_MAX {
             records.push((record.offset_delta, TEXT.to_string()));
         }
     }
@@ -104,16 +119,21 @@ pub(super) fn check_records(batch: &Batch, compacts: bool) -> Result<(), Refused
 
 impl Inbound<'_> {
     /// Makes calls of the batch's records.
-    pub(super) async fn add_to(&self, calls: &mut Calls<'_>) -> Result<Added, Refused> {
+    pub(super) async fn add_to(
+        &self,
+        calls: &mut Calls<'_>,
+        budget: &mut ProduceBudget,
+    ) -> Result<Added, Refused> {
         let (shared, home) = (&self.front.shared, self.front.home(self.part));
         let registry = shared.router.registry();
         let procedure = &registry.get(self.procedure.procedure).procedure;
         let reader = RecordReader::new(&shared.router, self.procedure, procedure)?;
         let mut batches = IngestBatches::new(self.head(home), procedure.kind, shared.config.partitions);
-        let unknown_schemas = self.sort(&reader, &mut batches, calls.record_count()).await?;
+        let unknown_schemas = self.sort(&reader, &mut batches, calls.record_count(), budget).await?;
         if !unknown_schemas.is_empty() {
             return Ok(Added::UnknownSchemas(unknown_schemas));
         }
+        batches.reserve(budget).await?;
         calls.reserve(
             batches.writers.iter().flat_map(|(_, batch)| batch).map(|batch| batch.bytes.len()).sum(),
         );
@@ -152,17 +172,19 @@ impl Inbound<'_> {
         reader: &RecordReader<'_>,
         batches: &mut IngestBatches<'_>,
         records_before: u32,
+        budget: &mut ProduceBudget,
     ) -> Result<BTreeSet<u32>, Refused> {
         let mut refused: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
         let has_tokens = reader.translating_policy.is_some_and(Policy::has_tokens);
         let (mut set, mut headers) = (Vec::new(), Vec::new());
         let first = records_before % limits::KAFKA_RECORDS_A_TURN + 1;
-        let pauses = first + self.batch.head.record_count.unsigned_abs() >= limits::KAFKA_RECORDS_A_TURN;
-        let _alone = if pauses { Some(self.front.long_reading.lock().await) } else { None };
-        let mut records = self.batch.records(limits::KAFKA_PLAIN_BYTES_MAX)?;
+        let mut records = self.records.clone();
         for number in first.. {
-            if number % limits::KAFKA_RECORDS_A_TURN == 0 {
+            if number % limits::KAFKA_RECORDS_A_TURN == 0
+                || batches.unreserved_bytes > limits::NETWORK_THREAD_BYTES_MAX
+            {
+                batches.reserve(budget).await?;
                 tokio::task::yield_now().await;
             }
             let Some(record) = records.next_ref().transpose()? else { break };

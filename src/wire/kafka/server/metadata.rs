@@ -2,7 +2,7 @@
 //! and the other nodes are named so that clients find its successor.
 
 use super::{
-    access, admin,
+    access, admin, deduplicate,
     front::{KafkaFront, LEADER_EPOCH},
     topics::Topic,
 };
@@ -52,7 +52,9 @@ pub(super) async fn answer(
         all.retain(|topic| access::may_see(front, caller, &topic.name));
         topics.extend(all.iter().map(|topic| describe(topic, &nodes, with_operations)));
     }
-    for asked in request.topics.into_iter().flatten() {
+    let mut requested = request.topics.unwrap_or_default();
+    deduplicate(&mut requested, |topic| topic.name.clone().ok_or(topic.topic_id));
+    for asked in requested {
         topics.push(match &asked.name {
             Some(name) if access::check_seen(front, caller, name).is_err() => {
                 unknown(asked.name.clone(), asked.topic_id, ErrorCode::TopicAuthorizationFailed)

@@ -1,7 +1,7 @@
 //! Connections of Kafka clients: one task reads requests, and one writes responses in the same order.
 //!
 //! - `connection`, `dispatch`: from bytes to what a request does; `login`: who sends one;
-//!   `access`: whether he may; `memory_budget`: how many of them there are at a time;
+//!   `access`: whether he may; `produce_budget`: limits on decompression and decoding;
 //! - `produce`, `inbound`: records in; `fetch`, `batch_cache`, `offsets`: records out; `schemas`: of those in
 //!   Avro; `spans`: traces of those that become calls;
 //! - `groups`, `offset_commits`, `consumer_lag`, `group_retention`: consumer groups; `metadata`, `admin`,
@@ -24,11 +24,11 @@ mod group_retention;
 mod groups;
 mod inbound;
 mod login;
-mod memory_budget;
 mod metadata;
 mod offset_commits;
 mod offsets;
 mod produce;
+mod produce_budget;
 mod removal;
 mod retention;
 mod schemas;
@@ -39,12 +39,13 @@ mod topics;
 pub(crate) use front::KafkaFront;
 
 use crate::{
+    offload,
     peers::relay::Service,
     ports::{client::Client, port::Farewells},
     status::node::Shared,
 };
 use parking_lot::Mutex;
-use std::{io, sync::Arc};
+use std::{collections::BTreeSet, io, sync::Arc};
 use tokio::net::TcpListener;
 
 /// The port. The leader is the broker of every topic and the coordinator of every group; other nodes pass
@@ -65,7 +66,7 @@ impl KafkaPort {
     pub(crate) async fn open(&self) -> anyhow::Result<()> {
         let front = KafkaFront::open(self.shared.clone()).await?;
         *self.front.lock() = Some(front.clone());
-        tokio::spawn(async move {
+        tokio::spawn(offload::task(async move {
             let duties = async {
                 tokio::join!(
                     front.groups.run(&front.shared),
@@ -74,10 +75,9 @@ impl KafkaPort {
                 )
             };
             tokio::select! {
-                _ = duties => {}
-                () = front.closed() => {}
-            }
-        });
+            _ = duties => {}
+            () = front.closed() => {} }
+        }));
         Ok(())
     }
 
@@ -114,4 +114,11 @@ impl KafkaPort {
 /// Why a connection ends whose peer did not send something in time.
 fn late(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("{what} did not come in time"))
+}
+
+/// Removes items with a repeated key. Otherwise, a short request could ask for a large description many
+/// times.
+fn deduplicate<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
+    let mut seen = BTreeSet::new();
+    items.retain(|item| seen.insert(key(item)));
 }

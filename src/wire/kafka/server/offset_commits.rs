@@ -1,6 +1,7 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete: what groups have read.
 
 use super::{
+    deduplicate,
     front::KafkaFront,
     groups::{self, code},
     topics::Topics,
@@ -27,6 +28,7 @@ use crate::{
     },
 };
 
+use std::collections::{BTreeMap, BTreeSet};
 use tollgate_procedures::builtin::groups::{CommittedOffset, GroupForgetOffset};
 
 /// Of the text that a consumer may leave with an offset; the column's limit.
@@ -85,7 +87,8 @@ pub(super) async fn fetch(
     request: OffsetFetchRequest,
     version: i16,
 ) -> OffsetFetchResponse {
-    let asked = request.into_groups(version);
+    let mut asked = request.into_groups(version);
+    deduplicate(&mut asked, |group| group.group_id.clone());
     let mut groups = Vec::with_capacity(asked.len());
     for group in asked {
         groups.push(fetch_group(front, group.group_id, group.topics).await);
@@ -103,9 +106,16 @@ async fn fetch_group(
         let error = ErrorCode::CoordinatorNotAvailable;
         return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error };
     };
-    let asked = topics.unwrap_or_else(|| all(&front.topics, &read));
+    let mut asked = topics.unwrap_or_else(|| all(&front.topics, &read));
+    let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
+    for topic in &mut asked {
+        let seen = seen.entry(topic.name.clone()).or_default();
+        topic.partition_indexes.retain(|index| seen.insert(*index));
+    }
+    let by_partition: BTreeMap<_, _> =
+        read.iter().map(|read| ((read.topic.as_str(), read.part), read)).collect();
     let part_of = |name: &str, partition_index: i32| {
-        let found = read.iter().find(|read| read.topic == name && read.part == partition_index);
+        let found = by_partition.get(&(name, partition_index));
         OffsetFetchResponsePartition {
             partition_index,
             committed_offset: found.map_or(-1, |read| read.offset),
@@ -143,6 +153,8 @@ pub(super) async fn delete(front: &KafkaFront, request: OffsetDeleteRequest) -> 
     let (mut calls, mut places) = (Calls::new(&front.shared.router), Vec::new());
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
+        // Each check parses the subscriptions of all members.
+        tokio::task::yield_now().await;
         let error = match front.groups.check_forget(group, &topic.name) {
             Err(refused @ GroupError::SubscribedToTopic) => code(refused),
             Err(refused) => return failed(code(refused)),

@@ -24,7 +24,7 @@ use crate::{
 };
 use bytes::Bytes;
 use std::sync::Arc;
-use tollgate_engine::records::Batches;
+use tollgate_engine::records::{Batches, Compression};
 use tollgate_procedures::builtin::{
     logs::{KeptBatch, LogFind},
     streams::StreamTime,
@@ -151,6 +151,10 @@ async fn latest(front: &KafkaFront, topic: &Topic, part: i32) -> Result<(i64, i6
             let Some(Ok(batch)) = Batches::new(batch.freeze()).next() else { continue };
             offset = offset.max(base_offset + i64::from(batch.head.last_offset_delta) + 1);
             let max_ms = batch.head.max_timestamp_ms;
+            // A page can hold a thousand batches that each decompress to megabytes.
+            if max_ms > best.1 && batch.head.compression() != Ok(Compression::None) {
+                tokio::task::yield_now().await;
+            }
             if max_ms > best.1
                 && let Some(found) = within(base_offset, batch.bytes, first, |time_ms| time_ms >= max_ms)
             {

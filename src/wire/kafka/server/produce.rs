@@ -5,6 +5,7 @@ use super::{
     access,
     front::KafkaFront,
     inbound::{self, Added, Inbound},
+    produce_budget::ProduceBudget,
     schemas,
     settings::BATCH_BYTES_MAX,
     spans::Spans,
@@ -18,6 +19,8 @@ use crate::{
         router::Refusal,
     },
     limits,
+    memory_pool::Reservation,
+    offload,
     os::clock,
     security::Caller,
     wire::kafka::protocol::{
@@ -32,7 +35,7 @@ use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 use tollgate_engine::{
     call::Arrival,
-    records::{Batch, Batches, Fault, RecordsError},
+    records::{Batch, Batches, Fault, Records, RecordsError},
 };
 use tollgate_procedures::builtin::{
     logs::{Appended, LogAppend},
@@ -50,6 +53,7 @@ pub(super) struct Produced {
     latency: Arc<Latency>,
     /// On the stopwatch.
     received_us: u64,
+    _memory: Reservation,
 }
 
 /// What became of one partition's records so far.
@@ -119,6 +123,7 @@ impl From<Refusal> for Refused {
 /// Reads the records and hands them over. Waits for room only.
 pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: ProduceRequest) -> Produced {
     let (mut calls, received_us) = (Calls::new(&front.shared.router), clock::stopwatch_us());
+    let mut budget = ProduceBudget::new(front.shared.memory_pool.reservation());
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for data in request.topic_data {
         let access = access::check_write(front, caller, &data.name);
@@ -134,18 +139,26 @@ pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: Pro
                 Err(Refused::new(ErrorCode::InvalidTxnState, "there are no transactions of clients"))
             } else {
                 match &topic {
-                    Some(topic) => take(front, &mut calls, topic, part, &mut spans).await,
+                    Some(topic) => take(front, &mut calls, topic, part, &mut spans, &mut budget).await,
                     None => Err(Refused::new(ErrorCode::UnknownTopicOrPartition, "there is no such topic")),
                 }
             };
-            let outcome = outcome.unwrap_or_else(Outcome::Refused);
+            let outcome = outcome.unwrap_or_else(|mut refused| {
+                let detail_bytes =
+                    refused.records.iter().map(|(_, reason)| size_of::<(i32, String)>() + reason.len());
+                // The batch is rejected either way.
+                if budget.memory.try_grow(2 * detail_bytes.sum::<usize>()).is_err() {
+                    refused.records = Vec::new();
+                }
+                Outcome::Refused(refused)
+            });
             parts.push(Part { index, outcome, spans });
         }
         topics.push((data.name, parts));
     }
     let by = calls.thread_for_records();
     let (answers, latency) = (calls.submit(by).await, front.shared.latency.clone());
-    Produced { topics, answers, is_answered: request.acks != 0, latency, received_us }
+    Produced { topics, answers, is_answered: request.acks != 0, latency, received_us, _memory: budget.memory }
 }
 
 /// Adds the calls that one partition's records become.
@@ -155,6 +168,7 @@ async fn take(
     topic: &Arc<Topic>,
     data: PartitionProduceData,
     spans: &mut Spans,
+    budget: &mut ProduceBudget,
 ) -> Result<Outcome, Refused> {
     if !topic.has(data.index) {
         return Err(Refused::new(ErrorCode::UnknownTopicOrPartition, "the topic has no such partition"));
@@ -172,7 +186,8 @@ async fn take(
                 let settings = topic.settings.read();
                 (settings.compacts(), settings.counts_append_time())
             };
-            inbound::check_records(&batch, compacts)?;
+            let records = budget.decompress(&batch).await?;
+            offload::when(is_large(&records), async { inbound::check_records(records, compacts) }).await?;
             append_time_ms = counts_append_time.then(|| clock::wall_us() / 1000);
             let batch = append_time_ms.map_or(batch.clone(), |time_ms| batch.appended_at(time_ms));
             let call = append(front, calls, topic, data.index, &batch)?;
@@ -180,22 +195,38 @@ async fn take(
         }
         Content::Procedure(procedure) => {
             procedure_calls = batch.head.record_count.unsigned_abs();
-            *spans = Spans::begin(front, &topic.name, procedure, &batch);
-            let inbound =
-                Inbound { front, topic, procedure, part: data.index, batch: &batch, has_asked: false };
-            carry_out(inbound, calls).await?
+            let records = &budget.decompress(&batch).await?;
+            let inbound = Inbound {
+                front,
+                topic,
+                procedure,
+                part: data.index,
+                batch: &batch,
+                records,
+                has_asked: false,
+            };
+            let decode = async {
+                *spans = Spans::begin(front, &topic.name, procedure, &batch, records.clone());
+                carry_out(inbound, calls, budget).await
+            };
+            offload::when(is_large(records), decode).await?
         }
     };
     Ok(Outcome::Waits { calls, offset_from, append_time_ms, procedure_calls })
+}
+
+fn is_large(records: &Records) -> bool {
+    records.plain_bytes() > limits::KAFKA_INLINE_PLAIN_BYTES_MAX
 }
 
 /// Adds the calls of records that become calls, as soon as their schemas are known.
 async fn carry_out(
     mut inbound: Inbound<'_>,
     calls: &mut Calls<'_>,
+    budget: &mut ProduceBudget,
 ) -> Result<(Vec<Place<Appended>>, usize), Refused> {
     loop {
-        match inbound.add_to(calls).await? {
+        match inbound.add_to(calls, budget).await? {
             Added::Calls { places, offset_from } => return Ok((places, offset_from)),
             Added::UnknownSchemas(ids) => {
                 assert!(!inbound.has_asked, "what is unknown then is a bad record");

@@ -7,7 +7,7 @@ use super::{
     produce::Refused,
     topics::{Content, ProcedureTopic, Topic},
 };
-use crate::{os::clock, schema_registry::SchemasError, wire::kafka::protocol::ErrorCode};
+use crate::{offload, os::clock, schema_registry::SchemasError, wire::kafka::protocol::ErrorCode};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Schemas that one batch may bring that are not known: each is asked for.
@@ -71,7 +71,7 @@ pub(super) async fn learn(
             }
         };
         if let Some(text) = text {
-            procedure.learn(id, &text);
+            offload::run(async { procedure.learn(id, &text) }).await;
         }
     }
     Ok(())

@@ -8,17 +8,22 @@ use crate::{
     wire::kafka::protocol::ErrorCode,
 };
 use std::sync::Arc;
-use tollgate_engine::records::Batch;
+use tollgate_engine::records::{Batch, Records};
 
 /// Those of one batch.
 #[derive(Default)]
 pub(super) struct Spans(Option<(Arc<Tracer>, Vec<Span>)>);
 
 impl Spans {
-    /// A batch that cannot be read has none; it is refused by whoever carries it out.
-    pub(super) fn begin(front: &KafkaFront, topic: &str, called: &ProcedureTopic, batch: &Batch) -> Spans {
+    /// Starts a span for each sampled record.
+    pub(super) fn begin(
+        front: &KafkaFront,
+        topic: &str,
+        called: &ProcedureTopic,
+        batch: &Batch,
+        mut records: Records,
+    ) -> Spans {
         let Some(tracer) = &front.shared.tracer else { return Spans::default() };
-        let Ok(mut records) = batch.records(limits::KAFKA_PLAIN_BYTES_MAX) else { return Spans::default() };
         let (registry, mut spans) = (front.shared.router.registry(), Vec::new());
         let text = |text: &str| Attribute::Text(text.to_string());
         while spans.len() < limits::SPANS_OF_A_BATCH_MAX

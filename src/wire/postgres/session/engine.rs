@@ -97,6 +97,13 @@ impl Session {
             (request.cancellation.clone(), self.registration.cancellation.notified());
         self.registration
             .update(|activity| (activity.state, activity.statement_us) = ("active", Some(clock::wall_us())));
+        let disconnect = self.link.disconnect();
+        let cancel_request = async {
+            tokio::select! {
+            () = cancel_request => {}
+            () = disconnect.wait() => {}
+            }
+        };
         let mut running = pin!(sql::run(&self.shared, &self.caller, request));
         // The engine says what became of it, for a write may be past the point where it can be ended.
         let outcome = tokio::select! {

@@ -19,7 +19,8 @@ use super::{
     types, value,
 };
 use crate::{
-    limits, os::clock, ports::port::Place, security::Caller, sql::Description, status::node::Shared,
+    limits, memory_pool::Reservation, offload, os::clock, ports::port::Place, security::Caller,
+    sql::Description, status::node::Shared,
 };
 use engine::Arguments;
 use rows::Cursor;
@@ -54,6 +55,10 @@ pub(super) struct Session {
     is_skipping: bool,
     /// Writes since the last Sync, which PostgreSQL would take back at an error.
     batch_writes: usize,
+    /// The memory of the current message.
+    message_memory: Reservation,
+    /// The memory of the prepared statements and of the portals' parameters.
+    state_memory: Reservation,
 }
 
 /// What Parse has made.
@@ -137,6 +142,8 @@ impl Session {
             state: "idle",
         };
         Session {
+            message_memory: shared.memory_pool.reservation(),
+            state_memory: shared.memory_pool.reservation(),
             shared,
             registration: sessions.register(activity),
             sessions,
@@ -174,7 +181,7 @@ impl Session {
                 Ok(Message::Terminate) => break,
                 Err(error) if error.is_fatal => return Err(self.link.refuse(error).await),
                 _ if self.is_skipping && kind != b'S' => continue,
-                Ok(message) => self.take(message).await,
+                Ok(message) => offload::if_large(body.len(), pin!(self.take(message))).await,
                 Err(error) => Err(error.into()),
             };
             match outcome {
@@ -206,10 +213,11 @@ impl Session {
         is_relayed: bool,
         stop: impl Future<Output = ()>,
     ) -> io::Result<Option<(u8, Vec<u8>)>> {
+        self.message_memory.force_resize(0);
         let why = tokio::select! {
             biased;
             () = stop => STOPPING,
-            received = self.link.receive(limits::POSTGRES_MESSAGE_BYTES_MAX) => match received {
+            received = self.link.receive(limits::POSTGRES_MESSAGE_BYTES_MAX, &mut self.message_memory) => match received {
                 // That node sends no more, and still passes answers on.
                 Ok(None) if is_relayed => RELAY_ENDED,
                 Err(error) if is_relayed && error.kind() == io::ErrorKind::UnexpectedEof => RELAY_ENDED,
@@ -259,6 +267,7 @@ impl Session {
             self.portals.retain(|_, portal| portal.is_held);
             self.settings.end_transaction();
         }
+        self.state_memory.force_resize(self.state_bytes());
         for (name, value) in self.settings.reported() {
             if self.reported.get(name).is_none_or(|known| known != value) {
                 self.reported.insert(name, value.to_string());
@@ -273,13 +282,17 @@ impl Session {
         self.link.flush().await
     }
 
-    /// Refuses to keep more for a session that keeps too much.
-    fn check_room(&self, what: &str, count: usize, count_max: usize, bytes: usize) -> Result<()> {
+    fn state_bytes(&self) -> usize {
         let statements = self.statements.values().map(|statement| statement.bytes);
-        let held: usize = statements.chain(self.portals.values().map(|portal| portal.bytes)).sum();
+        statements.chain(self.portals.values().map(|portal| portal.bytes)).sum()
+    }
+
+    /// Reserves memory for another statement or portal, unless the session keeps too much.
+    fn check_room(&mut self, what: &str, count: usize, count_max: usize, bytes: usize) -> Result<()> {
+        let held = self.state_bytes();
         let bytes_max = limits::POSTGRES_SESSION_BYTES_MAX;
         if count < count_max && held + bytes <= bytes_max {
-            return Ok(());
+            return Ok(self.state_memory.try_resize(held + bytes)?);
         }
         let message =
             format!("a connection keeps at most {count_max} {what} and {bytes_max} bytes: close some");
@@ -303,8 +316,6 @@ impl Session {
             let message = format!("there is a prepared statement \"{name}\" already");
             return Err(Error::new(code::DUPLICATE_STATEMENT, message));
         }
-        let bytes = text.len() + size_of_val(parameter_types.as_slice());
-        self.check_room("prepared statements", self.statements.len(), limits::POSTGRES_PREPARED_MAX, bytes)?;
         let mut commands = command::read_all(text)?;
         let (at, command) = commands.pop().unwrap_or((0..0, Command::Empty));
         if !commands.is_empty() {
@@ -328,6 +339,11 @@ impl Session {
             }
         }
         let columns = columns.filter(|_| matches!(command, Command::Query(_)));
+        let column_bytes: usize =
+            columns.iter().flatten().map(|column| size_of::<Column>() + column.name.len()).sum();
+        let bytes =
+            text.len() + size_of_val(&parameter_types[..]) + size_of_val(&sql_types[..]) + column_bytes;
+        self.check_room("prepared statements", self.statements.len(), limits::POSTGRES_PREPARED_MAX, bytes)?;
         let statement = Statement { command, offset, bytes, parameter_types, sql_types, columns };
         self.statements.insert(name.to_string(), Arc::new(statement));
         self.link.replies.signal(Signal::ParseComplete);
@@ -348,12 +364,17 @@ impl Session {
         }
         let mut values = Vec::new();
         for (position, (bytes, oid)) in bind.values.iter().zip(&statement.parameter_types).enumerate() {
+            if types::sql_type_of(*oid).element().is_some() {
+                // An array element takes at least two bytes, and the decoded array grows by doubling.
+                self.message_memory.try_grow(bytes.map_or(0, <[u8]>::len) * size_of::<Datum>())?;
+            }
             let datum =
                 bytes.map_or(Ok(Datum::Null), |bytes| value::read(bytes, *oid, bind.formats.of(position)));
             let named = |error: Error| Error::new(error.code, format!("${}: {error}", position + 1));
             values.push(datum.map_err(named)?);
         }
-        let bytes = statement.bytes + values.iter().map(Datum::bytes).sum::<usize>();
+        let bytes =
+            statement.bytes + bind.result_formats.0.len() + values.iter().map(Datum::bytes).sum::<usize>();
         self.check_portal(bind.portal, bytes)?;
         let state = PortalState::Ready { statement, values };
         let portal = Portal { state, formats: bind.result_formats, bytes, is_held: false };
@@ -412,7 +433,7 @@ impl Session {
                 );
             }
         };
-        cursor.send(&mut self.link, &formats, rows_max).await?;
+        cursor.send(&mut self.link, &mut self.message_memory, &formats, rows_max).await?;
         if let Some(portal) = self.portals.get_mut(name) {
             portal.state = PortalState::Open(cursor);
         }

@@ -8,8 +8,9 @@ use super::super::{
     reply::{Replies, Signal},
     types, value,
 };
-use crate::memory_pool::Reservation;
-use std::{io, sync::Arc, vec};
+use super::Outcome;
+use crate::{limits, memory_pool::Reservation, offload};
+use std::{sync::Arc, vec};
 use tollgate_sql::{Column, Datum, ResultSet};
 
 /// So many rows take longer to free than the net thread should be away from its sockets.
@@ -29,6 +30,25 @@ pub(super) struct Cursor {
 
 pub(super) fn write_columns(replies: &mut Replies, columns: &[Column], formats: &Formats) {
     replies.fields(&columns.iter().map(types::field).collect::<Vec<_>>(), formats);
+}
+
+/// Sends a row as one message. A large row is charged to `memory` and encoded off the network thread.
+async fn send_row(
+    link: &mut Link,
+    memory: &mut Reservation,
+    kind: u8,
+    row: &[Datum],
+    encode: impl FnOnce(&mut Vec<u8>),
+) -> Outcome {
+    let bytes: usize = row.iter().map(Datum::bytes).sum();
+    if bytes <= limits::NETWORK_THREAD_BYTES_MAX {
+        link.replies.message(kind, encode);
+    } else {
+        // Escaping can double a value, and the buffer grows by doubling.
+        memory.try_resize(memory.bytes().max(4 * bytes)).map_err(Error::from)?;
+        offload::run(async { link.replies.message(kind, encode) }).await;
+    }
+    Ok(link.flush_if_full().await?)
 }
 
 impl Cursor {
@@ -75,19 +95,20 @@ impl Cursor {
     pub(super) async fn send(
         &mut self,
         link: &mut Link,
+        memory: &mut Reservation,
         formats: &Formats,
         most: Option<usize>,
-    ) -> io::Result<()> {
+    ) -> Outcome {
         let mut count = 0;
         for row in self.rows.by_ref().take(most.unwrap_or(usize::MAX)) {
-            link.replies.message(b'D', |out| {
+            let encode = |out: &mut Vec<u8>| {
                 out.extend((row.len() as u16).to_be_bytes());
                 for (position, (datum, column)) in row.iter().zip(&self.columns).enumerate() {
                     value::write(out, datum, column.sql_type, formats.of(position));
                 }
-            });
+            };
+            send_row(link, memory, b'D', &row, encode).await?;
             count += 1;
-            link.flush_if_full().await?;
         }
         match self.verb {
             _ if self.rows.len() > 0 => link.replies.signal(Signal::PortalSuspended),
@@ -99,7 +120,12 @@ impl Cursor {
 
     /// Sends all rows as COPY does, a message for each. ADBC expects the head of the binary format in the
     /// message of the first row.
-    pub(super) async fn copy(mut self, link: &mut Link, options: &CopyOptions) -> io::Result<()> {
+    pub(super) async fn copy(
+        mut self,
+        link: &mut Link,
+        memory: &mut Reservation,
+        options: &CopyOptions,
+    ) -> Outcome {
         let (is_binary, count) = (options.format == CopyFormat::Binary, self.rows.len());
         link.replies.copy_begins(if is_binary { Format::Binary } else { Format::Text }, self.columns.len());
         if options.has_header && !is_binary {
@@ -107,11 +133,11 @@ impl Cursor {
         }
         let mut head = if is_binary { BINARY_HEAD } else { &[] };
         for row in self.rows.by_ref() {
-            link.replies.message(b'd', |out| {
+            let encode = |out: &mut Vec<u8>| {
                 out.extend(std::mem::take(&mut head));
                 options.write_row(out, &row, &self.columns);
-            });
-            link.flush_if_full().await?;
+            };
+            send_row(link, memory, b'd', &row, encode).await?;
         }
         if is_binary {
             link.replies.message(b'd', |out| out.extend([head, BINARY_END].concat()));

@@ -55,7 +55,7 @@ impl Session {
     async fn send_all(&mut self, mut cursor: Cursor) -> Outcome {
         let formats = cursor.formats.clone();
         rows::write_columns(&mut self.link.replies, &cursor.columns, &formats);
-        Ok(cursor.send(&mut self.link, &formats, None).await?)
+        cursor.send(&mut self.link, &mut self.message_memory, &formats, None).await
     }
 
     /// PostgreSQL runs the statements of one message as one transaction, and so does the engine with
@@ -145,7 +145,10 @@ impl Session {
                 return Ok(self.answer(command, answer));
             }
             Command::Copy { query, options } => {
-                self.select(query, arguments).await?.copy(&mut self.link, options).await?
+                self.select(query, arguments)
+                    .await?
+                    .copy(&mut self.link, &mut self.message_memory, options)
+                    .await?
             }
             Command::Declare { name, query, is_binary, is_held } => {
                 if !is_held && !self.transaction.is_open() {

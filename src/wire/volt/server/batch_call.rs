@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     limits,
+    memory_pool::Reservation,
     node::mailbox::RunOn,
     os::clock,
     security::Caller,
@@ -54,16 +55,23 @@ pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
         Ok((id, _)) => id,
         Err(error) => return sink.refuse(vec![(call.handle, error)]),
     };
+    // The rows are copied into parameter sets, and then into the executors' batches.
+    let mut memory = sink.shared.memory_pool.reservation();
+    if let Err(error) = memory.resize(3 * body.len()).await {
+        return refuse(error.into());
+    }
     let rows = match parameter_sets(call.params) {
         Ok(rows) => rows,
         Err(text) => return refuse(SystemError::graceful(text)),
     };
     let count = rows.len();
+    memory.force_resize(memory.bytes() + count * (size_of::<Call>() + size_of::<Answer>()));
     sink.facts.initiated.read(received_us, vec![(id, count as u32)]);
     let gather = Arc::new(Gather {
         sink: sink.clone(),
         handle: call.handle,
         received_us,
+        memory: Mutex::new(memory),
         answers: Mutex::new(Answers { rows: vec![None; count], waiting: count }),
     });
     if count == 0 {
@@ -151,6 +159,7 @@ struct Gather {
     sink: Arc<CallSink>,
     handle: i64,
     received_us: u64,
+    memory: Mutex<Reservation>,
     answers: Mutex<Answers>,
 }
 
@@ -223,6 +232,11 @@ impl Gather {
 impl ReplySink for Gather {
     fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, _arrivals: &[Arrival]) {
         self.take(&frames, failed.into_iter().map(|(row, failure)| (row, failure.into())));
+    }
+
+    fn reserve_reply(&self, bytes: usize) -> Result<(), String> {
+        // The reply is copied into its row, the table and the frame.
+        self.memory.lock().try_grow(4 * bytes).map_err(|error| error.to_string())
     }
 
     fn caller(&self) -> String {

@@ -48,6 +48,10 @@ impl ReplySink for CallSink {
         self.connection.buffer()
     }
 
+    fn reserve_reply(&self, bytes: usize) -> Result<(), String> {
+        self.connection.reserve_reply(bytes).map_err(|error| error.to_string())
+    }
+
     fn caller(&self) -> String {
         self.facts.peer.to_string()
     }

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     calls::router::{CallRouter, Refusal},
+    limits,
     node::mailbox::RunOn,
     security::Caller,
     status::{connections::ConnectionFacts, node::Shared},
@@ -88,7 +89,11 @@ impl Dispatcher {
             bytes[*at..*at + 2].copy_from_slice(&count.to_be_bytes());
         }
         bytes.extend_from_slice(&sorted.appended);
-        let bytes = bytes.freeze();
+        let mut bytes = bytes.freeze();
+        // The executors' queues bound the total size of ordinary reads, but not of large frames.
+        if bytes.len() > 2 * limits::READ_BYTES {
+            bytes = self.shared.memory_pool.force_reserve(bytes.len()).attach(bytes);
+        }
         self.sink.expect(sorted.calls);
         if !sorted.called.is_empty() {
             self.call_sink.facts.initiated.read(received_us, sorted.called);
@@ -117,7 +122,15 @@ impl Dispatcher {
             let body = &bytes[call.start as usize..call.end as usize];
             batch_call::make(&self.call_sink, &self.caller, body, received_us).await;
         }
-        for call in sorted.system {
+        for (position, call) in sorted.system.into_iter().enumerate() {
+            // One read can hold a thousand calls that each return the whole catalog.
+            if position > 0 {
+                tokio::task::yield_now().await;
+                self.sink.room().await;
+                if self.sink.is_closed() {
+                    break;
+                }
+            }
             let frame = bytes.slice(call.start as usize..call.end as usize);
             self.system.answer(&self.caller, frame, received_us);
         }

@@ -2,6 +2,7 @@
 
 use crate::{
     calls::{CallError, router::Refusal, slots::SlotError},
+    memory_pool::OutOfMemory,
     security::Denial,
     wire::volt::system::SystemError,
 };
@@ -17,6 +18,16 @@ pub(super) fn write_all(out: &mut Vec<u8>, failed: Vec<FailedCall>) {
 /// Appends the response as a frame.
 pub(crate) fn write(out: &mut Vec<u8>, handle: i64, error: &SystemError) {
     response::write_failure(out, handle, error.status, &error.text);
+}
+
+impl From<OutOfMemory> for SystemError {
+    fn from(error: OutOfMemory) -> SystemError {
+        let status = match error {
+            OutOfMemory::Busy { .. } => Status::ServerUnavailable,
+            OutOfMemory::TooLarge { .. } => Status::GracefulFailure,
+        };
+        SystemError { status, text: error.to_string() }
+    }
 }
 
 impl From<Failure> for SystemError {

@@ -3,24 +3,28 @@
 use super::{dispatch::Dispatcher, relay::Relay, system::Front, writer::ConnectionSink};
 use crate::{
     limits,
+    memory_pool::{MemoryPool, Reservation},
     node::mailbox::RunOn,
+    offload,
     os::clock,
-    ports::{client::Voucher, port::Place},
+    ports::{
+        client::{Voucher, read_large_frame},
+        port::Place,
+    },
     security::Caller,
     status::connections::ConnectionFacts,
     tls::ReadHalf,
+    wire::volt::invocation::Invocation,
 };
 use bytes::BytesMut;
 use std::{
     io,
+    pin::pin,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 use tokio::io::AsyncReadExt;
 use tollgate_schema::codec::frame;
-
-/// A frame that is not whole yet gets this much room at a time: its length alone is no reason to allocate.
-const GROWTH_BYTES_MAX: usize = 1 << 20;
 
 /// Reads calls until the peer stops sending; then waits for the replies that are on their way. `begun`: what
 /// came with the login.
@@ -47,21 +51,34 @@ pub(super) async fn read_calls(
     let mut full_reads = 0;
     loop {
         let whole = whole_frames(&buffer)?;
-        if whole.bytes > 0 {
-            let bytes = buffer.split_to(whole.bytes);
+        // A length that is only claimed takes no memory from others.
+        let is_large = whole.bytes == 0 && buffer.len() >= limits::READ_BYTES / 2;
+        let (bytes, memory) = if is_large {
+            by = RunOn::Owner;
+            let pool = &front.shared.memory_pool;
+            read_large_call(&mut socket, &buffer.split(), whole.missing, pool, &sink).await?.unzip()
+        } else {
+            ((whole.bytes > 0).then(|| buffer.split_to(whole.bytes)), None)
+        };
+        if let Some(bytes) = bytes {
             facts.bytes_read.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             let received_us = clock::stopwatch_us();
             place.called_at(received_us);
-            match &mut relay {
-                Some(relay) => relay.dispatch(&mut dispatcher, bytes, by, received_us).await?,
-                None => dispatcher.dispatch(bytes, by, received_us).await?,
-            }
+            let length = bytes.len();
+            let dispatch = pin!(async {
+                match &mut relay {
+                    Some(relay) => relay.dispatch(&mut dispatcher, bytes, by, received_us).await,
+                    None => dispatcher.dispatch(bytes, by, received_us).await,
+                }
+            });
+            offload::if_large(length, dispatch).await?;
         }
+        drop(memory);
         sink.room().await;
         if sink.is_closed() {
             return Ok(());
         }
-        buffer.reserve(whole.missing.clamp(limits::READ_BYTES / 4, GROWTH_BYTES_MAX));
+        buffer.reserve(limits::READ_BYTES / 4);
         if socket.read_buf(&mut buffer).await.inspect_err(|_| sink.cancellation.cancel())? == 0 {
             // The leader learns of it, too.
             drop(relay);
@@ -75,6 +92,26 @@ pub(super) async fn read_calls(
         full_reads = if buffer.len() == buffer.capacity() { full_reads + 1 } else { 0 };
         by = if full_reads > limits::FULL_READS_MAX { RunOn::Owner } else { RunOn::NetThread };
     }
+}
+
+/// Reads the rest of a large frame once there is memory for it. If there is none, skips the frame, fails its
+/// call and returns `None`.
+async fn read_large_call(
+    socket: &mut ReadHalf,
+    start: &[u8],
+    missing: usize,
+    pool: &MemoryPool,
+    sink: &ConnectionSink,
+) -> io::Result<Option<(BytesMut, Reservation)>> {
+    let (length, mut memory) = (start.len() + missing, pool.reservation());
+    let Err(error) = memory.resize(length).await else {
+        return Ok(Some((read_large_frame(socket, start, length).await?, memory)));
+    };
+    let handle = Invocation::read(&start[4..]).map_err(|_| error)?.handle;
+    tokio::io::copy(&mut socket.take(missing as u64), &mut tokio::io::sink()).await?;
+    sink.expect(1);
+    sink.fail([(handle, error.into())]);
+    Ok(None)
 }
 
 struct Whole {

@@ -3,6 +3,7 @@
 use super::failure;
 use crate::{
     limits,
+    memory_pool::{OutOfMemory, Reservation},
     os::clock,
     sql::Cancellation,
     status::{connections::ConnectionFacts, node::Shared},
@@ -10,11 +11,12 @@ use crate::{
     wire::volt::system::SystemError,
 };
 use crossbeam::queue::ArrayQueue;
+use parking_lot::Mutex;
 use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
@@ -33,7 +35,7 @@ use tollgate_engine::call::Arrival;
 pub(super) struct ConnectionSink {
     replies: UnboundedSender<Outgoing>,
     waiting_calls: AtomicU32,
-    unsent_bytes: AtomicUsize,
+    memory: Mutex<ReplyMemory>,
     /// Told when either went down.
     eased: Notify,
     closed: AtomicBool,
@@ -49,6 +51,18 @@ pub(super) struct ConnectionSink {
 /// speaking of.
 const SPARES: usize = 4;
 const SPARE_BYTES_MAX: usize = 256 << 10;
+
+/// The memory of a connection's replies.
+struct ReplyMemory {
+    reservation: Reservation,
+    /// Large replies that executors hold until their commit.
+    pending_bytes: usize,
+    /// Replies that wait for the socket.
+    unsent_bytes: usize,
+}
+
+/// A pending reply is in its partition's buffer, which grows by doubling, and is then copied.
+const PENDING_COPIES: usize = 3;
 
 pub(super) struct Outgoing {
     frames: Vec<u8>,
@@ -66,7 +80,11 @@ impl ConnectionSink {
         let sink = ConnectionSink {
             replies,
             waiting_calls: AtomicU32::new(0),
-            unsent_bytes: AtomicUsize::new(0),
+            memory: Mutex::new(ReplyMemory {
+                reservation: shared.memory_pool.reservation(),
+                pending_bytes: 0,
+                unsent_bytes: 0,
+            }),
             eased: Notify::new(),
             closed: AtomicBool::new(false),
             spare: ArrayQueue::new(SPARES),
@@ -88,8 +106,28 @@ impl ConnectionSink {
     }
 
     fn is_full(&self) -> bool {
+        let unsent_bytes = self.memory.lock().unsent_bytes;
         self.waiting_calls() > limits::CONNECTION_CALLS_MAX
-            || self.unsent_bytes.load(Ordering::Acquire) > limits::CONNECTION_REPLY_BYTES_MAX
+            || unsent_bytes > limits::CONNECTION_REPLY_BYTES_MAX
+            || unsent_bytes > limits::GUARANTEED_REQUEST_BYTES && self.shared.memory_pool.is_exhausted()
+    }
+
+    /// Reserves memory for a large reply before its call commits.
+    pub(super) fn reserve_reply(&self, bytes: usize) -> Result<(), OutOfMemory> {
+        let mut memory = self.memory.lock();
+        memory.reservation.try_grow(PENDING_COPIES * bytes)?;
+        memory.pending_bytes += bytes;
+        Ok(())
+    }
+
+    /// Accounts for replies that were queued for the socket or written to it.
+    fn account(&self, queued_bytes: usize, written_bytes: usize) {
+        let ReplyMemory { reservation, pending_bytes, unsent_bytes } = &mut *self.memory.lock();
+        // A pending reply never arrives if its leader loses the term.
+        *pending_bytes =
+            if self.waiting_calls() == 0 { 0 } else { pending_bytes.saturating_sub(queued_bytes) };
+        *unsent_bytes = *unsent_bytes + queued_bytes - written_bytes;
+        reservation.force_resize(PENDING_COPIES * *pending_bytes + *unsent_bytes);
     }
 
     /// Waits until the peer may send more, or will never.
@@ -118,7 +156,7 @@ impl ConnectionSink {
 
     /// A reply the front end made itself.
     pub(super) fn answer(&self, frames: Vec<u8>, calls: u32) {
-        self.unsent_bytes.fetch_add(frames.len(), Ordering::AcqRel);
+        self.account(frames.len(), 0);
         self.facts.replies_made.fetch_add(u64::from(calls), Ordering::Relaxed);
         // The writer is gone when the connection is: then nobody waits for the reply.
         let _ = self.replies.send(Outgoing { frames, calls, last: false });
@@ -183,13 +221,14 @@ pub(super) async fn write_replies(
             message.last |= next.last;
         }
         let written = write_all(&mut socket, &message.frames).await;
-        sink.unsent_bytes.fetch_sub(message.frames.len(), Ordering::AcqRel);
         sink.waiting_calls.fetch_sub(message.calls, Ordering::AcqRel);
+        sink.account(0, message.frames.len());
         sink.facts.bytes_written.fetch_add(message.frames.len() as u64, Ordering::Relaxed);
         sink.facts.replies_written.fetch_add(u64::from(message.calls), Ordering::Relaxed);
         if let Err(error) = written {
             tracing::debug!(%error, "replies could not be written");
             sink.closed.store(true, Ordering::Release);
+            sink.cancellation.cancel();
         }
         sink.keep(message.frames);
         sink.eased.notify_waiters();

@@ -4,6 +4,8 @@
 
 use super::front::Front;
 use crate::{
+    memory_pool::Reservation,
+    offload,
     security::Caller,
     sql::{self, Answer, Cancellation, Reason, Refusal, Request},
     wire::volt::system::{ResultTables, SystemError},
@@ -12,7 +14,7 @@ use std::time::Duration;
 use tollgate_engine::failure::{Failure, FailureKind};
 use tollgate_procedures::sql::datum_of;
 use tollgate_schema::{
-    codec::{ParamReader, TableHeader, frame::FRAME_BYTES_MAX, status::Status},
+    codec::{ParamReader, RawParam, TableHeader, frame::FRAME_BYTES_MAX, status::Status},
     lexer,
 };
 use tollgate_sql::{
@@ -31,19 +33,19 @@ pub(super) async fn answer(
     timeout_ms: Option<i32>,
     cancellation: &Cancellation,
 ) -> Result<ResultTables, SystemError> {
-    let mut request = Request { cancellation: cancellation.clone(), ..read_params(params)? };
+    let (request, _memory) = decode(front, params).await?;
+    let mut request = Request { cancellation: cancellation.clone(), ..request };
     if let Some(ms) = timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|&ms| ms > 0) {
         request.timeout = Some(Duration::from_millis(ms));
     }
     let answers = sql::run(&front.shared, caller, request).await?;
-    let rows = |answer: &Answer| if let Answer::Rows { rows, .. } = answer { rows.rows.len() } else { 0 };
-    // The net thread does not stand still for a long answer.
-    if answers.iter().map(rows).sum::<usize>() > 100 {
-        return tokio::task::spawn_blocking(move || tables(answers))
-            .await
-            .map_err(crate::calls::slots::SlotError::from)?;
-    }
-    tables(answers)
+    let bytes = |answer: &Answer| match answer {
+        Answer::Rows { rows, .. } if rows.rows.len() > 100 => usize::MAX,
+        Answer::Rows { rows, .. } => rows.rows.iter().flatten().map(Datum::bytes).sum(),
+        _ => 0,
+    };
+    let bytes = answers.iter().map(bytes).fold(0, usize::saturating_add);
+    offload::if_large(bytes, async { tables(answers) }).await
 }
 
 /// What is explained.
@@ -62,7 +64,7 @@ pub(super) async fn explain(
     params: &[u8],
     cancellation: &Cancellation,
 ) -> Result<ResultTables, SystemError> {
-    let given = read_params(params)?.text;
+    let (Request { text: given, .. }, _memory) = decode(front, params).await?;
     let text = match subject {
         Subject::Statements => given,
         Subject::View => format!("SELECT * FROM \"{}\"", given.replace('"', "\"\"")),
@@ -135,6 +137,18 @@ fn with_rows(tables: ResultTables, ResultSet { columns, rows }: &ResultSet) -> R
             }
         }
     })
+}
+
+/// Reserves memory for the decoded parameters, and decodes them.
+async fn decode(front: &Front, params: &[u8]) -> Result<(Request, Reservation), SystemError> {
+    let decode = async {
+        let values = ParamReader::new(params).into_iter().flatten().map_while(Result::ok);
+        let datums: usize =
+            values.map(|value| if let RawParam::Array(array) = value { array.count() } else { 1 }).sum();
+        let memory = front.shared.memory_pool.try_reserve(params.len() + datums * size_of::<Datum>())?;
+        Ok((read_params(params)?, memory))
+    };
+    offload::if_large(params.len(), decode).await
 }
 
 /// The text, and the values of its `?`.

@@ -21,6 +21,7 @@ pub(crate) use stats::answer_node;
 use super::{failure, writer::ConnectionSink};
 use crate::{
     calls::router::NAME_CHARS_SHOWN,
+    offload,
     os::clock,
     security::{Caller, Denial},
     sql::Cancellation,
@@ -67,12 +68,13 @@ pub(crate) async fn answer_alone(
     caller: &Caller,
     local: SocketAddr,
     frame: Bytes,
+    cancellation: &Cancellation,
 ) -> Vec<u8> {
     let Ok(call) = Invocation::read(&frame) else { return Vec::new() };
     let scope = Scope { front: front.clone(), local, subscriber: None };
     let outcome = match scope.begin(caller, &call) {
         Answer::Now(outcome) => outcome,
-        Answer::Later(slow) => slow.run(front, caller, local, &frame, &Cancellation::default()).await,
+        Answer::Later(slow) => slow.run(front, caller, local, &frame, cancellation).await,
     };
     written(call.handle, outcome)
 }
@@ -135,10 +137,10 @@ impl SystemCalls {
             Answer::Later(slow) => {
                 let (front, local, sink) = (self.scope.front.clone(), self.scope.local, self.sink.clone());
                 let caller = caller.clone();
-                tokio::spawn(async move {
+                tokio::spawn(offload::task(async move {
                     let outcome = slow.run(&front, &caller, local, &frame, &sink.cancellation).await;
                     sink.send(written(handle, outcome), &[Arrival::one(received_us)]);
-                });
+                }));
             }
         }
     }

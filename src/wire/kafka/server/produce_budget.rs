@@ -1,0 +1,83 @@
+//! Limits on what the batches of one Produce request expand to when they are decompressed and decoded.
+
+use super::produce::Refused;
+use crate::{
+    limits,
+    memory_pool::{OutOfMemory, Reservation},
+    offload,
+    wire::kafka::protocol::ErrorCode,
+};
+use tollgate_engine::records::{Batch, Records, RecordsError};
+
+/// The memory and the decompression allowance of one request.
+pub(super) struct ProduceBudget {
+    pub(super) memory: Reservation,
+    decompressed_bytes: usize,
+    /// After one failure, the remaining batches fail without waiting for memory again.
+    failure: Option<OutOfMemory>,
+}
+
+impl ProduceBudget {
+    pub(super) fn new(memory: Reservation) -> ProduceBudget {
+        ProduceBudget { memory, decompressed_bytes: 0, failure: None }
+    }
+
+    /// Reserves `bytes` more until the request is answered.
+    pub(super) async fn reserve(&mut self, bytes: usize) -> Result<(), Refused> {
+        let total = self.memory.bytes() + bytes;
+        if total > limits::KAFKA_REQUEST_DECODED_BYTES_MAX {
+            return Err(too_large("decoded", limits::KAFKA_REQUEST_DECODED_BYTES_MAX));
+        }
+        if self.failure.is_none() {
+            self.failure = self.memory.resize(total).await.err();
+        }
+        self.failure.map_or(Ok(()), |failure| Err(failure.into()))
+    }
+
+    /// Decompresses a batch, on a worker thread if it turns out to be large.
+    pub(super) async fn decompress(&mut self, batch: &Batch) -> Result<Records, Refused> {
+        let before = self.decompressed_bytes;
+        if before >= limits::KAFKA_REQUEST_PLAIN_BYTES_MAX {
+            return Err(too_large("decompressed", limits::KAFKA_REQUEST_PLAIN_BYTES_MAX));
+        }
+        self.reserve(0).await?;
+        let (mut limit, reserved) = (limits::KAFKA_INLINE_PLAIN_BYTES_MAX, self.memory.bytes());
+        let mut records = batch.records(limit);
+        if matches!(records, Err(RecordsError::TooLarge { .. })) {
+            limit = limits::KAFKA_PLAIN_BYTES_MAX;
+            self.reserve(limit).await?;
+            records = offload::run(async { batch.records(limit) }).await;
+        }
+        // A corrupt batch may have failed at its last byte.
+        self.decompressed_bytes += records.as_ref().map_or(limit, Records::plain_bytes);
+        let retained = reserved + records.as_ref().map_or(0, Records::plain_bytes);
+        if self.memory.try_resize(retained).is_err() {
+            // Waits without holding memory that is not reserved.
+            drop(records);
+            self.reserve(retained - reserved).await?;
+            records = batch.records(limit);
+        }
+        if before / limits::NETWORK_THREAD_BYTES_MAX
+            != self.decompressed_bytes / limits::NETWORK_THREAD_BYTES_MAX
+        {
+            tokio::task::yield_now().await;
+        }
+        Ok(records?)
+    }
+}
+
+fn too_large(stage: &str, limit: usize) -> Refused {
+    let message =
+        format!("the request exceeds {limit} bytes when {stage}; lower the producer's max.request.size");
+    Refused::new(ErrorCode::MessageTooLarge, message)
+}
+
+impl From<OutOfMemory> for Refused {
+    fn from(error: OutOfMemory) -> Refused {
+        let code = match error {
+            OutOfMemory::Busy { .. } => ErrorCode::RequestTimedOut,
+            OutOfMemory::TooLarge { .. } => ErrorCode::MessageTooLarge,
+        };
+        Refused::new(code, error.to_string())
+    }
+}
