@@ -20,6 +20,10 @@ const SECONDS: f64 = 1.0;
 const KEPT_MAX: usize = 512;
 /// Longer ones would be most of the time, and are made again soon.
 const KEPT_BYTES_MAX: usize = 4 << 10;
+/// Inputs with long repetitions that each decoder gets.
+const AMPLIFIED_INPUTS: usize = 48;
+/// How many times its memory bound a decoder may allocate in total. Quadratic copying exceeds it.
+const TOTAL_TIMES_HELD: usize = 16;
 /// Attempts at making a failing input smaller.
 const SHRINKS_MAX: usize = 2_000;
 
@@ -39,6 +43,12 @@ pub(super) fn run(decoder: &Decoder) {
         assert_eq!(said, ACCEPTED, "{} takes its own seeds", decoder.name);
     }
     let mut rng = SmallRng::seed_from_u64(seed);
+    for number in 0..AMPLIFIED_INPUTS {
+        let input = mutate::amplified(&mut rng, &corpus, decoder.words);
+        if let Err(wrong) = attempt(decoder, &input) {
+            fail(decoder, &format!("amplified input {number} of seed {seed}"), &input, &wrong);
+        }
+    }
     let mut heard = FxHashSet::default();
     let (mut tried, mut accepted, seeds) = (0u64, 0u64, corpus.len());
     let start = tollgate::os::clock::now();
@@ -64,7 +74,7 @@ pub(super) fn attempt(decoder: &Decoder, input: &[u8]) -> Result<String, String>
             .expect("the trace can be written");
     }
     let mut said = Err(String::new());
-    let peak = memory::peak_bytes(input, || {
+    let memory::Cost { peak_bytes: peak, total_bytes } = memory::measure(input, || {
         said = catch_unwind(AssertUnwindSafe(|| (decoder.target)(input))).map_err(|panic| {
             let text = panic.downcast_ref::<&str>().map(|text| (*text).to_string());
             let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
@@ -74,6 +84,9 @@ pub(super) fn attempt(decoder: &Decoder, input: &[u8]) -> Result<String, String>
     let may_hold = decoder.held_bytes_max(input.len());
     if said.is_ok() && peak > may_hold {
         return Err(format!("it held {peak} bytes, of {} of input it may hold {may_hold}", input.len()));
+    }
+    if said.is_ok() && total_bytes > TOTAL_TIMES_HELD * may_hold {
+        return Err(format!("it allocated {total_bytes} bytes in total for {} bytes of input", input.len()));
     }
     said
 }
@@ -139,6 +152,9 @@ mod tests {
         match bytes {
             [b'p', ..] => panic!("for example"),
             [b'm', ..] => format!("{}", std::hint::black_box(vec![0u8; 10 << 20]).len()),
+            [b'w', ..] => {
+                (0..40).map(|_| std::hint::black_box(vec![0u8; 500_000]).len()).sum::<usize>().to_string()
+            }
             _ => "no".to_string(),
         }
     }
@@ -152,6 +168,7 @@ mod tests {
         assert_eq!(attempt(b"x"), Ok("no".to_string()));
         assert_eq!(attempt(b"p and more"), Err("it panicked: for".to_string()));
         assert_eq!(attempt(b"m"), Err("it held 10485768".to_string()));
+        assert_eq!(attempt(b"w"), Err("it allocated 200".to_string()));
         let wrong = super::attempt(&WRONG, b"m and p").expect_err("it hoards");
         let failure = catch_unwind(|| fail(&WRONG, "here", b"m and p", &wrong)).expect_err("it fails");
         let failure = failure.downcast_ref::<String>().expect("a text");

@@ -18,7 +18,8 @@ static WATCHED: AtomicUsize = AtomicUsize::new(0);
 thread_local! {
     static HELD: Cell<isize> = const { Cell::new(0) };
     static PEAK: Cell<isize> = const { Cell::new(0) };
-    /// What the thread is being fed, while it is watched.
+    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
+/// What the thread is being fed, while it is watched.
     static INPUT: Cell<Option<&'static [u8]>> = const { Cell::new(None) };
 }
 
@@ -32,6 +33,7 @@ fn count(bytes: isize) {
     if WATCHED.load(Ordering::Relaxed) == 0 {
         return;
     }
+    let _ = ALLOCATED.try_with(|total| total.set(total.get() + bytes.max(0) as usize));
     let held = HELD.try_with(|held| {
         held.set(held.get() + bytes);
         held.get()
@@ -97,8 +99,16 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// Runs `work` on `input` and tells how many bytes more than before this thread held at most.
-pub(super) fn peak_bytes(input: &[u8], work: impl FnOnce()) -> usize {
+/// The allocations of one thread during some work.
+pub(super) struct Cost {
+    /// The most that was held at once.
+    pub(super) peak_bytes: usize,
+    /// The sum of all allocations, freed or not.
+    pub(super) total_bytes: usize,
+}
+
+/// Runs `work` on `input` and returns its cost.
+pub(super) fn measure(input: &[u8], work: impl FnOnce()) -> Cost {
     struct Watched;
     impl Drop for Watched {
         fn drop(&mut self) {
@@ -114,17 +124,18 @@ pub(super) fn peak_bytes(input: &[u8], work: impl FnOnce()) -> usize {
     let watched = Watched;
     let before = HELD.get();
     PEAK.set(before);
+    ALLOCATED.set(0);
     work();
     drop(watched);
-    usize::try_from(PEAK.get() - before).unwrap_or(0)
+    Cost { peak_bytes: usize::try_from(PEAK.get() - before).unwrap_or(0), total_bytes: ALLOCATED.get() }
 }
 
 #[test]
 fn the_peak_is_what_was_held_at_once() {
-    let twice = peak_bytes(&[], || {
+    let twice = measure(&[], || {
         drop(std::hint::black_box(vec![1u8; 1000]));
         drop(std::hint::black_box(vec![1u8; 3000]));
     });
-    assert_eq!(twice, 3000);
-    assert_eq!(peak_bytes(&[], || ()), 0);
+    assert_eq!((twice.peak_bytes, twice.total_bytes), (3000, 4000));
+    assert_eq!(measure(&[], || ()).peak_bytes, 0);
 }

@@ -3,6 +3,9 @@
 //! to libFuzzer too; [`driver`] feeds them here, with what [`mutate`] makes of their seeds, under the
 //! allocator in [`memory`]; [`regressions`] are the inputs that once failed.
 //!
+//! The driver also bounds the total of all allocations, a deterministic measure of work, and feeds each
+//! decoder inputs with long repetitions. [`amplification`] has hand-made inputs of that kind.
+//!
 //! - `TOLLGATE_FUZZ_SECONDS=n`: seconds for each decoder instead of one.
 //! - `TOLLGATE_SEED=n`: other inputs. The same seed tries the same inputs in the same order.
 //! - `TOLLGATE_FUZZ_TRACE=FILE`: each input is written there before it is tried, for a crash that takes the
@@ -11,6 +14,7 @@
 //! - `TOLLGATE_FUZZ_CORPUS=DIRECTORY`: nothing is tried; the seeds are written there, where libFuzzer looks
 //!   for them.
 
+mod amplification;
 #[allow(unreachable_pub, reason = "`fuzz/` includes it too, as a public module")]
 mod decoders;
 mod driver;

@@ -50,6 +50,21 @@ pub(super) fn mutated(rng: &mut SmallRng, corpus: &[Vec<u8>], seeds: usize, word
     bytes
 }
 
+/// Returns a seed in which two short parts or words are repeated thousands of times. That exposes deep
+/// recursion, and costs that grow with the product of two lengths.
+pub(super) fn amplified(rng: &mut SmallRng, seeds: &[Vec<u8>], words: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = seeds.choose(rng).expect("every decoder has seeds").clone();
+    let mut end = bytes.len();
+    for _ in 0..2 {
+        let chosen = if rng.random() { token(rng, &bytes[..end]) } else { part(rng, &bytes[..end]) };
+        end = chosen.start;
+        let unit = words.choose(rng).filter(|_| rng.random_ratio(1, 3)).map_or(&bytes[chosen], |word| *word);
+        let repeated = unit.repeat(INPUT_BYTES_MAX / 2 / unit.len().max(1));
+        bytes.splice(end..end, repeated);
+    }
+    bytes
+}
+
 fn change(rng: &mut SmallRng, bytes: &mut Vec<u8>, corpus: &[Vec<u8>], words: &[&[u8]]) {
     match rng.random_range(0..16) {
         0 | 1 => flip_bit(rng, bytes),
