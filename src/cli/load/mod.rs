@@ -296,7 +296,9 @@ const BEGINNING_BYTES_MAX: u64 = 64 << 10;
 /// The first line that is not blank, without a byte order mark, and what is behind it.
 fn beginning_of<R: BufRead>(mut file: R) -> Result<(Vec<u8>, R)> {
     let mut beginning = Vec::new();
-    while beginning.iter().all(u8::is_ascii_whitespace) {
+    let mut line_start = 0;
+    while beginning[line_start..].iter().all(u8::is_ascii_whitespace) {
+        line_start = beginning.len();
         let left = BEGINNING_BYTES_MAX - beginning.len() as u64;
         let read = file.by_ref().take(left).read_until(b'\n', &mut beginning);
         if read.context("the file cannot be read")? == 0 {
