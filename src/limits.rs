@@ -135,7 +135,7 @@ pub const ROUNDS_IN_FLIGHT_MAX: usize = 12;
 pub const KAFKA_FRAME_BYTES_MAX: usize = 32 << 20;
 
 /// Decompressed size of a Produce request after which its remaining batches are rejected.
-pub const KAFKA_REQUEST_PLAIN_BYTES_MAX: usize = 64 << 20;
+pub const KAFKA_REQUEST_PLAIN_BYTES_MAX: usize = KAFKA_FRAME_BYTES_MAX;
 
 /// Memory for the calls and dead letters of one Produce request, however large the pool is.
 pub const KAFKA_REQUEST_DECODED_BYTES_MAX: usize = 1 << 30;

@@ -169,7 +169,7 @@ fn a_produce_request_decompresses_to_a_bounded_size() {
         response.responses.iter().flat_map(|topic| &topic.partition_responses).map(|part| part.error);
     assert_eq!(
         Vec::from_iter(errors),
-        [&[ErrorCode::None; 8][..], &[ErrorCode::MessageTooLarge; 12]].concat()
+        [&[ErrorCode::None; 4][..], &[ErrorCode::MessageTooLarge; 16]].concat()
     );
 }
 
