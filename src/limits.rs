@@ -22,10 +22,10 @@ pub const GUARANTEED_REQUEST_BYTES: usize = 16 << 10;
 /// Request memory shared by all clients that have not authenticated.
 pub const UNAUTHENTICATED_MEMORY_BYTES: usize = 16 << 20;
 
-/// How long a request waits for memory before it is rejected. Its socket is not read meanwhile.
+/// Time that a request waits for memory before it is rejected. Its socket is not read meanwhile.
 pub const REQUEST_MEMORY_WAIT_MAX_MS: u64 = 10_000;
 
-/// How long a large frame may take to arrive once memory is reserved for it.
+/// Time limit for a large frame to arrive once memory is reserved for it.
 pub const LARGE_FRAME_MAX_MS: u64 = 30_000;
 
 /// Largest input that the network thread decodes or encodes in one step; about a millisecond of work.
@@ -253,7 +253,7 @@ pub const LOOKUP_BYTES_MAX: usize = 8 << 20;
 /// written.
 pub const SQL_ATTEMPTS_MAX: usize = 3;
 
-/// How long a statement continues after its client has stopped sending. The client may still be reading, but
+/// Grace period for a statement whose client has stopped sending. The client may still be reading, but
 /// usually it has left, and other statements are waiting.
 pub const QUERY_AFTER_HANG_UP_MAX_MS: u64 = 1_000;
 

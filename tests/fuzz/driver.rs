@@ -22,7 +22,7 @@ const KEPT_MAX: usize = 512;
 const KEPT_BYTES_MAX: usize = 4 << 10;
 /// Inputs with long repetitions that each decoder gets.
 const AMPLIFIED_INPUTS: usize = 48;
-/// How many times its memory bound a decoder may allocate in total. Quadratic copying exceeds it.
+/// Limit on total allocations, as a multiple of the memory bound. Quadratic copying exceeds it.
 const TOTAL_TIMES_HELD: usize = 16;
 /// Attempts at making a failing input smaller.
 const SHRINKS_MAX: usize = 2_000;
