@@ -121,8 +121,24 @@ pub const PEER_GREETING_BYTES_MAX: usize = 256 << 10;
 /// Of a node's statistics, which have a line for each table in each partition.
 pub const PEER_ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Connections at the peers' port: each other node has up to three.
+/// Authenticated connections at the peer port, without forwarded clients: each other node has a few.
 pub const PEER_CONNECTIONS_MAX: usize = 256;
+
+/// Unauthenticated connections at the peer port. Each holds at most a TLS handshake and a greeting.
+pub const PEER_HANDSHAKES_MAX: usize = 128;
+
+/// Concurrent handshakes of one node with the leader, so that its connections do not evict each other.
+pub const PEER_DIALS_MAX: usize = 16;
+
+/// Bytes of forwarded calls that a follower retains for one connection. Then it stops reading the socket.
+pub const FORWARDED_BYTES_MAX: usize = 8 << 20;
+
+/// How long a follower that has a leader waits for its log to show the outcome of a forwarded request.
+pub const RECEIPTS_WAIT_MAX_MS: u64 = 30_000;
+
+/// An unbounded request that ran longer on a leader that was then lost may have exhausted its memory or hung
+/// it, and is not resubmitted.
+pub const RESUBMITTED_RUNTIME_MAX_MS: u64 = 1_000;
 
 /// Frames that wait for one connection to a peer; further ones are lost, and raft sends them again.
 pub const PEER_FRAMES_WAITING_MAX: usize = 1024;

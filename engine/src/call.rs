@@ -1,7 +1,7 @@
 //! A call on its way from a front end to the executor, and its reply on the way back. One batch holds what
 //! one socket read brought; one reply message holds what one round of an executor released for a connection.
 
-use super::failure::FailedCall;
+use super::{failure::FailedCall, forwarding::Forwarded};
 use bytes::Bytes;
 use std::{ops::Range, sync::Arc};
 use tollgate_procedures::registry::ProcedureId;
@@ -92,6 +92,11 @@ pub trait ReplySink: Send + Sync {
     /// [`UNRESERVED_REPLY_BYTES_MAX`]: crate::limits::UNRESERVED_REPLY_BYTES_MAX
     fn reserve_reply(&self, _bytes: usize) -> Result<(), String> {
         Ok(())
+    }
+
+    /// Returns how to write receipts, if a follower forwarded the calls.
+    fn forwarded(&self) -> Option<&Forwarded> {
+        None
     }
 
     /// An empty buffer for the next frames, best one that was used before.

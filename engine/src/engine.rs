@@ -6,6 +6,7 @@
 //! argument).
 
 mod all_partitions;
+mod forwarded;
 
 use super::{
     call::{Arrival, Batch, Call, Form, PartitionId, Target},
@@ -157,6 +158,7 @@ impl Engine {
         let mut prefetcher = Prefetcher::new(turns);
         for batch in batches {
             self.running.serve(&batch.sink);
+            let forwarded = batch.sink.forwarded();
             for call in &batch.calls {
                 prefetcher.advance(&self.partitions[..]);
                 if self.long_calls.as_ref().is_some_and(|long| long.has_to_wait(call)) {
@@ -164,9 +166,9 @@ impl Engine {
                     continue;
                 }
                 let registered = registry.get(call.procedure);
-                let ran = match self.stopwatch.filter(|_| self.counters.wants_sample(call.procedure)) {
-                    None => self.run_call(registered, batch, call, now_us),
-                    Some(stopwatch) => self.run_measured(registered, batch, call, now_us, stopwatch),
+                let ran = match forwarded {
+                    None => self.run_sampled(registered, batch, call, now_us),
+                    Some(forwarded) => self.run_forwarded(forwarded, registered, batch, call, now_us),
                 };
                 if ran == CallOutcome::Interrupted {
                     self.put_off(batch, call, LongCalls::interrupted);
@@ -287,6 +289,20 @@ impl Engine {
     /// Whether none of its partitions is away.
     pub fn is_complete(&self) -> bool {
         self.long_calls.as_ref().is_none_or(LongCalls::are_all_here)
+    }
+
+    #[inline(always)]
+    fn run_sampled(
+        &mut self,
+        registered: &Registered,
+        batch: &Batch,
+        call: &Call,
+        now_us: i64,
+    ) -> CallOutcome {
+        match self.stopwatch.filter(|_| self.counters.wants_sample(call.procedure)) {
+            None => self.run_call(registered, batch, call, now_us),
+            Some(stopwatch) => self.run_measured(registered, batch, call, now_us, stopwatch),
+        }
     }
 
     #[inline]
@@ -467,7 +483,8 @@ impl Engine {
         if bytes == 0 {
             return Some(());
         }
-        let mut round = RoundWriter::new(self.ring.partitions(), bytes);
+        let receipts = self.partitions().map(Partition::open_receipts);
+        let mut round = RoundWriter::with_receipts(self.ring.partitions(), bytes, receipts);
         for partition in self.partitions.iter_mut().flatten().filter(|partition| partition.has_block()) {
             partition.write_block(&mut round);
         }

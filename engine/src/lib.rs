@@ -7,7 +7,7 @@
 //! many records as one call; [`prefetch`], rows that calls to come will need; [`long_calls`], which run
 //! alone, and [`running`], what the watchdog sees of them; [`expiry`], what goes by itself;
 //! [`high_watermarks`], how far streams reach; [`counters`]; [`records`], Kafka's record batches; [`engine`],
-//! the partitions of one executor.
+//! the partitions of one executor; [`forwarding`], receipts for forwarded calls.
 //!
 //! It never knows: sockets, files, clocks, threads.
 
@@ -17,6 +17,7 @@ pub mod counters;
 pub mod engine;
 pub mod expiry;
 pub mod failure;
+pub mod forwarding;
 pub mod high_watermarks;
 pub mod idempotency;
 pub mod ingest_batch;

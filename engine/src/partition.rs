@@ -129,6 +129,8 @@ pub struct Partition {
 #[derive(Default)]
 struct OpenBlock {
     replies: Replies,
+    /// The encoded receipts of forwarded calls.
+    receipts: Vec<u8>,
     transactions: u32,
     /// The nodes compare their copies behind it.
     is_compared: bool,
@@ -415,9 +417,17 @@ impl Partition {
         &mut self.open.replies
     }
 
-    /// Effects in the open block, in bytes.
+    pub(crate) fn open_receipts(&self) -> &[u8] {
+        &self.open.receipts
+    }
+
+    pub(crate) fn open_replies_and_receipts(&mut self) -> (&Replies, &mut Vec<u8>) {
+        (&self.open.replies, &mut self.open.receipts)
+    }
+
+    /// Effects and receipts in the open block, in bytes.
     pub(crate) fn open_effect_bytes(&self) -> usize {
-        self.store.effect_bytes()
+        self.store.effect_bytes() + self.open.receipts.len()
     }
 
     /// Expiry and readers go by the tables that there are now.

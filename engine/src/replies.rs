@@ -59,6 +59,14 @@ impl Replies {
         self.failed.push(Failed { sink, received_us, call: (call.handle, failure) });
     }
 
+    pub(crate) fn failure_count(&self) -> usize {
+        self.failed.len()
+    }
+
+    pub(crate) fn failure(&self, index: usize) -> Option<&FailedCall> {
+        self.failed.get(index).map(|failed| &failed.call)
+    }
+
     /// Appends another's.
     pub(crate) fn append(&mut self, other: Replies) {
         let offset = self.bytes.len();

@@ -1,10 +1,12 @@
 //! How calls reach the executors: [`router`] finds a client's call its partitions; [`own`] is how the server
 //! calls its own procedures; [`single`] a client's call, for a front end that waits for its reply;
 //! [`stream_read`] hands a stream's rows to readers; [`schema_change`] changes what tables there are;
-//! [`latency`] counts how long calls took; [`slots`] admits slow work that runs beside them.
+//! [`latency`] counts how long calls took; [`slots`] admits slow work that runs beside them;
+//! [`forwarded`] runs a forwarded request exactly once.
 //!
 //! It never knows: a protocol's bytes.
 
+pub(crate) mod forwarded;
 pub(crate) mod latency;
 pub(crate) mod own;
 pub(crate) mod router;

@@ -304,9 +304,15 @@ impl CallRouter {
 
     /// Hands a batch over, waiting while the executor's queue is full: so a front end stops reading its
     /// socket.
-    pub async fn submit(&self, executor: usize, batch: Batch, by: RunOn) -> Result<(), Refusal> {
+    pub async fn submit(&self, executor: usize, mut batch: Batch, by: RunOn) -> Result<(), Refusal> {
         let permit =
             self.executors.mailboxes()[executor].room.acquire().await.map_err(|_| Refusal::Stopping)?;
+        if let Some(request) = super::forwarded::current() {
+            request.intercept(self, &mut batch);
+            if batch.calls.is_empty() {
+                return Ok(());
+            }
+        }
         permit.forget();
         Ok(self.executors.put(executor, Input::Calls(batch), by)?)
     }

@@ -2,7 +2,7 @@
 //! partitions, then told to those who work on tables. Never knows: who asks.
 
 use super::{
-    CallError,
+    CallError, forwarded,
     own::Calls,
     router::{CallRouter, Refusal},
 };
@@ -161,9 +161,12 @@ impl SchemaChanges {
         wanted: impl FnOnce(&Registry, i64) -> Planning + Send + 'static,
     ) -> Result<Vec<String>, SchemaRefusal> {
         let changes = self.clone();
-        tokio::spawn(async move { changes.change(Box::new(wanted)).await })
-            .await
-            .unwrap_or_else(|_| Err(failed()))
+        tokio::spawn(forwarded::scope(
+            forwarded::current(),
+            async move { changes.change(Box::new(wanted)).await },
+        ))
+        .await
+        .unwrap_or_else(|_| Err(failed()))
     }
 
     async fn change(&self, wanted: Wanted) -> Result<Vec<String>, SchemaRefusal> {

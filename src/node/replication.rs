@@ -6,7 +6,7 @@
 
 use super::{
     backlog::CommitBacklog, executor::News, executors::Executors, log_thread, mailbox::RunOn,
-    thread::EndOnPanic,
+    receipts::Receipts, thread::EndOnPanic,
 };
 use crate::{limits, os::clock};
 use bytes::Bytes;
@@ -32,6 +32,7 @@ struct Inner {
     log: Sender<log_thread::Request>,
     executors: Executors,
     backlog: CommitBacklog,
+    receipts: Receipts,
     network: Arc<dyn Network>,
     offers: mpsc::UnboundedSender<SnapshotOffer>,
     leadership: watch::Sender<Leadership>,
@@ -93,6 +94,7 @@ impl Replication {
 
         Replication(Arc::new(Inner {
             member,
+            receipts: Receipts::new(consensus.view().members[0].committed_index, clock::entropy()),
             state: Mutex::new(State { consensus, actions: Actions::default(), is_gathering: false }),
             log,
             executors,
@@ -159,8 +161,10 @@ impl Replication {
             }));
         }
         for event in &actions.events {
-            if let LogEvent::Proof(number) = event {
-                self.0.proof.send_replace(*number);
+            match event {
+                LogEvent::Proof(number) => _ = self.0.proof.send_replace(*number),
+                LogEvent::Commit(entry) => self.0.receipts.observe(entry),
+                _ => {}
             }
         }
         let news_for = (!actions.events.is_empty()).then(|| {
@@ -184,6 +188,10 @@ impl Replication {
     /// If the log thread is gone the process is ending, and whoever waits for an answer hears of that.
     pub(crate) fn ask_log(&self, request: log_thread::Request) {
         let _ = self.0.log.send(request);
+    }
+
+    pub(crate) fn receipts(&self) -> &Receipts {
+        &self.0.receipts
     }
 
     /// Bytes of committed entries that wait for an executor.

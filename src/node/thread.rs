@@ -29,6 +29,7 @@ pub(super) struct EndOnPanic;
 
 impl Drop for EndOnPanic {
     fn drop(&mut self) {
+        crate::os::crash::notify();
         tracing::error!("a thread that the data depends on panicked; the server ends");
         std::process::exit(EXIT_FATAL);
     }

@@ -2,6 +2,7 @@
 //! leadership is handed over, and what operators are shown.
 
 use super::{
+    forwarding::Forwarding,
     link::{Connector, Greeting, Introduction, Link, Purpose},
     profile::{self, Profile},
     relay::{self, Arrival, Service},
@@ -60,7 +61,8 @@ pub struct Cluster {
     pub(super) start_ms: i64,
     pub(super) roster: Mutex<Roster>,
     /// Shared by the calls that are being taken here.
-    admission: RwLock<()>,
+    pub(super) admission: RwLock<()>,
+    pub(super) forwarding: Forwarding,
     is_drained: watch::Sender<bool>,
     is_stopping: watch::Sender<bool>,
     /// It is the only member, and a seed has data that goes before its own: it should have joined that.
@@ -94,9 +96,6 @@ pub(crate) enum NoRoute {
     SecondFounder,
 }
 
-/// What a caller is told whose call was passed on to a leader that has gone since.
-pub(crate) const LEADER_LOST: &str = "the outcome is unknown: the leader was lost before it answered";
-
 impl Cluster {
     pub(crate) fn new(
         mut own: Profile,
@@ -113,6 +112,7 @@ impl Cluster {
         let (id, roster) = (id.map(OnceLock::from).unwrap_or_default(), Mutex::new(roster));
         let (admission, is_drained, is_stopping, is_second_founder) = Default::default();
         Ok(Cluster {
+            forwarding: Forwarding::new((config.cluster.listen.ip(), own.peers.port).into()),
             replication,
             executors,
             data_config,
@@ -264,8 +264,13 @@ impl Cluster {
         let address = &profile.peers;
         let deadline = since + LEADER_WAIT_MAX;
         let connect = async {
-            timeout_at(deadline.into(), relay::open(&self.connector, cluster, &profile, service, voucher))
-                .await?
+            let _permit = timeout_at(deadline.into(), self.forwarding.handshakes.acquire()).await?;
+            let loopback = (leader == self.own.member).then_some(self.forwarding.loopback);
+            timeout_at(
+                deadline.into(),
+                relay::open(&self.connector, cluster, &profile, loopback, service, voucher),
+            )
+            .await?
         };
         let outcome = tokio::select! {
             outcome = connect => outcome,
@@ -298,7 +303,8 @@ impl Cluster {
         let ask = |(_, node): (MemberView, Profile)| {
             let cluster = self.clone();
             timeout(ANSWER_MAX, async move {
-                let mut link = Link::new(relay::open(&cluster.connector, id, &node, service, None).await?);
+                let mut link =
+                    Link::new(relay::open(&cluster.connector, id, &node, None, service, None).await?);
                 link.send_json(&question).await?;
                 link.receive_long_json(limits::PEER_ANSWER_BYTES_MAX).await
             })
@@ -308,8 +314,15 @@ impl Cluster {
     }
 
     /// The other end of [`Cluster::connect`] and of [`Cluster::ask_others`].
-    pub(crate) async fn accept(&self, arrival: Arrival) -> io::Result<(Stream, Service, Voucher)> {
-        relay::accept(&self.connector, self.id.get().copied(), arrival).await
+    pub(crate) async fn accept(
+        self: &Arc<Self>,
+        (socket, slot): Arrival,
+    ) -> io::Result<(Stream, Service, Voucher)> {
+        let (cluster, socket) = (self.clone(), tokio::net::TcpStream::from_std(socket)?);
+        slot.authenticate(async move {
+            relay::accept(&cluster.connector, cluster.id.get().copied(), socket).await
+        })
+        .await
     }
 
     /// Reads the files of `[cluster.tls]` if they have changed.
@@ -324,7 +337,9 @@ impl Cluster {
 
     /// Ends when calls no longer go to that member.
     pub(crate) async fn replaced(&self, leader: u64) {
-        self.replication.wait_for(|now| now.other != Some(leader)).await;
+        self.replication
+            .wait_for(|now| now.other.or(now.tenure.map(|_| self.own.member)) != Some(leader))
+            .await;
     }
 
     /// Ends when no more answers are to be expected of that leader. One that was only deposed still gives

@@ -201,7 +201,9 @@ impl Link {
             }
             // Entries share this memory as long as they are kept, so it is filled before more is taken.
             if self.buffer.capacity() == self.buffer.len() {
-                self.buffer.reserve(READ_BYTES.max(self.buffer.len()));
+                // An unauthenticated peer gets memory only in proportion to what it has sent.
+                let step = if bytes_max > limits::PEER_GREETING_BYTES_MAX { READ_BYTES } else { 4 << 10 };
+                self.buffer.reserve(step.max(self.buffer.len()));
             }
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());

@@ -6,11 +6,14 @@
 //! `roster`, the nodes that are known; `cluster`, the handle of front ends, with the `report` for operators;
 //! `transport`, the thread that carries frames, and `outlet`, where they leave; `transfer`, snapshots on
 //! their way; `relay`, clients that are passed on to the leader; `comparer`, digests of the rows.
+//! `admission` limits unauthenticated connections. `forwarding` and `ticket` hide a failover from clients.
 //!
 //! It never knows: a client's protocol, what is in a round.
 
+mod admission;
 pub(crate) mod cluster;
 pub(crate) mod comparer;
+pub(crate) mod forwarding;
 pub(crate) mod joining;
 pub(crate) mod link;
 pub(crate) mod outlet;
@@ -19,6 +22,7 @@ pub(crate) mod relay;
 pub mod report;
 mod rivalry;
 mod roster;
+pub(crate) mod ticket;
 mod transfer;
 pub(crate) mod transport;
 

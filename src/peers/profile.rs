@@ -12,7 +12,7 @@ use tollgate_procedures::Registry;
 use tollgate_schema::ddl;
 
 /// Grows with each release that can write into the log what the one before can't read (docs/UPGRADE.md).
-const CLUSTER_VERSION: u32 = 1;
+const CLUSTER_VERSION: u32 = 2;
 
 /// One node. It stays the same as long as its process runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 //! leader can believe what it is told of a client. It never knows: what is said on them afterwards.
 
 use super::{
+    admission::Slot,
     link::{self, Connector, GREETING_MAX},
     profile::Profile,
 };
@@ -12,7 +13,6 @@ use std::io;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
-    sync::OwnedSemaphorePermit,
     time::timeout,
 };
 
@@ -28,6 +28,8 @@ pub(crate) enum Service {
     Http,
     Kafka,
     Postgres,
+    /// A command of [`super::forwarding`].
+    Forwarding,
     /// Events for the audit trail.
     Audit,
     /// A node's part of `@Statistics`. It is the only one that followers serve, too.
@@ -44,7 +46,7 @@ pub(super) struct Opening {
 }
 
 /// A socket between the two threads, with the place that it takes at the peers' port until it has opened.
-pub(crate) type Arrival = (std::net::TcpStream, OwnedSemaphorePermit);
+pub(crate) type Arrival = (std::net::TcpStream, Slot);
 
 /// Whether what has connected to the peers' port is such a connection.
 pub(super) async fn is_relay(socket: &TcpStream) -> io::Result<bool> {
@@ -57,6 +59,7 @@ pub(super) async fn open(
     connector: &Connector,
     cluster: u64,
     leader: &Profile,
+    loopback: Option<std::net::SocketAddr>,
     service: Service,
     voucher: Option<Voucher>,
 ) -> io::Result<Stream> {
@@ -73,13 +76,14 @@ pub(super) async fn open(
             Service::Http => &leader.http,
             Service::Kafka => &leader.kafka,
             Service::Postgres => return Err(io::Error::other("its version has no port for PostgreSQL")),
+            Service::Forwarding => return Err(io::Error::other("its version has no forwarding channels")),
             Service::Audit => return Err(io::Error::other("its version has no audit trail")),
             Service::Statistics => return Err(io::Error::other("its version tells no statistics")),
         };
         return connect(&port.to_string()).await.map(Stream::Plain);
     }
     let address = leader.peers.to_string();
-    let mut socket = connect(&address).await?;
+    let mut socket = connect(&loopback.map_or_else(|| address.clone(), |own| own.to_string())).await?;
     socket.write_all(&MARK).await?;
     let mut link = connector.as_client(socket, &address).await?;
     link.send_json(&Opening { cluster, service, voucher }).await?;
@@ -90,9 +94,8 @@ pub(super) async fn open(
 pub(super) async fn accept(
     connector: &Connector,
     cluster: Option<u64>,
-    (socket, _place): Arrival,
+    mut socket: TcpStream,
 ) -> io::Result<(Stream, Service, Voucher)> {
-    let mut socket = TcpStream::from_std(socket)?;
     let address = socket.peer_addr()?;
     socket.set_nodelay(true)?;
     socket2::SockRef::from(&socket).set_keepalive(true)?;

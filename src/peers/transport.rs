@@ -4,6 +4,7 @@
 //! small and urgent, so that a large round holds up no beat. Frames that find no connection are lost.
 
 use super::{
+    admission::{Admission, Slot},
     cluster::{Cluster, TICK},
     link::{Greeting, Link, Purpose},
     outlet::{Outlet, Outlets},
@@ -38,7 +39,7 @@ use std::{
 use tokio::{
     io::AsyncReadExt,
     net::{TcpListener, TcpSocket, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
+    sync::{Semaphore, mpsc, oneshot},
     task::JoinSet,
     time::{sleep, sleep_until, timeout, timeout_at},
 };
@@ -61,8 +62,8 @@ pub(crate) struct TransportParts {
     pub(crate) socket: TcpSocket,
     pub(crate) outlets: Arc<Outlets>,
     pub(crate) offers: mpsc::UnboundedReceiver<SnapshotOffer>,
-    /// To the net thread. Each has a place at the peers' port, so they are bounded.
-    pub(crate) relays: mpsc::UnboundedSender<Arrival>,
+    /// To the net thread.
+    pub(crate) relays: mpsc::Sender<Arrival>,
     pub(crate) snapshots: SnapshotDirectory,
     pub(crate) snapshot_requests: Sender<snapshot_thread::Request>,
     /// What expiry goes by; it follows the profiles.
@@ -78,7 +79,9 @@ pub(crate) struct PeersThread {
 struct Transport {
     config: Arc<Config>,
     cluster: Arc<Cluster>,
-    relays: mpsc::UnboundedSender<Arrival>,
+    relays: mpsc::Sender<Arrival>,
+    /// Limits authenticated connections.
+    connections: Semaphore,
     transfers: Transfers,
     retention: Arc<RwLock<Retention>>,
     outlets: Arc<Outlets>,
@@ -104,6 +107,7 @@ impl PeersThread {
         let listener = listener.with_context(|| listeners::taken(config.cluster.listen, "cluster.listen"))?;
         let transport = Arc::new(Transport {
             relays,
+            connections: Semaphore::new(limits::PEER_CONNECTIONS_MAX),
             transfers: Transfers {
                 snapshots,
                 snapshot_requests,
@@ -115,12 +119,13 @@ impl PeersThread {
             outlets,
             senders: Mutex::default(),
         });
+        let admission = Admission::start()?;
         let (stop, stopped) = oneshot::channel();
         let thread = spawn("peers", move || {
             threads::short_slices();
             runtime.block_on(async {
                 transport.follow_roster();
-                tokio::spawn(transport.clone().listen(listener));
+                tokio::spawn(transport.clone().listen(listener, admission));
                 tokio::spawn(transport.clone().keep_up());
                 tokio::spawn(transport.clone().renew_birth());
                 tokio::spawn(transport.clone().greet_seeds());
@@ -225,29 +230,34 @@ impl Transport {
         }
     }
 
-    async fn listen(self: Arc<Self>, listener: TcpListener) {
-        let places = Arc::new(Semaphore::new(limits::PEER_CONNECTIONS_MAX));
-        while let Ok(place) = places.clone().acquire_owned().await {
+    async fn listen(self: Arc<Self>, listener: TcpListener, mut admission: Admission) {
+        loop {
+            // Evicted connections close, and heartbeats run, between any two arrivals.
+            tokio::task::yield_now().await;
             let Ok((stream, from)) = listener.accept().await else {
                 // Out of file descriptors, most likely: it passes when connections end.
                 sleep(REDIAL_AFTER).await;
                 continue;
             };
-            let transport = self.clone();
+            let (transport, slot) = (self.clone(), admission.admit(from.ip()));
             tokio::spawn(async move {
-                let ended = transport.serve(stream, place).await;
+                let ended = transport.serve(stream, slot).await;
                 tracing::debug!(%from, ?ended, "a connection of a node ended");
             });
         }
     }
 
     /// Nothing but the greeting is read of whoever is no node of this cluster.
-    async fn serve(self: Arc<Self>, stream: TcpStream, place: OwnedSemaphorePermit) -> Result<()> {
-        if relay::is_relay(&stream).await? {
-            return Ok(self.relays.send((stream.into_std()?, place))?);
+    async fn serve(self: Arc<Self>, stream: TcpStream, mut slot: Slot) -> Result<()> {
+        if slot.guard(relay::is_relay(&stream)).await? {
+            // An evicted socket stays open while it is queued, so a stalled net thread must not collect them.
+            return self.relays.try_send((stream.into_std()?, slot)).ok().context("the net thread is busy");
         }
-        let (link, greeting) =
-            self.cluster.connector.accept(stream, &self.cluster.greeting(Purpose::Nothing)).await?;
+        let cluster = self.cluster.clone();
+        let greet =
+            async move { cluster.connector.accept(stream, &cluster.greeting(Purpose::Nothing)).await };
+        let (link, greeting) = slot.authenticate(greet).await?;
+        let _connection = self.connections.try_acquire()?;
         match (greeting.purpose, self.recognise(greeting)) {
             (Purpose::Frames, Some(member)) => self.receive_frames(member, link).await,
             (Purpose::Snapshot(partition), Some(_)) => self.transfers.send(partition, link).await,

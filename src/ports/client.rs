@@ -17,6 +17,7 @@ use tokio::{
     net::TcpStream,
 };
 use tokio_rustls::TlsAcceptor;
+use tollgate_engine::forwarding::Channel;
 
 /// The first byte of every handshake of TLS.
 pub(super) const HANDSHAKE: u8 = 0x16;
@@ -30,6 +31,8 @@ pub(crate) struct Client {
     pub(crate) voucher: Voucher,
     /// Another node of the cluster has connected, for a client of its own.
     pub(crate) is_relayed: bool,
+    /// Set if that node forwards requests exactly once.
+    pub(crate) channel: Option<Arc<Channel>>,
 }
 
 /// What a node knows for certain of a client, and tells its leader.

@@ -115,10 +115,14 @@ pub(crate) struct Given {
 /// What counts as one address; `None`: this machine, whose programs, tunnels and proxies are not counted.
 /// With IPv6 whoever has an address has its /64.
 fn address_of(peer: SocketAddr) -> Option<IpAddr> {
-    match peer.ip().to_canonical() {
-        ip if ip.is_loopback() => None,
-        IpAddr::V4(ip) => Some(ip.into()),
-        IpAddr::V6(ip) => Some(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into()),
+    (!peer.ip().to_canonical().is_loopback()).then(|| network_of(peer.ip()))
+}
+
+/// Returns an IPv4 address unchanged, and the /64 prefix of an IPv6 address.
+pub(crate) fn network_of(ip: IpAddr) -> IpAddr {
+    match ip.to_canonical() {
+        IpAddr::V4(ip) => ip.into(),
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
     }
 }
 

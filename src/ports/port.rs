@@ -33,6 +33,9 @@ use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, mpsc},
 };
+use tollgate_engine::forwarding::Channel;
+
+type Relayed = (Stream, Voucher, Option<Arc<Channel>>);
 
 const WITHOUT_TLS: &str = "the client speaks without TLS";
 
@@ -93,7 +96,7 @@ pub struct Port {
     witness: Witness,
     admits_simulators: bool,
     /// Takes the connections that other nodes pass on, once the port is served.
-    relayed: OnceLock<mpsc::Sender<(Stream, Voucher)>>,
+    relayed: OnceLock<mpsc::Sender<Relayed>>,
 }
 
 #[derive(Default)]
@@ -189,11 +192,11 @@ impl Port {
         loop {
             let (socket, peer) = tokio::select! {
                 accepted = self.next_socket(&listener) => accepted,
-                Some((stream, voucher)) = relayed.recv() => {
+                Some((stream, voucher, channel)) = relayed.recv() => {
                     if let Some(place) = self.place_for(voucher.address) {
-                        let conduct = place.conduct.clone();
-                        let served = serve(Client { stream, place, voucher: voucher.clone(), is_relayed: true });
-                        self.spawn(voucher.address, &conduct, served);
+                        let (address, conduct) = (voucher.address, place.conduct.clone());
+                        let served = serve(Client { stream, place, voucher, is_relayed: true, channel });
+                        self.spawn(address, &conduct, served);
                     }
                     continue;
                 }
@@ -217,16 +220,16 @@ impl Port {
                 };
                 let user = if is_simulator { Some(client::SIMULATORS) } else { stream.peer_name() };
                 let voucher = Voucher { address: peer, user: user.map(str::to_string) };
-                serve(Client { stream, place, voucher, is_relayed: false }).await
+                serve(Client { stream, place, voucher, is_relayed: false, channel: None }).await
             });
         }
     }
 
     /// Has a connection served that another node has passed on.
-    pub(crate) async fn take_relayed(&self, stream: Stream, voucher: Voucher) {
+    pub(crate) async fn take_relayed(&self, stream: Stream, voucher: Voucher, channel: Option<Arc<Channel>>) {
         if let Some(relayed) = self.relayed.get() {
             // A port that is no longer served hangs up.
-            let _ = relayed.send((stream, voucher)).await;
+            let _ = relayed.send((stream, voucher, channel)).await;
         }
     }
 

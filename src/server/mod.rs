@@ -132,7 +132,7 @@ impl Node {
             tracing::info!("recovering what is in {}", config.data_dir.display());
         }
         let data = recover(&config, &registry, &directory, &progress)?;
-        let (to_net, relays) = mpsc::unbounded_channel();
+        let (to_net, relays) = mpsc::channel(limits::PEER_HANDSHAKES_MAX);
         let peers = peers.map(|socket| (socket, to_net));
         let pacing = Arc::new(pacing(&config, idle_poll.is_some()));
         let (shared, threads) =
@@ -332,7 +332,7 @@ impl Threads {
         directory: &DataDirectory,
         data: NodeData,
         addresses: Addresses,
-        peers: Option<(TcpSocket, mpsc::UnboundedSender<Arrival>)>,
+        peers: Option<(TcpSocket, mpsc::Sender<Arrival>)>,
         pacing: Arc<Pacing>,
     ) -> Result<(Arc<Shared>, Threads)> {
         let NodeData { state: NodeState { partitions, snapshots: files, report }, member, consensus, writer } =
@@ -539,7 +539,7 @@ fn start_net(
     shared: Arc<Shared>,
     threads: &Threads,
     duties: Arc<LeaderDuties>,
-    relays: mpsc::UnboundedReceiver<Arrival>,
+    relays: mpsc::Receiver<Arrival>,
 ) -> Result<NetThread> {
     let (net_core, helper, pacing) = (shared.config.net_core, threads.helper.clone(), threads.pacing.clone());
     let addresses = listeners.addresses()?;

@@ -11,7 +11,7 @@ use crate::{
 };
 use anyhow::Result;
 use std::{sync::Arc, time::Duration};
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::mpsc::Receiver;
 use tollgate_schema::store::Store;
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ pub(super) async fn renew_certificates(shared: Arc<Shared>) {
 }
 
 /// Gives each connection that another node has opened to the port whose protocol it speaks.
-pub(super) async fn take_relays(front: Arc<Front>, mut arrivals: UnboundedReceiver<Arrival>) {
+pub(super) async fn take_relays(front: Arc<Front>, mut arrivals: Receiver<Arrival>) {
     while let Some(arrival) = arrivals.recv().await {
         let front = front.clone();
         tokio::spawn(async move {
@@ -58,7 +58,18 @@ async fn take_relay(front: &Arc<Front>, arrival: Arrival) -> Result<()> {
     let shared = &front.shared;
     let cluster = shared.cluster.as_ref().expect("only a cluster has a peers' port");
     let (stream, service, voucher) = cluster.accept(arrival).await?;
+    let (stream, service, channel) = match service {
+        Service::Forwarding => {
+            let barrier = async { shared.schema_changes.confirm().await.map_err(std::io::Error::other) };
+            let Some((stream, service, channel)) = cluster.serve_command(stream, barrier).await? else {
+                return Ok(());
+            };
+            (stream, service, Some(channel))
+        }
+        _ => (stream, service, None),
+    };
     let port = match service {
+        Service::Forwarding => anyhow::bail!("forwarding channels cannot be nested"),
         Service::Volt => &shared.ports.volt,
         Service::Http => &shared.ports.http,
         Service::Kafka => &shared.ports.kafka,
@@ -66,6 +77,6 @@ async fn take_relay(front: &Arc<Front>, arrival: Arrival) -> Result<()> {
         Service::Audit => return audit::receive(&shared.router, stream).await,
         Service::Statistics => return answer_node(front.clone(), stream).await,
     };
-    port.take_relayed(stream, voucher).await;
+    port.take_relayed(stream, voucher, channel).await;
     Ok(())
 }

@@ -16,11 +16,18 @@ pub(crate) use refusal::{Reason, Refusal};
 pub(crate) use watch::Cancellation;
 
 use crate::{
-    calls::schema_change::SchemaRefusal, limits, memory_pool::Reservation, node::executors::LocalCopy,
-    os::clock, security::Caller, status::node::Shared,
+    calls::{forwarded, schema_change::SchemaRefusal},
+    limits,
+    memory_pool::Reservation,
+    node::executors::LocalCopy,
+    os::clock,
+    security::Caller,
+    status::node::Shared,
 };
 use std::{sync::Arc, time::Duration};
-use tollgate_procedures::{rights::Permission, schema_change::SchemaChangeError};
+use tollgate_procedures::{
+    rights::Permission, schema_change::SchemaChangeError, tasks::RunShortTaskEverywhere,
+};
 use tollgate_schema::{catalog::Catalog, ddl};
 use tollgate_sql::{
     Column, Conventions, Datum, ErrorKind, Extension, PlanBudget, Plans, Reach, ResultSet, Script, Setting,
@@ -198,6 +205,7 @@ async fn attempt(
             }
         }
     }
+    write::check_resumable(&groups)?;
     let (mut answers, mut has_written) = (Vec::new(), false);
     for group in groups {
         let job = Job {
@@ -330,6 +338,9 @@ impl Job {
 
 /// DDL that says what is there already succeeds: scripts that create their tables first can be run.
 async fn change_schema(shared: &Shared, text: &str) -> Result<(), Reason> {
+    if forwarded::claim::<RunShortTaskEverywhere>().is_some() {
+        return Ok(());
+    }
     let (catalog, ddl_text) = (shared.router.registry().catalog().clone(), text.to_string());
     let difference = shared.plan_slots.clone().run(move || ddl::difference(&catalog, &ddl_text)).await?;
     let Some(difference) = difference.map_err(|error| Reason::Schema(error.to_string()))? else {

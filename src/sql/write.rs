@@ -3,10 +3,11 @@
 //! leads to are looked for before it begins, on a thread of its own: partitions are not held up by a walk
 //! over a table. It never knows who asks.
 
-use super::{Answer, Job, Reason, watch::budget};
+use super::{Answer, Group, Job, Reason, watch::budget};
 use crate::{
-    calls::{CallError, own},
+    calls::{CallError, forwarded, own},
     limits,
+    peers::ticket::response_lost,
 };
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -26,6 +27,17 @@ const LOOKS_MAX: usize = 12;
 pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<Answer>, Reason> {
     let shared = job.shared.clone();
     let verbs: Vec<_> = writes.iter().map(Write::verb).collect();
+    let answers = |counts: Vec<i64>| {
+        Vec::from_iter(
+            verbs.into_iter().zip(counts).map(|(verb, rows)| Answer::Change { verb, rows: rows as u64 }),
+        )
+    };
+    if let Some(counts) =
+        forwarded::claim::<RunTaskInPartition>().or_else(forwarded::claim::<RunTaskEverywhere>)
+    {
+        shared.views.forget();
+        return Ok(answers(counts));
+    }
     let transaction = Transaction::new(writes, &job.catalog, shared.router.ring());
     let (home, error) = (transaction.home(), Arc::new(Mutex::new(None)));
     let mut task = WriteTask { job, transaction, error: error.clone() };
@@ -46,12 +58,18 @@ pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<Answer>, Rea
         {
             Err(error.into())
         }
-        (counts, _) => Ok(verbs
-            .into_iter()
-            .zip(counts?)
-            .map(|(verb, rows)| Answer::Change { verb, rows: rows as u64 })
-            .collect()),
+        (counts, _) => Ok(answers(counts?)),
     }
+}
+
+/// Rejects a resubmitted text that has committed, unless its only transaction comes first: a query before a
+/// committed write would now see that write.
+pub(super) fn check_resumable(groups: &[Group]) -> Result<(), Reason> {
+    if forwarded::has_committed() && !matches!(groups, [Group::Write(_)] | [Group::Write(_), Group::Read(_)])
+    {
+        return Err(CallError::Failed(response_lost()).into());
+    }
+    Ok(())
 }
 
 struct WriteTask {

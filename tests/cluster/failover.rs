@@ -156,17 +156,6 @@ fn a_follower_that_stops_passes_its_last_answers_on() {
 }
 
 #[test]
-fn a_postgres_session_is_told_why_it_ends_with_its_leader() {
-    let mut cluster = Cluster::start(&Settings::default());
-    let leader = cluster.leader();
-    let mut sessions =
-        [0, 1].map(|distance| PostgresClient::connect(cluster.nodes[(leader + distance) % 3].postgres));
-    transfer(&cluster.nodes[leader], &((leader + 2) % 3).to_string());
-    let answers = [sessions[0].ask("SELECT COUNT(*) FROM cards"), sessions[1].replies().concat()];
-    assert!(answers.iter().all(|answer| answer.starts_with("E 57P01")), "{answers:?}");
-}
-
-#[test]
 fn a_leader_without_followers_answers_nothing_from_its_memory() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();

@@ -107,7 +107,7 @@ fn new_ddl_and_new_rules_wait_until_the_last_member_is_upgraded() {
     cluster.nodes[2].restart();
     cluster.leader();
     sql(&cluster.nodes[0], DDL);
-    assert!(status_of(&cluster.nodes[0]).contains("and cluster version 1:"));
+    assert!(status_of(&cluster.nodes[0]).contains("and cluster version 2:"));
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod bank;
 mod duties;
 mod failover;
 mod followers;
+mod forwarding;
 mod members;
 
 use crate::support::{Server, cluster::Cluster, line, wait};

@@ -55,6 +55,17 @@ fn linger(tx: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
     }
 }
 
+fn overflow_stack(_tx: &mut Tx<'_>, id: i32) -> Result<i64, Abort> {
+    fn descend(depth: i64) -> i64 {
+        if std::hint::black_box(depth) < 0 { 0 } else { std::hint::black_box(descend(depth + 1)) }
+    }
+    Ok(descend(id.into()))
+}
+
+fn abort_process(_tx: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
+    std::process::abort()
+}
+
 fn count_here(tx: &mut Tx<'_>) -> Result<i64, Abort> {
     Ok(tx.every_type().scan().count() as i64)
 }
@@ -74,6 +85,8 @@ fn main() -> std::process::ExitCode {
         Procedure::single("InsertAndPanic", ["id"], insert_and_panic),
         Procedure::single("Hang", ["id"], hang_alone),
         Procedure::single("Linger", ["id"], linger),
+        Procedure::single("OverflowStack", ["id"], overflow_stack),
+        Procedure::single("AbortProcess", ["id"], abort_process),
         Procedure::directed("CountHere", [], count_here).read_only(),
         Procedure::directed("PlacesHere", [], places_here).read_only(),
         Procedure::multi("CountEverywhere", [], count_everywhere).read_only(),

@@ -19,6 +19,7 @@ pub(crate) type Cut = (usize, usize);
 pub(crate) struct Cables {
     cuts: Mutex<Vec<Cut>>,
     changed: Condvar,
+    reply_drops: Mutex<u64>,
 }
 
 impl Cables {
@@ -44,6 +45,12 @@ impl Cables {
         self.changed.notify_all();
     }
 
+    /// Breaks each open forwarding connection when the leader next replies on it.
+    #[allow(dead_code, reason = "bench does not use it")]
+    pub(crate) fn drop_next_replies(&self) {
+        *self.reply_drops.lock() += 1;
+    }
+
     /// A node sends its frames on connections that it has opened, so all of a connection goes with the
     /// direction in which it was opened.
     fn connect(&self, mut caller: &TcpStream, to: usize, port: SocketAddr) -> io::Result<()> {
@@ -59,9 +66,11 @@ impl Cables {
         };
         wait();
         callee.write_all(&greeting)?;
+        let drops = *self.reply_drops.lock();
+        let is_broken = || from.is_none() && *self.reply_drops.lock() != drops;
         std::thread::scope(|scope| {
-            scope.spawn(|| pass_on(callee, caller, wait));
-            pass_on(caller, callee, wait);
+            scope.spawn(|| pass_on(callee, caller, wait, is_broken));
+            pass_on(caller, callee, wait, || false);
         });
         Ok(())
     }
@@ -79,12 +88,12 @@ fn read_greeting(caller: &mut impl Read) -> io::Result<(Option<usize>, Vec<u8>)>
     Ok((greeting["sender"]["profile"]["name"].as_str().and_then(|name| name.parse().ok()), read))
 }
 
-fn pass_on(mut from: &TcpStream, mut to: &TcpStream, wait: impl Fn()) {
+fn pass_on(mut from: &TcpStream, mut to: &TcpStream, wait: impl Fn(), is_broken: impl Fn() -> bool) {
     let mut bytes = [0; 16 << 10];
     loop {
         let count = from.read(&mut bytes).unwrap_or(0);
         wait();
-        if count == 0 || to.write_all(&bytes[..count]).is_err() {
+        if count == 0 || is_broken() || to.write_all(&bytes[..count]).is_err() {
             // Either end may be closed already.
             let _ = [from, to].map(|socket| socket.shutdown(Shutdown::Both));
             return;

@@ -12,6 +12,7 @@ use tollgate::peers::report::{ClusterReport, Role};
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Server>,
+    pub(crate) peer_ports: Vec<SocketAddr>,
 }
 
 impl Cluster {
@@ -33,7 +34,7 @@ impl Cluster {
             );
             Server::prepare(&Settings { made, ..settings.clone() })
         };
-        Cluster { nodes: ports.iter().enumerate().map(node).collect() }
+        Cluster { nodes: ports.iter().enumerate().map(node).collect(), peer_ports: ports.to_vec() }
     }
 
     pub(crate) fn start(settings: &Settings) -> Cluster {

@@ -3,7 +3,7 @@
 mod catalog;
 mod many_calls;
 mod operations;
-mod raw;
+pub(crate) mod raw;
 mod schemas;
 mod sql;
 mod sql_procedures;

@@ -14,13 +14,13 @@ use tollgate_schema::codec::{
     response::Response,
 };
 
-pub(super) struct RawConnection {
+pub(crate) struct RawConnection {
     stream: TcpStream,
     buffer: Vec<u8>,
 }
 
 impl RawConnection {
-    pub(super) fn open(address: SocketAddr) -> RawConnection {
+    pub(crate) fn open(address: SocketAddr) -> RawConnection {
         let mut stream = TcpStream::connect(address).expect("the server takes connections");
         stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a limit that is not zero");
         let mut login = Vec::new();
@@ -31,20 +31,20 @@ impl RawConnection {
         connection
     }
 
-    pub(super) fn send(&mut self, call: &Invocation<'_>) {
+    pub(crate) fn send(&mut self, call: &Invocation<'_>) {
         let mut bytes = Vec::new();
         call.write(&mut bytes);
         self.stream.write_all(&bytes).expect("the server reads");
     }
 
     /// The next response, with its handle.
-    pub(super) fn receive(&mut self) -> (i64, Answer) {
+    pub(crate) fn receive(&mut self) -> (i64, Answer) {
         let body = self.frame();
         let response = Response::read(&body).expect("a response");
         (response.handle, Answer::of(&response).expect("tables that read back"))
     }
 
-    pub(super) fn call(&mut self, call: &Invocation<'_>) -> Answer {
+    pub(crate) fn call(&mut self, call: &Invocation<'_>) -> Answer {
         self.send(call);
         let (handle, answer) = self.receive();
         assert_eq!(handle, call.handle);

@@ -406,6 +406,12 @@ impl Consensus {
             || self.peers.get(&member).is_some_and(|peer| peer.is_alive(self.ticks))
     }
 
+    /// Returns the time since the last heartbeat of another member, or 0 if there was none.
+    #[must_use]
+    pub fn silence_ms(&self, member: u64) -> u64 {
+        self.peers.get(&member).and_then(|peer| peer.heard_at).map_or(0, |at| (self.ticks - at) * TICK_MS)
+    }
+
     fn name_of(&self, member: u64) -> String {
         match self.peers.get(&member) {
             Some(peer) => peer.name.clone(),

@@ -93,12 +93,15 @@ fn is_for_operators(path: &str) -> bool {
 }
 
 async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
-    let Client { stream, place, voucher, is_relayed } = client;
+    let Client { stream, place, voucher, is_relayed, channel } = client;
     let place = Arc::new(place);
     let disconnect = Disconnect::of(&stream);
     let guarded = Guarded::new(stream, place.clone(), service.memory_pool.clone());
     let (service, voucher) = (&*service, &voucher);
-    let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
+    let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        if let Some(channel) = &channel {
+            request.extensions_mut().insert(channel.clone());
+        }
         let (under_way, is_operators) = (place.under_way(), place.is_operators());
         let is_answered = !is_operators || is_for_operators(request.uri().path());
         let budget = Budget::new(&service.memory_pool, place.clone(), disconnect, request.method().is_safe());

@@ -1,15 +1,18 @@
-//! Requests that came to a node which does not lead: they are passed on to the leader. When the leader
-//! is lost before it answers, a read or a call with an idempotency key goes to its successor, which gives the
-//! one answer; any other is told that its outcome is unknown.
+//! Forwards requests from a follower to the leader. If the leader is lost before it responds, the request is
+//! resubmitted with the receipts of whatever it committed, so that it takes effect exactly once.
 
 use super::{body, error::ApiError, handlers::Handlers, max_age};
 use crate::{
-    calls::router::Refusal,
+    calls::{forwarded, router::Refusal},
+    limits,
+    memory_pool::Reservation,
     node::executors::LocalCopy,
     os::clock,
     peers::{
-        cluster::{Cluster, LEADER_LOST, NoRoute, Route},
+        cluster::{Cluster, NoRoute, Route},
+        forwarding::Upstream,
         relay::Service,
+        ticket::{Ticket, outcome_unknown, response_lost},
     },
     ports::client::Voucher,
     status::node::Shared,
@@ -18,26 +21,33 @@ use axum::{
     body::Body,
     extract::Request,
     http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header, request::Parts},
-    response::Response,
+    response::{IntoResponse, Response},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use hyper::client::conn::http1::{self, SendRequest};
+use http_body_util::BodyExt;
+use hyper::{
+    body::{Body as _, Incoming},
+    client::conn::http1::{self, SendRequest},
+};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::sync::OnceCell;
-use tollgate_engine::failure::{Failure, FailureKind};
+use tokio::sync::{OnceCell, RwLockReadGuard};
+use tollgate_engine::forwarding::Channel;
 use tollgate_procedures::Registry;
 
 /// A connection is not used again after it was idle for so long: the leader may be about to close it.
 const IDLE_MAX: Duration = Duration::from_secs(1);
 const IDLE_CONNECTIONS_MAX: usize = 256;
-/// A request that may be repeated is, while it is younger than this.
-const REPEAT_MAX: Duration = Duration::from_secs(3);
+
+/// The request header with the ID of a forwarded request. It is only read on a forwarding channel.
+const REQUEST_ID: &str = "tollgate-request";
+/// The response header that means: the channel has closed, and the log shows what the request committed.
+const CHANNEL_CLOSED: &str = "tollgate-channel-closed";
 
 /// Says whose request it is. It is looked at only on connections that another node has opened.
 const VOUCHER: &str = "tollgate-voucher";
@@ -49,7 +59,7 @@ pub(super) struct Relay {
     /// The users have been read from a copy that was level with a leader.
     knows_users: OnceCell<()>,
     /// With their member, and since when they are idle; the youngest last.
-    idle: Mutex<Vec<(u64, Instant, SendRequest<Body>)>>,
+    idle: Mutex<Vec<(Upstream, Instant, SendRequest<Body>)>>,
 }
 
 /// Whether a node answers that path itself although another one leads.
@@ -67,15 +77,38 @@ fn may_read_memory(request: &Request) -> bool {
     request.method() == Method::GET || request.uri().path() == "/mcp"
 }
 
-/// Whether doing it twice is the same as doing it once. Only procedures, policies and points that are given
-/// by hand know idempotency keys.
-fn may_be_repeated(request: &Parts, registry: &Registry) -> bool {
-    let path = request.uri.path();
-    let gives_points = matches!(path.split('/').collect::<Vec<_>>()[..], [.., "ledgers", _, _, "give"]);
-    let takes_key =
-        gives_points || path.starts_with("/api/v1/procedures/") || registry.find_path(path).is_some();
-    let only_reads = request.method == Method::GET || path == "/mcp";
-    only_reads || takes_key && request.headers.contains_key("idempotency-key")
+/// Returns whether all effects of a request have receipts. Membership changes and background jobs do not.
+fn has_receipts(path: &str) -> bool {
+    let segments: Vec<_> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
+    !matches!(segments[..], ["cluster", ..] | ["packs", _, "erase"] | ["packs", _, "policies", _, "run"])
+}
+
+/// See [`Ticket::is_bounded`].
+fn is_bounded(path: &str, registry: &Registry) -> bool {
+    let procedure = match path.strip_prefix("/api/v1/procedures/") {
+        Some(name) => registry.find(name),
+        None => registry.find_path(path),
+    };
+    procedure.is_some_and(|id| registry.get(id).procedure.is_bounded) || path.starts_with("/api/v1/streams/")
+}
+
+fn unroutable(no_route: NoRoute) -> ApiError {
+    match no_route {
+        NoRoute::Stopping => Refusal::Stopping.into(),
+        _ => ApiError::unavailable("no_leader", no_route.to_string()),
+    }
+}
+
+/// A complete response body, and the request memory that it occupies.
+struct Buffered {
+    bytes: Bytes,
+    _memory: Reservation,
+}
+
+impl AsRef<[u8]> for Buffered {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl Relay {
@@ -123,102 +156,170 @@ impl Relay {
         voucher: &Voucher,
         here: &Handlers,
     ) -> Result<Response, ApiError> {
-        let unknown = || ApiError::from(Failure::new(FailureKind::OutcomeUnknown, LEADER_LOST));
-        let since = clock::now();
-        let mut may_be_done = false;
+        let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
+        if let Some(channel) = parts.extensions.get::<Arc<Channel>>() {
+            return self.answer_follower(channel, request(), voucher, here).await;
+        }
         loop {
-            let request = Request::from_parts(parts.clone(), Body::from(body.clone()));
-            match self.attempt(request, voucher, here, since).await {
-                // "Not applied" would be true of this attempt only.
-                Ok(Some(response)) if may_be_done && response.status() == StatusCode::SERVICE_UNAVAILABLE => {
-                    return Err(unknown());
+            match self.cluster.route().await.map_err(unroutable)? {
+                Route::Leader(leader) => return Box::pin(self.forward(leader, parts, &body, voucher)).await,
+                Route::Here(admission) => {
+                    if let Some(response) = self.answer_here(admission, request(), voucher, here).await? {
+                        return Ok(response);
+                    }
                 }
-                Ok(Some(response)) => return Ok(response),
-                Ok(None)
-                    if may_be_repeated(parts, &self.shared.router.registry())
-                        && since.elapsed() < REPEAT_MAX =>
-                {
-                    may_be_done = true
-                }
-                Err(NoRoute::Stopping) if !may_be_done => return Err(Refusal::Stopping.into()),
-                Err(no_route) if !may_be_done => {
-                    return Err(ApiError::unavailable("no_leader", no_route.to_string()));
-                }
-                Ok(None) | Err(_) => return Err(unknown()),
             }
         }
     }
 
-    /// `None`: it was sent, and the leader was lost.
-    async fn attempt(
-        self: &Arc<Self>,
-        mut request: Request,
+    /// Returns `None`, without running the request, if this node is no longer the leader.
+    async fn answer_here(
+        &self,
+        admission: RwLockReadGuard<'_, ()>,
+        request: Request,
         voucher: &Voucher,
         here: &Handlers,
-        since: Instant,
-    ) -> Result<Option<Response>, NoRoute> {
+    ) -> Result<Option<Response>, ApiError> {
+        // A handover waits neither for a reader that waits for rows, nor for the request for it.
+        let is_long = ["/api/v1/streams/", "/api/v1/cluster/", "/mcp"]
+            .iter()
+            .any(|long| request.uri().path().starts_with(long));
+        let _admission = (!is_long).then_some(admission);
+        let is_proven = may_read_memory(&request);
+        if is_proven && self.cluster.prove_leadership().await.is_err() {
+            return Ok(None);
+        }
+        let response = here.answer(request, voucher).await;
+        // A successor may have made what is not found here, and nobody would try again.
+        if response.status() == StatusCode::NOT_FOUND && !is_proven {
+            self.cluster.prove_leadership().await.map_err(unroutable)?;
+        }
+        Ok(Some(response))
+    }
+
+    async fn answer_follower(
+        &self,
+        channel: &Arc<Channel>,
+        request: Request,
+        voucher: &Voucher,
+        here: &Handlers,
+    ) -> Result<Response, ApiError> {
+        let closed = || Ok((StatusCode::SERVICE_UNAVAILABLE, [(CHANNEL_CLOSED, "true")]).into_response());
+        let id = request.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok()?.parse().ok());
+        let id = id.ok_or_else(|| ApiError::malformed(format!("the header {REQUEST_ID} is missing")))?;
+        let Some(admission) = self.cluster.admit(channel).await else { return closed() };
+        let (attempt, uri) = (forwarded::Request::new(channel, id, None), request.uri().clone());
+        let work = Box::pin(self.answer_here(admission, request, voucher, here));
+        let Some(outcome) = forwarded::scope(Some(attempt.clone()), work).await.transpose() else {
+            return closed();
+        };
+        let response = outcome.into_response();
+        // These interfaces report errors with status 200.
+        let hides_errors = matches!(uri.path(), "/api/1.0/" | "/api/2.0/" | "/mcp");
+        let may_have_failed = hides_errors || !response.status().is_success();
+        if may_have_failed && !self.cluster.is_open(channel) && has_receipts(uri.path()) {
+            return closed();
+        }
+        if hides_errors && attempt.has_unclaimed_steps() {
+            return Err(response_lost().into());
+        }
+        Ok(response)
+    }
+
+    async fn forward(
+        self: &Arc<Self>,
+        leader: u64,
+        parts: &Parts,
+        body: &Bytes,
+        voucher: &Voucher,
+    ) -> Result<Response, ApiError> {
+        let path = parts.uri.path();
+        let mut ticket = Ticket::new(&self.cluster, is_bounded(path, &self.shared.router.registry()));
+        // A resubmission needs a new connection, because receipts are sent when it opens.
+        let (mut idle, mut since) = (self.take_idle(leader), clock::now());
         loop {
-            let leader = match self.cluster.route().await? {
-                Route::Leader(leader) => leader,
-                Route::Here(admission) => {
-                    // A handover waits neither for a reader that waits for rows, nor for the request for it.
-                    let is_long = ["/api/v1/streams/", "/api/v1/cluster/", "/mcp"]
-                        .iter()
-                        .any(|long| request.uri().path().starts_with(long));
-                    let _admission = (!is_long).then_some(admission);
-                    let is_proven = may_read_memory(&request);
-                    if is_proven && self.cluster.prove_leadership().await.is_err() {
-                        continue;
-                    }
-                    let response = here.answer(request, voucher).await;
-                    // A successor may have made what is not found here, and nobody would try again.
-                    if response.status() == StatusCode::NOT_FOUND && !is_proven {
-                        self.cluster.prove_leadership().await?;
-                    }
-                    return Ok(Some(response));
-                }
+            let (upstream, mut sender) = match idle.take() {
+                Some(connection) => connection,
+                None => self.connect(&ticket, since).await.map_err(|no_route| {
+                    if ticket.has_committed() { response_lost().into() } else { unroutable(no_route) }
+                })?,
             };
-            let Some(mut sender) = self.connection_to(leader, since).await? else { continue };
+            let mut request = Request::from_parts(parts.clone(), Body::from(body.clone()));
             prepare(&mut request, voucher);
-            match sender.try_send_request(request).await.map_err(|mut error| error.take_message()) {
-                Ok(mut response) => {
-                    response.headers_mut().remove(header::CONNECTION);
-                    response.headers_mut().remove(header::TRANSFER_ENCODING);
-                    tokio::spawn(self.clone().keep(leader, sender));
-                    return Ok(Some(response.map(Body::new)));
+            request.headers_mut().insert(REQUEST_ID, ticket.request().into());
+            ticket.running_since = Some(clock::now());
+            let response =
+                match sender.try_send_request(request).await.map_err(|mut error| error.take_message()) {
+                    Ok(response) => self.receive(response).await,
+                    Err(Some(_unsent)) => continue,
+                    Err(None) => None,
+                };
+            match response {
+                Some(response) if response.headers().contains_key(CHANNEL_CLOSED) => {
+                    ticket.running_since = None;
+                    self.idle.lock().clear();
                 }
-                Err(Some(unsent)) => request = unsent,
-                Err(None) => return Ok(None),
+                Some(response) if ticket.has_committed() && !response.status().is_success() => {
+                    return Err(response_lost().into());
+                }
+                Some(response) => {
+                    tokio::spawn(self.clone().keep(upstream, sender));
+                    return Ok(response);
+                }
+                None if !has_receipts(path) => return Err(outcome_unknown().into()),
+                None => {}
             }
+            ticket.end_attempt(self.cluster.resolve(&upstream).await)?;
+            since = clock::now();
         }
     }
 
-    /// `None`: the route may have changed.
-    async fn connection_to(&self, leader: u64, since: Instant) -> Result<Option<SendRequest<Body>>, NoRoute> {
-        let mut idle = std::iter::from_fn(|| self.idle.lock().pop());
-        if let Some((.., sender)) =
-            idle.find(|(to, since, sender)| *to == leader && since.elapsed() < IDLE_MAX && sender.is_ready())
-        {
-            return Ok(Some(sender));
-        }
-        let Some(stream) = self.cluster.connect(leader, Service::Http, None, since).await? else {
-            return Ok(None);
+    /// Buffers a body of known length if memory allows, so that the client does not get half of it. Returns
+    /// `None` if the connection fails meanwhile.
+    async fn receive(&self, response: Response<Incoming>) -> Option<Response> {
+        let (mut head, body) = response.into_parts();
+        head.headers.remove(header::CONNECTION);
+        head.headers.remove(header::TRANSFER_ENCODING);
+        let length = body.size_hint().exact().filter(|&length| length <= limits::FORWARDED_BYTES_MAX as u64);
+        let body = match length.and_then(|length| self.shared.memory_pool.try_reserve(length as usize).ok()) {
+            Some(_memory) => {
+                Bytes::from_owner(Buffered { bytes: body.collect().await.ok()?.to_bytes(), _memory }).into()
+            }
+            None => Body::new(body),
         };
-        let Ok((sender, connection)) = http1::handshake(TokioIo::new(stream)).await else { return Ok(None) };
-        let cluster = self.cluster.clone();
+        Some(Response::from_parts(head, body))
+    }
+
+    fn take_idle(&self, leader: u64) -> Option<(Upstream, SendRequest<Body>)> {
+        std::iter::from_fn(|| self.idle.lock().pop()).find_map(|(upstream, since, sender)| {
+            let is_current = upstream.leader == leader && !self.cluster.is_outdated(&upstream);
+            (is_current && since.elapsed() < IDLE_MAX && sender.is_ready()).then_some((upstream, sender))
+        })
+    }
+
+    async fn connect(
+        &self,
+        ticket: &Ticket,
+        since: Instant,
+    ) -> Result<(Upstream, SendRequest<Body>), NoRoute> {
+        let (stream, upstream) =
+            self.cluster.open_upstream(Service::Http, None, ticket.receipts(), since).await?;
+        let handshake = http1::handshake(TokioIo::new(stream)).await;
+        let (sender, connection) = handshake.map_err(|error| NoRoute::Unreachable(error.to_string()))?;
+        let (cluster, leader) = (self.cluster.clone(), upstream.leader);
         tokio::spawn(async move {
             tokio::select! {
                 _ = connection => {}
                 () = cluster.lost(leader) => {}
             }
         });
-        Ok(Some(sender))
+        Ok((upstream, sender))
     }
 
     /// Keeps a connection for the next request, once its answer is through.
-    async fn keep(self: Arc<Self>, leader: u64, mut sender: SendRequest<Body>) {
+    async fn keep(self: Arc<Self>, upstream: Upstream, mut sender: SendRequest<Body>) {
         if sender.ready().await.is_ok() && self.idle.lock().len() < IDLE_CONNECTIONS_MAX {
-            self.idle.lock().push((leader, clock::now(), sender));
+            self.idle.lock().push((upstream, clock::now(), sender));
         }
     }
 }

@@ -11,7 +11,7 @@ use std::ops::Range;
 use tollgate_schema::lexer::{self, Kind};
 
 /// A text for the engine.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Sql {
     pub(super) text: String,
     /// How many characters of its statement stand before it.

@@ -54,10 +54,10 @@ pub(super) mod code {
     pub(crate) const INTERNAL: Code = "XX000";
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error("{message}")]
 pub struct Error {
-    pub(super) code: Code,
+    pub(super) code: std::borrow::Cow<'static, str>,
     pub(super) message: String,
     /// In characters of the text that the client has sent, from 1.
     pub(super) position: Option<usize>,
@@ -69,7 +69,7 @@ pub(super) type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
     pub(super) fn new(code: Code, message: impl Into<String>) -> Error {
-        Error { code, message: message.into(), position: None, is_fatal: false }
+        Error { code: code.into(), message: message.into(), position: None, is_fatal: false }
     }
 
     pub(super) fn fatal(code: Code, message: impl Into<String>) -> Error {

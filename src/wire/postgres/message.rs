@@ -19,7 +19,7 @@ pub enum Opening {
 }
 
 /// What a client needs to cancel the statement of a connection from another one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct CancelKey {
     pub(super) process: i32,
     pub(super) secret: i32,

@@ -65,10 +65,18 @@ async fn connection(
     sessions: Arc<Sessions>,
     mut service: watch::Receiver<()>,
 ) -> io::Result<()> {
+    if let Some(channel) = client.channel.clone() {
+        return Session::mirror(shared, sessions, client, channel).await;
+    }
     let (client, opening, packet) = in_time(login::open(client, shared.ports.tls.is_some())).await?;
-    // All sessions are at the leader, and so a request to cancel finds its own from any node.
     if let Some(cluster) = &shared.cluster {
-        match cluster.way_to_leader(Service::Postgres, &client.voucher).await {
+        // Statements run on the leader, so cancel requests go there. Until all members are upgraded, whole
+        // sessions do, too.
+        let way = match opening {
+            Opening::Startup(_) if cluster.supports_channels() => cluster.route().await.map(|_| None),
+            _ => cluster.way_to_leader(Service::Postgres, &client.voucher).await,
+        };
+        match way {
             Ok(None) => {}
             Ok(Some((leader, mut upstream))) => {
                 upstream.write_all(&packet).await?;

@@ -131,14 +131,14 @@ impl Replies {
 
     pub(super) fn error(&mut self, error: &Error) {
         let severity = if error.is_fatal { "FATAL" } else { "ERROR" };
-        self.report(b'E', severity, error.code, &error.message, error.position);
+        self.report(b'E', severity, &error.code, &error.message, error.position);
     }
 
     pub(super) fn warning(&mut self, code: Code, message: &str) {
         self.report(b'N', "WARNING", code, message, None);
     }
 
-    fn report(&mut self, kind: u8, severity: &str, code: Code, message: &str, position: Option<usize>) {
+    fn report(&mut self, kind: u8, severity: &str, code: &str, message: &str, position: Option<usize>) {
         let position = position.map(|position| position.to_string());
         let fields = [(b'S', severity), (b'V', severity), (b'C', code), (b'M', message)];
         self.message(kind, |out| {

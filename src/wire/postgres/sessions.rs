@@ -4,7 +4,11 @@
 use super::message::CancelKey;
 use crate::os::clock;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, btree_map},
+    net::SocketAddr,
+    sync::Arc,
+};
 use subtle::ConstantTimeEq;
 use tokio::sync::Notify;
 
@@ -25,12 +29,14 @@ struct Entry {
     secret: i32,
     cancellation: Arc<Notify>,
     activity: Activity,
+    /// A session shares its entry with its mirrors on the same node.
+    registrations: usize,
 }
 
 #[derive(Default)]
 pub(super) struct Sessions {
-    /// The last number that was given, and the sessions by theirs.
-    entries: Mutex<(i32, BTreeMap<i32, Entry>)>,
+    /// By process ID.
+    entries: Mutex<BTreeMap<i32, Entry>>,
 }
 
 /// Lists a session as long as it lives.
@@ -44,20 +50,19 @@ pub(super) struct Registration {
 impl Sessions {
     pub(super) fn register(self: &Arc<Sessions>, activity: Activity) -> Registration {
         let secret = i32::from_be_bytes(*clock::secret().first_chunk().expect("a secret is longer"));
-        let (cancellation, mut guard) = (Arc::new(Notify::new()), self.entries.lock());
-        let (last, entries) = &mut *guard;
-        loop {
-            *last = *last % i32::MAX + 1;
-            if !entries.contains_key(last) {
-                break;
-            }
-        }
-        entries.insert(*last, Entry { secret, cancellation: cancellation.clone(), activity });
-        Registration { sessions: self.clone(), key: CancelKey { process: *last, secret }, cancellation }
+        let (cancellation, mut entries) = (Arc::new(Notify::new()), self.entries.lock());
+        // Random IDs keep the sessions of different nodes apart on the leader.
+        let mut ids = std::iter::repeat_with(|| (clock::entropy() % i32::MAX as u64) as i32 + 1);
+        let process = ids.find(|id| !entries.contains_key(id)).expect("the sequence is endless");
+        entries.insert(
+            process,
+            Entry { secret, cancellation: cancellation.clone(), activity, registrations: 1 },
+        );
+        Registration { sessions: self.clone(), key: CancelKey { process, secret }, cancellation }
     }
 
     pub(super) fn cancel(&self, key: CancelKey) {
-        if let Some(entry) = self.entries.lock().1.get(&key.process)
+        if let Some(entry) = self.entries.lock().get(&key.process)
             && entry.secret.ct_eq(&key.secret).into()
         {
             entry.cancellation.notify_waiters();
@@ -65,13 +70,26 @@ impl Sessions {
     }
 
     pub(super) fn activities(&self) -> Vec<(i32, Activity)> {
-        self.entries.lock().1.iter().map(|(process, entry)| (*process, entry.activity.clone())).collect()
+        self.entries.lock().iter().map(|(process, entry)| (*process, entry.activity.clone())).collect()
     }
 }
 
 impl Registration {
+    /// Lists a mirror under the key of the session that it mirrors, unless another session has that ID.
+    pub(super) fn adopt(&mut self, key: CancelKey) {
+        let mut entries = self.sessions.entries.lock();
+        if key == self.key || entries.get(&key.process).is_some_and(|entry| entry.secret != key.secret) {
+            return;
+        }
+        let Some(own) = entries.remove(&self.key.process) else { return };
+        let entry =
+            entries.entry(key.process).or_insert(Entry { secret: key.secret, registrations: 0, ..own });
+        entry.registrations += 1;
+        (self.key, self.cancellation) = (key, entry.cancellation.clone());
+    }
+
     pub(super) fn update(&self, change: impl FnOnce(&mut Activity)) {
-        if let Some(entry) = self.sessions.entries.lock().1.get_mut(&self.key.process) {
+        if let Some(entry) = self.sessions.entries.lock().get_mut(&self.key.process) {
             change(&mut entry.activity);
         }
     }
@@ -79,6 +97,11 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.sessions.entries.lock().1.remove(&self.key.process);
+        if let btree_map::Entry::Occupied(mut entry) = self.sessions.entries.lock().entry(self.key.process) {
+            entry.get_mut().registrations -= 1;
+            if entry.get().registrations == 0 {
+                entry.remove();
+            }
+        }
     }
 }

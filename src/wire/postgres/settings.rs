@@ -137,6 +137,17 @@ impl Settings {
         Settings { initial: initial.into(), ..Settings::default() }
     }
 
+    /// Returns the effective values that differ from the defaults.
+    pub(super) fn overrides(&self) -> Vec<(String, String)> {
+        let changed = SETTINGS.iter().filter(|setting| self.value(setting) != setting.default);
+        changed.map(|setting| (setting.name.into(), self.value(setting).into())).collect()
+    }
+
+    pub(super) fn with_overrides(overrides: Vec<(String, String)>) -> Settings {
+        let known = overrides.into_iter().filter_map(|(name, value)| Some((find(&name).ok()?.name, value)));
+        Settings { initial: known.collect(), ..Settings::default() }
+    }
+
     pub(super) fn value(&self, setting: &Setting) -> &str {
         let value =
             [&self.local, &self.session, &self.initial].into_iter().find_map(|of| of.get(setting.name));

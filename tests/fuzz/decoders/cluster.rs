@@ -15,6 +15,7 @@ use tollgate_cluster::{
 };
 use tollgate_engine::{
     block,
+    forwarding::Receipt,
     round::{self, RoundWriter},
 };
 
@@ -52,7 +53,10 @@ pub(super) const ROUND: Decoder = Decoder {
     target: |bytes| {
         let decoded = round::decode(&Bytes::copy_from_slice(bytes), 4);
         if let Ok(parts) = &decoded {
-            let mut again = RoundWriter::new(4, 0);
+            let (receipts, mut written) = (round::receipts(bytes), Vec::new());
+            Receipt::read_all(receipts).for_each(|receipt| receipt.write(&mut written));
+            assert!(receipts.starts_with(&written), "receipts are written as they were read");
+            let mut again = RoundWriter::with_receipts(4, 0, [receipts].into_iter());
             parts
                 .iter()
                 .for_each(|part| again.add(part.partition, part.is_compared, |out| out.extend(&part.block)));
@@ -63,7 +67,12 @@ pub(super) const ROUND: Decoder = Decoder {
     seeds: || {
         let mut round = RoundWriter::new(4, 0);
         (1..4).for_each(|partition| round.add(partition, partition == 2, |out| out.extend(b"a block")));
-        vec![round.finish().into()]
+        let mut receipt = Vec::new();
+        Receipt { request: 1, step: 2, reply: b"a reply" }.write(&mut receipt);
+        vec![
+            round.finish().into(),
+            RoundWriter::with_receipts(4, 0, [&receipt[..]].into_iter()).finish().into(),
+        ]
     },
     ..BLOCK
 };

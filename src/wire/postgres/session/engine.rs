@@ -12,7 +12,7 @@ use super::{
 use crate::{
     calls::CallError,
     os::clock,
-    peers::cluster::Route,
+    peers::cluster::{Cluster, Route},
     sql::{self, Answer, Description, Reason, Refusal, Request},
 };
 use std::{pin::pin, sync::Arc};
@@ -21,10 +21,23 @@ use tollgate_schema::ddl::Position;
 use tollgate_sql::{Constraint, Conventions, Datum, ErrorKind, SqlType};
 
 /// The values of a statement's parameters, and the types that the client takes them to have.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Arguments {
     pub(super) values: Vec<Datum>,
     pub(super) types: Vec<SqlType>,
+}
+
+#[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
+pub(super) enum Mode {
+    Describe,
+    Run,
+}
+
+/// The result of a statement. Its [`Mode`] determines which field is filled.
+#[derive(Default)]
+pub(super) struct Output {
+    pub(super) description: Description,
+    pub(super) answers: Vec<Answer>,
 }
 
 impl Session {
@@ -37,28 +50,58 @@ impl Session {
         Err(Error::fatal(code::INVALID_AUTHORIZATION, self.caller.deny("ask by SQL", "a login").to_string()))
     }
 
-    /// A session cannot follow its leader to another node.
-    async fn check_leading(&self) -> Result<()> {
+    /// Returns the cluster if statements have to be forwarded. Without a leader, the session ends.
+    async fn route(&self) -> Result<Option<Arc<Cluster>>> {
         if self.shared.router.is_stopping() {
             return Err(Error::fatal(code::SHUTDOWN, STOPPING));
         }
-        let Some(cluster) = &self.shared.cluster else { return Ok(()) };
+        let Some(cluster) = &self.shared.cluster else { return Ok(None) };
         let message = match cluster.route().await {
-            Ok(Route::Here(_)) => return Ok(()),
+            Ok(Route::Here(_)) => return Ok(None),
+            Ok(Route::Leader(_)) if self.remote.is_some() || cluster.supports_channels() => {
+                return Ok(Some(cluster.clone()));
+            }
             Ok(Route::Leader(_)) => "another node leads now, and nothing was run: connect again".to_string(),
             Err(no_route) => no_route.to_string(),
         };
         Err(Error::fatal(code::SHUTDOWN, message))
     }
 
-    /// A statement that a stop or a handover has overtaken ends its session as the next one would.
-    async fn unless_refused<T>(&self, outcome: std::result::Result<T, Refusal>, sql: &Sql) -> Result<T> {
-        let error = match outcome {
-            Ok(answer) => return Ok(answer),
-            Err(refusal) => error_of(&refusal, sql),
+    pub(super) async fn describe_sql(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
+        Ok(self
+            .run_on_leader(Mode::Describe, sql, Arguments { values: Vec::new(), types })
+            .await?
+            .description)
+    }
+
+    pub(super) async fn run_sql(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<Answer>> {
+        Ok(self.run_on_leader(Mode::Run, sql, arguments).await?.answers)
+    }
+
+    async fn run_on_leader(&mut self, mode: Mode, sql: &Sql, arguments: Arguments) -> Result<Output> {
+        let cluster = match self.route().await? {
+            Some(cluster) => cluster,
+            None => {
+                self.remote = None;
+                match self.run_here(mode, sql, arguments.clone()).await {
+                    // Nothing was written, because a text's writes come last. A handover may be the cause.
+                    Err(error) if error.code == code::INSUFFICIENT_RESOURCES => {
+                        self.route().await?.ok_or(error)?
+                    }
+                    outcome => return outcome,
+                }
+            }
         };
-        let is_overtaken = error.code == code::INSUFFICIENT_RESOURCES && self.check_leading().await.is_err();
-        Err(if is_overtaken { Error::fatal(code::SHUTDOWN, error.message) } else { error })
+        self.forward(&cluster, mode, sql, &arguments).await
+    }
+
+    pub(super) async fn run_here(&mut self, mode: Mode, sql: &Sql, arguments: Arguments) -> Result<Output> {
+        let mut output = Output::default();
+        match mode {
+            Mode::Describe => output.description = self.describe_here(sql, arguments.types).await?,
+            Mode::Run => output.answers = self.execute_here(sql, arguments).await?,
+        }
+        Ok(output)
     }
 
     fn request(&self, sql: &Sql, Arguments { values, types }: Arguments) -> Request {
@@ -83,15 +126,13 @@ impl Session {
         }
     }
 
-    pub(super) async fn describe_sql(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
-        self.check_leading().await?;
+    async fn describe_here(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
         let request = self.request(sql, Arguments { values: Vec::new(), types });
         let described = sql::describe(&self.shared, &self.caller, request).await;
-        self.unless_refused(described, sql).await
+        described.map_err(|refusal| error_of(&refusal, sql))
     }
 
-    pub(super) async fn run_sql(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<Answer>> {
-        self.check_leading().await?;
+    async fn execute_here(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<Answer>> {
         let request = self.request(sql, arguments);
         let (cancellation, cancel_request) =
             (request.cancellation.clone(), self.registration.cancellation.notified());
@@ -113,7 +154,7 @@ impl Session {
                 running.await
             }
         };
-        self.unless_refused(outcome, sql).await
+        outcome.map_err(|refusal| error_of(&refusal, sql))
     }
 }
 

@@ -2,7 +2,9 @@
 //! `statement` carries statements out, `engine` asks the SQL engine, `rows` sends answers. It never knows:
 //! how the client has logged in, or at which node.
 
+mod codec;
 mod engine;
+mod remote;
 mod rows;
 mod statement;
 
@@ -40,6 +42,7 @@ pub(super) struct Session {
     sessions: Arc<Sessions>,
     registration: Registration,
     link: Link,
+    remote: Option<remote::Remote>,
     place: Arc<Place>,
     caller: Caller,
     /// There is one database, which answers to any name.
@@ -148,6 +151,7 @@ impl Session {
             registration: sessions.register(activity),
             sessions,
             link,
+            remote: None,
             place: Arc::new(place),
             caller,
             database: name("database"),
@@ -274,12 +278,17 @@ impl Session {
                 self.link.replies.setting(name, value);
             }
         }
-        self.registration.update(|activity| {
-            self.settings.get("application_name").clone_into(&mut activity.application);
-            activity.state = if self.transaction.is_open() { "idle in transaction" } else { "idle" };
-        });
+        self.publish_idle(self.transaction.is_open());
         self.link.replies.ready(self.transaction.status());
         self.link.flush().await
+    }
+
+    fn publish_idle(&self, is_in_transaction: bool) {
+        self.registration.update(|activity| {
+            self.settings.get("session_authorization").clone_into(&mut activity.user);
+            self.settings.get("application_name").clone_into(&mut activity.application);
+            activity.state = if is_in_transaction { "idle in transaction" } else { "idle" };
+        });
     }
 
     fn state_bytes(&self) -> usize {
@@ -370,7 +379,7 @@ impl Session {
             }
             let datum =
                 bytes.map_or(Ok(Datum::Null), |bytes| value::read(bytes, *oid, bind.formats.of(position)));
-            let named = |error: Error| Error::new(error.code, format!("${}: {error}", position + 1));
+            let named = |error: Error| Error { message: format!("${}: {error}", position + 1), ..error };
             values.push(datum.map_err(named)?);
         }
         let bytes =

@@ -16,6 +16,7 @@ use super::{
     parameters::{self, Adapted},
 };
 use crate::{
+    calls::forwarded,
     limits,
     memory_pool::Reservation,
     node::mailbox::RunOn,
@@ -77,13 +78,16 @@ pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
     if count == 0 {
         return gather.finish(Vec::new());
     }
+    let channel = sink.connection.channel.as_ref();
+    let request = channel.map(|it| forwarded::Request::new(it, call.handle as u64, Some(failure::write_all)));
     for (executor, (bytes, calls)) in sort(&gather, id, &call, rows).into_iter().enumerate() {
         if calls.is_empty() {
             continue;
         }
         let handles: Vec<i64> = calls.iter().map(|call| call.handle).collect();
         let batch = Batch { sink: gather.clone(), received_us, bytes: Bytes::from(bytes), calls };
-        if let Err(refusal) = router.submit(executor, batch, RunOn::Owner).await {
+        let submitted = forwarded::scope(request.clone(), router.submit(executor, batch, RunOn::Owner));
+        if let Err(refusal) = submitted.await {
             gather.take(&[], handles.into_iter().map(|row| (row, (&refusal).into())));
         }
     }

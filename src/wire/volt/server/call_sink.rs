@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tollgate_engine::{
     call::{Arrival, ReplySink},
     failure::FailedCall,
+    forwarding::{Forwarded, ONLY_STEP},
 };
 use tollgate_procedures::registry::ProcedureId;
 use tollgate_schema::codec::status::Status;
@@ -20,9 +21,23 @@ pub(super) struct CallSink {
     pub(super) shared: Arc<Shared>,
     pub(super) connection: Arc<ConnectionSink>,
     pub(super) facts: Arc<ConnectionFacts>,
+    forwarded: Option<Forwarded>,
 }
 
 impl CallSink {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        connection: Arc<ConnectionSink>,
+        facts: Arc<ConnectionFacts>,
+    ) -> CallSink {
+        let forwarded = connection.channel.clone().map(|channel| Forwarded {
+            channel,
+            identify: Box::new(|handle| (handle as u64, ONLY_STEP)),
+            write_failure: Some(failure::write_all),
+        });
+        CallSink { shared, connection, facts, forwarded }
+    }
+
     /// Answers calls that were turned away before they reached an executor. In a cluster a majority is asked
     /// first: a successor may have made the procedure that is unknown here, and nobody would try again.
     pub(super) fn refuse(&self, refusals: Vec<(i64, SystemError)>) {
@@ -42,6 +57,10 @@ impl ReplySink for CallSink {
         let now_us = clock::stopwatch_us();
         self.facts.initiated.answered(arrivals, now_us);
         self.connection.send_at(frames, arrivals, now_us);
+    }
+
+    fn forwarded(&self) -> Option<&Forwarded> {
+        self.forwarded.as_ref()
     }
 
     fn buffer(&self) -> Vec<u8> {

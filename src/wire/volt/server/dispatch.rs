@@ -48,8 +48,7 @@ impl Dispatcher {
         caller: Caller,
     ) -> Dispatcher {
         let shared = front.shared.clone();
-        let call_sink =
-            Arc::new(CallSink { shared: shared.clone(), connection: sink.clone(), facts: facts.clone() });
+        let call_sink = Arc::new(CallSink::new(shared.clone(), sink.clone(), facts.clone()));
         let system = SystemCalls::new(front, sink.clone(), facts);
         let by_executor = (0..shared.router.executors()).map(|_| Vec::new()).collect();
         Dispatcher { shared, sink, call_sink, system, caller, by_executor }

@@ -10,6 +10,7 @@ mod parameters;
 mod reader;
 mod relay;
 mod system;
+mod upstream;
 mod writer;
 
 pub(crate) use dispatch::admit;
@@ -85,7 +86,7 @@ impl Drop for Finishing {
 }
 
 async fn connection(client: Client, front: Arc<Front>) -> io::Result<()> {
-    let Client { mut stream, place, voucher, is_relayed } = client;
+    let Client { mut stream, place, voucher, is_relayed, channel } = client;
     let shared = front.shared.clone();
     let facts = shared.clients.accepted(place.peer, stream.socket().local_addr()?);
     let mut buffer = BytesMut::new();
@@ -119,7 +120,7 @@ async fn connection(client: Client, front: Arc<Front>) -> io::Result<()> {
     place.logged_in();
     let (read_half, write_half) = stream.into_split();
     let _listed = Listed::new(&shared, &facts);
-    let (sink, outgoing) = ConnectionSink::new(shared.clone(), facts.clone());
+    let (sink, outgoing) = ConnectionSink::new(shared.clone(), facts.clone(), channel);
     let mut writer = tokio::spawn(writer::write_replies(write_half, outgoing, sink.clone()));
     let finishing = Finishing(sink.clone());
     let mut notice = tokio::task::JoinSet::new();

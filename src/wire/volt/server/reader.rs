@@ -46,7 +46,7 @@ pub(super) async fn read_calls(
     drop(begun);
     let voucher = Voucher { address: place.peer, user: caller.name().map(str::to_string) };
     let mut dispatcher = Dispatcher::new(front.clone(), sink.clone(), facts.clone(), caller);
-    let mut relay = front.shared.cluster.clone().map(|cluster| Relay::new(cluster, sink.clone(), voucher));
+    let mut relay = Relay::new(front.shared.clone(), sink.clone(), voucher);
     let mut by = RunOn::NetThread;
     let mut full_reads = 0;
     loop {

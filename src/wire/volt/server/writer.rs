@@ -1,6 +1,6 @@
 //! The writing half of a connection: replies come from executors, leave in as few writes as possible.
 
-use super::failure;
+use super::{failure, upstream::HANDLE_CHANNEL_CLOSED};
 use crate::{
     limits,
     memory_pool::{OutOfMemory, Reservation},
@@ -27,7 +27,8 @@ use tokio::{
         mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
     },
 };
-use tollgate_engine::call::Arrival;
+use tollgate_engine::{call::Arrival, forwarding::Channel};
+use tollgate_schema::codec::response::{self, Tables};
 
 /// Where executors put replies. The channel is unbounded because the calls are bounded: a reader takes no
 /// more calls while [`limits::CONNECTION_CALLS_MAX`] wait or [`limits::CONNECTION_REPLY_BYTES_MAX`] are
@@ -45,6 +46,8 @@ pub(super) struct ConnectionSink {
     facts: Arc<ConnectionFacts>,
     /// Of all its statements, for when the peer has gone.
     pub(super) cancellation: Cancellation,
+    /// Set if a follower forwards the calls. Their handles are then request IDs.
+    pub(super) channel: Option<Arc<Channel>>,
 }
 
 /// Buffers a connection keeps, and how large at most: a thousand connections must not hold memory worth
@@ -75,6 +78,7 @@ impl ConnectionSink {
     pub(super) fn new(
         shared: Arc<Shared>,
         facts: Arc<ConnectionFacts>,
+        channel: Option<Arc<Channel>>,
     ) -> (Arc<ConnectionSink>, UnboundedReceiver<Outgoing>) {
         let (replies, outgoing) = unbounded_channel();
         let sink = ConnectionSink {
@@ -91,6 +95,7 @@ impl ConnectionSink {
             shared,
             facts,
             cancellation: Cancellation::default(),
+            channel,
         };
         (Arc::new(sink), outgoing)
     }
@@ -211,6 +216,7 @@ pub(super) async fn write_replies(
     mut outgoing: UnboundedReceiver<Outgoing>,
     sink: Arc<ConnectionSink>,
 ) {
+    let mut open_channel = sink.shared.cluster.as_ref().zip(sink.channel.as_ref());
     while let Some(mut message) = outgoing.recv().await {
         while message.frames.len() < WRITE_BYTES
             && let Ok(next) = outgoing.try_recv()
@@ -220,7 +226,15 @@ pub(super) async fn write_replies(
             message.calls += next.calls;
             message.last |= next.last;
         }
-        let written = write_all(&mut socket, &message.frames).await;
+        let mut written = Ok(());
+        if open_channel.take_if(|(cluster, channel)| !cluster.is_open(channel)).is_some() {
+            let mut notice = Vec::new();
+            response::write_success(&mut notice, HANDLE_CHANNEL_CLOSED, Tables { count: 0, bytes: &[] });
+            written = write_all(&mut socket, &notice).await;
+        }
+        if written.is_ok() {
+            written = write_all(&mut socket, &message.frames).await;
+        }
         sink.waiting_calls.fetch_sub(message.calls, Ordering::AcqRel);
         sink.account(0, message.frames.len());
         sink.facts.bytes_written.fetch_add(message.frames.len() as u64, Ordering::Relaxed);

@@ -20,7 +20,7 @@ pub(crate) use stats::answer_node;
 
 use super::{failure, writer::ConnectionSink};
 use crate::{
-    calls::router::NAME_CHARS_SHOWN,
+    calls::{forwarded, router::NAME_CHARS_SHOWN},
     offload,
     os::clock,
     security::{Caller, Denial},
@@ -138,7 +138,10 @@ impl SystemCalls {
                 let (front, local, sink) = (self.scope.front.clone(), self.scope.local, self.sink.clone());
                 let caller = caller.clone();
                 tokio::spawn(offload::task(async move {
-                    let outcome = slow.run(&front, &caller, local, &frame, &sink.cancellation).await;
+                    let request =
+                        sink.channel.as_ref().map(|it| forwarded::Request::new(it, handle as u64, None));
+                    let work = slow.run(&front, &caller, local, &frame, &sink.cancellation);
+                    let outcome = forwarded::scope(request, work).await;
                     sink.send(written(handle, outcome), &[Arrival::one(received_us)]);
                 }));
             }

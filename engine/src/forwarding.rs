@@ -1,0 +1,100 @@
+//! The leader's part of exactly-once forwarding.
+//!
+//! A transaction of a forwarded request writes a [`Receipt`] into its own log entry, so the follower that
+//! forwarded it can read the reply from its log if the leader is lost. Forwarded calls run only while their
+//! [`Channel`] is open, so once it is closed, a missing receipt proves that the transaction never commits.
+
+use crate::failure::FailedCall;
+use bytes::{Buf, BufMut};
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+use tollgate_cluster::consensus::Tenure;
+
+/// The step of a request that is a single call, whose receipt is therefore its complete response.
+pub const ONLY_STEP: u64 = u64::MAX;
+
+/// The reply of one committed transaction of a forwarded request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt<'a> {
+    /// Assigned by the follower, and unchanged when it resubmits the request.
+    pub request: u64,
+    /// Identifies the transaction within the request.
+    pub step: u64,
+    /// A response frame.
+    pub reply: &'a [u8],
+}
+
+impl<'a> Receipt<'a> {
+    pub fn write(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.request);
+        out.put_u64_le(self.step);
+        out.put_u32_le(self.reply.len() as u32);
+        out.put_slice(self.reply);
+    }
+
+    /// Decodes consecutive receipts, up to the first incomplete one.
+    pub fn read_all(mut bytes: &'a [u8]) -> impl Iterator<Item = Receipt<'a>> {
+        std::iter::from_fn(move || {
+            let (request, step) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
+            let length = bytes.try_get_u32_le().ok()? as usize;
+            Some(Receipt { request, step, reply: bytes.split_off(..length)? })
+        })
+    }
+}
+
+/// Replaces the handle of a response frame, which follows its length and version.
+pub fn set_handle(frame: &mut [u8], handle: i64) {
+    frame[5..13].copy_from_slice(&handle.to_be_bytes());
+}
+
+/// The replies of a request's committed transactions, by step.
+pub type CommittedSteps = FxHashMap<u64, Vec<u8>>;
+
+/// One forwarding connection, as the leader sees it. It closes for good when the tenure ends.
+pub struct Channel {
+    tenure: Tenure,
+    is_closed: AtomicBool,
+    resubmitted: Mutex<FxHashMap<u64, CommittedSteps>>,
+}
+
+impl Channel {
+    /// Opens a channel. `receipts` belong to the requests that the follower is about to resubmit on it.
+    pub fn new(tenure: Tenure, receipts: &[u8]) -> Channel {
+        let mut resubmitted = FxHashMap::<u64, CommittedSteps>::default();
+        for Receipt { request, step, reply } in Receipt::read_all(receipts) {
+            resubmitted.entry(request).or_default().insert(step, reply.to_vec());
+        }
+        Channel { tenure, is_closed: AtomicBool::new(false), resubmitted: Mutex::new(resubmitted) }
+    }
+
+    pub fn is_open_in(&self, tenure: Option<Tenure>) -> bool {
+        tenure == Some(self.tenure) && !self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Rejects every call that has not started yet.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+    }
+
+    /// Removes and returns the steps that earlier attempts of a request committed.
+    pub fn take_committed(&self, request: u64) -> CommittedSteps {
+        self.resubmitted.lock().remove(&request).unwrap_or_default()
+    }
+}
+
+/// Appends failures as response frames.
+pub type FailureWriter = fn(&mut Vec<u8>, Vec<FailedCall>);
+
+/// Marks the calls of a reply sink as forwarded.
+pub struct Forwarded {
+    pub channel: Arc<Channel>,
+    /// Maps a call's handle to the request and step of its receipt.
+    pub identify: Box<dyn Fn(i64) -> (u64, u64) + Send + Sync>,
+    /// Set for pipelined calls, which get a receipt even if they fail or change nothing. Resubmitted, such a
+    /// call would run after later ones that did commit.
+    pub write_failure: Option<FailureWriter>,
+}

@@ -1,0 +1,224 @@
+//! Clients of a follower do not notice a failover, and a request that may have caused it is not resubmitted.
+
+use super::{load, sql};
+use crate::{
+    support::{
+        Server, Settings,
+        cluster::{Cluster, transfer},
+        http, line,
+        postgres_client::PostgresClient,
+        wait,
+    },
+    system::raw::RawConnection,
+};
+use std::{
+    net::{SocketAddr, TcpStream},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+    },
+    thread::{self, JoinHandle},
+};
+use tollgate::wire::volt::invocation::Invocation;
+use tollgate_schema::{
+    codec::{ParamWriter, TableHeader, TableWriter, status::Status},
+    types::Type,
+    value::Value,
+};
+
+fn parameters(fill: impl FnOnce(&mut ParamWriter<'_>)) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut writer = ParamWriter::new(&mut bytes);
+    fill(&mut writer);
+    writer.finish();
+    bytes
+}
+
+fn add_cent(card: i32) -> String {
+    format!("UPDATE cards SET balance = balance + 1 WHERE card_id = {card}")
+}
+
+/// Adds cents to a card and returns how many. It panics on any error.
+type Deposit = Box<dyn FnMut() -> i64 + Send>;
+
+/// Pipelines `depth` calls, all with the same handle. `batch_rows` is set for a batch call.
+fn volt(node: &Server, name: &'static str, params: Vec<u8>, depth: i64, batch_rows: Option<i64>) -> Deposit {
+    let mut connection = RawConnection::open(node.volt);
+    Box::new(move || {
+        let call = Invocation { batch: batch_rows.is_some(), ..Invocation::new(name, 7, &params) };
+        (0..depth).for_each(|_| connection.send(&call));
+        for _ in 0..depth {
+            let (handle, answer) = connection.receive();
+            assert!(handle == 7 && answer.is_success(), "{name}: {}", answer.status_text);
+            // The status of a batch row, the number of updated rows, or the result of a recharge.
+            let expected = i64::from(call.batch || name == "@AdHoc");
+            assert!(answer.into_first_table().rows.iter().all(|row| row[0].as_integer() == Some(expected)));
+        }
+        depth * batch_rows.unwrap_or(1)
+    })
+}
+
+fn post(address: SocketAddr, path: &'static str, body: String) -> Deposit {
+    Box::new(move || {
+        let reply = http::post(address, path, "application/json", &body).unwrap();
+        assert_eq!(reply.status, 200, "{}", reply.body);
+        1
+    })
+}
+
+/// Returns a client of each kind, for consecutive cards.
+fn deposits(node: &Server, card: i32) -> [Deposit; 6] {
+    let (header, mut rows) =
+        (TableHeader::new(["A", "B", "C"].map(|name| (name, Type::Integer))), Vec::new());
+    let mut table = TableWriter::new(&mut rows, &header);
+    (0..5).for_each(|_| _ = table.row(|row| _ = row.put_i32(card + 1).put_i32(1).put_i32(4)));
+    table.finish();
+    let mut session = PostgresClient::connect(node.postgres);
+    [
+        volt(node, "RechargeCard", parameters(|it| _ = it.put_i32(card).put_i32(1).put_i32(4)), 25, None),
+        volt(node, "RechargeCard", parameters(|it| _ = it.put_table(&rows)), 3, Some(5)),
+        volt(node, "@AdHoc", parameters(|it| _ = it.put_str(&add_cent(card + 2))), 2, None),
+        post(
+            node.http,
+            "/api/v1/procedures/RechargeCard",
+            format!(r#"{{"parameters": [{}, 1, 4]}}"#, card + 3),
+        ),
+        post(node.http, "/api/v1/sql", format!(r#"{{"sql": "{}"}}"#, add_cent(card + 4))),
+        Box::new(move || {
+            let answer = session.ask(&add_cent(card + 5));
+            assert!(answer.starts_with("C UPDATE 1"), "{answer}");
+            1
+        }),
+    ]
+}
+
+/// Runs `fault` on the leader while both followers, and therefore its successor, have busy clients.
+fn assert_invisible(mut cluster: Cluster, fault: impl FnOnce(&mut Cluster, usize)) {
+    load(&cluster.nodes[0]);
+    let (leader, stop) = (cluster.leader(), Arc::new(AtomicBool::new(false)));
+    let start = |mut deposit: Deposit| {
+        let (cents, stop) = (Arc::new(AtomicI64::new(0)), stop.clone());
+        let total = cents.clone();
+        let work = move || {
+            while !stop.load(Relaxed) {
+                cents.fetch_add(deposit(), Relaxed);
+            }
+        };
+        (total, thread::spawn(work))
+    };
+    let all = [(1, 1), (2, 7)].map(|(offset, card)| deposits(&cluster.nodes[(leader + offset) % 3], card));
+    let clients: Vec<(_, JoinHandle<()>)> = all.into_iter().flatten().map(start).collect();
+    let wait_for_progress = || {
+        for (cents, client) in &clients {
+            let before = cents.load(Relaxed);
+            wait::until(|| (cents.load(Relaxed) > before || client.is_finished()).then_some(())).unwrap();
+        }
+    };
+    wait_for_progress();
+    fault(&mut cluster, leader);
+    wait_for_progress();
+    stop.store(true, Relaxed);
+    let mut connection = cluster.nodes[(leader + 1) % 3].connect();
+    for ((cents, client), card) in clients.into_iter().zip(1..) {
+        client.join().expect("the client sees no error");
+        assert_eq!(line::balance(&mut connection, card), 100_000 + cents.load(Relaxed), "card {card}");
+    }
+}
+
+#[test]
+fn forwarded_writes_apply_once_when_the_leader_is_killed() {
+    assert_invisible(Cluster::start(&Settings::default()), |cluster, leader| cluster.nodes[leader].kill());
+}
+
+#[test]
+fn forwarded_writes_apply_once_when_the_leader_is_paused() {
+    assert_invisible(Cluster::start(&Settings::default()), |cluster, leader| {
+        cluster.nodes[leader].pause();
+        cluster.wait_for_successor(leader);
+        sql(&cluster.nodes[(leader + 1) % 3], "SELECT COUNT(*) FROM cards");
+        cluster.nodes[leader].resume();
+        cluster.leader();
+    });
+}
+
+#[test]
+fn forwarded_writes_apply_once_when_the_leader_hands_over() {
+    assert_invisible(Cluster::start(&Settings::default()), |cluster, leader| {
+        transfer(&cluster.nodes[leader], &((leader + 1) % 3).to_string());
+    });
+}
+
+#[test]
+fn forwarded_writes_apply_once_when_only_their_replies_are_lost() {
+    let (cluster, cables) = Cluster::start_with_cables(&Settings::default());
+    assert_invisible(cluster, |_, _| cables.drop_next_replies());
+}
+
+/// Calls `procedure` through a follower, and expects that only the first leader ever runs it.
+fn assert_not_resubmitted(procedure: &'static str, reason: &str, meanwhile: impl FnOnce(&mut Server)) {
+    let more = "[procedures]\ntime_limit_ms = 3_600_000\n";
+    let mut cluster = Cluster::start(&Settings { more, ..Settings::example("every_type") });
+    let leader = cluster.leader();
+    let mut connection = cluster.nodes[(leader + 1) % 3].connect();
+    let call = thread::spawn(move || connection.call(procedure, &[Value::Integer(1)]).unwrap());
+    meanwhile(&mut cluster.nodes[leader]);
+    let answer = call.join().unwrap();
+    assert!(answer.status == Status::ServerUnavailable && answer.status_text.contains(reason), "{answer:?}");
+    line::succeed(&mut cluster.nodes[(leader + 2) % 3].connect(), "CountEverywhere", &[]);
+}
+
+#[test]
+fn a_request_that_crashed_the_leader_is_not_resubmitted() {
+    assert_not_resubmitted("OverflowStack", "the leader crashed", |leader| {
+        leader.end();
+        assert!(leader.log().contains("overflowed its stack"));
+    });
+    assert_not_resubmitted("AbortProcess", "the leader crashed", |_| ());
+}
+
+#[test]
+fn a_long_request_is_not_resubmitted_when_the_leader_is_killed() {
+    assert_not_resubmitted("Linger", "long-running", |leader| {
+        let is_running = || http::get(leader.http, "/api/v1/health").unwrap().body.contains("Linger");
+        wait::until(|| is_running().then_some(())).expect("the call runs");
+        wait::pause(std::time::Duration::from_millis(tollgate::limits::RESUBMITTED_RUNTIME_MAX_MS));
+        leader.kill();
+    });
+}
+
+#[test]
+fn postgres_sessions_return_the_same_on_every_node_and_survive_a_handover() {
+    let mut cluster = Cluster::start(&Settings::default());
+    load(&cluster.nodes[0]);
+    let leader = cluster.leader();
+    let mut sessions = [0, 1, 2].map(|node| PostgresClient::connect(cluster.nodes[node].postgres));
+    let mut check = |text: &str, expected: &str| {
+        let answers = sessions.each_mut().map(|session| session.ask(text));
+        assert!(
+            answers.iter().all(|answer| *answer == answers[0] && answer.contains(expected)),
+            "{answers:?}"
+        );
+    };
+    check("SET application_name = 'report'", "C SET");
+    check("DECLARE ids CURSOR WITH HOLD FOR SELECT card_id FROM cards ORDER BY 1", "C DECLARE");
+    check("FETCH 1 FROM ids", "D 1");
+    transfer(&cluster.nodes[leader], &((leader + 1) % 3).to_string());
+    check("FETCH 1 FROM ids", "D 2");
+    check("SELECT current_setting('application_name')", "D report");
+    check("SELECT COUNT(*) FROM pg_stat_activity WHERE application_name = 'report'", "D 3");
+    check("SELECT nothing FROM cards", "E 42703 at 8");
+    let values = "NULL, true, 1.5, 2.5::float, INTERVAL '1 month', ARRAY['é', NULL], '\\x01'::bytea";
+    check(
+        &format!("SELECT {values}, TIMESTAMP '2024-01-02 03:04:05', * FROM cards ORDER BY card_id"),
+        "SELECT 20",
+    );
+}
+
+#[test]
+fn silent_connections_do_not_block_the_peer_port() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    let connect = |_| TcpStream::connect(cluster.peer_ports[leader]).unwrap();
+    let _silent: Vec<_> = (0..5 * tollgate::limits::PEER_HANDSHAKES_MAX).map(connect).collect();
+    post(cluster.nodes[(leader + 1) % 3].http, "/api/v1/sql", r#"{"sql": "SELECT 1"}"#.to_string())();
+}
