@@ -26,10 +26,18 @@ export function troublesOf(status) {
   const all = [
     ...ofCluster(status.cluster),
     ...ofNode(status),
+    ...ofOutage(status),
     ...ofBackup(status.backup),
     ...exportTroubles(exportsOf(status.exports)),
   ];
   return all.filter(Boolean).sort((a, b) => b.isGrave - a.isGrave);
+}
+
+/** Returns the outages that neither a missing leader nor this node's own rejected writes explain. */
+function ofOutage({ service, cluster }) {
+  const isExplained = service.writes_refused || (cluster && (cluster.outage ?? "no_leader") === "no_leader");
+  if (!service.outage || isExplained) return [];
+  return [grave("No decisions are being made.", `Cause: ${service.outage}.`, "tollgate status")];
 }
 
 function ofCluster(cluster) {

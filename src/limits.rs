@@ -109,6 +109,9 @@ pub const FOLLOWER_BACKLOG_BYTES_MAX: usize = 1 << 30;
 /// A follower's executors are woken for so many bytes of entries; less waits for their next tick.
 pub const FOLLOWER_BYTES_WORTH_A_WAKE: usize = 256 << 10;
 
+/// Diagnostic output that waits for a slow reader of stderr. Further lines are dropped and counted.
+pub const LOG_OUTPUT_BYTES_MAX: usize = 4 << 20;
+
 /// Calls wait so long for a cluster to have a leader again; then they are refused until it has one.
 pub const LEADER_WAIT_MAX_MS: u64 = 3_000;
 

@@ -90,5 +90,6 @@ fn calls_are_answered_while_the_collector_is_silent() {
     (0..20).for_each(|_| call());
     drop((unanswered, collector));
     wait::until(|| (spans(&server, "dropped") == 21).then_some(())).expect("they are counted");
+    wait::until(|| server.log().contains("spans are dropped").then_some(())).expect("it is logged");
     assert_eq!((spans(&server, "sent"), server.log().matches("spans are dropped").count()), (0, 1));
 }

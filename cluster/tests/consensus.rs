@@ -1,12 +1,14 @@
 //! What a member decides, one rule at a time, over a network without delay. Time is counted in ticks. The
 //! server's simulator has all of it at once.
 
+mod progress;
+
 use std::path::Path;
 use std::sync::Arc;
 
 use tollgate_cluster::consensus::{
-    Actions, BadCopy, ChangeRefusal, Consensus, Digest, Frame, GROUP, Impediment, MemberConfig, Now,
-    ReplicatedLog, Role, TICK_MS,
+    Actions, BadCopy, ChangeRefusal, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, Digest, Frame, GROUP,
+    Impediment, MemberConfig, Now, ReplicatedLog, Role, TICK_MS,
 };
 use tollgate_cluster::disk::FaultyDisk;
 use tollgate_cluster::log::{self, LogBatch, LogConfig};
@@ -21,6 +23,7 @@ struct Node {
     is_cut_off: bool,
     is_disk_stalled: bool,
     clock_us: i64,
+    faults: progress::Faults,
 }
 
 struct Nodes(Vec<Node>);
@@ -36,12 +39,21 @@ impl Nodes {
     }
 
     fn add(&mut self, name: &'static str) {
+        self.add_with_timeout(name, DEFAULT_ELECTION_TIMEOUT_MS);
+    }
+
+    fn add_with_timeout(&mut self, name: &'static str, election_timeout_ms: u64) {
         let member = self.0.len() as u64 + 1;
         let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
         let log =
             log::open(Arc::new(FaultyDisk::new(1)), Path::new("log"), config).unwrap().take_group(GROUP);
-        let config =
-            MemberConfig { member, name: name.to_owned(), recent_bytes_max: usize::MAX, seed: member };
+        let config = MemberConfig {
+            member,
+            name: name.to_owned(),
+            recent_bytes_max: usize::MAX,
+            election_timeout_ms,
+            seed: member,
+        };
         let mut consensus = Consensus::new(config, log).unwrap();
         for other in &mut self.0 {
             other.consensus.introduce(member, name);
@@ -56,6 +68,7 @@ impl Nodes {
             is_cut_off: false,
             is_disk_stalled: false,
             clock_us: 0,
+            faults: Default::default(),
         });
     }
 
@@ -81,7 +94,8 @@ impl Nodes {
             }
             actions.fetch.take().into_iter().for_each(|_| consensus.fetched(true).unwrap());
             for (to, frame) in std::mem::take(&mut actions.frames) {
-                if !self.0[from].is_cut_off && !self.0[to as usize - 1].is_cut_off {
+                let is_lost = self.0[from].faults.loses(&frame, &self.0[to as usize - 1].faults);
+                if !is_lost && !self.0[from].is_cut_off && !self.0[to as usize - 1].is_cut_off {
                     self.0[to as usize - 1].consensus.receive(from as u64 + 1, frame).unwrap();
                 }
             }

@@ -30,6 +30,24 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'tollgate_deciding{job="tollgate",instance="n1"}'
+        values: 1x9 0x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateNotDeciding",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_stderr_dropped_lines_total{job="tollgate",instance="n1"}'
+        values: 0x9 1+1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateLogLinesDropped",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'tollgate_cluster_voters{job="tollgate",instance="n1"}'
         values: 3x30
       - series: 'tollgate_cluster_caught_up_voters{job="tollgate",instance="n1"}'

@@ -24,6 +24,19 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no leader, so nothing is decided."
           description: "A majority of the nodes has to run and hear each other. `tollgate cluster status` says who is silent."
+      - alert: TollgateNotDeciding
+        expr: max by (job) (tollgate_deciding) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} is not making decisions."
+          description: "`tollgate status` shows the reason."
+      - alert: TollgateLogLinesDropped
+        expr: increase(tollgate_stderr_dropped_lines_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is dropping log lines."
+          description: "Check the process that reads its stderr, such as journald or the container's log driver."
       - alert: TollgateVoterMissing
         expr: min by (job) (tollgate_cluster_voters - tollgate_cluster_caught_up_voters) > 0
         for: 5m

@@ -10,7 +10,7 @@ use crate::{
     os::{clock, stop::Stop},
     peers::{
         joining,
-        report::{ClusterReport, NodeReport, Role},
+        report::{ClusterReport, NodeReport, Outage, Role},
     },
     tools::client::{ServerAddress, http},
 };
@@ -32,7 +32,7 @@ pub(super) struct Cluster {
 enum Action {
     /// Make this machine's node the first of a cluster, whether it runs or not; takes the options of `serve`
     Init(Serve),
-    /// Show the nodes; exit code 1 unless a member is asked, one leads, and all keep up without a warning
+    /// Show the nodes; exit code 0 if this is a member, the leader serves and all keep up without warnings
     Status {
         #[command(flatten)]
         http: Http,
@@ -157,7 +157,9 @@ fn status(node: &ServerAddress, as_json: bool) -> Result<ExitCode> {
         .iter()
         .all(|node| node.view.is_caught_up && node.view.warnings.is_empty() || !node.view.role.is_member());
     let is_member = report.nodes[0].view.role.is_member();
-    Ok(if is_whole && is_member && report.leader().is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    // A deliberate pause must not hold up a rolling restart.
+    let serves = report.leader().is_some() && matches!(report.outage, None | Some(Outage::Paused));
+    Ok(if is_whole && is_member && serves { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 pub(super) fn status_text(report: &ClusterReport) -> String {
@@ -191,6 +193,7 @@ pub(super) fn status_text(report: &ClusterReport) -> String {
         "{}as {name} sees it, in term {term} and cluster version {version}: {verdict}",
         grid.render()
     );
+    text.extend(report.outage.map(|outage| format!("\nno decisions are being made: {outage}")));
     let newest = report.members().map(|node| node.cluster_version).max();
     text.extend(
         newest.and_then(|newest| report.hindrance_to(newest)).map(|hindrance| format!("\n{hindrance}")),
@@ -208,6 +211,7 @@ fn state_text(report: &ClusterReport, node: &NodeReport) -> String {
         Role::Applicant if alive_namesakes.count() > 1 => "can't join: another node has its name",
         Role::Applicant => "asks to join",
         _ if view.is_receiving => "fetches snapshots",
+        _ if view.is_caught_up && !view.warnings.is_empty() => "degraded",
         _ if view.is_caught_up => "ok",
         _ if report.leader().is_none() => "waits for a leader",
         _ => "catches up",

@@ -141,6 +141,7 @@ pub fn main(registry: Registry) -> ExitCode {
             return ExitCode::from(u8::try_from(code).unwrap_or(2));
         }
     };
+    let _flush = crate::os::logging::FlushOnDrop;
     match run(cli.command, registry) {
         Ok(code) => code,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,

@@ -2,7 +2,7 @@
 //! Texts that came from outside reach no terminal as they are: they could move its cursor, change what was
 //! printed before, or turn the reading direction. All ways out of here show such characters escaped.
 
-use crate::tools::client::ResultTable;
+use crate::{os::logging, tools::client::ResultTable};
 use anyhow::Result;
 use serde_json::{Map, Value as Json, json};
 use std::{
@@ -64,7 +64,8 @@ fn write_line(text: &str) -> Result<()> {
 /// Writes an error to stderr; the first line of it begins with `error: `, and no other can.
 pub(super) fn print_error(error: &str) {
     let lines: Vec<Cow<'_, str>> = error.lines().map(|line| shown(line.trim())).collect();
-    eprintln!("error: {}", lines.join("\n  "));
+    // There is nowhere to report a failure of stderr.
+    let _ = logging::Stderr.write_all(format!("error: {}\n", lines.join("\n  ")).as_bytes());
 }
 
 /// How the fields of a log line are written.

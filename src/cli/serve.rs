@@ -1,7 +1,13 @@
 //! `tollgate serve`: a server until SIGINT or SIGTERM.
 
 use super::{options, output::log_fields};
-use crate::{config::Config, os::stop::Stop, packs, peers::joining, server::Node};
+use crate::{
+    config::Config,
+    os::{logging, stop::Stop},
+    packs,
+    peers::joining,
+    server::Node,
+};
 use anyhow::{Result, anyhow};
 use clap::Args;
 use std::{
@@ -51,7 +57,7 @@ const CONFIG_HERE: &str = "tollgate.toml";
 
 impl Serve {
     pub(super) fn run(self, registry: Registry) -> Result<ExitCode> {
-        start_logging("info");
+        start_logging("info")?;
         let config = self.config()?;
         let stop = Stop::on_signals()?;
         let registry = if config.compiled_schemas { registry } else { Registry::without_compiled_schemas() };
@@ -123,12 +129,14 @@ fn is_missing_beside(data_dir: &Path, file: &Path) -> bool {
 }
 
 /// Lines of what happens go to stderr, from this level on unless RUST_LOG says otherwise.
-pub(super) fn start_logging(level: &str) {
+pub(super) fn start_logging(level: &str) -> Result<()> {
+    logging::start()?;
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(level));
-    let logging = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let logging = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| logging::Stderr);
     let logging = logging.fmt_fields(log_fields());
     // A caller of `tollgate::main` may have set up its own.
     let _ = logging.with_ansi(std::io::stderr().is_terminal()).try_init();
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,32 +1,35 @@
 //! `tollgate status`: how a server is, from its statistics and its health over HTTP.
 
-use super::{
-    options::{Http, Server},
-    output::{Grid, bytes_text, duration_text, grouped, print_json, print_line, table_json},
+use super::output::{Grid, bytes_text, duration_text, grouped, print_json, print_line, table_json};
+use crate::{
+    status::node::host_id,
+    tools::client::{Connection, ResultTable, ServerAddress, http},
 };
-use crate::tools::client::{ClientError, Connection, ResultTable, ServerAddress, http};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
-use serde_json::{Map, Value as Json, json};
-use std::{collections::BTreeMap, process::ExitCode};
+use serde_json::{Map, Value as Json};
+use std::{collections::BTreeMap, net::SocketAddr, process::ExitCode};
 use tollgate_schema::value::Value;
 
 /// Show health, tables with their memory, procedures, latency and the log of a server
 #[derive(Args)]
 #[command(after_help = NOTES)]
 pub(super) struct Status {
-    #[command(flatten)]
-    server: Server,
-    #[command(flatten)]
-    http: Http,
+    /// The node's Volt port, as host or host:port
+    #[arg(long, short, value_name = "HOST[:PORT]")]
+    server: Option<ServerAddress>,
+    /// The node's HTTP port, as host or host:port
+    #[arg(long, value_name = "HOST[:PORT]")]
+    http: Option<ServerAddress>,
     /// Print one line of JSON
     #[arg(long)]
     json: bool,
 }
 
 const NOTES: &str = "\
-The first line says whether the server takes calls: ok, paused, recovering, or why it refuses writes.
-Exit code 1 when it takes none: it recovers still, or there is none.";
+Name the node with --http or --server; its other port is discovered. The default is --http 127.0.0.1:8080.
+The first line shows the node's state and, if no decisions are being made, the reason.
+The exit code is 0 if decisions are being made or an operator paused them, and 1 otherwise.";
 
 /// What is asked of `@Statistics`.
 const SELECTORS: [&str; 8] =
@@ -37,43 +40,101 @@ const PAUSED: &str = "paused";
 
 impl Status {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let health = health(&self.http.http);
-        if let Some(health) = health.as_ref().ok().filter(|health| health["status"] == RECOVERING) {
-            // The Volt port may not be open yet.
-            if self.json {
-                print_json(&json!({ "health": health }))?;
-            } else {
-                print_line(&format!("{}  {}", self.http.http, health_text(health, false)))?;
-            }
-            return Ok(ExitCode::FAILURE);
+        let http = match (&self.http, &self.server) {
+            (Some(http), _) => http.clone(),
+            (None, Some(volt)) => volt.with_port(Overview::read(&mut Connection::open(volt)?)?.http_port),
+            (None, None) => "127.0.0.1:8080".parse()?,
+        };
+        let health = get_json(&http, "/api/v1/health")?;
+        // The Volt port is not open during recovery.
+        let report = (health["status"] != RECOVERING).then(|| self.report(&http)).transpose();
+        let is_other_node = report.as_ref().is_err_and(|error| error.is::<DifferentNodes>());
+        // The named node's health is useful even if its statistics are unavailable.
+        if self.http.is_some() || !is_other_node {
+            self.print(&http, &health, report.as_ref().ok().and_then(Option::as_ref))?;
         }
-        let mut connection = Connection::open(&self.server.server)?;
-        let statistics = statistics(&mut connection)?;
+        report?;
+        // Earlier versions do not report `deciding`.
+        let is_deciding = health["deciding"].as_bool().unwrap_or(health["status"] == "ok");
+        Ok(if is_deciding || health["status"] == PAUSED { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    /// Reads the statistics of the node at `http` from its Volt port.
+    fn report(&self, http: &ServerAddress) -> Result<Report> {
+        let status = get_json(http, "/api/v1/status")?;
+        let listen = status["listen"]["volt"].as_str().and_then(|text| text.parse::<SocketAddr>().ok());
+        let volt = self.server.clone().or(listen.map(|listen| http.with_port(listen.port())));
+        let volt = volt.with_context(|| format!("{http} does not report its Volt port; pass --server"))?;
+        let mut connection = Connection::open(&volt)?;
+        let overview = Overview::read(&mut connection)?;
+        ensure!(overview.is_same_node(&status), DifferentNodes { http: http.clone(), volt });
+        let statistics = statistics(&mut connection, overview.host_id)?;
+        Ok(Report { statistics, catalog: ask(&mut connection, "@SystemCatalog", &["TABLES"])? })
+    }
+
+    fn print(&self, http: &ServerAddress, health: &Json, report: Option<&Report>) -> Result<()> {
         if self.json {
-            let mut line: Map<String, Json> = statistics
-                .iter()
+            let tables = report.iter().flat_map(|report| &report.statistics);
+            let mut line: Map<String, Json> = tables
                 .map(|(selector, table)| (selector.to_lowercase(), table_json(table)["rows"].clone()))
                 .collect();
-            line.insert("health".to_string(), health.unwrap_or_else(|reason| json!({ "error": reason })));
-            print_json(&Json::Object(line))?;
-            return Ok(ExitCode::SUCCESS);
+            line.insert("health".to_string(), health.clone());
+            return print_json(&Json::Object(line));
         }
-        let catalog = ask(&mut connection, "@SystemCatalog", &["TABLES"])?;
-        let is_paused = is_paused(&ask(&mut connection, "@SystemInformation", &["OVERVIEW"])?);
-        let health = match &health {
-            Ok(health) => health_text(health, is_paused),
-            Err(reason) if is_paused => format!("{}; {reason}", state_text(PAUSED, &[])),
-            Err(reason) => format!("unknown: {reason}"),
+        let tables = report.map(|report| text(&report.statistics, &report.catalog)).unwrap_or_default();
+        print_line(format!("{http}  {}\n\n{tables}", health_text(health)).trim_end())
+    }
+}
+
+struct Report {
+    statistics: BTreeMap<&'static str, ResultTable>,
+    catalog: ResultTable,
+}
+
+/// Behind port forwarding, a discovered port can belong to another node.
+#[derive(Debug, thiserror::Error)]
+#[error("{http} and {volt} are different nodes; pass the ports of one node with --http and --server")]
+struct DifferentNodes {
+    http: ServerAddress,
+    volt: ServerAddress,
+}
+
+/// The identity of the node behind a Volt connection.
+struct Overview {
+    host_id: u64,
+    started_ms: i64,
+    http_port: u16,
+}
+
+impl Overview {
+    fn read(connection: &mut Connection) -> Result<Overview> {
+        let host_id = number(&ask(connection, "@Statistics", &["PARTITIONCOUNT"])?, "HOST_ID");
+        let table = ask(connection, "@SystemInformation", &["OVERVIEW"])?;
+        let value = |key: &str| {
+            let mut rows = table.rows.iter().filter(|row| unsigned(&table, row, "HOST_ID") == host_id);
+            let row = rows.find(|row| table.text(row, "KEY") == Some(key));
+            row.and_then(|row| table.text(row, "VALUE")).with_context(|| format!("the node reports no {key}"))
         };
-        let text = format!("{}  {health}\n\n{}", connection.server(), text(&statistics, &catalog));
-        print_line(text.trim_end())?;
-        Ok(ExitCode::SUCCESS)
+        Ok(Overview {
+            host_id,
+            started_ms: value("HOSTSTARTTIME")?.parse()?,
+            http_port: value("HTTPPORT")?.parse()?,
+        })
+    }
+
+    /// Returns whether a response of `/api/v1/status` describes this node.
+    fn is_same_node(&self, status: &Json) -> bool {
+        let difference_ms = status["process"]["started_ms"].as_i64().unwrap_or(0).abs_diff(self.started_ms);
+        match status["cluster"]["nodes"][0]["member"].as_u64() {
+            // A cluster member reads the clock separately for the start time that it advertises.
+            Some(member) => u64::try_from(host_id(member)) == Ok(self.host_id) && difference_ms < 10_000,
+            None => difference_ms == 0,
+        }
     }
 }
 
 /// Only the rows of the node that is asked: in a cluster the others have the same tables.
-fn statistics(connection: &mut Connection) -> Result<BTreeMap<&'static str, ResultTable>> {
-    let own = number(&ask(connection, "@Statistics", &["PARTITIONCOUNT"])?, "HOST_ID");
+fn statistics(connection: &mut Connection, own: u64) -> Result<BTreeMap<&'static str, ResultTable>> {
     let of_own = |selector| {
         let mut table = ask(connection, "@Statistics", &[selector])?;
         let rows = std::mem::take(&mut table.rows).into_iter();
@@ -91,25 +152,15 @@ fn ask(connection: &mut Connection, procedure: &str, parameters: &[&str]) -> Res
     Ok(answer.into_first_table())
 }
 
-/// Whether the overview of the nodes says so: it is there where HTTP is not.
-fn is_paused(overview: &ResultTable) -> bool {
-    overview.rows.iter().any(|row| {
-        overview.text(row, "KEY") == Some("CLUSTERSTATE") && overview.text(row, "VALUE") == Some("PAUSED")
-    })
-}
-
-/// What the server says of its health; the error is why that is not known.
-fn health(server: &ServerAddress) -> Result<Json, String> {
-    let answer = http::get(server, "/api/v1/health").map_err(|error| match error {
-        ClientError::NothingListens { server, .. } => format!("no HTTP at {server}, name it with --http"),
-        other => other.to_string(),
-    })?;
-    serde_json::from_slice(&answer.body).map_err(|_| format!("HTTP status {} without JSON", answer.status))
+fn get_json(server: &ServerAddress, path: &str) -> Result<Json> {
+    let answer = http::get(server, path)?;
+    serde_json::from_slice(&answer.body)
+        .with_context(|| format!("HTTP status {} without JSON", answer.status))
 }
 
 /// The state first, with what it means for callers; then all that is one value, whatever the server tells.
-fn health_text(health: &Json, is_paused: bool) -> String {
-    let status = if is_paused { PAUSED } else { health["status"].as_str().unwrap_or("unknown") };
+fn health_text(health: &Json) -> String {
+    let status = health["status"].as_str().unwrap_or("unknown");
     let mut parts = vec![state_text(status, &reasons(health))];
     details(health, &mut parts);
     parts.join(", ")
@@ -130,7 +181,13 @@ fn reasons(health: &Json) -> Vec<String> {
     let refused = health["writes_refused"].as_str().map(|reason| format!("writes are refused: {reason}"));
     let follows = list("partitions").any(|partition| partition["leads"] == false);
     let role = follows.then(|| "this node does not lead (see `tollgate cluster status`)".to_string());
-    refused.into_iter().chain(role).chain(list("long_calls").map(long_call_text)).collect()
+    let outage = health["outage"].as_str().map(|reason| format!("no decisions are being made: {reason}"));
+    let problem = health["progress_problem"].as_str().map(str::to_string);
+    [outage, problem, refused, role]
+        .into_iter()
+        .flatten()
+        .chain(list("long_calls").map(long_call_text))
+        .collect()
 }
 
 fn long_call_text(call: &Json) -> String {
@@ -154,6 +211,7 @@ fn details(health: &Json, parts: &mut Vec<String>) {
     for (key, value) in health.as_object().into_iter().flatten() {
         match (key.as_str(), value) {
             ("status" | "timestamp" | "timestamp_us" | "writes_refused", _)
+            | ("deciding" | "outage" | "progress_problem", _)
             | (_, Json::Array(_) | Json::Null) => {}
             ("uptime_s", _) => parts.push(format!("up {}", duration_text(value.as_u64().unwrap_or(0)))),
             (_, Json::Object(_)) => details(value, parts),
@@ -282,6 +340,7 @@ mod tests {
         wire::volt::system::{catalog, facts::*, statistics},
     };
     use expect_test::expect;
+    use serde_json::json;
     use tollgate_schema::{
         catalog::Catalog,
         codec::{ParamWriter, response::Response},
@@ -362,29 +421,26 @@ mod tests {
     #[test]
     fn health_in_a_line() {
         let mut health = json!({ "status": "ok", "timestamp_us": 1, "partitions": [1, 2], "uptime_s": 63 });
-        assert_eq!(health_text(&health, false), "ok, up 1 min 3 s");
+        assert_eq!(health_text(&health), "ok, up 1 min 3 s");
         assert_eq!(
-            health_text(&health, true),
+            health_text(&json!({ "status": "paused", "uptime_s": 63 })),
             "paused: writes are refused until `tollgate call @Resume`, up 1 min 3 s"
         );
         health["status"] = json!("degraded");
         health["writes_refused"] = json!("the disk is full");
-        assert_eq!(
-            health_text(&health, false),
-            "degraded: writes are refused: the disk is full, up 1 min 3 s"
-        );
+        assert_eq!(health_text(&health), "degraded: writes are refused: the disk is full, up 1 min 3 s");
         let call = json!({ "procedure": "Stuck", "partition": 3, "caller": "10.0.0.1:5", "running_ms": 12_300,
             "cannot_be_ended": true });
         let stuck = json!({ "status": "degraded", "uptime_s": 63, "long_calls": [call],
             "partitions": [{ "partition": 0, "leads": true }, { "partition": 1, "leads": false }] });
         assert_eq!(
-            health_text(&stuck, false),
+            health_text(&stuck),
             "degraded: this node does not lead (see `tollgate cluster status`); \
              a call of Stuck from 10.0.0.1:5 has run in partition 3 for 12 s, and \
              can't be ended: nobody is answered there until it ends by itself or the node is restarted, up 1 min 3 s"
         );
         let recovering = json!({ "status": "recovering", "progress": { "blocks": 7, "of": null } });
-        assert_eq!(health_text(&recovering, false), "recovering: it takes no calls yet, blocks 7");
-        assert_eq!(health_text(&json!([]), false), "unknown");
+        assert_eq!(health_text(&recovering), "recovering: it takes no calls yet, blocks 7");
+        assert_eq!(health_text(&json!([])), "unknown");
     }
 }

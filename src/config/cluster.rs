@@ -4,6 +4,7 @@ use super::{Config, Durability, units};
 use anyhow::{Result, ensure};
 use serde::Deserialize;
 use std::{net::SocketAddr, path::PathBuf};
+use tollgate_cluster::consensus::DEFAULT_ELECTION_TIMEOUT_MS;
 
 /// This node in its cluster.
 #[derive(Clone, Debug, Deserialize)]
@@ -22,6 +23,9 @@ pub struct ClusterConfig {
     /// The copies of each partition are compared this often.
     #[serde(deserialize_with = "units::milliseconds")]
     pub compare_every_ms: u64,
+    /// A follower starts an election after one to two times this long without a leader.
+    #[serde(deserialize_with = "units::milliseconds")]
+    pub election_timeout_ms: u64,
     pub tls: PeerTlsConfig,
 }
 
@@ -46,6 +50,7 @@ impl Default for ClusterConfig {
             host: String::new(),
             seeds: Vec::new(),
             compare_every_ms: 600_000,
+            election_timeout_ms: DEFAULT_ELECTION_TIMEOUT_MS,
             tls: PeerTlsConfig::default(),
         }
     }
@@ -66,7 +71,12 @@ impl PeerTlsConfig {
 impl Config {
     /// Checks `[cluster]`, once the command line has had its say.
     pub(crate) fn check_cluster(&self) -> Result<()> {
-        let ClusterConfig { name, listen, host, seeds, compare_every_ms, tls } = &self.cluster;
+        let ClusterConfig { name, listen, host, seeds, compare_every_ms, election_timeout_ms, tls } =
+            &self.cluster;
+        ensure!(
+            (300..=60_000).contains(election_timeout_ms),
+            "cluster.election_timeout_ms is {election_timeout_ms}; set it between \"300ms\" and \"60s\""
+        );
         if !self.cluster.is_on() {
             ensure!(
                 seeds.is_empty(),
@@ -123,6 +133,7 @@ mod tests {
         for (text, part) in [
             ("[cluster]\nseeds = ['b:1']", "cluster.name is not"),
             ("[cluster]\nname = 'a b'", "cluster.name has"),
+            ("[cluster]\nname = 'a'\nelection_timeout_ms = 100", "election_timeout_ms is 100"),
             ("durability = 'async'\n[cluster]\nname = 'a'", "durability"),
             ("[cluster]\nname = 'a'\nlisten = '0.0.0.0:1'", "cluster.host must"),
             ("[cluster]\nname = 'a'\nhost = 'a:1'", "without a port"),

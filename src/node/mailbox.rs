@@ -83,6 +83,8 @@ pub struct Mailbox<W: Worker> {
     /// The worker has nothing that needs each tick.
     is_idle: AtomicBool,
     idle_change: Notify,
+    /// Set by each tick of the worker's own thread.
+    heartbeat: AtomicBool,
 }
 
 /// A helper does not stay longer with one executor: it has others, and sockets.
@@ -104,6 +106,7 @@ impl<W: Worker> Mailbox<W> {
             closed: AtomicBool::new(false),
             is_idle: AtomicBool::new(false),
             idle_change: Notify::new(),
+            heartbeat: AtomicBool::new(false),
         }
     }
 
@@ -171,6 +174,11 @@ impl<W: Worker> Mailbox<W> {
         }
     }
 
+    /// Returns whether the worker has ticked since the last call. A tick needs both its thread and its lock.
+    pub(super) fn take_heartbeat(&self) -> bool {
+        self.heartbeat.swap(false, Ordering::Relaxed)
+    }
+
     fn wake_owner(&self) {
         if let Some(owner) = self.owner.get() {
             owner.unpark();
@@ -209,7 +217,7 @@ impl<W: Worker> Mailbox<W> {
     }
 
     /// Works until the worker is done for good, or fails. On the worker's own thread.
-    pub fn work(&self, tick: Duration) -> Result<(), Fatal> {
+    pub fn work(&self, tick: Duration) {
         let _ = self.owner.set(std::thread::current());
         let mut last_tick = clock::now();
         while !self.closed.load(Ordering::Acquire) {
@@ -226,16 +234,20 @@ impl<W: Worker> Mailbox<W> {
                 continue;
             };
             let Some(worker) = seat.as_mut() else { continue };
-            if is_tick {
-                last_tick = clock::now();
-                worker.on_tick();
-            }
-            // After a tick too: what it changed has to leave, though nobody put anything down.
-            if worker.step(self)? == Done::ForGood {
+            // A failure exits with the lock held, so no thread uses the worker while stderr is flushed.
+            let done = thread::guarded("executor", || {
+                if is_tick {
+                    last_tick = clock::now();
+                    worker.on_tick();
+                    self.heartbeat.store(true, Ordering::Relaxed);
+                }
+                // After a tick too: what it changed has to leave, though nobody put anything down.
+                worker.step(self)
+            });
+            if done == Done::ForGood {
                 self.close(&mut seat);
             }
         }
-        Ok(())
     }
 
     fn close(&self, seat: &mut Option<W>) {
@@ -403,7 +415,7 @@ mod tests {
         let (seen, steps) = channel();
         mailbox.seat(Ticking { seen, ticked: false });
         std::thread::scope(|scope| {
-            scope.spawn(|| mailbox.work(Duration::from_millis(1)).expect("no failure"));
+            scope.spawn(|| mailbox.work(Duration::from_millis(1)));
             let stepped = (0..3).all(|_| steps.recv_timeout(Duration::from_secs(10)).is_ok());
             assert!(mailbox.put((), RunOn::Owner));
             assert!(stepped);
@@ -449,7 +461,7 @@ mod tests {
         mailboxes[1].seat(Meeting { here: second, there: at_second, met });
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         std::thread::scope(|scope| {
-            scope.spawn(|| mailboxes[1].work(AN_HOUR).expect("no failure"));
+            scope.spawn(|| mailboxes[1].work(AN_HOUR));
             let (stop, stopped) = tokio::sync::oneshot::channel();
             let (helped, all) = (&helper, mailboxes.clone());
             let helping = scope.spawn(move || {
@@ -546,7 +558,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         let longest = Duration::from_secs(10);
         std::thread::scope(|scope| {
-            scope.spawn(|| mailbox.work(AN_HOUR).expect("no failure"));
+            scope.spawn(|| mailbox.work(AN_HOUR));
             let (stop, stopped) = tokio::sync::oneshot::channel();
             let (helped, mailboxes) = (&helper, [mailbox.clone()]);
             let helping = scope.spawn(move || {

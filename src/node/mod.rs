@@ -17,6 +17,7 @@ pub(crate) mod mailbox;
 pub(crate) mod memory_provider;
 pub mod pacing;
 mod pacing_trial;
+pub(crate) mod progress_monitor;
 pub(crate) mod receipts;
 pub mod recover;
 pub mod recovery_progress;

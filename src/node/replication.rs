@@ -279,7 +279,13 @@ pub(super) mod tests {
     /// That of a single node with one partition, whose executor does not run.
     pub(crate) fn alone(group: RecoveredGroup, log: Sender<log_thread::Request>) -> (Replication, Executors) {
         let executors = Executors::new(vec![Arc::new(ExecutorMailbox::new(Arc::default()))], 1);
-        let alone = MemberConfig { member: FOUNDER, name: String::new(), recent_bytes_max: 0, seed: 1 };
+        let alone = MemberConfig {
+            member: FOUNDER,
+            name: String::new(),
+            recent_bytes_max: 0,
+            election_timeout_ms: 500,
+            seed: 1,
+        };
         let (consensus, offers) = (Consensus::new(alone, group).unwrap(), mpsc::unbounded_channel().0);
         (Replication::new(FOUNDER, consensus, log, executors.clone(), Arc::new(NoNetwork), offers), executors)
     }

@@ -1,7 +1,7 @@
 //! The node's threads, and how the process ends when one failed that the data depends on: a state that may be
 //! wrong, or a log that may not be durable, must answer nobody.
 
-use crate::os::clock;
+use crate::os::{clock, logging};
 use anyhow::{Context, Result};
 use std::{
     fmt::Display,
@@ -18,7 +18,7 @@ pub(crate) fn guarded<T, E: Display>(name: &str, work: impl FnOnce() -> Result<T
     let guard = EndOnPanic;
     let done = work().unwrap_or_else(|error| {
         tracing::error!(thread = name, "the server cannot go on: {error:#}");
-        std::process::exit(EXIT_FATAL);
+        logging::exit(EXIT_FATAL);
     });
     std::mem::forget(guard);
     done
@@ -31,7 +31,7 @@ impl Drop for EndOnPanic {
     fn drop(&mut self) {
         crate::os::crash::notify();
         tracing::error!("a thread that the data depends on panicked; the server ends");
-        std::process::exit(EXIT_FATAL);
+        logging::exit(EXIT_FATAL);
     }
 }
 

@@ -48,6 +48,8 @@ pub struct Watchdog {
 struct Watched {
     running: Arc<Running>,
     seen: Option<Seen>,
+    /// Its call was canceled before its time limit.
+    is_canceled: bool,
 }
 
 /// A call that was there at the last look.
@@ -136,7 +138,7 @@ impl Watchdog {
             let mut memory = pool.reservation();
             Box::new(move |bytes| memory.try_resize(bytes).map_err(|error| error.to_string()))
         });
-        self.watched.lock().push(Watched { running: running.clone(), seen: None });
+        self.watched.lock().push(Watched { running: running.clone(), seen: None, is_canceled: false });
         self.wake();
     }
 
@@ -179,7 +181,7 @@ impl Watchdog {
         let mut watched = self.watched.lock();
         // Of a long call that is over nobody else has the place.
         watched.retain(|watched| !watched.running.is_alone() || Arc::strong_count(&watched.running) > 1);
-        for Watched { running, seen } in watched.iter_mut() {
+        for Watched { running, seen, .. } in watched.iter_mut() {
             let call = running.call();
             let Some(found) = seen.as_mut().filter(|seen| Some(seen.call) == call) else {
                 *seen = call.map(|call| Seen { call, since: now, measure: Measure::Nothing });
@@ -227,21 +229,31 @@ impl Watchdog {
     /// Ends every call that runs alone, with that reason for its caller; false: there is none.
     pub(crate) fn end_all(&self, reason: &str) -> bool {
         let mut any = false;
-        for Watched { running, .. } in self.watched.lock().iter().filter(|watched| watched.running.is_alone())
+        for Watched { running, is_canceled, .. } in
+            self.watched.lock().iter_mut().filter(|watched| watched.running.is_alone())
         {
             if let Some(call) = running.call() {
                 running.end(call.number, reason);
+                *is_canceled = true;
                 any = true;
             }
         }
         any
     }
 
+    /// Returns whether a long call still holds its partitions although it was canceled.
+    pub(super) fn has_canceled_call(&self) -> bool {
+        self.watched.lock().iter().any(|Watched { running, seen, is_canceled }| {
+            let has_timed_out = seen.is_some_and(|seen| seen.measure >= Measure::End);
+            running.is_alone() && running.call().is_some() && (*is_canceled || has_timed_out)
+        })
+    }
+
     /// Calls that have run for a second and more.
     pub fn long_calls(&self) -> Vec<LongCall> {
         let now = clock::now();
         let watched = self.watched.lock();
-        let long = watched.iter().filter_map(|Watched { running, seen }| {
+        let long = watched.iter().filter_map(|Watched { running, seen, .. }| {
             let Seen { call, since, measure } = (*seen)?;
             (running.call() == Some(call) && measure >= Measure::Tell).then(|| LongCall {
                 procedure: self.registry.get().get(call.procedure).procedure.name.clone(),

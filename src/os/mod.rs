@@ -10,6 +10,7 @@ pub(crate) mod child;
 pub mod clock;
 pub(crate) mod crash;
 pub(crate) mod idle_poll;
+pub(crate) mod logging;
 pub(crate) mod memory;
 pub(crate) mod open_files;
 pub(crate) mod own_socket;

@@ -62,7 +62,7 @@ impl Stop {
                     }
                 }
             });
-            std::process::exit(EXIT_INTERRUPTED);
+            super::logging::exit(EXIT_INTERRUPTED);
         };
         std::thread::Builder::new().name("signals".to_string()).spawn(watch)?;
         Ok(stop)

@@ -449,7 +449,7 @@ impl Cluster {
     /// `needs_leader`: the leader has to be among them.
     pub(crate) async fn wait_until_level(&self, needs_leader: bool) -> bool {
         // By then a beat from before no longer counts, and a leader without a majority has given up.
-        sleep(Duration::from_millis(1_100)).await;
+        sleep(Duration::from_millis(2 * self.replication.read(Consensus::election_timeout_ms) + 100)).await;
         let view = || self.replication.read(Consensus::view);
         if needs_leader && !view().members.iter().any(|node| node.role == Role::Leader) {
             return false;
@@ -553,6 +553,7 @@ impl Cluster {
     }
 
     pub(crate) fn report(&self) -> ClusterReport {
+        let outage = self.replication.read(Consensus::outage);
         let (view, leader_changes) = self
             .replication
             .read(|consensus| (consensus.view(), consensus.leader_changes().cloned().collect()));
@@ -572,6 +573,7 @@ impl Cluster {
         ClusterReport {
             id: self.id.get().map(|id| format!("{id:016x}")),
             term: view.term,
+            outage,
             compared_index: view.compared_index,
             nodes: view.members.into_iter().map(node).collect(),
             leader_changes,

@@ -1,7 +1,7 @@
 //! The cluster as `GET /api/v1/cluster` tells it, and as `tollgate cluster` reads it.
 
 use serde::{Deserialize, Serialize};
-pub use tollgate_cluster::consensus::{LeaderChange, MemberView, Role};
+pub use tollgate_cluster::consensus::{LeaderChange, MemberView, Outage, Role};
 
 /// What one node knows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -10,6 +10,8 @@ pub struct ClusterReport {
     pub id: Option<String>,
     /// Raft's term.
     pub term: u64,
+    /// Why no decisions are being made, if that is the case.
+    pub outage: Option<Outage>,
     /// The last log index at which a majority had the same rows as this node; 0 before the first comparison.
     pub compared_index: u64,
     /// The node that was asked is the first.

@@ -27,8 +27,6 @@ use tollgate_schema::store::Store;
 const UNFIT_SCHEMAS: &str = "the data cannot go on with the server's schemas";
 const LEADER_CHANGED: &str = "nothing was done: the leader has changed";
 
-/// A call that was ended and still runs after that never looks whether it should.
-const LONG_CALL_END_MAX: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 pub(super) struct LeaderDuties {
@@ -66,17 +64,6 @@ pub(super) fn follow_pause(shared: &Shared) {
 /// `None`: another node was given newer ones.
 fn schemas_given_us(shared: &Shared) -> Option<i64> {
     shared.cluster.as_ref().map_or(Some(GIVEN_AT_START), |cluster| cluster.schemas_given_us())
-}
-
-/// To the next member that can take over. Two nodes that each have a call that hangs must not choose each
-/// other for ever.
-fn hand_over_in_turn(consensus: &mut Consensus) {
-    let mut members = Vec::from_iter(consensus.view().members.iter().map(|node| node.member));
-    let own = members[0];
-    members.sort_unstable_by_key(|member| member.wrapping_sub(own));
-    if let Some(successor) = members.into_iter().find_map(|member| consensus.successor(Some(member)).ok()) {
-        consensus.hand_over(successor);
-    }
 }
 
 impl LeaderDuties {
@@ -127,19 +114,16 @@ impl LeaderDuties {
     }
 
     /// A long call of an earlier tenure may still have a partition, and none serves before all are back. It
-    /// would be undone anyway, so it is ended. If it can't be, another node leads.
+    /// would be undone anyway, so it is ended. If it cannot be, the progress monitor reports a stall.
     async fn wait_for_partitions(&self) -> Result<()> {
-        let Shared { executors, watchdog, replication, cluster, .. } = &*self.shared;
-        let (mut served, mut clear_at) = (pin!(executors.wait_for(Engine::serves)), clock::now());
+        let Shared { executors, watchdog, cluster, .. } = &*self.shared;
+        let mut served = pin!(executors.wait_for(Engine::serves));
         loop {
             if let Ok(outcome) = tokio::time::timeout(LOOK_EVERY, &mut served).await {
                 return Ok(outcome?);
             }
-            if cluster.is_none() || !watchdog.end_all(LEADER_CHANGED) {
-                clear_at = clock::now();
-            } else if clear_at.elapsed() >= LONG_CALL_END_MAX {
-                replication.change(hand_over_in_turn);
-                clear_at = clock::now();
+            if cluster.is_some() {
+                watchdog.end_all(LEADER_CHANGED);
             }
         }
     }

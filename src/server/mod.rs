@@ -17,6 +17,7 @@ use crate::{
         log_end, log_thread,
         mailbox::{Helper, RunOn},
         pacing::Pacing,
+        progress_monitor::ProgressMonitor,
         recover::{NodeState, Recovery},
         recovery_progress::RecoveryProgress,
         replication::Replication,
@@ -30,6 +31,7 @@ use crate::{
     os::{
         clock,
         idle_poll::IdlePoll,
+        logging,
         memory::MemoryThread,
         open_files,
         placement::{LOG_THREAD, NET_THREAD},
@@ -99,6 +101,7 @@ struct NetThread {
     runtime: Handle,
     stop: tokio::sync::oneshot::Sender<()>,
     thread: JoinHandle<()>,
+    monitor: ProgressMonitor,
 }
 
 impl Node {
@@ -163,6 +166,8 @@ impl Node {
             );
         }
         shared.executors.refresh(LEADING_MAX);
+        // Startup warnings are visible by the time the node reports that it is healthy.
+        logging::flush();
         let net = start_net(listeners, shared.clone(), &threads, duties.clone(), relays)?;
         let Addresses {
             volt: volt_address,
@@ -213,6 +218,7 @@ impl Node {
         let deadline = clock::now() + STOPPING_MAX;
         shared.router.stop();
         shared.cluster.iter().for_each(|cluster| cluster.stop());
+        drop(net.monitor);
         let _ = net.stop.send(());
         join(net.thread, deadline);
         threads.snapshots.stop(deadline);
@@ -297,9 +303,11 @@ fn recover(
     let state = recovery.run(&log, through_index)?;
     let member = directory.member.as_ref().map_or(FOUNDER, |identity| identity.member);
     let recent_bytes_max = if config.cluster.is_on() { RECENT_LOG_BYTES } else { 0 };
-    let name = config.cluster.name.clone();
-    let mut consensus =
-        Consensus::new(MemberConfig { member, name, recent_bytes_max, seed: clock::entropy() }, log)?;
+    let (name, election_timeout_ms) = (config.cluster.name.clone(), config.cluster.election_timeout_ms);
+    let mut consensus = Consensus::new(
+        MemberConfig { member, name, recent_bytes_max, election_timeout_ms, seed: clock::entropy() },
+        log,
+    )?;
     // The log has to be there before this member promises anything, so that its loss is noticed.
     let mut first = Actions::default();
     consensus.poll(&mut first);
@@ -486,7 +494,8 @@ fn start_executors(
             if net_core && number > 0 {
                 threads::keep_to(Processors::Others);
             }
-            Ok(mailbox.work(Duration::from_millis(limits::EXECUTOR_TICK_MS))?)
+            mailbox.work(Duration::from_millis(limits::EXECUTOR_TICK_MS));
+            Ok(())
         })
     };
     engines.into_iter().enumerate().map(start).collect()
@@ -553,6 +562,9 @@ fn start_net(
         (volt, kafka.with_context(|| listeners::taken(addresses.kafka, "listen.kafka"))?)
     };
     let handle = runtime.handle().clone();
+    let Shared { executors, watchdog, replication, .. } = &*shared;
+    let monitor =
+        ProgressMonitor::start(handle.clone(), executors.clone(), watchdog.clone(), replication.clone())?;
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let thread = spawn(NET_THREAD, move || {
         threads::short_slices();
@@ -599,7 +611,7 @@ fn start_net(
         runtime.shutdown_timeout(Duration::from_millis(200));
         Ok(())
     })?;
-    Ok(NetThread { runtime: handle, stop, thread })
+    Ok(NetThread { runtime: handle, stop, thread, monitor })
 }
 
 /// Ends when the calls that a node took before it stopped have their answers.

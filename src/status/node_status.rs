@@ -10,7 +10,7 @@ use crate::{
     backup::continuous::BackupStatus,
     export::facts::PartitionExportStatus,
     node::status_board::{RecoveryFacts, SnapshotFacts},
-    os::{clock, process, threads, usage},
+    os::{clock, logging, process, threads, usage},
     peers::report::ClusterReport,
     ports::port::{Port, Reason},
     security::SecurityStatus,
@@ -104,6 +104,8 @@ pub struct ProcessStatus {
     pub request_memory_rejections: u64,
     pub open_files: Option<u32>,
     pub open_files_max: u32,
+    /// Diagnostic lines that could not be written to stderr.
+    pub dropped_log_lines: u64,
 }
 
 /// What cannot be read is 0 or empty.
@@ -212,6 +214,7 @@ impl ProcessStatus {
             request_memory_rejections: shared.memory_pool.rejections(),
             open_files: process::open_files(),
             open_files_max: process::open_files_max(),
+            dropped_log_lines: logging::dropped_lines(),
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::{
     peers::cluster::Cluster,
 };
 use serde::Serialize;
+use tollgate_cluster::consensus::Outage;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct ServiceStatus {
@@ -14,6 +15,10 @@ pub struct ServiceStatus {
     pub uptime_s: u64,
     /// Calls are taken: it leads, or keeps up with a leader.
     pub is_ready: bool,
+    /// Why a decision requested from this node would not be made.
+    pub outage: Option<String>,
+    /// A stalled or starved component of this node.
+    pub progress_problem: Option<&'static str>,
     pub partitions: Vec<PartitionRole>,
     /// Why, while they are.
     pub writes_refused: Option<String>,
@@ -46,20 +51,46 @@ impl ServiceStatus {
         let refused = shared.router.writes_refused();
         let is_paused = shared.router.is_paused();
         let cluster = shared.cluster.as_deref();
-        let is_ready = cluster.is_none_or(Cluster::is_ready);
+        let (outage, progress_problem) =
+            shared.replication.read(|now| (now.outage(), now.progress_problem()));
+        let leads = shared.replication.leadership().tenure.is_some();
+        let outage = outage
+            .or((leads && refused.is_some()).then_some(Outage::WritesRejected))
+            .or(is_paused.then_some(Outage::Paused));
+        // Reads, and the commands that end these two states, must still be routed here.
+        let is_ready = matches!(outage, None | Some(Outage::WritesRejected | Outage::Paused))
+            && cluster.is_none_or(Cluster::is_ready);
         let long_calls = shared.watchdog.long_calls();
         let state = match is_ready {
             _ if shared.router.is_stopping() || cluster.is_some_and(Cluster::is_drained) => {
                 ServiceState::Stopping
             }
-            false if uptime_s < STARTING_MAX_S => ServiceState::Starting,
+            false if uptime_s < STARTING_MAX_S && progress_problem.is_none() => ServiceState::Starting,
             false => ServiceState::Degraded,
             true if refused.is_some() => ServiceState::Degraded,
             true if long_calls.iter().any(|call| call.cannot_be_ended) => ServiceState::Degraded,
+            true if progress_problem.is_some() || outage == Some(Outage::WritesRejected) => {
+                ServiceState::Degraded
+            }
             true if is_paused => ServiceState::Paused,
             true => ServiceState::Ok,
         };
         let writes_refused = refused.or_else(|| is_paused.then(|| "an operator paused it".to_string()));
-        ServiceStatus { state, uptime_s, is_ready, partitions, writes_refused, long_calls }
+        let outage = match outage {
+            Some(outage) => Some(outage.to_string()),
+            None if shared.router.is_stopping() => Some("this node is shutting down".to_string()),
+            None if !is_ready => Some("this node is not ready; see `tollgate cluster status`".to_string()),
+            None => None,
+        };
+        ServiceStatus {
+            state,
+            uptime_s,
+            is_ready,
+            outage,
+            progress_problem,
+            partitions,
+            writes_refused,
+            long_calls,
+        }
     }
 }

@@ -210,11 +210,11 @@ fn a_node_that_no_longer_leads_ends_its_long_call() {
 fn a_node_with_a_call_that_cannot_be_ended_lets_another_one_lead() {
     let (cluster, stuck) = hand_over_during("Hang");
     let other = &cluster.nodes[(stuck + 1) % 3];
-    let (term, back) =
-        (report(other).term, ["cluster", "transfer", &stuck.to_string(), "--http", &other.http.to_string()]);
-    // Whether the command counts that as a transfer does not matter.
-    let has_led = || other.command(&back).output().ok().filter(|_| report(other).term > term);
-    wait::until(has_led).expect("it is elected again");
+    let is_blocked = || report(&cluster.nodes[stuck]).nodes[0].view.warnings.concat().contains("is blocked");
+    wait::until(|| is_blocked().then_some(())).expect("the stall is reported");
+    let back = ["cluster", "transfer", &stuck.to_string(), "--http", &other.http.to_string()];
+    // It is either rejected as a successor or hands over again.
+    other.command(&back).output().unwrap();
     let count = || other.connect().call("CountEverywhere", &[]).ok().filter(|answer| answer.is_success());
     assert!(wait::until(count).is_some(), "{:#?}", report(other));
 }

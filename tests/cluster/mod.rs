@@ -9,6 +9,7 @@ mod failover;
 mod followers;
 mod forwarding;
 mod members;
+mod stalls;
 
 use crate::support::{Server, cluster::Cluster, line, wait};
 use tollgate::tools::audit::Audit;

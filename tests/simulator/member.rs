@@ -21,7 +21,7 @@ use tollgate::{
     wire::volt::system::SystemError,
 };
 use tollgate_cluster::{
-    consensus::{Actions, Consensus, GROUP, LogEvent, MemberConfig, Now},
+    consensus::{Actions, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, GROUP, LogEvent, MemberConfig, Now},
     disk::{Disk, FaultyDisk, Keep},
     log::{self, LogBatch, LogConfig, LogError, LogWriter},
 };
@@ -178,8 +178,13 @@ impl Member {
         let state = recovery.run(&log, log.committed_index());
         let mut state = state.unwrap_or_else(|e| panic!("member {} cannot recover: {e:#}", self.id));
         // So little that followers are often sent what has to be read back.
-        let config =
-            MemberConfig { member: self.id, name: self.name.clone(), recent_bytes_max: 4 << 10, seed };
+        let config = MemberConfig {
+            member: self.id,
+            name: self.name.clone(),
+            recent_bytes_max: 4 << 10,
+            election_timeout_ms: DEFAULT_ELECTION_TIMEOUT_MS,
+            seed,
+        };
         let mut consensus = Consensus::new(config, log).expect("the log is whole");
         state.snapshots.report(&mut consensus);
         let (to_compare, high_watermarks) = (Views::default(), Arc::new(HighWatermarks::new(PARTITIONS)));

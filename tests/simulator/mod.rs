@@ -66,6 +66,7 @@ fn run_cluster(members: usize, usual_seeds: u64) {
         ("not applied", sum(|report| report.not_applied)),
         ("repeated", sum(|report| report.repeated)),
         ("crashes", sum(|report| report.crashes)),
+        ("stalls", sum(|report| report.stalls)),
         ("disks lost", sum(|report| report.wiped)),
         ("snapshots fetched", sum(|report| report.fetched)),
     ];

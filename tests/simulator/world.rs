@@ -1,6 +1,7 @@
 //! The simulated world: one queue of events in virtual time, one generator of chance.
 
 mod incidents;
+mod stalls;
 
 use super::{
     faults::{Faults, chance},
@@ -40,6 +41,7 @@ pub(super) struct Report {
     pub(super) not_applied: u64,
     pub(super) unknown: u64,
     pub(super) crashes: u64,
+    pub(super) stalls: u64,
     pub(super) snapshots: u64,
     /// Damaged ones that were passed over.
     pub(super) refused: u64,
@@ -52,6 +54,7 @@ pub(super) struct Report {
 
 enum Event {
     Tick(usize),
+    CheckProgress,
     Deliver { to: usize, life: u32, from: u64, frame: Bytes },
     Fetch { member: usize, life: u32, offer: SnapshotOffer },
     Incident,
@@ -98,6 +101,7 @@ pub(super) struct World {
     hasher: rustc_hash::FxHasher,
     report: Report,
     ring: Arc<Ring>,
+    stalls: stalls::Stalls,
 }
 
 impl World {
@@ -115,6 +119,7 @@ impl World {
             queue: BTreeMap::new(),
             scheduled: 0,
             rng,
+            stalls: stalls::Stalls::default(),
             faults,
             chaos: true,
             members,
@@ -135,6 +140,7 @@ impl World {
     }
 
     fn prepare(&mut self) {
+        self.at(0, Event::CheckProgress);
         for member in 0..self.members.len() {
             self.restart(member);
             self.at(member as i64 * 1_000, Event::Tick(member));
@@ -212,12 +218,14 @@ impl World {
     }
 
     fn handle(&mut self, event: Event) {
-        let wait_us = self.held_until_us(&event) - self.now_us;
+        let wait_us =
+            self.held_until_us(&event).max(self.stalls.held_until_us(&event, self.now_us)) - self.now_us;
         if wait_us > 0 {
             return self.at(wait_us, event);
         }
         match event {
             Event::Tick(member) => self.tick(member),
+            Event::CheckProgress => self.check_progress(),
             Event::Deliver { to: member, life, .. }
             | Event::Log { member, life }
             | Event::Fetch { member, life, .. }
@@ -356,7 +364,8 @@ impl World {
     /// Lets a member do what it can, sends what it says, starts a log write if one is due, and takes its
     /// replies.
     fn pump(&mut self, member: usize) {
-        let is_behind = self.chaos && chance(&mut self.rng, self.faults.executor_lag);
+        let is_behind = self.stalls.blocks_calls(member, self.now_us)
+            || self.chaos && chance(&mut self.rng, self.faults.executor_lag);
         self.hear(member, is_behind);
         let actions = &mut self.members[member].up.as_mut().expect("it is up").actions;
         let (frames, fetch) = (std::mem::take(&mut actions.frames), actions.fetch.take());
@@ -365,7 +374,8 @@ impl World {
         let (life, up) = (self.members[member].life, self.members[member].up.as_mut().expect("it is up"));
         if !up.disk_busy && !up.actions.appends.is_empty() {
             up.disk_busy = true;
-            let disk_us = self.rng.random_range(1..=self.faults.disk_us * 2);
+            let disk_us =
+                self.rng.random_range(1..=self.faults.disk_us * 2) + self.stalls.sync_delay_us(self.now_us);
             self.at(disk_us, Event::Log { member, life });
         }
         self.replies(member);
@@ -505,7 +515,7 @@ impl World {
                 Target::Partition(self.ring.partition_of_int(key))
             }
         };
-        if self.members[member].at(self.now_us).is_none() {
+        if self.members[member].at(self.now_us).is_none() || self.stalls.blocks_calls(member, self.now_us) {
             self.clients[client].last = again;
             return;
         }
@@ -537,7 +547,8 @@ impl World {
             let (number, status, answer) = reply;
             let Member { paused_until_us, stalled_until_us, .. } = self.members[member];
             let asked_us = self.owed.remove(&(member, number)).unwrap_or(self.now_us);
-            let waited_us = self.now_us - asked_us.max(paused_until_us).max(stalled_until_us);
+            let waited_us = self.now_us
+                - asked_us.max(paused_until_us).max(stalled_until_us).max(self.stalls.end_us(member));
             assert!(waited_us <= ANSWER_US, "operation {number} was answered after {waited_us} us");
             let seen = self.history.get_mut(&number).expect("a reply to a call");
             let outcome = match (Status::from_code(status), answer) {

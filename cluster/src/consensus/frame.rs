@@ -30,8 +30,14 @@ pub struct Beat {
     pub committed_index: u64,
     /// It is fetching a snapshot.
     pub is_receiving: bool,
-    /// Its partitions are far behind its log.
+    /// Its partitions are far behind its log, or it is blocked.
     pub is_applying: bool,
+    /// One of its components is stalled, so calls would hang.
+    pub is_blocked: bool,
+    /// It leads but does not accept calls yet.
+    pub is_taking_over: bool,
+    /// The recent peak delay of each [`Component`](super::Component).
+    pub peak_delays_ms: Vec<u64>,
     /// Why it should not lead.
     pub impediment: Option<Impediment>,
     /// What its operators should know.
@@ -56,7 +62,7 @@ pub struct Pause {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Impediment {
-    /// Its log has not answered for half a second.
+    /// Its log has not answered for an election timeout.
     #[error("its disk stands still")]
     Disk,
     /// A majority agrees on another time.

@@ -6,18 +6,14 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Beat, ChangeRefusal, Consensus, Impediment, LogEvent, Now, TICK_MS, Tenure};
+use super::{Beat, ChangeRefusal, Component, Consensus, Impediment, LogEvent, Now, TICK_MS, Tenure};
 
-/// A disk stands still when the log has not answered for so long.
-const DISK_STALL_TICKS: u64 = 500 / TICK_MS;
-/// A tenure ends when entries wait and none is committed for so long: callers are owed an answer.
-const NO_QUORUM_TICKS: u64 = 2_000 / TICK_MS;
 /// Clocks may differ by so much.
 const CLOCK_OFFSET_MAX_US: u64 = 500_000;
 /// A beat that was held up looks like a clock that is behind, but not for so long.
 const CLOCK_OFF_TICKS: u64 = 500 / TICK_MS;
-/// A handover that fails holds up calls for an election timeout, so one is tried only so often.
-const HANDOVER_EVERY_TICKS: u64 = 3_000 / TICK_MS;
+/// A failed handover delays calls for one election timeout, so attempts are this many timeouts apart.
+const HANDOVER_EVERY_TIMEOUTS: u64 = 6;
 const CHANGES_KEPT: usize = 20;
 
 /// How this node came to lead. The times are milliseconds.
@@ -45,8 +41,10 @@ pub(super) struct LeadershipState {
     tenure: Option<Tenure>,
     tenure_term: Option<u64>,
     tenures: u64,
-    disk_wait_ticks: u64,
+    /// The latest one in which calls were accepted.
+    serving_tenure: Option<Tenure>,
     commit_wait_ticks: u64,
+    has_commit_timed_out: bool,
     clock_off_ticks: u64,
     is_drained: bool,
     is_short_of_space: bool,
@@ -61,32 +59,28 @@ pub(super) struct LeadershipState {
 }
 
 impl LeadershipState {
-    pub(super) fn impediment(&self) -> Option<Impediment> {
-        let all = [
-            (self.clock_off_ticks >= CLOCK_OFF_TICKS, Impediment::Clock),
-            (self.disk_wait_ticks >= DISK_STALL_TICKS, Impediment::Disk),
-            (self.is_drained, Impediment::Drain),
-            (self.is_short_of_space, Impediment::Space),
-        ];
-        all.into_iter().find_map(|(is_there, impediment)| is_there.then_some(impediment))
-    }
-
-    /// Whether the disk has stood still for so long that no more is taken for it. Until then a leader that
-    /// handed over still learns what became of its last entries.
-    pub(super) fn is_disk_lost(&self) -> bool {
-        self.disk_wait_ticks >= 4 * DISK_STALL_TICKS
-    }
-
-    pub(super) fn disk_answered(&mut self) {
-        self.disk_wait_ticks = 0;
-    }
-
     pub(super) fn log_advanced(&mut self) {
         self.commit_wait_ticks = 0;
+        self.has_commit_timed_out = false;
     }
 }
 
 impl Consensus {
+    pub(super) fn impediment(&self) -> Option<Impediment> {
+        let state = &self.leadership;
+        let all = [
+            (state.clock_off_ticks >= CLOCK_OFF_TICKS, Impediment::Clock),
+            (state.is_drained, Impediment::Drain),
+            (state.is_short_of_space, Impediment::Space),
+            (self.exceeds_limit(Component::Log), Impediment::Disk),
+        ];
+        all.into_iter().find_map(|(is_there, impediment)| is_there.then_some(impediment))
+    }
+
+    pub(super) fn is_taking_over(&self) -> bool {
+        self.tenure().is_some_and(|tenure| self.leadership.serving_tenure != Some(tenure))
+    }
+
     /// The tenure, while this node may run calls.
     #[must_use]
     pub fn tenure(&self) -> Option<Tenure> {
@@ -127,23 +121,32 @@ impl Consensus {
         if !self.replica.is_leader() {
             return Err(ChangeRefusal::NotLeader);
         }
+        let is_eligible =
+            |member, beat: &Beat| wanted.is_none_or(|wanted| wanted == member) && beat.impediment.is_none();
+        self.best_follower(is_eligible).ok_or(ChangeRefusal::NoSuccessor)
+    }
+
+    /// Returns the eligible voter that could take over immediately, preferring one without problems.
+    pub(super) fn best_follower(&self, is_eligible: impl Fn(u64, &Beat) -> bool) -> Option<u64> {
         // A disk that stands still with this one's, as on shared storage, is no better.
-        let is_stalled = self.leadership.impediment() == Some(Impediment::Disk);
+        let is_stalled = self.exceeds_limit(Component::Log);
         let needed_index = if is_stalled { self.replica.durable_index() + 1 } else { 0 };
+        let beat = |member: u64| &self.peers[&member].beat;
         let able = self.replica.peers().into_iter().filter(|peer| {
-            wanted.is_none_or(|wanted| wanted == peer.member)
-                && self.replica.members().voters.contains(&peer.member)
+            self.replica.members().voters.contains(&peer.member)
                 && self.is_alive(peer.member)
-                && matches!(self.peers[&peer.member].beat, Beat { impediment: None, is_applying: false, .. })
+                && !beat(peer.member).is_applying
+                && is_eligible(peer.member, beat(peer.member))
                 && peer.matched >= self.commits.oldest().max(needed_index)
         });
-        able.max_by_key(|peer| peer.matched).map(|peer| peer.member).ok_or(ChangeRefusal::NoSuccessor)
+        let health = |beat: &Beat| (beat.impediment.is_none(), beat.warnings.is_empty());
+        able.max_by_key(|peer| (health(beat(peer.member)), peer.matched)).map(|peer| peer.member)
     }
 
     /// Ends the tenure and has that member take over. If it does not, another tenure begins here.
     pub fn hand_over(&mut self, successor: u64) {
         if self.replica.is_leader() {
-            self.leadership.next_handover_tick = self.ticks + HANDOVER_EVERY_TICKS;
+            self.leadership.next_handover_tick = self.ticks + HANDOVER_EVERY_TIMEOUTS * self.election_ticks;
             self.leadership.tenure_term = None;
             self.replica.transfer_leader(successor);
         }
@@ -165,7 +168,10 @@ impl Consensus {
     fn fill_vacancy(&mut self) {
         let Some((term, since)) = self.leadership.vacancy else { return };
         let waited = (self.ticks - since) as usize;
-        if term != self.replica.term() || self.replica.leader().is_some() || waited > super::ELECTION_TICKS {
+        if term != self.replica.term()
+            || self.replica.leader().is_some()
+            || waited > self.election_ticks as usize
+        {
             self.leadership.vacancy = None;
             return;
         }
@@ -184,26 +190,39 @@ impl Consensus {
             && !replica.is_sole_voter()
             && replica.handed_out_index() < replica.last_index();
         count(&mut state.commit_wait_ticks, waits_for_quorum);
-        count(&mut state.disk_wait_ticks, replica.waits_for_disk());
         count(&mut state.clock_off_ticks, is_clock_off);
-        if state.commit_wait_ticks == NO_QUORUM_TICKS {
-            tracing::warn!(
-                own_disk_waits_ms = state.disk_wait_ticks * TICK_MS,
-                "no majority has synced an entry for {} ms: calls are refused until one has",
-                NO_QUORUM_TICKS * TICK_MS
-            );
-        }
+        self.watch_commits();
         self.fill_vacancy();
         if self.replica.is_leader() && !self.replica.members().has_voter(self.replica.member()) {
             self.replica.forget_leader();
         }
-        if self.leadership.impediment().is_some()
-            && self.ticks >= self.leadership.next_handover_tick
-            && let Ok(successor) = self.successor(None)
+        let wants_to_leave = self.impediment().is_some_and(|impediment| impediment != Impediment::Disk);
+        let any_successor = || wants_to_leave.then(|| self.successor(None).ok()).flatten();
+        if self.ticks >= self.leadership.next_handover_tick
+            && let Some(successor) = self.healthier_successor().or_else(any_successor)
         {
             // The successor is to know why.
             self.send_beat();
             self.hand_over(successor);
+        }
+    }
+
+    /// Stops accepting calls when nothing commits, and steps down if the followers are not the cause.
+    fn watch_commits(&mut self) {
+        let waited_ms = self.leadership.commit_wait_ticks * TICK_MS;
+        let has_timed_out = waited_ms >= self.commit_timeout_ms();
+        if !std::mem::replace(&mut self.leadership.has_commit_timed_out, has_timed_out) && has_timed_out {
+            tracing::warn!(
+                own_disk_waits_ms = self.progress.delay_ms(Component::Log),
+                "no majority has synced an entry for {waited_ms} ms: calls are refused until one has"
+            );
+        }
+        // Heartbeats arrive but entries do not, so no follower could catch up for a handover.
+        if waited_ms > 0
+            && waited_ms.is_multiple_of(self.stall_timeout_max_ms())
+            && self.has_healthy_quorum_of_followers()
+        {
+            self.replica.forget_leader();
         }
     }
 
@@ -254,7 +273,8 @@ impl Consensus {
         self.replica.is_leader()
             && !self.replica.is_transferring()
             && self.replica.members().has_voter(self.replica.member())
-            && self.leadership.commit_wait_ticks < NO_QUORUM_TICKS
+            && !self.leadership.has_commit_timed_out
+            && !self.is_stalled(Component::Peers)
             && self.leadership.clock_off_ticks < CLOCK_OFF_TICKS
     }
 
@@ -279,6 +299,8 @@ impl Consensus {
 
     /// The node has begun to take calls.
     pub fn note_serving(&mut self) {
+        self.leadership.serving_tenure = self.tenure();
+        self.send_beat();
         self.note_step(|change| &mut change.serving_ms);
         let (state, term) = (&mut self.leadership, self.replica.term());
         state.changes.extend(state.change.take().map(|(change, _)| LeaderChange { term, ..change }));
@@ -288,8 +310,10 @@ impl Consensus {
     }
 
     pub(super) fn note_handover(&mut self, from: u64) {
-        let impediment = self.peers.get(&from).and_then(|peer| peer.beat.impediment);
-        let why = impediment.map_or(String::new(), |impediment| format!(": {impediment}"));
+        let cause =
+            |beat: &Beat| beat.impediment.map(|it| it.to_string()).or_else(|| beat.progress_problem());
+        let why = self.peers.get(&from).and_then(|peer| cause(&peer.beat));
+        let why = why.map_or(String::new(), |why| format!(": {why}"));
         self.begin_change(format!("{} handed over{why}", self.name_of(from)), 0);
     }
 

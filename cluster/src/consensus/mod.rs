@@ -8,6 +8,7 @@
 //! node leads and when it gives way; `members`, who joins and leaves; `snapshots`, how far the log is kept;
 //! `digests`, whether the copies are equal; `pause`, whether writes are paused; `scrub`, whether deleted rows
 //! have left the files; `copy`, how old a follower's rows are; `view`, all of it for others to look at.
+//! `progress` detects stalled and slow components.
 //!
 //! It never knows: addresses, what an entry means, threads, clocks.
 
@@ -18,6 +19,7 @@ mod leadership;
 mod members;
 mod pause;
 mod peer;
+mod progress;
 mod scrub;
 mod snapshots;
 mod view;
@@ -39,7 +41,7 @@ pub use copy::CopyAge;
 pub use frame::{Beat, Digest, Frame, FrameError, Impediment, Pause};
 pub use leadership::LeaderChange;
 pub use members::{ChangeRefusal, check_removal};
-pub use peer::SILENT_TICKS;
+pub use progress::{Component, Outage, PROGRESS_CHECK_MS};
 pub use scrub::{Scrub, ScrubDebtor};
 pub use view::{ClusterView, MemberView, Role};
 
@@ -51,8 +53,8 @@ pub const FOUNDER: u64 = 1;
 /// How often [`Consensus::tick`] is to be called.
 pub const TICK_MS: u64 = 25;
 const BEAT_TICKS: u64 = 4;
-/// Silence ends in an election after half a second to a second.
-const ELECTION_TICKS: usize = 20;
+/// The default of [`MemberConfig::election_timeout_ms`].
+pub const DEFAULT_ELECTION_TIMEOUT_MS: u64 = 500;
 
 /// A time in which this node may run calls. One term can have several: a handover that fails ends one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -151,6 +153,8 @@ pub struct MemberConfig {
     pub name: String,
     /// Bytes of applied entries that stay in memory for followers.
     pub recent_bytes_max: usize,
+    /// A follower starts an election after one to two times this long without a leader.
+    pub election_timeout_ms: u64,
     /// Decides election timeouts.
     pub seed: u64,
 }
@@ -165,6 +169,8 @@ pub struct Consensus {
     /// earlier of the two times.
     agreement: Option<Now>,
     ticks: u64,
+    election_ticks: u64,
+    progress: progress::Progress,
     peers: BTreeMap<u64, Peer>,
     frames: Vec<(u64, Frame)>,
     /// Recovery has applied the entries up to here.
@@ -188,8 +194,9 @@ impl Consensus {
     /// Starts from what the log holds. The partitions have every entry up to its committed index already.
     pub fn new(config: MemberConfig, log: RecoveredGroup) -> Result<Consensus, StartError> {
         let voters = if config.member == FOUNDER { vec![FOUNDER] } else { Vec::new() };
+        let election_ticks = config.election_timeout_ms.div_ceil(TICK_MS);
         let settings = GroupConfig {
-            election_tick: ELECTION_TICKS,
+            election_tick: election_ticks as usize,
             heartbeat_tick: BEAT_TICKS as usize,
             // The rows have changed by then: whoever sends too much is refused at the door.
             uncommitted_bytes_max: u64::MAX,
@@ -210,6 +217,8 @@ impl Consensus {
             now: Now::default(),
             agreement: None,
             ticks: 0,
+            election_ticks,
+            progress: progress::Progress::default(),
             peers: BTreeMap::new(),
             frames: Vec::new(),
             recovered_index,
@@ -228,7 +237,15 @@ impl Consensus {
 
     /// The transport knows a node of this cluster: from now on it is sent beats, and heard.
     pub fn introduce(&mut self, member: u64, name: &str) {
-        name.clone_into(&mut self.peers.entry(member).or_default().name);
+        let peer = self.peers.entry(member).or_default();
+        name.clone_into(&mut peer.name);
+        peer.timeout_ticks = self.election_ticks;
+    }
+
+    /// Returns the configured election timeout, rounded up to whole ticks.
+    #[must_use]
+    pub fn election_timeout_ms(&self) -> u64 {
+        self.election_ticks * TICK_MS
     }
 
     /// The transport has given up a node that is no member.
@@ -242,6 +259,7 @@ impl Consensus {
             self.note_beat(from, beat);
         }
         let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
+        let is_silent = peer.has_timed_out(self.ticks);
         match frame {
             Frame::Beat(beat) => {
                 self.pause = self.pause.max(beat.pause);
@@ -259,8 +277,11 @@ impl Consensus {
             Frame::Digest(digest) => self.compare(from, digest)?,
             Frame::Raft(message) if message.from() != from => {}
             Frame::Raft(message) if message.snapshot().is_some() => self.take_offer(message)?,
+            // A leader whose peer thread is stuck sends no beats and receives nothing, but its other threads
+            // still send these. They must not prevent an election.
+            Frame::Raft(message) if message.asserts_leadership() && is_silent => {}
             // They would pile up in memory; the leader sends them again.
-            Frame::Raft(message) if message.is_append() && self.leadership.is_disk_lost() => {}
+            Frame::Raft(message) if message.is_append() && self.is_stalled(Component::Log) => {}
             Frame::Raft(message) => self.step(message)?,
         }
         Ok(())
@@ -282,7 +303,7 @@ impl Consensus {
 
     /// The log has made the append with this ready number durable, and all before it.
     pub fn persisted(&mut self, ready_number: u64) {
-        self.leadership.disk_answered();
+        self.progress.log_written();
         self.replica.persisted(ready_number);
     }
 
@@ -290,6 +311,7 @@ impl Consensus {
     pub fn tick(&mut self) {
         self.ticks += 1;
         self.replica.tick();
+        self.tick_progress();
         self.watch_leadership();
         self.watch_offers();
         if self.ticks.is_multiple_of(BEAT_TICKS) {
@@ -319,15 +341,19 @@ impl Consensus {
     }
 
     fn beat(&self) -> Beat {
+        let problem = self.progress_problem().map(str::to_owned);
         Beat {
             wall_us: self.now.wall_us,
             committed_index: self.replica.committed_index(),
             is_receiving: self.snapshots.is_receiving(),
-            is_applying: self.is_applying,
+            is_applying: self.is_applying || self.is_blocked(),
+            is_blocked: self.is_blocked(),
+            is_taking_over: self.is_taking_over(),
+            peak_delays_ms: self.progress.peak_delays_ms(),
             pause: self.pause,
             scrub: self.scrub,
-            warnings: self.warnings.values().cloned().collect(),
-            impediment: self.leadership.impediment(),
+            warnings: problem.into_iter().chain(self.warnings.values().cloned()).collect(),
+            impediment: self.impediment(),
             members: self.tenure().map_or(Vec::new(), |_| self.replica.members().all()),
         }
     }

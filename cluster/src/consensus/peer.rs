@@ -2,9 +2,6 @@
 
 use super::frame::Beat;
 
-/// A member that has sent no beat for so many ticks is silent: a little less than an election takes.
-pub const SILENT_TICKS: u64 = 20;
-
 /// Another node of the cluster, or one that asks to join.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Peer {
@@ -13,6 +10,8 @@ pub(super) struct Peer {
     pub(super) commits: RecentCommits,
     /// The tick of its last beat.
     pub(super) heard_at: Option<u64>,
+    /// It counts as silent after this many ticks without a beat.
+    pub(super) timeout_ticks: u64,
     /// How far its clock is ahead of ours.
     pub(super) clock_offset_us: i64,
     /// Nobody listens at its address.
@@ -33,8 +32,13 @@ impl Peer {
         (self.beat, self.heard_at, self.is_gone) = (beat, Some(tick), false);
     }
 
+    /// Returns whether it has sent beats and then stopped.
+    pub(super) fn has_timed_out(&self, tick: u64) -> bool {
+        self.heard_at.is_some_and(|heard_at| tick - heard_at >= self.timeout_ticks)
+    }
+
     pub(super) fn is_alive(&self, tick: u64) -> bool {
-        !self.is_gone && self.heard_at.is_some_and(|heard_at| tick - heard_at < SILENT_TICKS)
+        !self.is_gone && self.heard_at.is_some() && !self.has_timed_out(tick)
     }
 }
 

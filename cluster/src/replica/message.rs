@@ -72,6 +72,11 @@ impl RaftMessage {
         self.0.msg_type == MessageType::MsgAppend
     }
 
+    /// Returns whether it is a leader's heartbeat or append, which restart the receiver's election timer.
+    pub(crate) fn asserts_leadership(&self) -> bool {
+        self.is_append() || self.0.msg_type == MessageType::MsgHeartbeat
+    }
+
     pub(crate) fn entry_bytes(&self) -> usize {
         self.0.entries.iter().map(|entry| entry.data.len()).sum()
     }

@@ -4,6 +4,7 @@
 //! what may leave: whoever carries out the outbox needs no knowledge of raft, only to append in order and to
 //! answer with `persisted`. It never looks into a block.
 
+mod backoff;
 mod config;
 mod fields;
 mod message;
@@ -74,6 +75,7 @@ pub struct Replica {
     member: u64,
     node: RawNode<LogView>,
     timeouts: ElectionTimeouts,
+    backoff: backoff::ElectionBackoff,
     outstanding: Outstanding,
     /// Released by `persisted`, to go out with the next poll.
     released: Unpersisted,
@@ -309,6 +311,7 @@ impl Replica {
 
     /// One tick of the group's logical clock has passed.
     pub fn tick(&mut self) {
+        self.back_off_election_timer();
         self.node.tick();
         self.after_step();
     }

@@ -134,6 +134,7 @@ impl Replica {
             member: config.member,
             node,
             timeouts: ElectionTimeouts::new(config.election_tick, seed),
+            backoff: Default::default(),
             outstanding: Outstanding::default(),
             released: Unpersisted::default(),
             new_start: begin.new_start,

@@ -113,7 +113,7 @@ impl Demo {
             return cluster::ClusterDemo { nodes, rate, cards, data_dir, seconds, ports, chaos, json }.run();
         }
         // The table shows that an export waits.
-        start_logging("warn,tollgate::export::facts=error");
+        start_logging("warn,tollgate::export::facts=error")?;
         let stop = Stop::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;

@@ -30,6 +30,11 @@ impl ServerAddress {
         self.port.unwrap_or(default)
     }
 
+    /// Returns the same host with another port.
+    pub fn with_port(&self, port: u16) -> ServerAddress {
+        ServerAddress { host: self.host.clone(), port: Some(port) }
+    }
+
     /// The same host, with this port where none was given.
     pub fn with_default_port(&self, default: u16) -> ServerAddress {
         ServerAddress { host: self.host.clone(), port: Some(self.port_or(default)) }

@@ -16,7 +16,7 @@ use axum::{
 };
 use serde::Deserialize;
 use std::{sync::Arc, time::Duration};
-use tollgate_cluster::consensus::{ChangeRefusal, SILENT_TICKS, TICK_MS};
+use tollgate_cluster::consensus::{ChangeRefusal, Consensus, TICK_MS};
 
 type Answer = Result<Json<ClusterReport>, ApiError>;
 
@@ -59,7 +59,8 @@ async fn remove(shared: State<Arc<Shared>>, body: Body) -> Answer {
     let member = named_member(&*cluster(&shared)?, body).await?;
     let member = member.ok_or_else(|| ApiError::parameter("node", "name the node that is to leave"))?;
     // A node that has just fallen silent still counts as alive, and no removal can be undone without it.
-    tokio::time::sleep(Duration::from_millis((SILENT_TICKS + 2) * TICK_MS)).await;
+    let timeout_ms = shared.replication.read(Consensus::election_timeout_ms);
+    tokio::time::sleep(Duration::from_millis(timeout_ms + 2 * TICK_MS)).await;
     shared.replication.change(|consensus| consensus.remove(member))?;
     show(shared).await
 }

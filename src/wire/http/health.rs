@@ -1,5 +1,5 @@
-//! `GET /api/v1/health`: whether this node can do its work. 200 when it leads or keeps up with a leader and
-//! is not drained, else 503.
+//! `GET /api/v1/health`: whether this node can do its work. 200 when it leads or keeps up with a leader,
+//! the leader is serving and this node is not drained, else 503.
 
 use crate::{
     node::{recovery_progress::RecoveryProgress, status_board::PartitionRole, watchdog::LongCall},
@@ -17,6 +17,12 @@ use tollgate_procedures::rules::answer::iso;
 #[derive(Serialize)]
 pub(super) struct Health {
     status: ServiceState,
+    /// Whether decisions are being made for this node's clients.
+    deciding: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outage: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    progress_problem: Option<&'static str>,
     #[serde(flatten)]
     time: Time,
     version: &'static str,
@@ -60,6 +66,9 @@ pub(super) async fn show(State(shared): State<Arc<Shared>>) -> (StatusCode, Json
     let serves = service.is_ready && service.state != ServiceState::Stopping;
     let health = Health {
         status: service.state,
+        deciding: service.outage.is_none(),
+        outage: service.outage,
+        progress_problem: service.progress_problem,
         time: Time::now(),
         version: env!("CARGO_PKG_VERSION"),
         uptime_s: service.uptime_s,
@@ -77,6 +86,9 @@ pub(super) async fn show_recovering(
     let (applied_bytes, total_bytes) = progress.bytes();
     let health = Health {
         status: ServiceState::Recovering,
+        deciding: false,
+        outage: Some("this node is recovering its data".to_string()),
+        progress_problem: None,
         time: Time::now(),
         version: env!("CARGO_PKG_VERSION"),
         uptime_s: progress.started.elapsed().as_secs(),

@@ -83,7 +83,7 @@ const KAFKA_WINDOW: u32 = 10_000;
 
 impl PaymentsDemo {
     pub(super) fn run(self, registry: Registry) -> Result<ExitCode> {
-        start_logging("warn");
+        start_logging("warn")?;
         let stop = Stop::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;

@@ -54,6 +54,10 @@ fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
         spans.sample(&[("outcome", "sent")], traces.sent);
         spans.sample(&[("outcome", "dropped")], traces.dropped);
     }
+    out.gauge("tollgate_deciding", "1 while decisions are being made for this node's clients.")
+        .value(u8::from(status.service.outage.is_none()));
+    out.counter("tollgate_stderr_dropped_lines_total", "Log lines that could not be written to stderr.")
+        .value(status.process.dropped_log_lines);
     limits(&mut out, &status.ports);
     security(&mut out, &status.security);
     out.gauge("tollgate_writes_refused", "1 while writes are refused to save memory or disk.")

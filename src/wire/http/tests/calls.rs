@@ -113,6 +113,7 @@ fn refused_writes_are_told_to_come_back() {
     let health = server.get("/api/v1/health");
     assert_eq!((health.status, health.json()["status"].as_str()), (200, Some("degraded")));
     assert_eq!(health.json()["writes_refused"], "disk: full");
+    assert_eq!(health.json()["deciding"], false);
     router.refuse_writes(None);
     assert_eq!(server.call("Pay", "[1, 1]").scalar(), 11);
 }

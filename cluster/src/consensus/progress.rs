@@ -1,0 +1,293 @@
+//! Progress tracking: replaces a leader that cannot serve, whichever of its components is at fault.
+//!
+//! Every member measures one delay per [`Component`] and sends the recent peaks with its beats. A leader
+//! transfers leadership when a delay exceeds its limit and a follower has recently done at least twice as
+//! well. The comparison keeps leadership stable when all nodes are slow or the workload is the cause.
+//!
+//! A busy component has no delay as long as it completes any work. Stalls are counted in ticks and checks,
+//! so pausing the whole process is not attributed to one of its threads.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::{Beat, Consensus, Impediment, TICK_MS};
+
+/// Interval between calls of [`Consensus::check_progress`].
+pub const PROGRESS_CHECK_MS: u64 = 250;
+/// Lower bound of the stall timeout. It is several times the tick interval of an idle executor.
+const STALL_TIMEOUT_MIN_MS: u64 = 2_000;
+/// After this many stall timeouts, a follower's earlier delays no longer disqualify it.
+const STALL_TIMEOUTS_MAX: u64 = 5;
+/// A process that loses this many milliseconds per second, in each of the last seconds, is starved of CPU.
+const STARVED_MS: u64 = 250;
+const STARVED_SECONDS: usize = 4;
+/// Lifetime of a peak delay.
+const PEAK_TICKS: u64 = 30_000 / TICK_MS;
+/// Lifetime of a peak that exceeded its limit on the leader: it may recur only under a leader's load.
+const LEADER_PEAK_TICKS: u64 = 600_000 / TICK_MS;
+
+/// A part of a node that requests depend on. The order is that of [`Beat::peak_delays_ms`]: only append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Component {
+    /// The thread that serves the client ports.
+    Network,
+    /// Any executor.
+    Executor,
+    /// Any partition that is held by a call that ignores cancellation.
+    Partition,
+    /// The thread that ticks the consensus and receives frames.
+    Peers,
+    /// The write-ahead log's thread and disk.
+    Log,
+    /// The operating system's scheduler. Its delay is the time lost per second.
+    Scheduler,
+}
+
+impl Component {
+    const ALL: [Component; 6] =
+        [Self::Network, Self::Executor, Self::Partition, Self::Peers, Self::Log, Self::Scheduler];
+
+    fn problem(self) -> &'static str {
+        match self {
+            Self::Network => "its network thread is stalled",
+            Self::Executor => "one of its executors is stalled",
+            Self::Partition => "one of its partitions is blocked by a call that cannot be canceled",
+            Self::Peers => "its peer thread is stalled",
+            Self::Log => "its write-ahead log is stalled",
+            Self::Scheduler => "its process is starved of CPU time",
+        }
+    }
+}
+
+/// The reason why no decisions are being made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outage {
+    /// This node hears no leader.
+    #[error("there is no leader; a quorum of the voters must be running and connected")]
+    NoLeader,
+    /// The leader is taking over or handing over, or cannot commit.
+    #[error(
+        "the leader is not accepting calls; if this persists, check the disks, clocks and network of a quorum"
+    )]
+    NotServing,
+    /// A component that calls depend on is stalled on the leader.
+    #[error("the leader is stalled and no other node has taken over; if this persists, restart it")]
+    Stalled,
+    /// The leader has reached a memory or disk limit.
+    #[error("the leader rejects writes at its memory or disk limit; free space or raise the limit")]
+    WritesRejected,
+    /// An operator paused writes.
+    #[error("an operator paused writes; run `tollgate call @Resume`")]
+    Paused,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Peak {
+    delay_ms: u64,
+    expires_at_tick: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The time without progress of each source passed to [`Consensus::check_progress`].
+    sources: Vec<(Component, u64)>,
+    tick_at_last_check: u64,
+    /// Monotonic time and tick at the start of the current second.
+    second_start: Option<(u64, u64)>,
+    /// Time lost in each of the last seconds, newest first.
+    lost_ms: [u64; STARVED_SECONDS],
+    log_wait_ms: u64,
+    /// Durations of the last two log writes.
+    log_write_ms: [u64; 2],
+    peaks: [Peak; Component::ALL.len()],
+    logged_problem: Option<&'static str>,
+}
+
+impl Progress {
+    pub(super) fn delay_ms(&self, component: Component) -> u64 {
+        let sources = self.sources.iter().filter(|source| source.0 == component);
+        match component {
+            Component::Log => self.log_wait_ms,
+            Component::Scheduler => self.lost_ms.into_iter().min().unwrap_or(0),
+            _ => sources.map(|source| source.1).max().unwrap_or(0),
+        }
+    }
+
+    pub(super) fn log_written(&mut self) {
+        self.log_write_ms = [self.log_write_ms[1], std::mem::take(&mut self.log_wait_ms)];
+    }
+
+    pub(super) fn peak_delays_ms(&self) -> Vec<u64> {
+        self.peaks.iter().map(|peak| peak.delay_ms).collect()
+    }
+
+    /// Measures how far ticks fall behind the monotonic clock.
+    fn measure_scheduler(&mut self, now_us: u64, tick: u64) {
+        let (start_us, start_tick) = *self.second_start.get_or_insert((now_us, tick));
+        let elapsed_ms = now_us.saturating_sub(start_us) / 1_000;
+        if elapsed_ms >= 1_000 {
+            self.lost_ms.rotate_right(1);
+            self.lost_ms[0] = elapsed_ms.saturating_sub((tick - start_tick) * TICK_MS) * 1_000 / elapsed_ms;
+            self.second_start = Some((now_us, tick));
+        }
+    }
+}
+
+impl Beat {
+    /// Returns the sender's [`Consensus::progress_problem`], which travels as a warning.
+    pub(super) fn progress_problem(&self) -> Option<String> {
+        let is_problem = |warning: &&String| Component::ALL.iter().any(|it| it.problem() == warning.as_str());
+        self.warnings.iter().find(is_problem).cloned()
+    }
+
+    fn peak_ms(&self, component: Component) -> u64 {
+        self.peak_delays_ms.get(component as usize).copied().unwrap_or(0)
+    }
+}
+
+impl Consensus {
+    /// Records whether each source has made progress since the previous check. Call it every
+    /// [`PROGRESS_CHECK_MS`] with the sources in the same order, from a thread that is none of them.
+    /// The log, the peer thread and the scheduler are measured internally.
+    pub fn check_progress(&mut self, sources: &[(Component, bool)]) {
+        // A standalone node never ticks.
+        let is_standalone = self.ticks == 0;
+        if is_standalone {
+            self.count_log_wait(PROGRESS_CHECK_MS);
+        }
+        let has_ticked = std::mem::replace(&mut self.progress.tick_at_last_check, self.ticks) != self.ticks;
+        let peers = [(Component::Peers, has_ticked || is_standalone)];
+        self.progress.sources.resize(sources.len() + 1, (Component::Peers, 0));
+        for (known, &(component, has_progressed)) in
+            self.progress.sources.iter_mut().zip(peers.iter().chain(sources))
+        {
+            *known = (component, if has_progressed { 0 } else { known.1 + PROGRESS_CHECK_MS });
+        }
+        let problem = self.progress_problem();
+        match (std::mem::replace(&mut self.progress.logged_problem, problem), problem) {
+            (before, Some(now)) if before != problem => tracing::warn!("this node is degraded: {now}"),
+            (Some(_), None) => tracing::info!("this node is making normal progress again"),
+            _ => {}
+        }
+    }
+
+    fn count_log_wait(&mut self, elapsed_ms: u64) {
+        let waited_ms = self.progress.log_wait_ms + elapsed_ms;
+        self.progress.log_wait_ms = if self.replica.waits_for_disk() { waited_ms } else { 0 };
+    }
+
+    /// Updates the delays that are measured in ticks, and all peaks.
+    pub(super) fn tick_progress(&mut self) {
+        self.count_log_wait(TICK_MS);
+        self.progress.measure_scheduler(self.now.steady_us, self.ticks);
+        for component in Component::ALL {
+            let delay_ms = match component {
+                // Reported early, so that a leader knows about starved followers before it acts.
+                Component::Scheduler => self.progress.lost_ms[0].min(self.progress.lost_ms[1]),
+                _ => self.progress.delay_ms(component),
+            };
+            let failed_as_leader = self.replica.is_leader() && self.exceeds_limit(component);
+            let lifetime = if failed_as_leader { LEADER_PEAK_TICKS } else { PEAK_TICKS };
+            let peak = &mut self.progress.peaks[component as usize];
+            if self.ticks >= peak.expires_at_tick {
+                peak.delay_ms = 0;
+            }
+            if 2 * delay_ms >= peak.delay_ms {
+                peak.delay_ms = peak.delay_ms.max(delay_ms);
+                peak.expires_at_tick = peak.expires_at_tick.max(self.ticks + lifetime);
+            }
+        }
+    }
+
+    fn stall_timeout_ms(&self) -> u64 {
+        STALL_TIMEOUT_MIN_MS.max(4 * self.election_timeout_ms())
+    }
+
+    pub(super) fn stall_timeout_max_ms(&self) -> u64 {
+        STALL_TIMEOUTS_MAX * self.stall_timeout_ms()
+    }
+
+    /// Returns how long to wait for a log write or a commit: longer on a disk that is consistently slow.
+    pub(super) fn commit_timeout_ms(&self) -> u64 {
+        let [previous_ms, last_ms] = self.progress.log_write_ms;
+        (3 * previous_ms.min(last_ms)).clamp(self.stall_timeout_ms(), self.stall_timeout_max_ms())
+    }
+
+    /// Returns whether the component's delay is a reason to look for a better leader.
+    pub(super) fn exceeds_limit(&self, component: Component) -> bool {
+        let limit_ms = match component {
+            Component::Log => self.election_timeout_ms(),
+            Component::Scheduler => STARVED_MS,
+            _ => self.stall_timeout_ms(),
+        };
+        self.progress.delay_ms(component) >= limit_ms
+    }
+
+    pub(super) fn is_stalled(&self, component: Component) -> bool {
+        match component {
+            Component::Log => self.progress.log_wait_ms >= self.commit_timeout_ms(),
+            Component::Scheduler => false,
+            _ => self.exceeds_limit(component),
+        }
+    }
+
+    /// Returns whether calls would hang on this node. A quorum can commit without the leader's log.
+    pub(super) fn is_blocked(&self) -> bool {
+        let is_needed = |component| component != Component::Log || self.replica.is_sole_voter();
+        Component::ALL.into_iter().any(|component| is_needed(component) && self.is_stalled(component))
+    }
+
+    /// Describes this node's stalled or starved component, if it has one.
+    #[must_use]
+    pub fn progress_problem(&self) -> Option<&'static str> {
+        let stalled = Component::ALL.into_iter().find(|&component| self.is_stalled(component));
+        let starved = self.exceeds_limit(Component::Scheduler).then_some(Component::Scheduler);
+        stalled.or(starved).map(Component::problem)
+    }
+
+    /// Returns a follower that is clearly better in a component that exceeds its limit here.
+    pub(super) fn healthier_successor(&self) -> Option<u64> {
+        let own_log_ms = self.progress.peaks[Component::Log as usize].delay_ms;
+        let successor_for = |component| {
+            let delay_ms = self.progress.delay_ms(component);
+            self.best_follower(|_, beat| {
+                let is_better =
+                    beat.peak_ms(component) <= delay_ms / 2 || delay_ms >= self.stall_timeout_max_ms();
+                // Even a full or drained node serves more than a blocked one.
+                let is_eligible =
+                    beat.impediment.is_none_or(|it| it != Impediment::Clock && self.is_blocked());
+                let would_hand_back = component == Component::Scheduler
+                    && beat.peak_ms(Component::Log) >= self.election_timeout_ms().max(2 * own_log_ms);
+                is_better && is_eligible && !would_hand_back
+            })
+        };
+        Component::ALL.into_iter().filter(|&component| self.exceeds_limit(component)).find_map(successor_for)
+    }
+
+    /// Returns whether the other voters that report no problem form a quorum without this node.
+    pub(super) fn has_healthy_quorum_of_followers(&self) -> bool {
+        let voters = &self.replica.members().voters;
+        let healthy = voters.iter().filter_map(|voter| self.peers.get(voter)).filter(|peer| {
+            peer.is_alive(self.ticks)
+                && matches!(peer.beat, Beat { impediment: None, is_applying: false, is_receiving: false, .. })
+        });
+        healthy.count() > voters.len() / 2
+    }
+
+    /// Returns why no decisions are being made, as seen from this node, or `None` if they are.
+    #[must_use]
+    pub fn outage(&self) -> Option<Outage> {
+        let Some(leader) = self.leader().filter(|_| !self.is_stalled(Component::Peers)) else {
+            return Some(Outage::NoLeader);
+        };
+        let beat = self.peers.get(&leader).map_or_else(|| self.beat(), |peer| peer.beat.clone());
+        let causes = [
+            (beat.is_blocked, Outage::Stalled),
+            (beat.members.is_empty() || beat.is_taking_over, Outage::NotServing),
+            (beat.impediment == Some(Impediment::Space), Outage::WritesRejected),
+            (self.is_paused(), Outage::Paused),
+        ];
+        causes.into_iter().find_map(|(applies, outage)| applies.then_some(outage))
+    }
+}

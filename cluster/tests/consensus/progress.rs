@@ -1,0 +1,167 @@
+//! Replacement of stalled and slow leaders, and stability when no other node would do better.
+
+use super::{Node, Nodes, SECOND};
+use tollgate_cluster::consensus::{Component, Frame, Now, Outage, PROGRESS_CHECK_MS, ReplicatedLog, TICK_MS};
+use tollgate_cluster::log::LogBatch;
+
+const MONITORED: [Component; 3] = [Component::Network, Component::Executor, Component::Partition];
+
+#[derive(Default)]
+pub(super) struct Faults {
+    now_ms: u64,
+    stalled: Option<Component>,
+    loses_entries: bool,
+    sync_ms: u64,
+    /// Completion time and ready number of the log write in flight.
+    sync: Option<(u64, u64)>,
+}
+
+impl Faults {
+    pub(super) fn loses(&self, frame: &Frame, receiver: &Faults) -> bool {
+        self.loses_entries && frame.is_bulk() || receiver.stalled == Some(Component::Peers)
+    }
+}
+
+impl Node {
+    fn step_under_load(&mut self) {
+        let Node { consensus, faults, actions, .. } = self;
+        faults.now_ms += TICK_MS;
+        consensus.set_time(Now { steady_us: faults.now_ms * 1_000, wall_us: 0 });
+        match faults.stalled {
+            Some(Component::Peers) => {}
+            Some(Component::Scheduler) if faults.now_ms.is_multiple_of(2 * TICK_MS) => {}
+            _ => consensus.tick(),
+        }
+        if faults.now_ms.is_multiple_of(PROGRESS_CHECK_MS) {
+            consensus.check_progress(&MONITORED.map(|it| (it, faults.stalled != Some(it))));
+            if let Some(tenure) = consensus.tenure() {
+                consensus.prove(tenure);
+                consensus.propose(tenure, "a round".into());
+            }
+        }
+        if consensus.tenure().is_some() && consensus.outage() == Some(Outage::NotServing) {
+            consensus.note_serving();
+        }
+        if let Some((_, number)) = faults.sync.take_if(|sync| sync.0 <= faults.now_ms) {
+            consensus.persisted(number);
+        }
+        if faults.sync_ms > 0 && faults.sync.is_none() && !actions.appends.is_empty() {
+            let batch = LogBatch { groups: std::mem::take(&mut actions.appends) };
+            faults.sync = Some((faults.now_ms + faults.sync_ms, batch.ready_number()));
+        }
+    }
+}
+
+impl Nodes {
+    fn load(&mut self, seconds: u64) {
+        for _ in 0..seconds * SECOND {
+            self.0.iter_mut().for_each(Node::step_under_load);
+            self.exchange();
+        }
+    }
+
+    fn term(&self) -> u64 {
+        self.0.iter().map(|node| node.consensus.term()).max().unwrap()
+    }
+
+    fn outages(&self) -> Vec<Option<Outage>> {
+        self.0.iter().map(|node| node.consensus.outage()).collect()
+    }
+}
+
+#[test]
+fn leader_is_replaced_whichever_component_stalls() {
+    for component in MONITORED.into_iter().chain([Component::Peers, Component::Scheduler]) {
+        let mut nodes = Nodes::three();
+        nodes.0[0].faults.stalled = Some(component);
+        nodes.load(if component == Component::Peers { 2 } else { 6 });
+        assert!(nodes.0[1..].iter().any(|node| node.consensus.tenure().is_some()), "{component:?}");
+        nodes.load(1);
+        assert_eq!(nodes.0[0].consensus.tenure(), None, "{component:?}");
+        assert!(nodes.0[0].consensus.progress_problem().is_some(), "{component:?}");
+        let term = nodes.term();
+        nodes.0[0].faults.stalled = None;
+        nodes.load(5);
+        assert_eq!((nodes.term(), nodes.0[0].consensus.progress_problem()), (term, None));
+        assert_eq!(nodes.outages(), [None; 3]);
+    }
+}
+
+#[test]
+fn leader_that_cannot_send_entries_is_replaced() {
+    let mut nodes = Nodes::three();
+    nodes.0[0].faults.loses_entries = true;
+    nodes.load(3);
+    assert_eq!(nodes.outages(), [Some(Outage::NotServing); 3]);
+    nodes.load(45);
+    assert!(matches!(nodes.leader(), Some(1 | 2)));
+}
+
+#[test]
+fn leader_stays_when_all_nodes_have_the_same_problem() {
+    for (component, outage) in [(Component::Scheduler, None), (Component::Executor, Some(Outage::Stalled))] {
+        let mut nodes = Nodes::three();
+        let term = nodes.term();
+        nodes.0.iter_mut().for_each(|node| node.faults.stalled = Some(component));
+        nodes.load(90);
+        assert_eq!((nodes.term(), nodes.outages()), (term, vec![outage; 3]));
+    }
+}
+
+#[test]
+fn workload_that_slows_any_leader_tries_each_node_once() {
+    for component in [Component::Scheduler, Component::Network] {
+        let mut nodes = Nodes::three();
+        let term = nodes.term();
+        for _ in 0..20 {
+            let leader = nodes.leader().unwrap();
+            nodes.0[leader].faults.stalled = Some(component);
+            nodes.load(5);
+            nodes.0[leader].faults.stalled = None;
+            nodes.load(2);
+        }
+        assert_eq!(nodes.term(), term + 2, "{component:?}");
+        let leader = nodes.leader().unwrap();
+        nodes.0[leader].faults.stalled = Some(Component::Network);
+        nodes.load(11);
+        assert_ne!(nodes.leader().unwrap(), leader, "a permanent stall still causes a transfer");
+    }
+}
+
+#[test]
+fn slow_disks_keep_their_leader_and_can_elect_another() {
+    for sync_ms in [550, 1_100, 3_000] {
+        let mut nodes = Nodes::three();
+        let term = nodes.term();
+        for (node, extra_ms) in nodes.0.iter_mut().zip([100, 50, 0]) {
+            (node.is_disk_stalled, node.faults.sync_ms) = (true, sync_ms + extra_ms);
+        }
+        nodes.load(90);
+        assert_eq!((nodes.term(), nodes.leader()), (term, Some(0)), "{sync_ms} ms");
+        nodes.0[0].is_cut_off = true;
+        nodes.load(20 * sync_ms / 1_000);
+        assert_eq!(nodes.outages(), [Some(Outage::NoLeader), None, None], "{sync_ms} ms");
+    }
+}
+
+#[test]
+fn followers_report_that_the_leader_rejects_writes() {
+    let mut nodes = Nodes::three();
+    nodes.0[1..].iter_mut().for_each(|node| node.consensus.drain());
+    nodes.exchange();
+    nodes.0[0].consensus.set_short_of_space(true);
+    nodes.load(1);
+    assert_eq!(nodes.outages(), [Some(Outage::WritesRejected); 3]);
+}
+
+#[test]
+fn election_timeout_is_configurable() {
+    let mut nodes = Nodes(Vec::new());
+    ["a", "b", "c"].into_iter().for_each(|name| nodes.add_with_timeout(name, 5_000));
+    nodes.run(5 * SECOND);
+    nodes.0[0].is_cut_off = true;
+    nodes.run(4 * SECOND);
+    assert_eq!(nodes.0[1].consensus.leader(), Some(1));
+    nodes.run(7 * SECOND);
+    assert!(nodes.leader().is_some());
+}
