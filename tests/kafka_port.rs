@@ -18,6 +18,7 @@ use tollgate::wire::kafka::protocol::{
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
     join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
     list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
+    metadata::{MetadataRequest, MetadataRequestTopic},
     offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
     offset_fetch::OffsetFetchRequest,
@@ -52,6 +53,20 @@ fn make(client: &mut KafkaClient, name: &str, configs: &[(&str, &str)]) {
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     assert_eq!(ask!(client, 5, CreateTopics, request).topics[0].error, ErrorCode::None);
+}
+
+#[test]
+fn metadata_finds_topics_by_id_when_their_names_are_empty() {
+    let server = Server::start();
+    let mut client = KafkaClient::connect(&server);
+    let mut describe = |topics| {
+        let response = ask!(client, 12, Metadata, MetadataRequest { topics, ..MetadataRequest::default() });
+        Vec::from_iter(response.topics.into_iter().map(|topic| (topic.name, topic.topic_id)))
+    };
+    let all = describe(None);
+    let by_id = all.iter().map(|topic| MetadataRequestTopic { topic_id: topic.1, name: Some(String::new()) });
+    assert!(all.len() > 1);
+    assert_eq!(describe(Some(by_id.collect())), all);
 }
 
 /// Waits up to `max_wait_ms` for a record of any partition, from its beginning on.

@@ -35,10 +35,16 @@ pub(super) const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8;
 pub(super) async fn answer(
     front: &Arc<KafkaFront>,
     caller: &Caller,
-    request: MetadataRequest,
+    mut request: MetadataRequest,
     version: i16,
     address: &Address,
 ) -> MetadataResponse {
+    // The Java client sends an empty name, rather than a null one, with a topic ID.
+    for topic in
+        request.topics.iter_mut().flatten().filter(|topic| version >= 12 && topic.topic_id != [0; 16])
+    {
+        topic.name.take_if(|name| name.is_empty());
+    }
     let asks_all = match &request.topics {
         None => true,
         Some(topics) => topics.is_empty() && version == 0,

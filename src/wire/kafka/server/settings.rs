@@ -28,6 +28,8 @@ pub(super) enum SettingKind {
 
 /// A batch may be as long as a value, and a dead letter has headers of its own.
 pub(super) const BATCH_BYTES_MAX: usize = 1_000_000;
+/// Kafka's default of `max.message.bytes`. It is accepted because tools pass it explicitly.
+const KAFKA_MESSAGE_BYTES_DEFAULT: i64 = 1_048_588;
 const WEEK_MS: &str = "604800000";
 /// Whose time a record has: its producer's, or that of the log that takes it.
 const TIMESTAMP_TYPES: [&str; 2] = ["CreateTime", "LogAppendTime"];
@@ -52,25 +54,36 @@ pub(super) const TOPIC_SETTINGS: [Setting; 11] = [
 ];
 
 /// Taken when a topic is made, and without effect here: how a disk is used, who has copies.
-const WITHOUT_EFFECT: [&str; 18] = [
+const WITHOUT_EFFECT: [&str; 29] = [
+    "compression.gzip.level",
+    "compression.lz4.level",
     "compression.type",
+    "compression.zstd.level",
     "file.delete.delay.ms",
     "flush.messages",
     "flush.ms",
     "follower.replication.throttled.replicas",
     "index.interval.bytes",
     "leader.replication.throttled.replicas",
+    "local.retention.bytes",
+    "local.retention.ms",
     "max.compaction.lag.ms",
     "max.message.bytes",
+    "message.downconversion.enable",
     "message.format.version",
+    "message.timestamp.before.max.ms",
     "message.timestamp.difference.max.ms",
     "min.cleanable.dirty.ratio",
     "min.insync.replicas",
     "preallocate",
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
+    "remote.storage.enable",
     "segment.bytes",
     "segment.index.bytes",
     "segment.jitter.ms",
     "segment.ms",
+    "unclean.leader.election.enable",
 ];
 
 impl Settings {
@@ -118,6 +131,11 @@ impl Settings {
             |expected: &str| Err(format!("Invalid value {value} for configuration {name}: {expected}"));
         match setting.kind {
             SettingKind::Integer | SettingKind::Long => match value.parse::<i64>() {
+                Ok(number) if name == "max.message.bytes" && number > KAFKA_MESSAGE_BYTES_DEFAULT => {
+                    return invalid(&format!(
+                        "this server accepts batches of at most {BATCH_BYTES_MAX} bytes"
+                    ));
+                }
                 Ok(number) if number >= -1 => {}
                 _ => return invalid("a number from -1 on is expected"),
             },
@@ -214,6 +232,7 @@ mod tests {
         assert_eq!(settings.retention_bytes(), Some(5));
         settings.set("segment.bytes", Some("100")).unwrap();
         settings.set("flush.messages", Some("1")).unwrap();
+        settings.set("unclean.leader.election.enable", Some("false")).unwrap();
         assert_eq!(settings.set.len(), 2, "what has no effect is not kept");
         let check = |settings: &mut Settings, name: &str, value: &str| {
             assert!(settings.set(name, Some(value)).unwrap_err().contains(name));
@@ -221,6 +240,7 @@ mod tests {
         check(&mut settings, "retention.ms", "soon");
         check(&mut settings, "cleanup.policy", "keep");
         check(&mut settings, "colour", "red");
+        check(&mut settings, "max.message.bytes", "5000000");
         check(&mut settings, "message.timestamp.type", "now");
         assert!(!settings.counts_append_time());
         settings.set("message.timestamp.type", Some("LogAppendTime")).unwrap();
