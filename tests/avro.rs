@@ -252,6 +252,7 @@ fn the_registry_survives_a_kill() {
     server.kill();
     server.restart();
     assert_eq!(get(server.http, "/subjects"), json!(["a/b c", "plain", "plain "]));
+    assert_eq!(get(server.http, "/subjects/"), get(server.http, "/subjects"));
     for ((subject, name), id) in [("plain", "A"), ("a%2Fb%20c", "B"), ("plain%20", "C")].iter().zip(ids) {
         let found = get(server.http, &format!("/subjects/{subject}/versions/latest"));
         assert_eq!(found["id"], id, "{name}");

@@ -38,6 +38,8 @@ pub(super) enum Need {
 pub(super) fn need(method: &Method, path: &str) -> Need {
     use {Need::*, Permission::*};
     let is_read = matches!(*method, Method::GET | Method::HEAD);
+    // The schema registry ignores trailing slashes.
+    let path = if schemas::is_at(path) { path.trim_end_matches('/') } else { path };
     let parts: Vec<&str> = path.split('/').skip(1).collect();
     let ["api", "v1", parts @ ..] = &parts[..] else {
         return match parts[..] {

@@ -22,7 +22,10 @@ const ROOTS: [&str; 6] = ["/subjects", "/schemas", "/config", "/mode", "/compati
 pub(super) fn routes() -> Router<Arc<Shared>> {
     let handler = || -> MethodRouter<Arc<Shared>> { any(answer) };
     ROOTS.iter().fold(Router::new(), |router, root| {
-        router.route(root, handler()).route(&format!("{root}/{{*rest}}"), handler())
+        router
+            .route(root, handler())
+            .route(&format!("{root}/"), handler())
+            .route(&format!("{root}/{{*rest}}"), handler())
     })
 }
 
