@@ -372,7 +372,8 @@ impl Config {
             }
         };
         let exports = self.export.iter().flat_map(|export| export.streams.iter().map(of_export(export)));
-        Retention { stream_rows: self.limits.stream_rows, sessions_us, exports: exports.collect() }
+        let stream_rows = if self.limits.stream_rows == 0 { u64::MAX } else { self.limits.stream_rows };
+        Retention { stream_rows, sessions_us, exports: exports.collect() }
     }
 
     /// Executor threads to start.
@@ -388,6 +389,11 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zero_stream_rows_means_unlimited() {
+        assert_eq!(Config::parse("[limits]\nstream_rows = 0").unwrap().retention().stream_rows, u64::MAX);
+    }
 
     #[test]
     fn the_sample_is_the_default() {
