@@ -1,7 +1,7 @@
 //! Chunks: runs of a history's rows on copy-on-write pages. Knows nothing of keys and times.
 //!
-//! A chunk is a header of eight bytes - the older chunk of its key (`u32`), its rows (`u8`), and about how
-//! many rows the older chunks hold (`u24`, a hint for the size of the next chunk) - and room for 2, 4, 8 ...
+//! A chunk is a header of eight bytes - the older chunk of its key (`u48`), its rows (`u8`), and about how
+//! many rows the older chunks hold (`u8`, a hint for the size of the next chunk) - and room for 2, 4, 8 ...
 //! 64 rows, oldest first. A page holds chunks of one size. A free chunk has no rows. A stored row is its
 //! fixed part, then the place of its tail if the table has tails.
 
@@ -9,6 +9,7 @@ use std::{ops::Range, sync::Arc};
 
 use super::{
     cow::{CowPages, DIRECTORY_PAGES, page_bytes},
+    id_table::{ID_BITS, Id},
     pages::PageVisitor,
     prefetch::{LINE, pages_ahead, prefetch_line, prefetch_lines, prefetch_many_lines},
     tails::Tails,
@@ -26,17 +27,33 @@ const CAPACITY_MAX: usize = 64;
 const HEADER: usize = 8;
 const _: () = assert!((PAGE_BYTES - HEADER) / 2 == HISTORY_ROW_BYTES_MAX);
 
-/// Where a chunk is: its class in the first 3 bits, its page in the next 18, its place on the page in the
-/// last 11.
+/// Offsets in the header: the number of rows, and the saturating number of rows in older chunks.
+const LEN_AT: usize = 6;
+const ROWS_BEFORE_AT: usize = 7;
+
+/// The address of a chunk: 3 bits for its class, then its page, then its index on the page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ChunkId(pub(crate) u32);
+pub(crate) struct ChunkId(pub(crate) u64);
 
 /// No chunk: of a class that does not exist.
-pub(crate) const NO_CHUNK: ChunkId = ChunkId(u32::MAX);
+pub(crate) const NO_CHUNK: ChunkId = ChunkId((1 << ID_BITS) - 1);
 
-const PAGE_BITS: u32 = 18;
-const PLACE_BITS: u32 = 11;
+/// Addresses 512 GiB per class. An exhausted class borrows from the others.
+const PAGE_BITS: u32 = ID_BITS - 3 - PLACE_BITS;
+const PLACE_BITS: u32 = 9;
 const PAGES_MAX: u32 = 1 << PAGE_BITS;
+
+impl Id for ChunkId {
+    #[inline(always)]
+    fn from_bits(bits: u64) -> ChunkId {
+        ChunkId(bits)
+    }
+
+    #[inline(always)]
+    fn bits(self) -> u64 {
+        self.0
+    }
+}
 
 /// Most walks over a history end within so many rows.
 pub(crate) const FEW_ROWS: usize = 4;
@@ -52,7 +69,7 @@ impl ChunkId {
 
     #[inline]
     fn page(self) -> u32 {
-        self.0 >> PLACE_BITS & (PAGES_MAX - 1)
+        (self.0 >> PLACE_BITS) as u32 & (PAGES_MAX - 1)
     }
 
     #[inline]
@@ -61,7 +78,7 @@ impl ChunkId {
     }
 
     fn new(class: usize, page: u32, place: usize) -> ChunkId {
-        ChunkId((class as u32) << (PAGE_BITS + PLACE_BITS) | page << PLACE_BITS | place as u32)
+        ChunkId((class as u64) << (PAGE_BITS + PLACE_BITS) | u64::from(page) << PLACE_BITS | place as u64)
     }
 }
 
@@ -125,7 +142,7 @@ pub(crate) struct Chunk<'a> {
 #[derive(Debug)]
 pub(crate) struct Chunks {
     pub(crate) pages: ChunkPages,
-    free: [Vec<u32>; CLASSES],
+    free: [Vec<ChunkId>; CLASSES],
     /// Of each class the chunk after the last one ever used, as page and place.
     next: [(u32, usize); CLASSES],
 }
@@ -161,8 +178,8 @@ impl ChunkPages {
     fn chunk_in<'a>(&self, bytes: &'a [u8]) -> Chunk<'a> {
         let (header, room) = bytes.split_first_chunk::<HEADER>().expect("a chunk has a header");
         let header = u64::from_le_bytes(*header);
-        let rows = &room[..usize::from((header >> 32) as u8).wrapping_mul(self.row_width)];
-        Chunk { older: ChunkId(header as u32), rows }
+        let rows = &room[..usize::from((header >> (8 * LEN_AT)) as u8).wrapping_mul(self.row_width)];
+        Chunk { older: ChunkId(header & NO_CHUNK.0), rows }
     }
 
     #[inline]
@@ -237,7 +254,7 @@ impl ChunkPages {
                 rows.clear();
                 for chunk in page.chunks_exact(class.size).take(class.places) {
                     let mut rest = &chunk[HEADER..];
-                    for _ in 0..chunk[4] {
+                    for _ in 0..chunk[LEN_AT] {
                         let stored;
                         (stored, rest) = rest.split_at(self.row_width);
                         rows.push(self.row(stored));
@@ -321,7 +338,7 @@ impl ChunkPages {
 
     /// The newest chunk of each key: those that no other chunk has before it.
     pub(crate) fn heads(&self) -> Vec<ChunkId> {
-        let mut olders: Vec<u32> = self.iter().map(|(_, chunk)| chunk.older.0).collect();
+        let mut olders: Vec<u64> = self.iter().map(|(_, chunk)| chunk.older.0).collect();
         olders.retain(|older| *older != NO_CHUNK.0);
         olders.sort_unstable();
         let mut olders = olders.into_iter().peekable();
@@ -368,7 +385,7 @@ impl ChunkPages {
     #[inline(always)]
     pub(crate) fn prefetch_newest(&self, id: ChunkId, wanted: usize) -> Option<(ChunkId, usize)> {
         let bytes = self.bytes(id);
-        let (Chunk { older, rows }, count) = (self.chunk_in(bytes), usize::from(bytes[4]));
+        let (Chunk { older, rows }, count) = (self.chunk_in(bytes), usize::from(bytes[LEN_AT]));
         let end = rows.as_ptr_range().end;
         let first = end.wrapping_sub(wanted.min(count).wrapping_mul(self.row_width));
         let lines = first..end.wrapping_add(self.row_width);
@@ -447,11 +464,11 @@ impl Chunks {
         let class = &mut self.pages.classes[id.class()];
         let at = id.place() * class.size;
         let chunk = &mut class.pages.page_mut(id.page())[at..at + class.size];
-        let len = usize::from(chunk[4]);
+        let len = usize::from(chunk[LEN_AT]);
         if len == class.capacity {
             return false;
         }
-        chunk[4] += 1;
+        chunk[LEN_AT] += 1;
         let slot = &mut chunk[HEADER + len * stored..][..stored];
         write_row(slot, row, &mut self.pages.tails);
         self.pages.count += 1;
@@ -462,9 +479,9 @@ impl Chunks {
     pub(crate) fn insert(&mut self, id: ChunkId, place: usize, row: RowRef<'_>) {
         let stored = self.pages.row_width;
         let chunk = self.bytes_mut(id);
-        let len = usize::from(chunk[4]);
+        let len = usize::from(chunk[LEN_AT]);
         assert!(place <= len, "place {place} of a chunk of {len}");
-        chunk[4] += 1;
+        chunk[LEN_AT] += 1;
         let rows = &mut chunk[HEADER..HEADER + (len + 1) * stored];
         rows.copy_within(place * stored..len * stored, (place + 1) * stored);
         let at = id.place() * self.pages.classes[id.class()].size + HEADER + place * stored;
@@ -479,9 +496,9 @@ impl Chunks {
         let stored = self.pages.row_width;
         let fixed = self.pages.fixed_width;
         let chunk = self.bytes_mut(id);
-        let len = usize::from(chunk[4]);
+        let len = usize::from(chunk[LEN_AT]);
         assert!(place < len, "place {place} of a chunk of {len}");
-        chunk[4] -= 1;
+        chunk[LEN_AT] -= 1;
         let rows = &mut chunk[HEADER..HEADER + len * stored];
         let tail = rows[place * stored + fixed..(place + 1) * stored].first_chunk().copied();
         rows.copy_within((place + 1) * stored.., place * stored);
@@ -493,7 +510,7 @@ impl Chunks {
     }
 
     /// A new chunk without rows, before which come `older` and about `rows_before` rows. Of the largest class
-    /// with room for at most `rows_wanted`, or the smallest. `None` when that class has no number left.
+    /// with room for at most `rows_wanted`, or the smallest; of any other if that class has no address left.
     pub(crate) fn allocate(
         &mut self,
         rows_wanted: usize,
@@ -502,14 +519,12 @@ impl Chunks {
     ) -> Option<ChunkId> {
         let fitting = |class: &usize| self.pages.classes[*class].capacity <= rows_wanted;
         let class = (0..CLASSES).rev().find(fitting).unwrap_or(0);
-        let id = match self.free[class].pop() {
-            Some(id) => ChunkId(id),
-            None => self.extend(class)?,
-        };
+        let mut classes = (class..CLASSES).chain((0..class).rev());
+        let id = classes.find_map(|class| self.free[class].pop().or_else(|| self.extend(class)))?;
         let header = self.bytes_mut(id);
-        header[..4].copy_from_slice(&older.0.to_le_bytes());
-        header[4] = 0;
-        header[5..8].copy_from_slice(&(rows_before.min(0xFF_FFFF) as u32).to_le_bytes()[..3]);
+        write_older(header, older);
+        header[LEN_AT] = 0;
+        header[ROWS_BEFORE_AT] = u8::try_from(rows_before).unwrap_or(u8::MAX);
         Some(id)
     }
 
@@ -533,37 +548,36 @@ impl Chunks {
     /// Gives back a chunk without rows.
     pub(crate) fn release(&mut self, id: ChunkId) {
         assert!(self.pages.chunk(id).rows.is_empty(), "chunk {id:?} has rows");
-        self.free[id.class()].push(id.0);
+        self.free[id.class()].push(id);
     }
 
-    /// Moves the older half of a chunk's rows to a new chunk before it. `None` when there is no chunk left.
-    pub(crate) fn split(&mut self, id: ChunkId) -> Option<ChunkId> {
+    /// Moves up to half of a chunk's rows to a new chunk before it, leaving space in both. Returns the new
+    /// chunk and the number of rows moved.
+    pub(crate) fn split(&mut self, id: ChunkId) -> Option<(ChunkId, usize)> {
         let stored = self.pages.row_width;
-        let Chunk { older, rows } = self.pages.chunk(id);
+        let new = self.allocate(self.pages.capacity(id), self.pages.chunk(id).older, self.rows_before(id))?;
+        let rows = self.pages.chunk(id).rows;
         let len = rows.len() / stored;
-        let half = len / 2;
+        let half = (len / 2).min(self.pages.capacity(new) - 1);
         let moved = rows[..half * stored].to_vec();
-        let before = self.rows_before(id);
-        let new = self.allocate(self.pages.capacity(id), older, before)?;
         self.pages.arrangement.end();
         let chunk = self.bytes_mut(new);
-        chunk[4] = half as u8;
+        chunk[LEN_AT] = half as u8;
         chunk[HEADER..HEADER + moved.len()].copy_from_slice(&moved);
         let chunk = self.bytes_mut(id);
-        chunk[..4].copy_from_slice(&new.0.to_le_bytes());
-        chunk[4] = (len - half) as u8;
+        write_older(chunk, new);
+        chunk[LEN_AT] = (len - half) as u8;
         chunk[HEADER..].copy_within(half * stored..len * stored, 0);
-        Some(new)
+        Some((new, half))
     }
 
-    /// About how many rows the chunks before this one hold.
+    /// About how many rows the chunks before this one hold, up to 255.
     pub(crate) fn rows_before(&self, id: ChunkId) -> usize {
-        let bytes = self.pages.bytes(id);
-        u32::from_le_bytes([bytes[5], bytes[6], bytes[7], 0]) as usize
+        self.pages.bytes(id)[ROWS_BEFORE_AT].into()
     }
 
     pub(crate) fn set_older(&mut self, id: ChunkId, older: ChunkId) {
-        self.bytes_mut(id)[..4].copy_from_slice(&older.0.to_le_bytes());
+        write_older(self.bytes_mut(id), older);
     }
 
     fn bytes_mut(&mut self, id: ChunkId) -> &mut [u8] {
@@ -575,9 +589,13 @@ impl Chunks {
     /// Bytes of chunks and of tails, as allocated.
     pub(crate) fn allocated_bytes(&self) -> (u64, u64) {
         let pages: u64 = self.pages.classes.iter().map(|class| class.pages.allocated_bytes()).sum();
-        let free: usize = self.free.iter().map(|free| free.capacity() * size_of::<u32>()).sum();
+        let free: usize = self.free.iter().map(|free| free.capacity() * size_of::<ChunkId>()).sum();
         (pages + free as u64, self.pages.tails.as_ref().map_or(0, Tails::allocated_bytes))
     }
+}
+
+fn write_older(header: &mut [u8], older: ChunkId) {
+    header[..LEN_AT].copy_from_slice(&older.0.to_le_bytes()[..LEN_AT]);
 }
 
 #[inline]
@@ -585,5 +603,16 @@ fn write_row(stored: &mut [u8], row: RowRef<'_>, tails: &mut Option<Tails>) {
     short_copy::overwrite(&mut stored[..row.fixed.len()], row.fixed);
     if let Some(tails) = tails {
         stored[row.fixed.len()..].copy_from_slice(&tails.insert(row.tail));
+    }
+}
+
+#[cfg(test)]
+impl Chunks {
+    /// Skips addresses as if they were in use, so that each class has only `pages_left` pages.
+    pub(super) fn skip_addresses(&mut self, pages_left: [u32; CLASSES]) {
+        for (class, left) in pages_left.into_iter().enumerate() {
+            self.next[class] = (PAGES_MAX - left, 0);
+            self.pages.classes[class].pages.start_at(PAGES_MAX - left);
+        }
     }
 }

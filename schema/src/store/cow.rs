@@ -310,19 +310,21 @@ impl<P: Clone> CowPages<P> {
     }
 
     /// Says that no page below that number will ever be set, as long as none is.
+    #[cfg(test)]
     pub(crate) fn start_at(&mut self, number: u32) {
         assert!(self.directories.is_empty(), "pages are there");
         self.dropped = number as usize / DIRECTORY_PAGES;
     }
 
-    /// Drops the directories whose numbers are all below that one.
-    pub(crate) fn drop_front(&mut self, number: u32) {
+    /// Drops the directories whose numbers are all below that one, and renumbers the remaining pages.
+    /// Returns by how much their numbers decreased.
+    pub(crate) fn drop_front(&mut self, number: u32) -> u64 {
         let count =
             (number as usize / DIRECTORY_PAGES).saturating_sub(self.dropped).min(self.directories.len());
         for directory in self.directories.drain(..count) {
             self.count -= directory.read().pages.iter().flatten().count();
         }
-        self.dropped += count;
+        (count * DIRECTORY_PAGES) as u64
     }
 }
 

@@ -14,7 +14,7 @@ pub(super) type Directory = VecDeque<ChunkId>;
 
 #[derive(Debug, Default)]
 pub(super) struct Directories {
-    by_head: FxHashMap<u32, Directory>,
+    by_head: FxHashMap<u64, Directory>,
     /// The capacity of all directories together, so that measuring memory need not visit them.
     capacity: usize,
 }
@@ -54,7 +54,7 @@ impl Directories {
     }
 
     pub(super) fn allocated_bytes(&self) -> u64 {
-        (self.by_head.capacity() * size_of::<(u32, Directory)>() + self.capacity * size_of::<ChunkId>())
+        (self.by_head.capacity() * size_of::<(u64, Directory)>() + self.capacity * size_of::<ChunkId>())
             as u64
     }
 }

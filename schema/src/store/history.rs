@@ -19,7 +19,7 @@ const DIRECTORY_ROWS_MIN: usize = 256;
 #[derive(Debug)]
 pub(crate) struct HistoryRows {
     pub(crate) chunks: Chunks,
-    heads: IdTable,
+    heads: IdTable<ChunkId>,
     directories: Directories,
     pub(crate) keying: Keying,
     pub(crate) time: TimeColumn,
@@ -302,18 +302,18 @@ impl HistoryRows {
 
     /// Each key's rows, newest first, the keys in no promised order.
     pub(crate) fn keys(&self) -> impl Iterator<Item = History<'_>> {
-        self.heads.ids().map(|head| History::new(&self.chunks.pages, ChunkId(head), self.time))
+        self.heads.ids().map(|head| History::new(&self.chunks.pages, head, self.time))
     }
 
     #[inline(always)]
     fn head(&self, probe: Probe<'_>) -> ChunkId {
         let pages = &self.chunks.pages;
-        let oldest = |head| &pages.chunk(ChunkId(head)).rows[..pages.row_width()];
+        let oldest = |head| &pages.chunk(head).rows[..pages.row_width()];
         let head = match probe.is_integer() {
             true => self.heads.find(probe.tag, |head| probe.is(|| RowRef { fixed: oldest(head), tail: &[] })),
             false => self.heads.find(probe.tag, |head| probe.is(|| pages.row(oldest(head)))),
         };
-        head.map_or(NO_CHUNK, ChunkId)
+        head.unwrap_or(NO_CHUNK)
     }
 
     /// The head of the row's key, and the key's tag.
@@ -357,7 +357,7 @@ impl HistoryRows {
     fn insert_first(&mut self, tag: u32, row: RowRef<'_>) -> bool {
         let Some(chunk) = self.chunks.allocate(0, NO_CHUNK, 0) else { return false };
         self.chunks.push(chunk, row);
-        self.heads.insert(tag, chunk.0);
+        self.heads.insert(tag, chunk);
         true
     }
 
@@ -374,13 +374,12 @@ impl HistoryRows {
             return self.begin_chunk(tag, head, row);
         }
         let listed = self.place_in_directory(head, chunk);
-        let Some(older) = self.chunks.split(chunk) else { return false };
+        let Some((older, half)) = self.chunks.split(chunk) else { return false };
         if let Some(listed) = listed {
             self.directories.change(head, |directory| directory.insert(listed, older));
         } else {
             self.directories.create(&self.chunks.pages, head);
         }
-        let half = len / 2;
         if place <= half {
             self.chunks.insert(older, place, row);
         } else {
@@ -395,7 +394,7 @@ impl HistoryRows {
         let rows = self.chunks.rows_before(head) + self.chunks.pages.capacity(head);
         let Some(new) = self.chunks.allocate(rows * 2 / 3, head, rows) else { return false };
         self.chunks.push(new, row);
-        self.heads.replace(tag, head.0, new.0);
+        self.heads.replace(tag, head, new);
         if !self.directories.change(head, |directory| directory.push_back(new)) && rows >= DIRECTORY_ROWS_MIN
         {
             self.directories.create(&self.chunks.pages, new);
@@ -506,9 +505,9 @@ impl HistoryRows {
             }
             self.chunks.set_older(newer, older);
         } else if older == NO_CHUNK {
-            self.heads.remove(tag, head.0);
+            self.heads.remove(tag, head);
         } else {
-            self.heads.replace(tag, head.0, older.0);
+            self.heads.replace(tag, head, older);
         }
         self.chunks.release(at.chunk);
     }
@@ -526,14 +525,14 @@ impl HistoryRows {
         while done < rows.len() {
             let take = self.chunks.pages.first_of(wanted - done);
             let Some(chunk) = self.chunks.allocate(take, older, done) else { return false };
-            let end = rows.len().min(done + take);
+            let end = rows.len().min(done + take.min(self.chunks.pages.capacity(chunk)));
             for row in &rows[done..end] {
                 self.chunks.push(chunk, *row);
             }
             older = chunk;
             done = end;
         }
-        self.heads.insert(tag, older.0);
+        self.heads.insert(tag, older);
         if rows.len() >= DIRECTORY_ROWS_MIN {
             self.directories.create(&self.chunks.pages, older);
         }
@@ -552,7 +551,7 @@ impl HistoryRows {
     }
 
     #[inline]
-    pub(crate) fn heads(&self) -> &IdTable {
+    pub(crate) fn heads(&self) -> &IdTable<ChunkId> {
         &self.heads
     }
 }

@@ -1,12 +1,12 @@
-//! A hash table from keys to 32-bit numbers, which does not hold the keys: the row behind a number has its
+//! A hash table from keys to numbers, which does not hold the keys: the row behind a number has its
 //! key. Knows nothing of rows.
 //!
 //! An entry is eight bytes, the key's 32-bit *tag* (a hash) and the number, found by linear probing from the
 //! place that the tag's upper bits say. Keys of at most 32 bits have tags of their own, so that their entry
 //! is found without looking at the row. The table is cut into segments by the tag's first bits: growing
-//! copies one segment, not all.
+//! copies one segment, not all. An entry omits those bits, which leaves [`ID_BITS`] for the number.
 
-use std::hint::select_unpredictable;
+use std::{hint::select_unpredictable, marker::PhantomData};
 
 /// A search looks at so many entries at once. Nearly all end there.
 pub(super) const NEAR: usize = 4;
@@ -17,20 +17,41 @@ const SEGMENTS: usize = 1 << SEGMENT_BITS;
 /// The first size of a segment that holds anything.
 const SEGMENT_CAPACITY_MIN: usize = 4;
 
-/// The number that no entry has.
+/// The number that no row has.
 pub(crate) const NO_ID: u32 = u32::MAX;
 
-const EMPTY: u64 = NO_ID as u64;
+pub(super) const ID_BITS: u32 = 32 + SEGMENT_BITS;
+const ID_MASK: u64 = (1 << ID_BITS) - 1;
+const EMPTY: u64 = ID_MASK;
+
+/// A number of at most [`ID_BITS`] bits.
+pub(crate) trait Id: Copy {
+    fn from_bits(bits: u64) -> Self;
+    fn bits(self) -> u64;
+}
+
+impl Id for u32 {
+    #[inline(always)]
+    fn from_bits(bits: u64) -> u32 {
+        bits as u32
+    }
+
+    #[inline(always)]
+    fn bits(self) -> u64 {
+        self.into()
+    }
+}
 
 /// Numbers by tag; several may have one tag.
 #[derive(Debug)]
-pub(crate) struct IdTable {
+pub(crate) struct IdTable<I = u32> {
     segments: Box<[Segment; SEGMENTS]>,
+    id: PhantomData<I>,
 }
 
 #[derive(Debug, Default)]
 struct Segment {
-    /// Tag in the upper half, number in the lower; a power of two of them, or none.
+    /// Tag in the upper bits, number in the lower; a power of two of them, or none.
     entries: Box<[u64]>,
     len: usize,
 }
@@ -80,45 +101,48 @@ fn fold(x: u64) -> u64 {
     (product >> 64) as u64 ^ product as u64
 }
 
-impl Default for IdTable {
-    fn default() -> IdTable {
-        IdTable { segments: Box::new(std::array::from_fn(|_| Segment::default())) }
+impl<I> Default for IdTable<I> {
+    fn default() -> Self {
+        IdTable { segments: Box::new(std::array::from_fn(|_| Segment::default())), id: PhantomData }
     }
 }
 
-impl IdTable {
+impl<I: Id> IdTable<I> {
     /// The number with that tag for which `is_it` says yes.
     #[inline(always)]
-    pub(crate) fn find(&self, tag: u32, is_it: impl FnMut(u32) -> bool) -> Option<u32> {
+    pub(crate) fn find(&self, tag: u32, mut is_it: impl FnMut(I) -> bool) -> Option<I> {
         let segment = self.segment(tag);
-        segment.position(tag, is_it).map(|at| segment.entries[at] as u32)
+        let at = segment.position(
+            tag,
+            #[inline(always)]
+            |id| is_it(I::from_bits(id)),
+        )?;
+        Some(I::from_bits(segment.entries[at] & ID_MASK))
     }
 
     /// Adds a number.
-    pub(crate) fn insert(&mut self, tag: u32, id: u32) {
-        assert!(id != NO_ID, "{id} marks an empty entry");
-        self.segment_mut(tag).insert(tag, id);
+    pub(crate) fn insert(&mut self, tag: u32, id: I) {
+        self.segment_mut(tag).insert(tag, id.bits());
     }
 
     /// Takes a number out that is there.
-    pub(crate) fn remove(&mut self, tag: u32, id: u32) {
+    pub(crate) fn remove(&mut self, tag: u32, id: I) {
         let segment = self.segment_mut(tag);
-        let at = segment.position(tag, |other| other == id).expect("the number is there");
+        let at = segment.position(tag, |other| other == id.bits()).expect("the number is there");
         segment.remove(at);
     }
 
     /// Puts a number in the place of another that is there.
-    pub(crate) fn replace(&mut self, tag: u32, old: u32, new: u32) {
-        assert!(new != NO_ID, "{new} marks an empty entry");
+    pub(crate) fn replace(&mut self, tag: u32, old: I, new: I) {
         let segment = self.segment_mut(tag);
-        let at = segment.position(tag, |other| other == old).expect("the number is there");
-        segment.entries[at] = entry(tag, new);
+        let at = segment.position(tag, |other| other == old.bits()).expect("the number is there");
+        segment.entries[at] = entry(tag, new.bits());
     }
 
     /// Every number, in no promised order.
-    pub(crate) fn ids(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = I> {
         let entries = self.segments.iter().flat_map(|segment| &segment.entries);
-        entries.filter(|entry| **entry as u32 != NO_ID).map(|entry| *entry as u32)
+        entries.filter(|entry| **entry != EMPTY).map(|entry| I::from_bits(entry & ID_MASK))
     }
 
     pub(crate) fn allocated_bytes(&self) -> u64 {
@@ -145,8 +169,9 @@ impl IdTable {
 }
 
 #[inline]
-fn entry(tag: u32, id: u32) -> u64 {
-    u64::from(tag) << 32 | u64::from(id)
+fn entry(tag: u32, id: u64) -> u64 {
+    assert!(id < ID_MASK, "{id} does not fit an entry");
+    u64::from(tag) << ID_BITS | id
 }
 
 impl Segment {
@@ -157,31 +182,32 @@ impl Segment {
     }
 
     #[inline(always)]
-    fn position(&self, tag: u32, mut is_it: impl FnMut(u32) -> bool) -> Option<usize> {
+    fn position(&self, tag: u32, mut is_it: impl FnMut(u64) -> bool) -> Option<usize> {
         if self.entries.is_empty() {
             return None;
         }
         let mask = self.entries.len() - 1;
         let mut at = self.home(tag);
+        let tag = tag & (u32::MAX >> SEGMENT_BITS);
         // The processor can't guess how far from its home an entry lies, so this look has no branch.
         if let Some(near) = self.entries.get(at..at + NEAR) {
             let nearer =
-                |found, step: usize| select_unpredictable((near[step] >> 32) as u32 == tag, step, found);
+                |found, step: usize| select_unpredictable((near[step] >> ID_BITS) as u32 == tag, step, found);
             at += (0..NEAR).rfold(0, nearer);
         }
         loop {
             let entry = self.entries[at & mask];
-            if entry as u32 == NO_ID {
+            if entry == EMPTY {
                 return None;
             }
-            if (entry >> 32) as u32 == tag && is_it(entry as u32) {
+            if (entry >> ID_BITS) as u32 == tag && is_it(entry & ID_MASK) {
                 return Some(at & mask);
             }
             at += 1;
         }
     }
 
-    fn insert(&mut self, tag: u32, id: u32) {
+    fn insert(&mut self, tag: u32, id: u64) {
         // At three quarters a search that finds looks at 2.5 entries, one that finds nothing at 8.5.
         if (self.len + 1) * 4 > self.entries.len() * 3 {
             self.grow_to((self.entries.len() * 2).max(SEGMENT_CAPACITY_MIN));
@@ -192,8 +218,8 @@ impl Segment {
 
     fn place(&mut self, entry: u64) {
         let mask = self.entries.len() - 1;
-        let mut at = self.home((entry >> 32) as u32);
-        while self.entries[at] as u32 != NO_ID {
+        let mut at = self.home((entry >> ID_BITS) as u32);
+        while self.entries[at] != EMPTY {
             at = (at + 1) & mask;
         }
         self.entries[at] = entry;
@@ -206,7 +232,7 @@ impl Segment {
         }
         let old = std::mem::replace(&mut self.entries, vec![EMPTY; capacity].into_boxed_slice());
         for entry in old {
-            if entry as u32 != NO_ID {
+            if entry != EMPTY {
                 self.place(entry);
             }
         }
@@ -219,10 +245,10 @@ impl Segment {
         loop {
             at = (at + 1) & mask;
             let entry = self.entries[at];
-            if entry as u32 == NO_ID {
+            if entry == EMPTY {
                 break;
             }
-            let home = self.home((entry >> 32) as u32);
+            let home = self.home((entry >> ID_BITS) as u32);
             // It may move when the hole lies between its home and its place.
             if at.wrapping_sub(home) & mask >= at.wrapping_sub(hole) & mask {
                 self.entries[hole] = entry;
@@ -263,7 +289,7 @@ mod tests {
     #[test]
     fn it_holds_what_a_map_holds() {
         let mut random = SmallRng::seed_from_u64(11);
-        let mut table = IdTable::default();
+        let mut table = IdTable::<u32>::default();
         let mut model = BTreeMap::<u32, u32>::new();
         // Few tags, so that runs are long and wrap around; keys are told apart by number.
         for step in 0..60_000 {

@@ -145,7 +145,10 @@ impl WriteError {
                 format!("view {} can't count the row: {error}", catalog.table(view).name)
             }
             WriteError::Full { table } => {
-                format!("{} holds as many rows as it can", catalog.table(table).name)
+                let name = &catalog.table(table).name;
+                format!(
+                    "{name} has run out of row addresses in this partition: delete rows, or use more partitions"
+                )
             }
             WriteError::OtherPartition { table } => {
                 let table = catalog.table(table);

@@ -7,7 +7,7 @@ use super::{
     chunks::ChunkId,
     found_rows::FoundRows,
     history::HistoryRows,
-    id_table::{IdTable, NEAR, bytes_tag, integer_tag},
+    id_table::{Id, IdTable, NEAR, bytes_tag, integer_tag},
     table::Body,
     view::View,
 };
@@ -28,7 +28,7 @@ pub struct RowPrefetch<'a> {
     /// With the key's tag at first, then the number of its row.
     rows: Vec<(&'a FoundRows, u32, Extent)>,
     /// With the key's tag at first, then the number of a chunk; and how many more rows are wanted.
-    histories: Vec<(&'a HistoryRows, u32, usize)>,
+    histories: Vec<(&'a HistoryRows, u64, usize)>,
 }
 
 /// How much of a key is asked for.
@@ -73,7 +73,7 @@ impl<'a> RowPrefetch<'a> {
     pub fn add(&mut self, store: &'a Store, table: TableId, KeyTag(tag): KeyTag, extent: Extent) {
         match store.tables.get(usize::from(table)).map(|table| &table.body) {
             Some(Body::Rows(rows)) => self.rows.push((rows, tag, extent)),
-            Some(Body::History(history)) => self.histories.push((history, tag, extent.newest_rows)),
+            Some(Body::History(history)) => self.histories.push((history, tag.into(), extent.newest_rows)),
             _ => {}
         }
     }
@@ -93,9 +93,11 @@ impl<'a> RowPrefetch<'a> {
         // An entry with the key's tag is good enough: to compare keys would wait for the row.
         let find =
             |ids: &IdTable, number: &mut u32| ids.find(*number, |_| true).map(|id| *number = id).is_some();
-        histories.iter().for_each(|(history, tag, _)| prefetch_entry(history.heads(), *tag));
+        histories.iter().for_each(|(history, tag, _)| prefetch_entry(history.heads(), *tag as u32));
         rows.iter().for_each(|(table, tag, _)| prefetch_entry(table.ids(), *tag));
-        histories.retain_mut(|(history, number, _)| find(history.heads(), number));
+        histories.retain_mut(|(history, number, _)| {
+            history.heads().find(*number as u32, |_| true).map(|id| *number = id.0).is_some()
+        });
         rows.retain_mut(|(table, number, _)| find(table.ids(), number));
         rows.iter().for_each(|(table, id, _)| table.rows.pages.prefetch(*id));
         let with_strings = rows.iter().filter(|(.., extent)| extent.has_strings);
@@ -114,7 +116,7 @@ impl<'a> RowPrefetch<'a> {
 }
 
 #[inline]
-pub(super) fn prefetch_entry(ids: &IdTable, tag: u32) {
+pub(super) fn prefetch_entry(ids: &IdTable<impl Id>, tag: u32) {
     if let Some(address) = ids.address(tag) {
         prefetch_line(address);
         // A search may go on in the next line.

@@ -21,12 +21,8 @@ pub(crate) type BytesPage = [u8; PAGE_BYTES];
 /// A row's place on its page is told in 8 bits.
 const PAGE_ROWS_MAX: usize = 255;
 
-/// A row's number is its page's, times 256, plus its place on the page.
-const PLACE_BITS: u32 = 8;
-const _: () = assert!(PAGE_ROWS_MAX < 1 << PLACE_BITS);
-
-/// The last page's number would make the last row's number the one that means none.
-const PAGES_MAX: u32 = (1 << (32 - PLACE_BITS)) - 1;
+/// Row numbers stay below this, so that neither they nor the end of their page directory overflow.
+const IDS_END: u32 = u32::MAX << 16;
 
 /// The part of a table of rows that is frozen.
 #[derive(Debug)]
@@ -40,6 +36,9 @@ pub(crate) struct RowPages {
     /// Of what is on the page: the fixed part and the tail's place.
     stored_width: usize,
     rows_per_page: u32,
+    /// The low bits of a row's number, which index its page. Using no more than needed gives a table over
+    /// two billion numbers, however wide its rows are.
+    place_bits: u32,
     count: u64,
     /// What was written to, if somebody wants to know; nobody does of frozen pages.
     pub(super) written: Option<Box<WrittenRows>>,
@@ -64,13 +63,15 @@ impl RowPages {
             0 => (0, width, TAIL_PLACE_BYTES),
             _ => (width, 0, stored_width),
         };
+        let rows_per_page = rows_per_page(stored_width).min(PAGE_ROWS_MAX) as u32;
         RowPages {
             pages: CowPages::default(),
             tails: (has_tails || width_away > 0).then(Tails::default),
             width,
             width_away,
             stored_width,
-            rows_per_page: rows_per_page(stored_width).min(PAGE_ROWS_MAX) as u32,
+            rows_per_page,
+            place_bits: rows_per_page.next_power_of_two().ilog2(),
             count: 0,
             written: None,
         }
@@ -95,23 +96,29 @@ impl RowPages {
 
     #[cold]
     fn remember(&mut self, row: WrittenRow) {
-        self.written.take_if(|written| !written.push(row));
+        let page = self.page_of(row.id);
+        self.written.take_if(|written| written.lists(page) && !written.push(row));
     }
 
-    /// The page that the row of that number is on.
-    pub(crate) fn page_of(id: u32) -> u32 {
-        id >> PLACE_BITS
+    #[inline(always)]
+    fn page_of(&self, id: u32) -> u32 {
+        id.wrapping_shr(self.place_bits)
+    }
+
+    #[inline(always)]
+    fn place_of(&self, id: u32) -> u32 {
+        id & !u32::MAX.wrapping_shl(self.place_bits)
     }
 
     /// Whether there is a row of that number, which was one before.
     pub(crate) fn has(&self, id: u32) -> bool {
-        is_live(self.pages.page(id >> PLACE_BITS), id & 0xFF)
+        is_live(self.pages.page(self.page_of(id)), self.place_of(id))
     }
 
     /// A row that is there. Its fixed part is as wide as the pages' rows are.
     #[inline]
     pub(crate) fn row(&self, id: u32) -> RowRef<'_> {
-        let (number, place) = (id >> PLACE_BITS, id & 0xFF);
+        let (number, place) = (self.page_of(id), self.place_of(id));
         let page = self.pages.page(number);
         debug_assert!(is_live(page, place), "row {id} is not there");
         self.row_at(page, place)
@@ -141,9 +148,9 @@ impl RowPages {
         if self.width == 0 {
             return self.fixed_away(id);
         }
-        let page = self.pages.page(id >> PLACE_BITS);
-        debug_assert!(is_live(page, id & 0xFF), "row {id} is not there");
-        let at = (id & 0xFF) as usize * self.stored_width;
+        let page = self.pages.page(self.page_of(id));
+        debug_assert!(is_live(page, self.place_of(id)), "row {id} is not there");
+        let at = self.place_of(id) as usize * self.stored_width;
         &page[at..at + self.width]
     }
 
@@ -154,9 +161,10 @@ impl RowPages {
         if self.width == 0 {
             return self.fixed_away_mut(id);
         }
-        let page = self.pages.page_mut(id >> PLACE_BITS);
-        debug_assert!(is_live(page, id & 0xFF), "row {id} is not there");
-        let at = (id & 0xFF) as usize * self.stored_width;
+        let place = self.place_of(id);
+        let page = self.pages.page_mut(self.page_of(id));
+        debug_assert!(is_live(page, place), "row {id} is not there");
+        let at = place as usize * self.stored_width;
         &mut page[at..at + self.width]
     }
 
@@ -169,7 +177,7 @@ impl RowPages {
     fn fixed_away_mut(&mut self, id: u32) -> &mut [u8] {
         let place = self.tail_place(id);
         // Whoever looks for changes looks at the page with the row's place.
-        self.pages.page_mut(id >> PLACE_BITS);
+        self.pages.page_mut(self.page_of(id));
         match &mut self.tails {
             Some(tails) if self.width_away > 0 => &mut tails.get_mut(place)[..self.width_away],
             _ => &mut [],
@@ -178,8 +186,8 @@ impl RowPages {
 
     /// Where the tail of a row that is there is, in a table that has tails.
     fn tail_place(&self, id: u32) -> [u8; TAIL_PLACE_BYTES] {
-        let at = (id & 0xFF) as usize * self.stored_width + self.width;
-        *self.pages.page(id >> PLACE_BITS)[at..].first_chunk().expect("a row ends with its tail's place")
+        let at = self.place_of(id) as usize * self.stored_width + self.width;
+        *self.pages.page(self.page_of(id))[at..].first_chunk().expect("a row ends with its tail's place")
     }
 
     /// Replaces the strings of a row that is there.
@@ -193,9 +201,10 @@ impl RowPages {
                 &whole
             }
         };
+        let (number, place) = (self.page_of(id), self.place_of(id));
         if let Some(tails) = &mut self.tails {
-            let page = self.pages.page_mut(id >> PLACE_BITS);
-            let at = (id & 0xFF) as usize * self.stored_width + self.width;
+            let page = self.pages.page_mut(number);
+            let at = place as usize * self.stored_width + self.width;
             let place = page[at..].first_chunk_mut().expect("a row ends with its tail's place");
             *place = tails.replace(*place, tail);
         }
@@ -263,7 +272,7 @@ impl RowPages {
                 if !(is_same_fixed && is_same_tail) {
                     let old = old.map(|page| before.row_at(page, place));
                     let new = new.map(|page| self.row_at(page, place));
-                    visit(number << PLACE_BITS | place, [old, new], is_same_tail);
+                    visit(number << self.place_bits | place, [old, new], is_same_tail);
                 }
             }
         }
@@ -318,7 +327,7 @@ impl RowPages {
 
     /// Where a row's number is among those of all places, without those that no row can have.
     pub(crate) fn place_index(&self, id: u32) -> usize {
-        (id >> PLACE_BITS) as usize * self.rows_per_page as usize + (id & 0xFF) as usize
+        self.page_of(id) as usize * self.rows_per_page as usize + self.place_of(id) as usize
     }
 
     /// Whether a page is as it was in `before`.
@@ -332,7 +341,7 @@ impl RowPages {
         page: &'a BytesPage,
     ) -> impl Iterator<Item = (u32, RowRef<'a>)> + use<'a> {
         let live = (0..self.rows_per_page).filter(move |place| is_live(page, *place));
-        live.map(move |place| (number << PLACE_BITS | place, self.row_at(page, place)))
+        live.map(move |place| (number << self.place_bits | place, self.row_at(page, place)))
     }
 
     /// Bytes of fixed parts and of tails, as allocated.
@@ -343,8 +352,8 @@ impl RowPages {
     /// Asks for the fixed part of a row, which may be gone.
     #[inline]
     pub(crate) fn prefetch(&self, id: u32) {
-        let at = (id & 0xFF) as usize * self.stored_width;
-        let Some(page) = self.pages.get(id >> PLACE_BITS) else { return };
+        let at = self.place_of(id) as usize * self.stored_width;
+        let Some(page) = self.pages.get(self.page_of(id)) else { return };
         // A row may begin on one line and end on the next.
         prefetch_line(page.as_ptr().wrapping_add(at));
         prefetch_line(page.as_ptr().wrapping_add(at + self.stored_width).wrapping_sub(1));
@@ -398,7 +407,7 @@ impl Rows {
         };
         let pages = &mut self.pages;
         pages.wrote(id, true);
-        let (number, place) = (id >> PLACE_BITS, id & 0xFF);
+        let (number, place) = (pages.page_of(id), pages.place_of(id));
         let page = pages.pages.page_mut(number);
         debug_assert!(!is_live(page, place), "row {id} is there already");
         page[PAGE_BYTES - 1 - place as usize / 8] |= 1 << (place % 8);
@@ -419,20 +428,23 @@ impl Rows {
 
     /// How many rows there are at most from that page on.
     pub(crate) fn places_from(&self, page: u32) -> usize {
-        self.pages.place_index(self.next).saturating_sub(self.pages.place_index(page << PLACE_BITS))
+        self.pages
+            .place_index(self.next)
+            .saturating_sub(self.pages.place_index(page << self.pages.place_bits))
     }
 
     /// A number never used before.
     fn extend(&mut self) -> Option<u32> {
-        if self.next & 0xFF == self.pages.rows_per_page {
-            self.next = ((self.next >> PLACE_BITS) + 1) << PLACE_BITS;
+        let pages = &mut self.pages;
+        if pages.place_of(self.next) == pages.rows_per_page {
+            self.next = (pages.page_of(self.next) + 1) << pages.place_bits;
         }
-        let number = self.next >> PLACE_BITS;
-        if number == PAGES_MAX {
+        let number = pages.page_of(self.next);
+        if number == pages.page_of(IDS_END) {
             return None;
         }
-        if self.next & 0xFF == 0 {
-            self.pages.pages.set(number, [0; PAGE_BYTES]);
+        if pages.place_of(self.next) == 0 {
+            pages.pages.set(number, [0; PAGE_BYTES]);
         }
         self.next += 1;
         Some(self.next - 1)
@@ -441,7 +453,7 @@ impl Rows {
     /// Takes out a row that is there.
     pub(crate) fn remove(&mut self, id: u32) {
         self.pages.wrote(id, true);
-        let (number, place) = (id >> PLACE_BITS, id & 0xFF);
+        let (number, place) = (self.pages.page_of(id), self.pages.place_of(id));
         let page = self.pages.pages.page_mut(number);
         assert!(is_live(page, place), "row {id} is not there");
         page[PAGE_BYTES - 1 - place as usize / 8] &= !(1 << (place % 8));
@@ -497,6 +509,19 @@ mod tests {
             };
             check(&rows.pages, &model);
             check(&frozen, &before);
+        }
+    }
+
+    #[test]
+    fn rows_of_any_width_have_two_billion_numbers() {
+        for width in [4, 31, 1300, 4000] {
+            let (mut rows, fixed) = (Rows::new(width, false), vec![7; width]);
+            rows.next = IDS_END - 512;
+            rows.pages.pages.start_at(rows.pages.page_of(rows.next));
+            let ids: Vec<u32> =
+                std::iter::from_fn(|| rows.insert(RowRef { fixed: &fixed, tail: &[] })).collect();
+            assert!(rows.pages.place_index(ids[0]) > 2_000_000_000, "{width}");
+            assert!(rows.pages.iter().map(|(id, _)| id).eq(ids));
         }
     }
 }

@@ -7,8 +7,8 @@ use crate::row::RowRef;
 /// Rows of a chunk: an offset's chunk is its quotient by this number.
 const CHUNK_ROWS: u64 = 64;
 
-/// The last offset a stream may give: chunks are numbered in 32 bits.
-pub(crate) const OFFSET_MAX: u64 = CHUNK_ROWS << 31;
+/// The last offset a stream may give: clients use signed 64-bit offsets.
+pub(crate) const OFFSET_MAX: u64 = i64::MAX as u64;
 
 const TIMESTAMP_BYTES: usize = 8;
 
@@ -74,6 +74,8 @@ impl StreamSlice {
 #[derive(Debug)]
 pub(crate) struct StreamRows {
     chunks: CowPages<Chunk>,
+    /// The chunk on page 0. It advances with trimming, so page numbers do not limit a stream's lifetime.
+    base_chunk: u64,
     fixed_width: usize,
     /// The first offset that readers see.
     first: u64,
@@ -84,9 +86,13 @@ pub(crate) struct StreamRows {
 
 impl StreamRows {
     pub(crate) fn new(fixed_width: usize, first: u64) -> StreamRows {
-        let mut chunks = CowPages::default();
-        chunks.start_at((first / CHUNK_ROWS) as u32);
-        StreamRows { chunks, fixed_width, first, kept_from: first, next: first }
+        let (chunks, base_chunk) = (CowPages::default(), first / CHUNK_ROWS);
+        StreamRows { chunks, base_chunk, fixed_width, first, kept_from: first, next: first }
+    }
+
+    #[inline]
+    fn page_of(&self, offset: u64) -> u32 {
+        (offset / CHUNK_ROWS - self.base_chunk) as u32
     }
 
     pub(crate) fn freeze(&self) -> StreamRows {
@@ -103,7 +109,7 @@ impl StreamRows {
         if offset == OFFSET_MAX {
             return None;
         }
-        let number = (offset / CHUNK_ROWS) as u32;
+        let number = self.page_of(offset);
         if self.chunks.get(number).is_none() {
             let bytes = match number.checked_sub(1).and_then(|before| self.chunks.get(before)) {
                 Some(before) => Vec::with_capacity(before.bytes.len() + before.bytes.len() / 16),
@@ -125,7 +131,7 @@ impl StreamRows {
     pub(crate) fn pop(&mut self) {
         assert!(self.next > self.first, "the stream has rows");
         self.next -= 1;
-        let number = (self.next / CHUNK_ROWS) as u32;
+        let number = self.page_of(self.next);
         let chunk = self.chunks.page_mut(number);
         chunk.ends.pop();
         chunk.bytes.truncate(chunk.ends.last().map_or(0, |end| *end as usize));
@@ -140,7 +146,7 @@ impl StreamRows {
         let before = before.clamp(self.first, self.next);
         let (mut chunks, mut taken, mut to) = (Vec::new(), 0, from);
         while to < before && (taken < bytes || to == from) {
-            let chunk = self.chunks.share((to / CHUNK_ROWS) as u32);
+            let chunk = self.chunks.share(self.page_of(to));
             let end = before.min((to / CHUNK_ROWS + 1) * CHUNK_ROWS);
             // Usually all of it, which need not be looked at.
             if to.is_multiple_of(CHUNK_ROWS) && taken + chunk.bytes.len() < bytes {
@@ -157,7 +163,7 @@ impl StreamRows {
 
     /// The row with that offset, which is there: its timestamp in microseconds, and the row.
     fn get(&self, offset: u64) -> (i64, RowRef<'_>) {
-        self.chunks.page((offset / CHUNK_ROWS) as u32).row(offset % CHUNK_ROWS, self.fixed_width)
+        self.chunks.page(self.page_of(offset)).row(offset % CHUNK_ROWS, self.fixed_width)
     }
 
     /// The rows from an offset on.
@@ -182,11 +188,12 @@ impl StreamRows {
     /// Gives up the chunks whose rows are all before that offset.
     pub(crate) fn forget(&mut self, before: u64) {
         assert!(before <= self.first, "rows from {before} on are seen");
-        for number in self.kept_from / CHUNK_ROWS..before / CHUNK_ROWS {
-            self.chunks.clear(number as u32);
+        let before = before.max(self.kept_from);
+        for number in self.page_of(self.kept_from)..self.page_of(before) {
+            self.chunks.clear(number);
         }
-        self.chunks.drop_front((before / CHUNK_ROWS) as u32);
-        self.kept_from = self.kept_from.max(before);
+        self.base_chunk += self.chunks.drop_front(self.page_of(before));
+        self.kept_from = before;
     }
 
     /// Bytes of rows, as allocated.
@@ -224,5 +231,19 @@ mod tests {
         }
         assert_eq!(stream.slice(0, u64::MAX, 0).rows().map(|(offset, ..)| offset).collect::<Vec<_>>(), [150]);
         assert_eq!(stream.slice(u64::MAX, u64::MAX, 9).rows().len(), 0);
+    }
+
+    #[test]
+    fn offsets_continue_beyond_32_bit_chunk_numbers() {
+        let first = (CHUNK_ROWS << 32) - 20_001;
+        let mut stream = StreamRows::new(8, first);
+        for offset in first..first + 60_000 {
+            assert_eq!(stream.append(RowRef { fixed: &offset.to_le_bytes(), tail: &[] }, 0), Some(offset));
+            let oldest = first.max(offset - 100);
+            stream.set_first(oldest);
+            stream.forget(oldest);
+            assert_eq!(stream.get(oldest).1.fixed, oldest.to_le_bytes());
+        }
+        assert_eq!(stream.chunks.directories(), 1);
     }
 }

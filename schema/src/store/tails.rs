@@ -41,16 +41,22 @@ const CLASS_OF_STEPS: [u8; SIZES[SIZES.len() - 1] / SIZE_STEP + 1] = {
 const LARGE: usize = 31;
 const _: () = assert!(SIZES.len() <= LARGE && SIZES[SIZES.len() - 1] * 3 <= PAGE_BYTES);
 
-/// A slot's number: its class in the first 5 bits, its page in the next 17, its number on the page in the
-/// last 10.
-const PAGE_BITS: u32 = 17;
+/// A place holds, from its lowest bits: the length, the slot on the page, the page, and the last 16 bits of
+/// the version. The length determines the class. Tails beyond the 512 GiB of a class are stored as large.
+const LEN_BITS: u32 = 13;
 const SLOT_BITS: u32 = 10;
+const PAGE_BITS: u32 = 25;
 const PAGES_MAX: u32 = 1 << PAGE_BITS;
 const _: () = assert!(PAGE_BYTES / SIZES[0] < 1 << SLOT_BITS);
 
-/// After the slot's number: the tail's length, and the last bits of the version that it was put there in.
-const LEN_BITS: u32 = 16;
-const _: () = assert!(SIZES[SIZES.len() - 1] < 1 << LEN_BITS);
+/// The length in the place of a large tail.
+const LARGE_LEN: usize = (1 << LEN_BITS) - 1;
+const _: () = assert!(SIZES[SIZES.len() - 1] < LARGE_LEN);
+
+#[inline]
+fn class_of(len: usize) -> usize {
+    CLASS_OF_STEPS.get(len.div_ceil(SIZE_STEP)).map_or(LARGE, |class| usize::from(*class))
+}
 
 /// Large tails of a page.
 const LARGE_PER_PAGE: usize = 255;
@@ -81,8 +87,8 @@ pub(crate) struct Tails {
 #[derive(Debug, Default)]
 struct Class {
     pages: CowPages<[u8; PAGE_BYTES]>,
-    /// Numbers without their class.
-    free: Vec<u32>,
+    /// Page and slot.
+    free: Vec<(u32, u16)>,
     /// Of the slot after the last one ever used.
     next_page: u32,
     next_slot: usize,
@@ -92,21 +98,19 @@ impl Place {
     #[inline]
     fn read(bytes: [u8; TAIL_PLACE_BYTES]) -> Place {
         let bits = u64::from_le_bytes(bytes);
-        let number = bits as u32;
+        let len = bits as usize & LARGE_LEN;
         Place {
-            class: (number >> (PAGE_BITS + SLOT_BITS)) as usize,
-            page: number >> SLOT_BITS & (PAGES_MAX - 1),
-            slot: (number & ((1 << SLOT_BITS) - 1)) as usize,
-            len: (bits >> 32) as usize & ((1 << LEN_BITS) - 1),
-            version: (bits >> (32 + LEN_BITS)) as u16,
+            class: class_of(len),
+            page: (bits >> (LEN_BITS + SLOT_BITS)) as u32 & (PAGES_MAX - 1),
+            slot: (bits >> LEN_BITS) as usize & ((1 << SLOT_BITS) - 1),
+            len,
+            version: (bits >> (LEN_BITS + SLOT_BITS + PAGE_BITS)) as u16,
         }
     }
 
     fn bytes(self) -> [u8; TAIL_PLACE_BYTES] {
-        let number =
-            (self.class as u32) << (PAGE_BITS + SLOT_BITS) | self.page << SLOT_BITS | self.slot as u32;
-        let length_and_version = self.len as u64 | u64::from(self.version) << LEN_BITS;
-        (u64::from(number) | length_and_version << 32).to_le_bytes()
+        let page = u64::from(self.version) << PAGE_BITS | u64::from(self.page);
+        ((page << SLOT_BITS | self.slot as u64) << LEN_BITS | self.len as u64).to_le_bytes()
     }
 }
 
@@ -114,8 +118,8 @@ impl Class {
     /// A slot that is not in use; `None` when there is none left.
     #[inline]
     fn allocate(&mut self, size: usize) -> Option<(u32, usize)> {
-        if let Some(number) = self.free.pop() {
-            return Some((number >> SLOT_BITS, (number & ((1 << SLOT_BITS) - 1)) as usize));
+        if let Some((page, slot)) = self.free.pop() {
+            return Some((page, slot.into()));
         }
         if (self.next_slot + 1) * size > PAGE_BYTES {
             (self.next_page, self.next_slot) = (self.next_page + 1, 0);
@@ -189,9 +193,8 @@ impl Tails {
     /// Adds a tail and says its place.
     pub(crate) fn insert(&mut self, tail: &[u8]) -> [u8; TAIL_PLACE_BYTES] {
         let (len, version) = (tail.len(), *self.version.get_mut() as u16);
-        let fitting =
-            CLASS_OF_STEPS.get(len.div_ceil(SIZE_STEP)).map_or(SIZES.len(), |class| usize::from(*class));
-        for (class, &size) in (fitting..).zip(&SIZES[fitting..]) {
+        let class = class_of(len);
+        if let Some(&size) = SIZES.get(class) {
             let of = &mut self.classes[class];
             if let Some((page, slot)) = of.allocate(size) {
                 let at = slot * size;
@@ -209,13 +212,12 @@ impl Tails {
             self.large_used - 1
         });
         let (page, slot) = (number / LARGE_PER_PAGE as u32, number as usize % LARGE_PER_PAGE);
-        assert!(page < PAGES_MAX, "{number} large tails are more than memory holds");
         if self.large.get(page).is_none() {
             self.large.set(page, [const { None }; LARGE_PER_PAGE]);
         }
         self.large.page_mut(page)[slot] = Some(Arc::from(tail));
         let version = *self.version.get_mut() as u16;
-        Place { class: LARGE, page, slot, len: 0, version }.bytes()
+        Place { class: LARGE, page, slot, len: LARGE_LEN, version }.bytes()
     }
 
     /// Takes out the tail at that place.
@@ -225,7 +227,7 @@ impl Tails {
             self.large.page_mut(page)[slot] = None;
             self.large_free.push(page * LARGE_PER_PAGE as u32 + slot as u32);
         } else {
-            self.classes[class].free.push(page << SLOT_BITS | slot as u32);
+            self.classes[class].free.push((page, slot as u16));
         }
     }
 
@@ -240,8 +242,9 @@ impl Tails {
 
     /// What pages and large tails take.
     pub(crate) fn allocated_bytes(&self) -> u64 {
-        let class =
-            |class: &Class| class.pages.allocated_bytes() + (class.free.capacity() * size_of::<u32>()) as u64;
+        let class = |class: &Class| {
+            class.pages.allocated_bytes() + (class.free.capacity() * size_of::<(u32, u16)>()) as u64
+        };
         let large = self.large.iter().flat_map(|(_, page)| page).flatten();
         let large = large.map(|tail| (tail.len() as u64 + 16).next_multiple_of(16)).sum::<u64>();
         self.classes.iter().map(class).sum::<u64>() + large + self.large.allocated_bytes()
@@ -305,5 +308,16 @@ mod tests {
                 assert_eq!(tails.get(*place), tail);
             }
         }
+    }
+
+    #[test]
+    fn an_exhausted_class_overflows_into_large_tails() {
+        let mut tails = Tails::default();
+        let class = &mut tails.classes[class_of(5000)];
+        class.next_page = PAGES_MAX - 1;
+        class.pages.start_at(class.next_page);
+        let places = [0, 1, 2, 3, 4].map(|byte| tails.insert(&[byte; 5000]));
+        assert_eq!(places.map(|place| Place::read(place).class == LARGE), [false, false, false, true, true]);
+        assert!((0..).zip(places).all(|(byte, place)| tails.get(place) == [byte; 5000]));
     }
 }

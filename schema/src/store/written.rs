@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::{RowId, Store, rows::RowPages, table::Body};
+use super::{RowId, Store, table::Body};
 use crate::catalog::TableId;
 
 /// A row that was inserted, changed or deleted.
@@ -46,11 +46,13 @@ impl WrittenRows {
         WrittenRows { count_max, ..WrittenRows::default() }
     }
 
+    /// Returns whether writes to that page have to be pushed.
+    pub(super) fn lists(&self, page: u32) -> bool {
+        self.unlisted_page.is_none_or(|unlisted| page < unlisted)
+    }
+
     /// Whether it has the row now; otherwise it is full, and of no more use.
     pub(super) fn push(&mut self, row: WrittenRow) -> bool {
-        if self.unlisted_page.is_some_and(|page| RowPages::page_of(row.id) >= page) {
-            return true;
-        }
         if let Some(last) = self.parts.back_mut().and_then(|part| part.last_mut())
             && last.id == row.id
         {

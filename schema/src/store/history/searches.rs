@@ -23,7 +23,7 @@ impl HistoryRows {
         wanted.iter().for_each(|(probe, _)| prefetch_entry(&self.heads, probe.tag));
         // To compare keys would wait for the chunk.
         let heads = wanted.iter().filter_map(|(probe, _)| self.heads.find(probe.tag, |_| true));
-        heads.for_each(|head| pages.prefetch_oldest(ChunkId(head)));
+        heads.for_each(|head| pages.prefetch_oldest(head));
         let mut chunks: Each<_> = wanted.iter().map(|(probe, _)| self.head(*probe)).collect();
         let times_us: Each<_> = wanted.iter().map(|(_, time_us)| *time_us).collect();
         self.take_shortcuts(&mut chunks, &times_us);

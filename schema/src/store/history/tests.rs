@@ -162,3 +162,21 @@ fn wide_rows_fit_too() {
     let found = history.of(history.keying.probe_integer(0).expect("an integer key"));
     assert!(found.eq(rows.iter().rev().map(RowBuf::as_ref)));
 }
+
+#[test]
+fn loads_and_inserts_use_the_highest_addresses_and_borrow_from_other_classes() {
+    for pages_left in [[100, 1, 1, 1, 1, 1], [1, 0, 0, 0, 0, 100]] {
+        let mut history = history(false);
+        history.chunks.skip_addresses(pages_left);
+        let mut model = Vec::new();
+        for key in 0..40 {
+            let timed = |time| (time, row(key, time, 0, false));
+            let rows: Vec<_> = (0..200).map(timed).collect();
+            let even: Vec<_> = rows.iter().step_by(2).map(|(_, row)| row.as_ref()).collect();
+            assert!(history.load_key(&even));
+            assert!(rows.iter().skip(1).step_by(2).all(|(_, row)| history.insert(row.as_ref())));
+            model.push(rows);
+        }
+        check(&history, &model);
+    }
+}
