@@ -13,6 +13,7 @@ mod defects;
 mod exactly_once;
 mod examples;
 mod export;
+mod full_node;
 mod fuzz;
 mod golden;
 mod hostile;

@@ -104,7 +104,7 @@ impl Bench {
             Call { handle: 1, procedure, target, parameters: 0..bytes.len() as u32, form, identity: None };
         let sink = replies.clone();
         self.now_us += 1;
-        let batch = Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call] };
+        let batch = Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None };
         self.core.run(&[batch], self.now_us);
         self.log.settle(&mut self.core);
         replies.0.lock().expect("one thread").take().expect("an answer")

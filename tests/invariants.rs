@@ -178,7 +178,10 @@ impl Bench {
             identity: None,
         };
         let sink = self.replies.clone();
-        self.core.run(&[Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call] }], now_us);
+        self.core.run(
+            &[Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None }],
+            now_us,
+        );
     }
 
     fn flush(&mut self) {

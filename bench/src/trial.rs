@@ -81,7 +81,7 @@ impl Trial {
             Call { handle: 0, procedure, target, form: Form::Parameters, parameters, identity: None }
         };
         let calls = numbers.map(call).collect();
-        Batch { sink: Arc::new(Nobody), received_us: 0, bytes: bytes.into(), calls }
+        Batch { sink: Arc::new(Nobody), received_us: 0, bytes: bytes.into(), calls, shortage: None }
     }
 }
 

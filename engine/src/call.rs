@@ -4,7 +4,7 @@
 use super::{failure::FailedCall, forwarding::Forwarded};
 use bytes::Bytes;
 use std::{ops::Range, sync::Arc};
-use tollgate_procedures::registry::ProcedureId;
+use tollgate_procedures::registry::{ProcedureId, Registered};
 
 /// Position of a partition, from 0.
 pub type PartitionId = u16;
@@ -48,9 +48,18 @@ pub struct Batch {
     pub received_us: u64,
     pub bytes: Bytes,
     pub calls: Vec<Call>,
+    /// What the node was short of when it admitted the batch. The calls may then read, delete and return
+    /// stored replies; one that tries to insert or update is rolled back.
+    pub shortage: Option<Arc<str>>,
 }
 
 impl Batch {
+    /// Returns whether calls of that procedure are restricted by [`Batch::shortage`].
+    #[inline]
+    pub(crate) fn allows_only_deletes(&self, registered: &Registered) -> bool {
+        self.shortage.is_some() && !registered.procedure.frees
+    }
+
     /// A call's parameter set.
     #[inline]
     pub fn parameters(&self, call: &Call) -> &[u8] {

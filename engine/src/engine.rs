@@ -30,7 +30,10 @@ use tollgate_cluster::{
     replica::{CommittedEntry, EntryKind},
 };
 use tollgate_procedures::{Registry, SharedRegistry, registry::Registered};
-use tollgate_schema::{ring::Ring, store::SlicePlace};
+use tollgate_schema::{
+    ring::Ring,
+    store::{ReplacedTables, SlicePlace},
+};
 
 /// The partitions that one executor owns, with what they have to send.
 pub struct Engine {
@@ -558,6 +561,15 @@ impl Engine {
         let stay = self.partitions.iter_mut().flatten().filter(|partition| !leaves(partition.id));
         let registry = self.registry.get();
         stay.for_each(|partition| partition.expire(&registry, now_us, keep));
+    }
+
+    /// Frees the memory of deleted rows. Returns dropped tables, which may take long to free.
+    pub fn release_memory(&mut self) -> Vec<ReplacedTables> {
+        let release = |partition: &mut Partition| {
+            partition.store_mut().release_memory();
+            partition.store_mut().take_replaced()
+        };
+        self.partitions.iter_mut().flatten().filter_map(release).collect()
     }
 
     /// Time has passed.

@@ -3,7 +3,7 @@
 
 use std::fmt;
 use tollgate_procedures::{Abort, parameter::ParameterError};
-use tollgate_schema::catalog::Catalog;
+use tollgate_schema::{catalog::Catalog, store::WriteError};
 
 /// What kind of failure it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub enum FailureKind {
     KeyReused,
     /// Nothing was wrong with it: it may be done another time, or on another node.
     Unavailable,
+    /// It tried to insert or update while the node is short of memory or disk space.
+    NoSpace,
     /// The node lost its majority before it learnt whether the call was committed.
     OutcomeUnknown,
 }
@@ -53,6 +55,12 @@ impl Failure {
         Failure { kind, parameter: None, text: text.into() }
     }
 
+    /// Creates the failure of a write that is rejected because of `shortage`.
+    pub fn no_space(shortage: &str) -> Failure {
+        let remedy = "delete rows, shorten a TTL, drop a table or add capacity";
+        Failure::new(FailureKind::NoSpace, format!("writes are refused for now: {shortage}; {remedy}"))
+    }
+
     /// Why a transaction was rolled back. `catalog`: names its tables.
     pub fn of(abort: Abort, catalog: &Catalog) -> Failure {
         match abort {
@@ -63,6 +71,7 @@ impl Failure {
                 text: reason,
             },
             Abort::Parameter(error) => Failure::new(FailureKind::Parameter, error.to_string()),
+            Abort::Write(WriteError::NoSpace) => Failure::new(FailureKind::NoSpace, abort.to_string()),
             Abort::Write(error) => Failure::new(FailureKind::Constraint, error.message(catalog)),
             Abort::Row(text) => Failure::new(FailureKind::Constraint, text),
             Abort::Statement(text) => Failure::new(FailureKind::Statement, text),
@@ -80,7 +89,10 @@ impl Failure {
             FailureKind::Statement => "SQL ERROR",
             FailureKind::Interrupted => "TRANSACTION INTERRUPTED",
             FailureKind::Internal => "UNEXPECTED FAILURE",
-            FailureKind::KeyReused | FailureKind::Unavailable | FailureKind::OutcomeUnknown => {
+            FailureKind::KeyReused
+            | FailureKind::NoSpace
+            | FailureKind::Unavailable
+            | FailureKind::OutcomeUnknown => {
                 return self.text.clone();
             }
         };

@@ -195,7 +195,13 @@ fn alone(batch: &Batch, call: &Call) -> Batch {
         parameters.end..bytes.len() as u32
     });
     let calls = vec![Call { parameters, identity, ..call.clone() }];
-    Batch { sink: batch.sink.clone(), received_us: batch.received_us, bytes: Bytes::from(bytes), calls }
+    Batch {
+        sink: batch.sink.clone(),
+        received_us: batch.received_us,
+        bytes: Bytes::from(bytes),
+        calls,
+        shortage: batch.shortage.clone(),
+    }
 }
 
 #[cfg(test)]
@@ -223,7 +229,13 @@ mod tests {
             identity: None,
         };
         let calls = targets.iter().map(call).collect();
-        Batch { sink: Arc::new(Nobody), received_us: 0, bytes: Bytes::from_static(bytes), calls }
+        Batch {
+            sink: Arc::new(Nobody),
+            received_us: 0,
+            bytes: Bytes::from_static(bytes),
+            calls,
+            shortage: None,
+        }
     }
 
     fn long_calls() -> (LongCalls, ProcedureId, ProcedureId) {

@@ -39,7 +39,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableId},
     codec::response,
     fingerprint::LegacyCatalogs,
-    store::{CatalogChangeError, EffectError, Frozen, HistorySlice, Mark, Scope, Store},
+    store::{CatalogChangeError, EffectError, Frozen, HistorySlice, Mark, Scope, Store, WriteError},
 };
 
 pub(crate) use ingest::Observer;
@@ -274,6 +274,7 @@ impl Partition {
         let timestamp_us = self.next_timestamp_us(now_us);
         let mark = self.store.mark();
         let start = response::begin_success(&mut self.open.replies.bytes);
+        self.store.allow_only_deletes(batch.allows_only_deletes(registered));
         let outcome = self.execute(registered, batch.parameters(call), timestamp_us, running);
         let outcome = outcome.and_then(|(tables, decision)| {
             response::end_success(&mut self.open.replies.bytes, start, call.handle, tables);
@@ -335,6 +336,8 @@ impl Partition {
         let (count, decision) = (results.tables(), tx.decision());
         let refused = self.store.unguard();
         match outcome {
+            // The procedure may have wrapped the error, but its caller has to learn that a retry can succeed.
+            _ if matches!(refused, Some(WriteError::NoSpace)) => {}
             Ok(Ok(())) if registered.procedure.read_only && self.store.mark() != mark => {
                 return Err(Abort::Internal("a read-only procedure wrote".to_string()));
             }
@@ -528,7 +531,10 @@ pub(crate) fn begins_again(abort: &Abort, running: &Running) -> bool {
 
 /// Keeps the reply to a call that was rolled back.
 #[cold]
-pub(crate) fn fail(replies: &mut Replies, batch: &Batch, call: &Call, failure: Failure) -> CallOutcome {
+pub(crate) fn fail(replies: &mut Replies, batch: &Batch, call: &Call, mut failure: Failure) -> CallOutcome {
+    if let (FailureKind::NoSpace, Some(shortage)) = (failure.kind, &batch.shortage) {
+        failure = Failure::no_space(shortage);
+    }
     let outcome = CallOutcome::of(&failure);
     replies.fail(batch, call, failure);
     outcome

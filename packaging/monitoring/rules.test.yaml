@@ -86,7 +86,7 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
-      - series: 'process_resident_memory_bytes{job="tollgate",instance="n1"}'
+      - series: 'tollgate_memory_used_bytes{job="tollgate",instance="n1"}'
         values: 80x9 95x20
       - series: 'tollgate_memory_limit_bytes{job="tollgate",instance="n1"}'
         values: 100x30

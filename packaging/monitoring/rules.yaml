@@ -63,9 +63,9 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} refuses writes."
-          description: "`tollgate status` says why. Make room on its disk, or give it memory and raise limits.memory_bytes."
+          description: "`tollgate status` says why. Delete rows, shorten a TTL or drop a table; or add disk space or memory."
       - alert: TollgateMemoryShort
-        expr: process_resident_memory_bytes / tollgate_memory_limit_bytes > 0.9
+        expr: tollgate_memory_used_bytes / tollgate_memory_limit_bytes > 0.9
         for: 5m
         labels: { severity: warning }
         annotations:

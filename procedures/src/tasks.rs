@@ -134,6 +134,7 @@ pub(crate) fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
         everywhere(tasks.clone(), |ReadTaskEverywhere { number }| number).read_only().bounded(),
         in_partition(tasks.clone(), |RunTaskInPartition { number }| number),
         everywhere(tasks.clone(), |RunTaskEverywhere { number }| number),
-        everywhere(tasks.clone(), |RunShortTaskEverywhere { number }| number).bounded(),
+        // Schema changes that need space are rejected when they are planned.
+        everywhere(tasks.clone(), |RunShortTaskEverywhere { number }| number).bounded().that_frees(),
     ]
 }

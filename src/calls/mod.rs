@@ -36,7 +36,10 @@ impl CallError {
                 matches!(refusal, WritesRefused(_) | NoLeader(_) | Busy | Stopping)
             }
             CallError::Failed(failure) => {
-                matches!(failure.kind, FailureKind::Unavailable | FailureKind::OutcomeUnknown)
+                matches!(
+                    failure.kind,
+                    FailureKind::Unavailable | FailureKind::NoSpace | FailureKind::OutcomeUnknown
+                )
             }
         }
     }

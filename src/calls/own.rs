@@ -136,9 +136,17 @@ impl<'a> Calls<'a> {
         let received_us = clock::stopwatch_us();
         let before = clock::now();
         let bytes = Bytes::from(self.bytes);
+        // Read once, so that all partitions accept their share of a Kafka batch or none does.
+        let shortage = router.shortage().filter(|_| !self.in_need);
         for (executor, calls) in self.by_executor.into_iter().enumerate() {
             if !calls.is_empty() {
-                let batch = Batch { sink: sink.clone(), received_us, bytes: bytes.clone(), calls };
+                let batch = Batch {
+                    sink: sink.clone(),
+                    received_us,
+                    bytes: bytes.clone(),
+                    calls,
+                    shortage: shortage.clone(),
+                };
                 router.submit(executor, batch, by).await?;
             }
         }

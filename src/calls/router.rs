@@ -145,21 +145,19 @@ impl CallRouter {
         self.registry.get().find(name).expect("a procedure of the server's own")
     }
 
-    /// The procedure, if it may run now. One that makes room may while there is none, but not while an
-    /// operator has paused writes.
+    /// Returns the procedure, unless it writes and an operator has paused writes.
     #[inline]
     pub fn admit_id(&self, id: ProcedureId) -> Result<ProcedureId, Refusal> {
-        if self.is_refusing() && !self.registry.get().get(id).procedure.read_only && !self.makes_room(id) {
-            let reason = self.writes_refused.read().clone();
-            let paused = || self.is_paused().then(|| "an operator paused it".to_string());
-            return Err(reason.or_else(paused).map_or(Refusal::Busy, Refusal::WritesRefused));
+        if self.is_paused() && !self.registry.get().get(id).procedure.read_only {
+            return Err(Refusal::WritesRefused("an operator paused it".to_string()));
         }
         Ok(id)
     }
 
-    #[cold]
-    fn makes_room(&self, id: ProcedureId) -> bool {
-        self.registry.get().get(id).procedure.frees && !self.is_paused()
+    /// Returns the value of [`Batch::shortage`] for calls that are admitted now.
+    #[inline]
+    pub fn shortage(&self) -> Option<Arc<str>> {
+        if self.is_refusing() { self.writes_refused.read().as_deref().map(Arc::from) } else { None }
     }
 
     /// From now on writes are refused for this reason, or admitted again.

@@ -175,6 +175,7 @@ impl SchemaChanges {
         let users: Vec<_> = self.users.lock().iter().filter_map(Weak::upgrade).collect();
         let planner = Planner {
             registry: self.router.registry(),
+            router: self.router.clone(),
             users: users.clone(),
             executors: self.executors.clone(),
             memory: self.memory.clone(),
@@ -281,6 +282,7 @@ impl SchemaChanges {
         hold: &LongestHold,
         step: impl Fn(PartitionId) -> PreparationStep,
     ) -> Result<Vec<Vec<i64>>, CallError> {
+        require_space(&self.router)?;
         let (registry, mut calls, mut steps) = (self.router.registry(), Calls::new(&self.router), Vec::new());
         for partition in 0..self.router.ring().partitions() {
             let ticket = registry.tasks().put(hold.of(step(partition)));
@@ -399,7 +401,13 @@ struct Plan {
     warnings: Vec<String>,
 }
 
+/// Rejects work that adds tables or copies rows while the node is short of memory or disk space.
+fn require_space(router: &CallRouter) -> Result<(), CallError> {
+    router.shortage().map_or(Ok(()), |shortage| Err(CallError::Failed(Failure::no_space(&shortage))))
+}
+
 struct Planner {
+    router: Arc<CallRouter>,
     registry: Arc<Registry>,
     users: Vec<Arc<dyn SchemaUser>>,
     executors: Executors,
@@ -413,6 +421,9 @@ impl Planner {
         let next = Arc::new(self.registry.over(change.after().clone()));
         self.users.iter().try_for_each(|user| user.check(&next)).map_err(SchemaRefusal::User)?;
         let is_prepared = change.begin_preparation(self.partitions);
+        if is_prepared || next.catalog().tables.len() > self.registry.catalog().tables.len() {
+            require_space(&self.router)?;
+        }
         if change.needs_views() {
             self.prepare(&mut change)?;
         }

@@ -70,7 +70,13 @@ impl OneCall<'_> {
             latency: latency.clone(),
         };
         let received_us = clock::stopwatch_us();
-        let batch = Batch { sink: Arc::new(sink), received_us, bytes: Bytes::from(bytes), calls: vec![call] };
+        let batch = Batch {
+            sink: Arc::new(sink),
+            received_us,
+            bytes: Bytes::from(bytes),
+            calls: vec![call],
+            shortage: router.shortage(),
+        };
         router.submit(executor, batch, RunOn::NetThread).await?;
         Ok(Pending(reply))
     }

@@ -219,7 +219,11 @@ impl Worker for Executor {
         if self.context.is_in_cluster {
             self.engine.follow_leader_s_catalog();
         }
-        self.context.board.publish(self.number, &self.engine, self.ticks.is_multiple_of(MEMORY_TICKS));
+        let measures_memory = self.ticks.is_multiple_of(MEMORY_TICKS);
+        if measures_memory {
+            self.release_memory();
+        }
+        self.context.board.publish(self.number, &self.engine, measures_memory);
     }
 }
 
@@ -265,6 +269,14 @@ impl Executor {
             }
         }
         Ok(())
+    }
+
+    fn release_memory(&mut self) {
+        let tables = self.engine.release_memory();
+        if !tables.is_empty() {
+            // If no thread can be started, the tables are dropped here with the closure.
+            let _ = std::thread::Builder::new().name("drop-tables".into()).spawn(move || drop(tables));
+        }
     }
 
     fn flush(&mut self, room: bool) {
@@ -505,7 +517,7 @@ fn take_calls_over_all(batch: &mut Batch) -> Option<Batch> {
     let calls: Vec<_> = batch.calls.extract_if(.., |call| call.target == Target::All).collect();
     let Batch { sink, received_us, bytes, .. } = batch;
     let (sink, received_us, bytes) = (sink.clone(), *received_us, bytes.clone());
-    (!calls.is_empty()).then_some(Batch { sink, received_us, bytes, calls })
+    (!calls.is_empty()).then_some(Batch { sink, received_us, bytes, calls, shortage: batch.shortage.clone() })
 }
 
 fn run_long_call(context: &ExecutorContext, executor: usize, mut departure: LongCallRun) {

@@ -3,6 +3,7 @@
 //! pointers and go on. It also takes in the snapshots that were fetched from another node, and has deleted
 //! rows leave the disk when that is wanted: [`scrub`].
 
+mod compaction;
 mod scrub;
 mod spares;
 
@@ -108,10 +109,15 @@ struct Snapshots {
     growth: Growth,
     /// Of the scrub that is under way.
     seal: Option<scrub::Seal>,
+    /// The largest size of the tables since the last compaction.
+    peak_row_bytes: u64,
 }
 
 /// How often the log's growth is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// The delay after a failed scrub.
+const SCRUB_RETRY: Duration = Duration::from_secs(5);
 
 impl SnapshotThread {
     /// `sender`: who else asks it has the same.
@@ -129,7 +135,8 @@ impl SnapshotThread {
             consensus.note_scrub(scrub);
         });
         let stop = Arc::new(Stop::default());
-        let mut snapshots = Snapshots { source, stop: stop.clone(), files, growth, seal: None };
+        let mut snapshots =
+            Snapshots { source, stop: stop.clone(), files, growth, seal: None, peak_row_bytes: 0 };
         let thread = spawn("snapshot", move || {
             lower_priority();
             snapshots.run(&requests);
@@ -153,7 +160,7 @@ impl SnapshotThread {
 
 impl Snapshots {
     fn run(&mut self, requests: &Receiver<Request>) {
-        let mut spare = None;
+        let (mut spare, mut next_scrub) = (None, clock::now());
         loop {
             let before_bytes = self.appended_bytes();
             match requests.recv_timeout(if spare.is_some() { spares::FILL_EVERY } else { LOOK_EVERY }) {
@@ -176,8 +183,12 @@ impl Snapshots {
                     if is_due && self.take().is_err() && !self.stop.is_stopped() {
                         tracing::warn!("the log grows on until a snapshot succeeds");
                     }
-                    if let Err(error) = self.scrub() {
-                        tracing::warn!("erased rows are still in this node's files: {error:#}");
+                    self.compact_if_short();
+                    if clock::now() >= next_scrub
+                        && let Err(error) = self.scrub()
+                    {
+                        tracing::warn!("deleted rows are still in this node's files: {error:#}");
+                        next_scrub = clock::now() + SCRUB_RETRY;
                     }
                 }
             }
@@ -189,7 +200,7 @@ impl Snapshots {
     fn has_room_for(&self, bytes: u64) -> bool {
         let config = &self.source.config;
         let free_bytes = usage::disk_free_bytes(&config.data_dir);
-        free_bytes.saturating_sub(config.limits.disk_free_bytes) > bytes
+        free_bytes.saturating_sub(usage::disk_resume_bytes(config.limits.disk_free_bytes)) > bytes
     }
 
     fn appended_bytes(&self) -> u64 {
@@ -257,7 +268,9 @@ impl Snapshots {
         let members =
             self.source.replication.read(|consensus| consensus.members_at(frozen.position.index).clone());
         let mut pace = Pace::new(&self.source.config.snapshot, &self.stop);
-        self.files.write(frozen, members, clock::wall_us(), &mut |bytes| pace.spend(bytes))
+        let mut step =
+            |bytes| compaction::check_log_reserve(&self.source.config).and_then(|()| pace.spend(bytes));
+        self.files.write(frozen, members, clock::wall_us(), &mut step)
     }
 
     /// Makes the log durable as far as the view goes (invariant 24): with async durability a power cut could
@@ -352,7 +365,17 @@ mod tests {
             legacy: Arc::default(),
         };
         let files = SnapshotFiles::new(place, vec![None]);
-        (Snapshots { source, stop: Arc::default(), files, growth: Growth::new(0), seal: None }, requests)
+        (
+            Snapshots {
+                source,
+                stop: Arc::default(),
+                files,
+                growth: Growth::new(0),
+                seal: None,
+                peak_row_bytes: 0,
+            },
+            requests,
+        )
     }
 
     fn leaving_free(bytes: u64) -> Config {

@@ -137,6 +137,14 @@ impl StatusBoard {
         all
     }
 
+    /// Sums a measure over the tables of all partitions.
+    pub(crate) fn sum_tables(&self, measure: impl Fn(&TableMemory) -> u64) -> u64 {
+        let sum = |facts: &ExecutorFacts| {
+            facts.partitions.iter().flat_map(|it| &it.memory).map(&measure).sum::<u64>()
+        };
+        self.executors.iter().map(|facts| sum(&facts.lock())).sum()
+    }
+
     /// Facts of all partitions, in order.
     pub fn partitions(&self) -> Vec<PartitionFacts> {
         let mut all: Vec<_> =

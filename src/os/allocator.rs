@@ -25,8 +25,39 @@ impl Allocator {
     }
 }
 
+/// The heap is measured by sampling: every address that is a multiple of this stands for as many bytes while
+/// it is allocated. Small blocks rarely contain one, so they rarely touch the shared counter, and freeing a
+/// block subtracts exactly what allocating it added. A prime avoids the allocator's own alignments.
+const SAMPLE_BYTES: usize = 40_507;
+
+/// Separate cache lines keep updates away from the readers of [`HIGHEST`].
+#[repr(align(128))]
+pub(super) struct HeapBytes {
+    pub(super) live: AtomicUsize,
+    pub(super) peak: AtomicUsize,
+}
+
+pub(super) static HEAP: HeapBytes = HeapBytes { live: AtomicUsize::new(0), peak: AtomicUsize::new(0) };
+
+#[inline]
+fn sampled_bytes(start: *mut u8, bytes: usize) -> Option<usize> {
+    let reach = (start.addr() % SAMPLE_BYTES).wrapping_add(bytes);
+    (reach >= SAMPLE_BYTES && !start.is_null()).then(|| reach - reach % SAMPLE_BYTES)
+}
+
+#[inline]
+fn note_freed(start: *mut u8, bytes: usize) {
+    if let Some(sampled) = sampled_bytes(start, bytes) {
+        HEAP.live.fetch_sub(sampled, Ordering::Relaxed);
+    }
+}
+
 #[inline]
 fn note(start: *mut u8, bytes: usize) {
+    if let Some(sampled) = sampled_bytes(start, bytes) {
+        let live = HEAP.live.fetch_add(sampled, Ordering::Relaxed).wrapping_add(sampled);
+        HEAP.peak.fetch_max(live, Ordering::Relaxed);
+    }
     if bytes >= NOTED_BYTES_MIN {
         let end = start as usize + bytes;
         // Rarely true, so the line stays shared among the processors.
@@ -66,12 +97,16 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn realloc(&self, old: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         // SAFETY: the caller's promise is the one that is asked for.
         let start = unsafe { self.0.realloc(old, layout, bytes) };
+        if !start.is_null() {
+            note_freed(old, layout.size());
+        }
         note(start, bytes);
         start
     }
 
     #[inline]
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
+        note_freed(start, layout.size());
         // SAFETY: the caller's promise is the one that is asked for.
         unsafe { self.0.dealloc(start, layout) }
     }

@@ -36,6 +36,16 @@ fn keep_freed_memory() {
     }
 }
 
+/// Returns freed memory to the operating system without waiting for the purge delay.
+#[allow(unsafe_code, reason = "the allocator has no safe interface for it")]
+pub(crate) fn purge() {
+    // SAFETY: any thread may call these at any time; they release only memory that holds no live block.
+    unsafe {
+        libmimalloc_sys::mi_thread_init();
+        libmimalloc_sys::mi_collect(true);
+    }
+}
+
 /// Its thread's handle.
 pub(crate) struct MemoryThread {
     stop: Sender<()>,

@@ -1,7 +1,10 @@
 //! What the process uses of memory and disk, and when that is too much to take more writes.
 
-use super::process;
-use std::path::Path;
+use super::{allocator::HEAP, process};
+use std::{
+    path::Path,
+    sync::{LazyLock, atomic::Ordering::Relaxed},
+};
 use tollgate_cluster::disk::{Disk, RealDisk};
 
 /// What the process and the disk say.
@@ -12,13 +15,36 @@ pub(crate) struct Usage {
     pub own_bytes: u64,
     pub machine_bytes: u64,
     pub disk_free_bytes: u64,
+    /// Heap memory that holds data, and the most that was ever allocated.
+    pub live_bytes: u64,
+    pub peak_bytes: u64,
+    /// The size at which the kernel kills the process: the machine's memory, or its cgroup's limit.
+    pub fatal_bytes: u64,
+}
+
+impl Usage {
+    /// Returns the memory that counts against the limit: resident memory, less what was freed but is still
+    /// resident. New data may not fit those gaps, so the deduction is capped to keep the process safe.
+    pub(crate) fn used_bytes(self, configured: u64) -> u64 {
+        let limit = memory_max(self, configured);
+        let freed = self.own_bytes.min(self.peak_bytes).saturating_sub(self.live_bytes);
+        self.own_bytes - freed.min(limit).min(self.fatal_bytes.saturating_sub(limit) / 2)
+    }
+}
+
+/// Returns the free disk space at which a node that rejects writes accepts them again.
+pub(crate) fn disk_resume_bytes(disk_free_min: u64) -> u64 {
+    disk_free_min.saturating_add(disk_free_min / 20)
 }
 
 /// What cannot be read is 0.
 pub(crate) fn usage(data_dir: &Path) -> Usage {
+    static CGROUP_BYTES: LazyLock<Option<u64>> = LazyLock::new(process::cgroup_memory_bytes);
     let own_bytes = process::memory().own_bytes;
     let (machine_bytes, disk_free_bytes) = (process::machine_bytes(), disk_free_bytes(data_dir));
-    Usage { own_bytes, machine_bytes, disk_free_bytes }
+    let (live_bytes, peak_bytes) = (HEAP.live.load(Relaxed) as u64, HEAP.peak.load(Relaxed) as u64);
+    let fatal_bytes = machine_bytes.min(CGROUP_BYTES.unwrap_or(u64::MAX));
+    Usage { own_bytes, machine_bytes, disk_free_bytes, live_bytes, peak_bytes, fatal_bytes }
 }
 
 /// Free space in the file system of a directory.
@@ -42,12 +68,12 @@ pub(crate) fn room_bytes(usage: Usage, configured: u64) -> u64 {
 pub(crate) fn verdict(usage: Usage, memory_max: u64, disk_free_min: u64, refusing: bool) -> Option<String> {
     let memory_max = self::memory_max(usage, memory_max);
     let (memory_limit, disk_limit) = if refusing {
-        (memory_max - memory_max / 20, disk_free_min + disk_free_min / 20)
+        (memory_max - memory_max / 20, disk_resume_bytes(disk_free_min))
     } else {
         (memory_max, disk_free_min)
     };
-    if memory_max > 0 && usage.own_bytes > memory_limit {
-        let used = usage.own_bytes >> 20;
+    if memory_max > 0 && usage.used_bytes(memory_max) > memory_limit {
+        let used = usage.used_bytes(memory_max) >> 20;
         return Some(format!("memory: {used} MiB are used, the limit is {} MiB", memory_max >> 20));
     }
     if usage.disk_free_bytes < disk_limit {
@@ -65,7 +91,12 @@ mod tests {
 
     #[test]
     fn writes_are_refused_before_memory_or_disk_run_out() {
-        let usage = |own, free| Usage { own_bytes: own, machine_bytes: 10 * GIB, disk_free_bytes: free };
+        let usage = |own, free| Usage {
+            own_bytes: own,
+            machine_bytes: 10 * GIB,
+            disk_free_bytes: free,
+            ..Usage::default()
+        };
         assert_eq!(verdict(usage(7 * GIB, 9 * GIB), 0, GIB, false), None);
         assert!(
             verdict(usage(9 * GIB, 9 * GIB), 0, GIB, false)
@@ -87,5 +118,15 @@ mod tests {
     fn the_operating_system_answers() {
         let usage = usage(Path::new("/"));
         assert!(usage.own_bytes > 0 && usage.machine_bytes > usage.own_bytes && usage.disk_free_bytes > 0);
+    }
+
+    #[test]
+    fn freed_memory_counts_as_free_as_long_as_the_process_is_safe() {
+        let full =
+            Usage { own_bytes: 104, live_bytes: 90, peak_bytes: 90, fatal_bytes: 900, ..Usage::default() };
+        assert_eq!(full.used_bytes(100), 104);
+        assert_eq!(Usage { live_bytes: 40, ..full }.used_bytes(100), 54);
+        assert_eq!(Usage { live_bytes: 40, own_bytes: 45, ..full }.used_bytes(100), 40);
+        assert_eq!(Usage { live_bytes: 40, fatal_bytes: 124, ..full }.used_bytes(100), 92);
     }
 }

@@ -57,6 +57,8 @@ pub(crate) struct Job {
     /// The clock is read only for some of them.
     advances: u64,
     told: Instant,
+    /// Whether it continues when memory is short.
+    frees_space: bool,
 }
 
 impl Progress for Job {
@@ -72,9 +74,8 @@ impl Progress for Job {
             return Ok(());
         }
         self.tell()?;
-        let (usage, limit) =
-            (usage::usage(&self.shared.config.data_dir), self.shared.config.limits.memory_bytes);
-        if usage::room_bytes(usage, limit) < usage::memory_max(usage, limit) / 20 {
+        let (usage, limit) = (self.shared.usage(), self.shared.config.limits.memory_bytes);
+        if !self.frees_space && usage.used_bytes(limit) > usage::memory_max(usage, limit) / 10 * 7 {
             return Err(Abort::user(
                 "memory is getting short, and decisions come first: raise limits.memory_bytes",
             ));
@@ -108,6 +109,7 @@ impl Job {
                 of: None,
                 advances: 0,
                 told: clock::now(),
+                frees_space: false,
             };
             let result = work(&mut job);
             // Calls get both processors back before a slow reader is waited for.

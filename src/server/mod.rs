@@ -32,7 +32,7 @@ use crate::{
         clock,
         idle_poll::IdlePoll,
         logging,
-        memory::MemoryThread,
+        memory::{self, MemoryThread},
         open_files,
         placement::{LOG_THREAD, NET_THREAD},
         threads::{self, Processors},
@@ -643,12 +643,11 @@ async fn keep_up(shared: Arc<Shared>, duties: Arc<LeaderDuties>) {
 fn check_usage(shared: &Arc<Shared>) {
     let limits = &shared.config.limits;
     let before = shared.router.writes_refused();
-    let now = usage::verdict(
-        usage::usage(&shared.config.data_dir),
-        limits.memory_bytes,
-        limits.disk_free_bytes,
-        before.is_some(),
-    );
+    let usage = shared.usage();
+    if usage.own_bytes > usage::memory_max(usage, limits.memory_bytes) / 10 * 9 {
+        tokio::task::spawn_blocking(memory::purge);
+    }
+    let now = usage::verdict(usage, limits.memory_bytes, limits.disk_free_bytes, before.is_some());
     if before.is_some() != now.is_some() {
         match &now {
             Some(reason) => tracing::error!(%reason, "writes are refused"),

@@ -94,6 +94,14 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// Measures memory and disk usage. Free slots inside tables do not count as live data.
+    pub(crate) fn usage(&self) -> usage::Usage {
+        let mut usage = usage::usage(&self.config.data_dir);
+        usage.live_bytes =
+            usage.live_bytes.saturating_sub(self.board.sum_tables(|table| table.reusable_bytes));
+        usage
+    }
+
     pub fn new(
         config: Config,
         registry: Arc<SharedRegistry>,

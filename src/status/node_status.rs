@@ -96,6 +96,8 @@ pub struct ProcessStatus {
     /// Of one processor, over the last seconds.
     pub cpu_percent: u64,
     pub resident_bytes: u64,
+    /// The memory that counts against the limit.
+    pub memory_used_bytes: u64,
     /// Writes are refused above it.
     pub memory_limit_bytes: u64,
     /// Memory reserved by requests and responses.
@@ -205,6 +207,7 @@ impl ProcessStatus {
             cpu_ms: process::cpu_ms(),
             cpu_percent: shared.cpu_load.percent(),
             resident_bytes: process::memory().resident_bytes,
+            memory_used_bytes: shared.usage().used_bytes(shared.config.limits.memory_bytes),
             memory_limit_bytes: usage::memory_max(
                 usage::usage(&shared.config.data_dir),
                 shared.config.limits.memory_bytes,

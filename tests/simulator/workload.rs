@@ -166,5 +166,5 @@ pub(super) fn batch(
         parameters,
         identity,
     };
-    Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call] }
+    Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None }
 }

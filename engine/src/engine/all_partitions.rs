@@ -36,7 +36,7 @@ impl Engine {
         }
         let (marks, mut reply) = (self.marks(), Vec::new());
         if call.form == Form::Ingest {
-            let answer = self.ingest(registered, batch.parameters(call), now_us);
+            let answer = self.ingest(registered, batch, call, now_us);
             let written = answer.map(|answer| ingest::write_reply(&mut reply, call, answer));
             return self.finish_multi(&marks, written.map(|()| (reply, Decision::default())), batch, call);
         }
@@ -48,6 +48,9 @@ impl Engine {
             }
         }
         let (timestamp_us, mut tables) = (self.next_timestamp_us(now_us), Vec::new());
+        for partition in self.partitions.iter_mut().flatten() {
+            partition.store_mut().allow_only_deletes(batch.allows_only_deletes(registered));
+        }
         let outcome = self.execute(registered, batch.parameters(call), timestamp_us, &mut tables);
         let reply = outcome.and_then(|(count, decision)| {
             response::write_success(&mut reply, call.handle, Tables { count, bytes: &tables });
@@ -111,7 +114,9 @@ impl Engine {
         drop(tx);
         let unguard = |first: Option<WriteError>, p: &mut Partition| first.or(p.store_mut().unguard());
         let refused = self.partitions.iter_mut().flatten().fold(None, unguard);
-        outcome.unwrap_or_else(|panic| Err(partition::abort_of_panic(&*panic, &self.running)))?;
+        if refused != Some(WriteError::NoSpace) {
+            outcome.unwrap_or_else(|panic| Err(partition::abort_of_panic(&*panic, &self.running)))?;
+        }
         refused.map_or(Ok(()), Err)?;
         partition::check_effect_bytes(self.open_effect_bytes(Target::All))?;
         Ok((results.tables(), decision))
@@ -125,16 +130,20 @@ impl Engine {
     fn ingest(
         &mut self,
         registered: &Registered,
-        bytes: &[u8],
+        batch: &Batch,
+        call: &Call,
         now_us: i64,
     ) -> Result<(Admission, i64), Abort> {
-        let (head, records) = IngestReader::new(bytes);
+        let (head, records) = IngestReader::new(batch.parameters(call));
         let shares = self.partitions.iter_mut().flatten().map(|partition| partition.admit(&head, now_us));
         let mut shares: Vec<(Admission, i64)> = shares.collect();
         for refusal in [Admission::Fenced, Admission::OutOfOrder] {
             if let Some(share) = shares.iter().find(|(admission, _)| *admission == refusal) {
                 return Ok(*share);
             }
+        }
+        if batch.shortage.is_some() && shares.iter().any(|(admission, _)| *admission == Admission::New) {
+            return Err(WriteError::NoSpace.into());
         }
         let mut dead: Vec<Vec<DeadLetter<'_>>> = shares.iter().map(|_| Vec::new()).collect();
         for record in records.filter(|record| shares[usize::from(record.partition)].0 == Admission::New) {

@@ -97,7 +97,11 @@ impl Partition {
     ) -> CallOutcome {
         let (head, records) = IngestReader::new(batch.parameters(call));
         let mark = self.store.mark();
-        let outcome = self.carry_out(registered, &head, records, now_us, observer);
+        let outcome = match self.admit(&head, now_us) {
+            (Admission::New, _) if batch.shortage.is_some() => Err(WriteError::NoSpace.into()),
+            (Admission::New, _) => self.carry_out(registered, &head, records, now_us, observer),
+            known => Ok(known),
+        };
         match outcome {
             Ok(answer) => {
                 write_reply(&mut self.open.replies.bytes, call, answer);
@@ -131,10 +135,6 @@ impl Partition {
         now_us: i64,
         observer: &mut Observer<'_>,
     ) -> Result<(Admission, i64), Abort> {
-        let known = self.admit(head, now_us);
-        if known.0 != Admission::New {
-            return Ok(known);
-        }
         let dead = self.run_records(registered, records, now_us, observer)?;
         Ok((Admission::New, self.close_share(head, &dead, now_us)?))
     }

@@ -151,7 +151,7 @@ pub(super) fn procedures() -> Vec<Procedure> {
         Procedure::own(read).read_only(),
         Procedure::own(find).read_only(),
         Procedure::own(trim).that_frees(),
-        Procedure::own(replace),
+        Procedure::own(replace).that_frees(),
         Procedure::own(drop_topic).that_frees(),
         Procedure::own(sizes).read_only(),
     ]

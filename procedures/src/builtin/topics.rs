@@ -67,7 +67,8 @@ own_call! {
 pub(super) fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::own(make),
-        Procedure::own(change),
+        // A shorter retention frees space.
+        Procedure::own(change).that_frees(),
         Procedure::own(remove).that_frees(),
         Procedure::own(list).read_only(),
         Procedure::own(take_numbers),

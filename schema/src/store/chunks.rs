@@ -9,6 +9,7 @@ use std::{ops::Range, sync::Arc};
 
 use super::{
     cow::{CowPages, DIRECTORY_PAGES, page_bytes},
+    free_slots::FreeSlots,
     id_table::{ID_BITS, Id},
     pages::PageVisitor,
     prefetch::{LINE, pages_ahead, prefetch_line, prefetch_lines, prefetch_many_lines},
@@ -142,7 +143,7 @@ pub(crate) struct Chunk<'a> {
 #[derive(Debug)]
 pub(crate) struct Chunks {
     pub(crate) pages: ChunkPages,
-    free: [Vec<ChunkId>; CLASSES],
+    free: [FreeSlots<ChunkId>; CLASSES],
     /// Of each class the chunk after the last one ever used, as page and place.
     next: [(u32, usize); CLASSES],
 }
@@ -520,7 +521,8 @@ impl Chunks {
         let fitting = |class: &usize| self.pages.classes[*class].capacity <= rows_wanted;
         let class = (0..CLASSES).rev().find(fitting).unwrap_or(0);
         let mut classes = (class..CLASSES).chain((0..class).rev());
-        let id = classes.find_map(|class| self.free[class].pop().or_else(|| self.extend(class)))?;
+        let id =
+            classes.find_map(|class| self.free[class].pop(ChunkId::page).or_else(|| self.extend(class)))?;
         let header = self.bytes_mut(id);
         write_older(header, older);
         header[LEN_AT] = 0;
@@ -548,7 +550,7 @@ impl Chunks {
     /// Gives back a chunk without rows.
     pub(crate) fn release(&mut self, id: ChunkId) {
         assert!(self.pages.chunk(id).rows.is_empty(), "chunk {id:?} has rows");
-        self.free[id.class()].push(id);
+        self.free[id.class()].push(id, id.page());
     }
 
     /// Moves up to half of a chunk's rows to a new chunk before it, leaving space in both. Returns the new
@@ -588,9 +590,22 @@ impl Chunks {
 
     /// Bytes of chunks and of tails, as allocated.
     pub(crate) fn allocated_bytes(&self) -> (u64, u64) {
-        let pages: u64 = self.pages.classes.iter().map(|class| class.pages.allocated_bytes()).sum();
-        let free: usize = self.free.iter().map(|free| free.capacity() * size_of::<ChunkId>()).sum();
-        (pages + free as u64, self.pages.tails.as_ref().map_or(0, Tails::allocated_bytes))
+        let classes = self.free.iter().zip(&self.pages.classes);
+        let chunks = classes.map(|(free, class)| free.allocated_bytes(&class.pages)).sum();
+        (chunks, self.pages.tails.as_ref().map_or(0, Tails::allocated_bytes))
+    }
+
+    pub(crate) fn reusable_bytes(&self) -> u64 {
+        let classes = self.free.iter().zip(&self.pages.classes);
+        let chunks: u64 = classes.map(|(free, class)| free.reusable_bytes(class.places, class.size)).sum();
+        chunks + self.pages.tails.as_ref().map_or(0, Tails::reusable_bytes)
+    }
+
+    pub(crate) fn release_pages(&mut self) {
+        for (free, class) in self.free.iter_mut().zip(&mut self.pages.classes) {
+            free.release_pages(&mut class.pages, class.places);
+        }
+        self.pages.tails.iter_mut().for_each(Tails::release_pages);
     }
 }
 

@@ -37,6 +37,8 @@ pub(crate) struct CowPages<P> {
     /// Never 0. Atomic so that a frozen copy may be read on several threads; only freezing and
     /// [`CowPages::share`] change it.
     epoch: AtomicU64,
+    /// The page of zeros that all [released](CowPages::release) numbers share. Never written through.
+    zeros: Option<Pointer<P>>,
 }
 
 #[derive(Debug)]
@@ -154,7 +156,7 @@ impl<P> std::ops::Deref for Page<P> {
 
 impl<P> Default for CowPages<P> {
     fn default() -> CowPages<P> {
-        CowPages { directories: Vec::new(), dropped: 0, count: 0, epoch: AtomicU64::new(1) }
+        CowPages { directories: Vec::new(), dropped: 0, count: 0, epoch: AtomicU64::new(1), zeros: None }
     }
 }
 
@@ -175,7 +177,7 @@ impl<P> CowPages<P> {
         let epoch = AtomicU64::new(self.epoch.fetch_add(1, Ordering::Relaxed) + 1);
         let dropped = self.dropped + directories.start;
         let directories = self.directories[directories].iter().map(Pointer::share).collect();
-        CowPages { directories, dropped, count, epoch }
+        CowPages { directories, dropped, count, epoch, zeros: None }
     }
 
     pub(crate) fn directories(&self) -> usize {
@@ -265,6 +267,15 @@ impl<P> CowPages<P> {
         let page = size_of::<P>() + counts;
         let directory = size_of::<Directory<P>>() + counts;
         (self.directories.len() * directory + self.count * page) as u64
+    }
+}
+
+impl<const N: usize> CowPages<[u8; N]> {
+    /// Frees a page. It reads as zeros from now on, and the next write allocates it again.
+    pub(crate) fn release(&mut self, number: u32) {
+        // No pointer to the zeros is ever owned: `self.zeros` keeps them shared, so `own` always copies.
+        let zeros = self.zeros.get_or_insert_with(|| Pointer::new([0; N], 0)).share();
+        self.set_pointer(number, zeros);
     }
 }
 

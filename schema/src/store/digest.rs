@@ -72,7 +72,8 @@ impl Store {
             let rows = if matches!(table.body, Body::Runs(_)) { 0 } else { self.count(id as TableId) };
             let indexes: u64 = table.indexes.iter().map(super::index::Index::allocated_bytes).sum();
             let index_bytes = more + indexes + table.totals.allocated_bytes();
-            TableMemory { table: id as TableId, rows, row_bytes, tail_bytes, index_bytes }
+            let reusable_bytes = self.reusable_bytes(id);
+            TableMemory { table: id as TableId, rows, row_bytes, tail_bytes, index_bytes, reusable_bytes }
         };
         self.tables.iter().enumerate().map(each).collect()
     }

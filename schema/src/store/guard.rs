@@ -52,6 +52,7 @@ pub(super) struct Guard {
     tokens: Option<Arc<TokenColumns>>,
     home: Option<Home>,
     scope: Option<Scope>,
+    only_deletes: bool,
     /// The first write that was refused since the guard is on.
     refused: Option<WriteError>,
 }
@@ -96,6 +97,18 @@ impl Store {
         self.guard.tokens = columns.cloned();
     }
 
+    /// If `is_on`, inserts and updates fail with [`WriteError::NoSpace`] until [`Store::unguard`].
+    #[inline]
+    pub fn allow_only_deletes(&mut self, is_on: bool) {
+        self.guard.only_deletes = is_on;
+    }
+
+    /// Checks that the transaction may insert or update.
+    #[inline]
+    pub(super) fn guard_space(&mut self) -> Result<(), WriteError> {
+        if self.guard.only_deletes { self.refuse(WriteError::NoSpace) } else { Ok(()) }
+    }
+
     /// A procedure of one partition runs within a transaction of all. Answers the scope to go back to.
     pub fn narrow_guard(&mut self) -> Option<Scope> {
         let scope = self.guard.scope;
@@ -107,13 +120,14 @@ impl Store {
     /// if the procedure made nothing of the error.
     #[inline]
     pub fn unguard(&mut self) -> Option<WriteError> {
-        (self.guard.scope, self.guard.tokens) = (None, None);
+        (self.guard.scope, self.guard.tokens, self.guard.only_deletes) = (None, None, false);
         self.guard.refused.take()
     }
 
     /// Whether a row of these values may be written.
     #[inline]
     pub(super) fn guard_row(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
+        self.guard_space()?;
         if let Some(tokens) = &self.guard.tokens
             && let Some(column) = tokens.in_clear(self.catalog.table(table), row)
         {

@@ -16,6 +16,7 @@ mod entry_set;
 mod exact_sum;
 mod expression_key;
 mod found_rows;
+mod free_slots;
 mod frozen;
 mod guard;
 mod history;
@@ -30,6 +31,7 @@ mod pages;
 mod partition;
 mod prefetch;
 mod preparation;
+mod reclaim;
 mod rollback;
 mod rows;
 mod runs;
@@ -110,6 +112,9 @@ pub enum WriteError {
     Replicated { table: TableId },
     #[error("column {column} of table {table} takes only tokens")]
     NoToken { table: TableId, column: u16 },
+    /// The transaction [may only delete](Store::allow_only_deletes).
+    #[error("the node is short of memory or disk space and accepts only deletes")]
+    NoSpace,
 }
 
 /// Which of a table's unique keys.
@@ -144,6 +149,7 @@ impl WriteError {
             WriteError::Expression { view, error } => {
                 format!("view {} can't count the row: {error}", catalog.table(view).name)
             }
+            WriteError::NoSpace => self.to_string(),
             WriteError::Full { table } => {
                 let name = &catalog.table(table).name;
                 format!(
@@ -199,6 +205,8 @@ pub struct TableMemory {
     pub tail_bytes: u64,
     /// Hash tables, secondary indexes, multisets of views.
     pub index_bytes: u64,
+    /// The part of `row_bytes` and `tail_bytes` that deleted rows left free for new rows of this table.
+    pub reusable_bytes: u64,
 }
 
 impl TableMemory {

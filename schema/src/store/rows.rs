@@ -3,6 +3,7 @@
 
 use super::{
     cow::{CowPages, page_bytes},
+    free_slots::FreeSlots,
     pages::PageVisitor,
     prefetch::{pages_ahead, prefetch_bytes, prefetch_line},
     tails::Tails,
@@ -49,7 +50,7 @@ pub(crate) struct RowPages {
 pub(crate) struct Rows {
     pub(crate) pages: RowPages,
     /// Numbers of deleted rows; the last one is used first, so that an undone delete finds its number again.
-    free: Vec<u32>,
+    free: FreeSlots<u32>,
     /// The number after the highest ever used.
     next: u32,
 }
@@ -344,11 +345,6 @@ impl RowPages {
         live.map(move |place| (number << self.place_bits | place, self.row_at(page, place)))
     }
 
-    /// Bytes of fixed parts and of tails, as allocated.
-    pub(crate) fn allocated_bytes(&self) -> (u64, u64) {
-        (self.pages.allocated_bytes(), self.tails.as_ref().map_or(0, Tails::allocated_bytes))
-    }
-
     /// Asks for the fixed part of a row, which may be gone.
     #[inline]
     pub(crate) fn prefetch(&self, id: u32) {
@@ -396,12 +392,12 @@ fn is_live(page: &BytesPage, place: u32) -> bool {
 
 impl Rows {
     pub(crate) fn new(width: usize, has_tails: bool) -> Rows {
-        Rows { pages: RowPages::new(width, has_tails), free: Vec::new(), next: 0 }
+        Rows { pages: RowPages::new(width, has_tails), free: FreeSlots::default(), next: 0 }
     }
 
     /// Adds a row and says its number, `None` when there is none left.
     pub(crate) fn insert(&mut self, row: RowRef<'_>) -> Option<u32> {
-        let id = match self.free.pop() {
+        let id = match self.free.pop(|id| self.pages.page_of(id)) {
             Some(id) => id,
             None => self.extend()?,
         };
@@ -462,12 +458,25 @@ impl Rows {
             tails.remove(tail);
         }
         self.pages.count -= 1;
-        self.free.push(id);
+        self.free.push(id, number);
     }
 
+    /// Bytes of fixed parts and of tails, as allocated.
     pub(crate) fn allocated_bytes(&self) -> (u64, u64) {
-        let (rows, tails) = self.pages.allocated_bytes();
-        (rows + (self.free.capacity() * size_of::<u32>()) as u64, tails)
+        (
+            self.free.allocated_bytes(&self.pages.pages),
+            self.pages.tails.as_ref().map_or(0, Tails::allocated_bytes),
+        )
+    }
+
+    pub(crate) fn reusable_bytes(&self) -> u64 {
+        let rows = self.free.reusable_bytes(self.pages.rows_per_page as usize, self.pages.stored_width);
+        rows + self.pages.tails.as_ref().map_or(0, Tails::reusable_bytes)
+    }
+
+    pub(crate) fn release_pages(&mut self) {
+        self.free.release_pages(&mut self.pages.pages, self.pages.rows_per_page as usize);
+        self.pages.tails.iter_mut().for_each(Tails::release_pages);
     }
 }
 

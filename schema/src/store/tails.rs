@@ -11,7 +11,10 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use super::cow::{CowPages, page_bytes};
+use super::{
+    cow::{CowPages, page_bytes},
+    free_slots::FreeSlots,
+};
 use crate::{row::TAIL_PLACE_BYTES, short_copy};
 
 /// Of a page of slots: wider than a page of rows, as a slot may be.
@@ -88,7 +91,7 @@ pub(crate) struct Tails {
 struct Class {
     pages: CowPages<[u8; PAGE_BYTES]>,
     /// Page and slot.
-    free: Vec<(u32, u16)>,
+    free: FreeSlots<(u32, u16)>,
     /// Of the slot after the last one ever used.
     next_page: u32,
     next_slot: usize,
@@ -118,7 +121,7 @@ impl Class {
     /// A slot that is not in use; `None` when there is none left.
     #[inline]
     fn allocate(&mut self, size: usize) -> Option<(u32, usize)> {
-        if let Some((page, slot)) = self.free.pop() {
+        if let Some((page, slot)) = self.free.pop(|(page, _)| page) {
             return Some((page, slot.into()));
         }
         if (self.next_slot + 1) * size > PAGE_BYTES {
@@ -227,7 +230,7 @@ impl Tails {
             self.large.page_mut(page)[slot] = None;
             self.large_free.push(page * LARGE_PER_PAGE as u32 + slot as u32);
         } else {
-            self.classes[class].free.push((page, slot as u16));
+            self.classes[class].free.push((page, slot as u16), page);
         }
     }
 
@@ -240,11 +243,23 @@ impl Tails {
         self.insert(tail)
     }
 
+    pub(crate) fn reusable_bytes(&self) -> u64 {
+        self.classes
+            .iter()
+            .zip(SIZES)
+            .map(|(class, size)| class.free.reusable_bytes(PAGE_BYTES / size, size))
+            .sum()
+    }
+
+    pub(crate) fn release_pages(&mut self) {
+        for (class, size) in self.classes.iter_mut().zip(SIZES) {
+            class.free.release_pages(&mut class.pages, PAGE_BYTES / size);
+        }
+    }
+
     /// What pages and large tails take.
     pub(crate) fn allocated_bytes(&self) -> u64 {
-        let class = |class: &Class| {
-            class.pages.allocated_bytes() + (class.free.capacity() * size_of::<(u32, u16)>()) as u64
-        };
+        let class = |class: &Class| class.free.allocated_bytes(&class.pages);
         let large = self.large.iter().flat_map(|(_, page)| page).flatten();
         let large = large.map(|tail| (tail.len() as u64 + 16).next_multiple_of(16)).sum::<u64>();
         self.classes.iter().map(class).sum::<u64>() + large + self.large.allocated_bytes()

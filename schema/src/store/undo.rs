@@ -100,6 +100,10 @@ impl Undo {
         (ALL[usize::from(inverse)], TableId::from_le_bytes([low, high]))
     }
 
+    pub(crate) fn shrink(&mut self) {
+        super::reclaim::shrink(&mut self.bytes);
+    }
+
     /// Forgets the changes before that position.
     pub(crate) fn forget_before(&mut self, position: u64) {
         assert!(position <= self.end(), "position {position} is not reached yet");

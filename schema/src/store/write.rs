@@ -50,6 +50,7 @@ impl Store {
     /// Replaces the fixed part of a row of a keyed table or a heap; the strings stay.
     #[inline]
     pub fn update_fixed(&mut self, table: TableId, id: RowId, fixed: &[u8]) -> Result<(), WriteError> {
+        self.guard_space()?;
         self.guard_table(table)?;
         let of = &mut self.tables[usize::from(table)];
         let Body::Rows(rows) = &mut of.body else { panic!("the rows of table {table} have no numbers") };

@@ -59,7 +59,7 @@ impl Snapshots {
         } else if self.source.board.log.lock().stats.first_segment > seal.segment {
             self.keep_scrub(Scrub { done_index: seal.wanted_index, ..scrub })?;
             self.seal = None;
-            tracing::info!("erased rows have left the log and the snapshots");
+            tracing::info!("deleted rows have left the log and the snapshots");
         }
         Ok(())
     }

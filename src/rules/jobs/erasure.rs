@@ -32,6 +32,7 @@ pub(crate) struct Erasure {
 impl Job {
     /// Deletes until a search finds nothing.
     pub(crate) fn erase(&mut self, pack: &str, whom: &Erasure) -> Result<Json> {
+        self.frees_space = true;
         let (mut deleted, mut trimmed) = (BTreeMap::<String, u64>::new(), None);
         for _ in 0..SEARCHES_MAX {
             let Traces { fingerprint, rows, in_tables, in_streams, stream_ends, in_audit_trail } =

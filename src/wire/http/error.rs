@@ -93,6 +93,7 @@ impl From<Failure> for ApiError {
             FailureKind::Statement | FailureKind::Interrupted => (StatusCode::CONFLICT, "refused"),
             FailureKind::OutcomeUnknown => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
             FailureKind::Internal => return ApiError::internal(text),
+            FailureKind::NoSpace => return ApiError::unavailable("writes_refused", text),
             FailureKind::Unavailable => return ApiError::unavailable("unavailable", text),
             FailureKind::KeyReused => {
                 let error = ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "idempotency_key_reused", text);

@@ -62,6 +62,8 @@ fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
     security(&mut out, &status.security);
     out.gauge("tollgate_writes_refused", "1 while writes are refused to save memory or disk.")
         .value(u8::from(status.service.writes_refused.is_some()));
+    out.gauge("tollgate_memory_used_bytes", "Memory that counts against the limit; excludes freed memory.")
+        .value(status.process.memory_used_bytes);
     out.gauge("tollgate_memory_limit_bytes", "Memory of the process above which writes are refused.")
         .value(status.process.memory_limit_bytes);
     out.gauge("tollgate_disk_free_bytes", "Free space in the file system of the data directory.")

@@ -35,6 +35,7 @@ use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 use tollgate_engine::{
     call::Arrival,
+    failure::FailureKind,
     records::{Batch, Batches, Fault, Records, RecordsError},
 };
 use tollgate_procedures::builtin::{
@@ -107,6 +108,9 @@ impl From<&CallError> for Refused {
     fn from(error: &CallError) -> Refused {
         let code = match error {
             CallError::Refused(Refusal::WritesRefused(_)) => ErrorCode::KafkaStorageError,
+            CallError::Failed(failure) if failure.kind == FailureKind::NoSpace => {
+                ErrorCode::KafkaStorageError
+            }
             _ if error.is_temporary() => ErrorCode::RequestTimedOut,
             _ => ErrorCode::UnknownServerError,
         };

@@ -197,7 +197,7 @@ fn code_of(reason: &Reason) -> Code {
             FailureKind::Constraint => code::CONSTRAINT_VIOLATION,
             FailureKind::Aborted | FailureKind::Parameter | FailureKind::Statement => code::DATA_EXCEPTION,
             FailureKind::Interrupted => code::QUERY_CANCELLED,
-            FailureKind::Unavailable => code::INSUFFICIENT_RESOURCES,
+            FailureKind::Unavailable | FailureKind::NoSpace => code::INSUFFICIENT_RESOURCES,
             FailureKind::OutcomeUnknown => code::COMPLETION_UNKNOWN,
             FailureKind::Internal | FailureKind::KeyReused => code::INTERNAL,
         },

@@ -85,7 +85,13 @@ pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
             continue;
         }
         let handles: Vec<i64> = calls.iter().map(|call| call.handle).collect();
-        let batch = Batch { sink: gather.clone(), received_us, bytes: Bytes::from(bytes), calls };
+        let batch = Batch {
+            sink: gather.clone(),
+            received_us,
+            bytes: Bytes::from(bytes),
+            calls,
+            shortage: router.shortage(),
+        };
         let submitted = forwarded::scope(request.clone(), router.submit(executor, batch, RunOn::Owner));
         if let Err(refusal) = submitted.await {
             gather.take(&[], handles.into_iter().map(|row| (row, (&refusal).into())));

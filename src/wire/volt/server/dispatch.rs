@@ -110,9 +110,10 @@ impl Dispatcher {
             }
             // The next read will bring about as many.
             self.by_executor[executor].reserve(calls.len().min(1024));
+            let shortage = self.shared.router.shortage();
             self.submit(
                 executor,
-                Batch { sink: self.call_sink.clone(), received_us, bytes: bytes.clone(), calls },
+                Batch { sink: self.call_sink.clone(), received_us, bytes: bytes.clone(), calls, shortage },
                 by,
             )
             .await;
@@ -150,7 +151,7 @@ impl Dispatcher {
     ) {
         let router = &self.shared.router;
         let (_, id, procedure) = match last {
-            Some(last) if last.0 == call.name && !router.is_refusing() => last,
+            Some(last) if last.0 == call.name && !router.is_paused() => last,
             _ => match admit(router, &self.caller, call.name) {
                 Ok((id, procedure)) => last.insert((call.name, id, procedure)),
                 Err(error) => return sorted.refusals.push((call.handle, error)),

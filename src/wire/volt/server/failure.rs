@@ -41,7 +41,7 @@ impl From<Failure> for SystemError {
             | FailureKind::KeyReused => Status::GracefulFailure,
             FailureKind::OutcomeUnknown => Status::ResponseUnknown,
             FailureKind::Internal => Status::UnexpectedFailure,
-            FailureKind::Unavailable => Status::ServerUnavailable,
+            FailureKind::Unavailable | FailureKind::NoSpace => Status::ServerUnavailable,
         };
         SystemError { status, text: failure.voltdb_text() }
     }

@@ -1,0 +1,85 @@
+//! A node that has run out of memory or disk space recovers without a restart.
+
+use crate::support::{
+    Server, Settings,
+    http::{self, Reply},
+    wait,
+};
+use serde_json::json;
+
+const BALLAST: &str = "
+    CREATE TABLE ballast (id INT NOT NULL, at TIMESTAMP NOT NULL, text VARCHAR(5000 BYTES), PRIMARY KEY (id))
+        USING TTL 9 DAYS ON COLUMN at;
+    PARTITION TABLE ballast ON COLUMN id;
+    CREATE TABLE notes (id INT NOT NULL, PRIMARY KEY (id));
+    PARTITION TABLE notes ON COLUMN id";
+
+fn sql(server: &Server, text: &str) -> Reply {
+    http::post(server.http, "/api/v1/sql", "application/json", &json!({ "sql": text }).to_string()).unwrap()
+}
+
+fn add_ballast(server: &Server, step: u32) -> Reply {
+    let series = format!("GENERATE_SERIES({}, {}) AS s(g)", step * 250, step * 250 + 249);
+    sql(server, &format!("INSERT INTO ballast SELECT g, NOW, REPEAT('x', 4000) FROM {series}"))
+}
+
+/// Calls a procedure of `notes` with an idempotency key, and returns the HTTP status.
+fn note(server: &Server, verb: &str, id: u32) -> u16 {
+    let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {id}");
+    let (path, body) = (format!("/api/v1/procedures/NOTES.{verb}"), json!({ "parameters": [id] }));
+    http::post_with(server.http, &path, &headers, &body.to_string()).unwrap().status
+}
+
+#[test]
+fn a_full_node_answers_retries_and_recovers_by_freeing_memory() {
+    for remedy in [
+        "DELETE FROM ballast WHERE MOD(id, 3) > 0",
+        "ALTER TABLE ballast ALTER USING TTL 1 SECONDS ON COLUMN at",
+        "DROP TABLE ballast",
+    ] {
+        let server =
+            Server::with(&Settings { more: "[limits]\nmemory_bytes = '120MiB'", ..Settings::default() });
+        assert_eq!((sql(&server, BALLAST).status, note(&server, "insert", 1)), (200, 200));
+        let mut step = 0;
+        wait::until(|| {
+            step += 1;
+            let is_full = add_ballast(&server, step).body.contains("writes_refused");
+            (is_full && note(&server, "insert", 1000 + step) == 503).then_some(())
+        })
+        .expect("the limit is reached");
+        assert_eq!(note(&server, "insert", 1), 200, "a retry returns the stored reply");
+        let reply = sql(&server, remedy);
+        assert_eq!(reply.status, 200, "{remedy}: {}", reply.body);
+        wait::until(|| (note(&server, "insert", 2) == 200).then_some(())).expect(remedy);
+    }
+}
+
+#[test]
+fn a_node_short_of_disk_accepts_only_deletes_and_compacts_its_files() {
+    let mut server = Server::with(&Settings { more: "[limits]\ndisk_free_bytes = 1", ..Settings::default() });
+    assert_eq!((sql(&server, BALLAST).status, note(&server, "insert", 1)), (200, 200));
+    (0..5).for_each(|step| assert_eq!(add_ballast(&server, step).status, 200));
+    server.kill();
+    server.change_config("disk_free_bytes = 1", "disk_free_bytes = '1000000GiB'");
+    server.restart();
+    let wait_until_small = |folder: &str| {
+        let files = || std::fs::read_dir(server.data_directory().join(folder)).unwrap().flatten();
+        let bytes = || files().filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>();
+        wait::until(|| (bytes() < 1 << 20).then_some(())).expect(folder);
+    };
+    wait_until_small("log");
+    for write in [
+        "DELETE FROM notes; INSERT INTO notes VALUES (5)",
+        "UPDATE ballast SET at = NOW WHERE id = 1",
+        "CREATE INDEX by_time ON ballast (at)",
+        "CREATE TABLE other (id INT)",
+    ] {
+        assert_eq!(sql(&server, write).status, 503, "{write}");
+    }
+    assert_eq!(
+        [("insert", 1), ("insert", 2), ("delete", 1)].map(|(verb, id)| note(&server, verb, id)),
+        [200, 503, 200]
+    );
+    assert_eq!(sql(&server, "TRUNCATE TABLE ballast").status, 200);
+    wait_until_small("snapshots");
+}
