@@ -554,13 +554,14 @@ impl Engine {
     }
 
     /// Lets go what is old, in every partition that is led here, a bounded number of rows.
-    pub fn expire(&mut self, now_us: i64, keep: &Retention) {
+    /// Without `by_age`, only size limits apply.
+    pub fn expire(&mut self, now_us: i64, by_age: bool, keep: &Retention) {
         let long_calls = &self.long_calls;
         // One that is about to leave has to settle.
         let leaves = |id| long_calls.as_ref().is_some_and(|long| long.is_next(id));
         let stay = self.partitions.iter_mut().flatten().filter(|partition| !leaves(partition.id));
         let registry = self.registry.get();
-        stay.for_each(|partition| partition.expire(&registry, now_us, keep));
+        stay.for_each(|partition| partition.expire(&registry, now_us, by_age, keep));
     }
 
     /// Frees the memory of deleted rows. Returns dropped tables, which may take long to free.

@@ -152,6 +152,19 @@ impl Expiry {
         for expiring in &mut self.tables {
             expiring.run(store, registry, now_us);
         }
+        self.trim_streams(store, keep);
+        if !builtin::has_tables(store) {
+            return;
+        }
+        idempotency::expire(
+            store,
+            now_us.saturating_sub(keep.sessions_us),
+            limits::SESSIONS_EXPIRED_PER_TICK_MAX,
+        );
+    }
+
+    /// Enforces the row limit of streams, which does not depend on time.
+    pub(crate) fn trim_streams(&self, store: &mut Store, keep: &Retention) {
         for &stream in &self.streams {
             let (first, next) = store.stream_bounds(stream);
             if next - first > keep.stream_rows {
@@ -161,14 +174,6 @@ impl Expiry {
                 }
             }
         }
-        if !builtin::has_tables(store) {
-            return;
-        }
-        idempotency::expire(
-            store,
-            now_us.saturating_sub(keep.sessions_us),
-            limits::SESSIONS_EXPIRED_PER_TICK_MAX,
-        );
     }
 }
 
@@ -183,6 +188,8 @@ fn index_on(def: &TableDef, column: usize) -> Option<usize> {
 impl Expiring {
     fn run(&mut self, store: &mut Store, registry: &Registry, now_us: i64) {
         let interval_us = 1_000_000 / i64::from(self.ttl.max_frequency.max(1));
+        // The clock may have been set back.
+        self.due_us = self.due_us.min(now_us.saturating_add(interval_us));
         if now_us < self.due_us && self.pages_left > 0 {
             return self.go(store, registry, now_us);
         }

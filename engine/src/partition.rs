@@ -243,6 +243,11 @@ impl Partition {
         self.applied.index
     }
 
+    /// Returns the time of the latest transaction.
+    pub fn last_timestamp_us(&self) -> i64 {
+        self.last_timestamp_us
+    }
+
     /// The next transaction's time: the clock's, but strictly increasing (invariant 5).
     pub(crate) fn next_timestamp_us(&mut self, now_us: i64) -> i64 {
         self.last_timestamp_us = self.earliest_us(now_us);
@@ -396,13 +401,17 @@ impl Partition {
     }
 
     /// Lets go what is old, a bounded number of rows, as a transaction of its own.
-    pub(crate) fn expire(&mut self, registry: &Registry, now_us: i64, keep: &Retention) {
+    pub(crate) fn expire(&mut self, registry: &Registry, now_us: i64, by_age: bool, keep: &Retention) {
         if !self.serves() {
             return;
         }
         self.follow_catalog();
         let mark = self.store.mark();
-        self.expiry.run(&mut self.store, registry, now_us.max(self.last_timestamp_us), keep);
+        // Age is measured by the clock, because transaction time stays ahead after the clock was set back.
+        match by_age {
+            true => self.expiry.run(&mut self.store, registry, now_us, keep),
+            false => self.expiry.trim_streams(&mut self.store, keep),
+        }
         if self.store.mark() != mark {
             self.next_timestamp_us(now_us);
             self.joined();

@@ -77,6 +77,17 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'tollgate_clock_jump_seconds{job="tollgate",instance="n1"}'
+        values: 0x9 -3600x20
+      - series: 'tollgate_clock_behind_data_seconds{job="tollgate",instance="n1"}'
+        values: 0x30
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateClockJumped",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'tollgate_writes_refused{job="tollgate",instance="n1"}'
         values: 0x9 1x20
     promql_expr_test:

@@ -56,7 +56,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has a warning about its cluster."
-          description: "`tollgate cluster status` shows it: a clock that is ahead, for example. Two clocks that are wrong alike are believed."
+          description: "`tollgate cluster status` shows it: a clock that is ahead, for example."
+      - alert: TollgateClockJumped
+        expr: abs(tollgate_clock_jump_seconds) + tollgate_clock_behind_data_seconds > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} has jumped."
+          description: "`tollgate status` shows by how much. Expiry is suspended until you correct the clock, or accept it with POST /api/v1/admin/accept-clock."
       - alert: TollgateWritesRefused
         expr: tollgate_writes_refused == 1
         for: 30s

@@ -181,9 +181,10 @@ fn reasons(health: &Json) -> Vec<String> {
     let refused = health["writes_refused"].as_str().map(|reason| format!("writes are refused: {reason}"));
     let follows = list("partitions").any(|partition| partition["leads"] == false);
     let role = follows.then(|| "this node does not lead (see `tollgate cluster status`)".to_string());
+    let clock = health["clock_warning"].as_str().map(str::to_string);
     let outage = health["outage"].as_str().map(|reason| format!("no decisions are being made: {reason}"));
     let problem = health["progress_problem"].as_str().map(str::to_string);
-    [outage, problem, refused, role]
+    [outage, problem, refused, clock, role]
         .into_iter()
         .flatten()
         .chain(list("long_calls").map(long_call_text))
@@ -210,7 +211,7 @@ fn long_call_text(call: &Json) -> String {
 fn details(health: &Json, parts: &mut Vec<String>) {
     for (key, value) in health.as_object().into_iter().flatten() {
         match (key.as_str(), value) {
-            ("status" | "timestamp" | "timestamp_us" | "writes_refused", _)
+            ("status" | "timestamp" | "timestamp_us" | "writes_refused" | "clock_warning", _)
             | ("deciding" | "outage" | "progress_problem", _)
             | (_, Json::Array(_) | Json::Null) => {}
             ("uptime_s", _) => parts.push(format!("up {}", duration_text(value.as_u64().unwrap_or(0)))),

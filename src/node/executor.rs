@@ -213,7 +213,7 @@ impl Worker for Executor {
             self.affinity.keep_if(self.context.pacing.wants_net_core(clock::stopwatch_us()));
         }
         self.engine.tick();
-        self.engine.expire(clock::wall_us(), &self.context.retention.read());
+        self.engine.expire(clock::wall_us(), clock::is_trusted(), &self.context.retention.read());
         let is_quiet = self.postponed.is_empty() && !self.engine.needs_ticks();
         self.quiet_ticks = if is_quiet { self.quiet_ticks + 1 } else { 0 };
         if self.context.is_in_cluster {

@@ -7,6 +7,7 @@
 
 mod backlog;
 mod budget;
+pub(crate) mod clock_monitor;
 pub(crate) mod directory;
 pub(crate) mod executor;
 pub(crate) mod executors;

@@ -49,7 +49,7 @@ struct State {
 
 impl State {
     fn change<T>(&mut self, work: impl FnOnce(&mut Consensus) -> T) -> T {
-        self.consensus.set_time(Now { steady_us: clock::stopwatch_us(), wall_us: clock::system_us() });
+        self.consensus.set_time(Now { steady_us: clock::stopwatch_us(), wall_us: clock::node_us() });
         // Tasks of a runtime outlive a panic, and must not go on with a state that it left half changed.
         let guard = EndOnPanic;
         let outcome = work(&mut self.consensus);

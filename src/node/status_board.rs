@@ -22,6 +22,7 @@ pub struct StatusBoard {
 struct ExecutorFacts {
     counters: Counters,
     partitions: Vec<PartitionFacts>,
+    last_timestamp_us: i64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -91,6 +92,7 @@ impl StatusBoard {
         let mut facts = self.executors[executor].lock();
         facts.counters.clone_from(&engine.counters);
         for partition in engine.partitions() {
+            facts.last_timestamp_us = facts.last_timestamp_us.max(partition.last_timestamp_us());
             let place = facts.partitions.iter().position(|p| p.partition == partition.id);
             let place = place.unwrap_or_else(|| {
                 facts
@@ -135,6 +137,11 @@ impl StatusBoard {
         }
         all.sort_by_key(|role| role.partition);
         all
+    }
+
+    /// Returns the time of the latest transaction in any partition.
+    pub(crate) fn last_timestamp_us(&self) -> i64 {
+        self.executors.iter().map(|facts| facts.lock().last_timestamp_us).max().unwrap_or(0)
     }
 
     /// Sums a measure over the tables of all partitions.

@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "this is the one place")]
 
+use super::clock_guard::Reading;
 use std::{
     sync::atomic::{AtomicI64, Ordering::Relaxed},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -12,11 +13,48 @@ const NO_LIMIT: i64 = i64::MAX;
 /// See [`limit_offset`].
 static OFFSET_MAX_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
 
-/// Microseconds since 1970-01-01 UTC. In a cluster it follows no jump ahead that this machine makes alone.
+/// The offset of the server's [clock guard](super::clock_guard). Other programs have none.
+static GUARD_OFFSET_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
+
+/// Returns microseconds since 1970-01-01 UTC. In a server this time does not follow jumps of the system
+/// clock, and in a cluster it does not run ahead of the other nodes.
 pub fn wall_us() -> i64 {
     match OFFSET_MAX_US.load(Relaxed) {
+        NO_LIMIT => node_us(),
+        offset_us => node_us().min(stopwatch_us() as i64 + offset_us),
+    }
+}
+
+/// Returns this node's own time, which the nodes of a cluster compare.
+pub(crate) fn node_us() -> i64 {
+    match GUARD_OFFSET_US.load(Relaxed) {
         NO_LIMIT => system_us(),
-        offset_us => system_us().min(stopwatch_us() as i64 + offset_us),
+        offset_us => reading().node_us(offset_us),
+    }
+}
+
+/// Returns whether the system clock agrees with node time. Nothing may be deleted for its age otherwise.
+pub(crate) fn is_trusted() -> bool {
+    let offset_us = GUARD_OFFSET_US.load(Relaxed);
+    offset_us == NO_LIMIT || reading().trusted_us(offset_us).is_some()
+}
+
+pub(crate) fn set_guard_offset(offset_us: i64) {
+    GUARD_OFFSET_US.store(offset_us, Relaxed);
+}
+
+/// Uses the boot clock, which is the same for all processes and keeps counting during a suspend.
+fn reading() -> Reading {
+    Reading { system_us: system_us(), monotonic_us: read(libc::CLOCK_BOOTTIME).as_micros() as i64 }
+}
+
+/// Returns a reading during which the thread was not descheduled, which would look like a jump.
+pub(crate) fn exact_reading() -> Reading {
+    loop {
+        let (before, now) = (reading(), reading());
+        if now.monotonic_us - before.monotonic_us < 10_000 {
+            return now;
+        }
     }
 }
 
@@ -73,16 +111,16 @@ pub(crate) fn secret() -> [u8; 32] {
 
 /// How long the calling thread has had a processor.
 pub(crate) fn thread_time() -> Duration {
-    processor_time(libc::CLOCK_THREAD_CPUTIME_ID)
+    read(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
 /// The same of all threads together.
 pub(crate) fn process_time() -> Duration {
-    processor_time(libc::CLOCK_PROCESS_CPUTIME_ID)
+    read(libc::CLOCK_PROCESS_CPUTIME_ID)
 }
 
 #[allow(unsafe_code, reason = "the standard library has no call for it")]
-fn processor_time(clock: libc::clockid_t) -> Duration {
+fn read(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: clock_gettime writes one timespec.
     let outcome = unsafe { libc::clock_gettime(clock, &raw mut time) };

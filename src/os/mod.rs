@@ -8,6 +8,7 @@
 pub(crate) mod allocator;
 pub(crate) mod child;
 pub mod clock;
+pub mod clock_guard;
 pub(crate) mod crash;
 pub(crate) mod idle_poll;
 pub(crate) mod logging;

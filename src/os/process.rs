@@ -121,6 +121,12 @@ fn field_bytes(text: &str, name: &str) -> u64 {
     kib.unwrap_or(0) * 1024
 }
 
+/// Identifies the origin of the boot clock, if the system reports it.
+pub(crate) fn boot_id() -> Option<String> {
+    let namespace = fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
+    Some(fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()? + &namespace)
+}
+
 /// How many files may be open.
 pub(crate) fn open_files_max() -> u32 {
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();

@@ -11,6 +11,7 @@ use crate::{
     export::ExportedStreams,
     limits,
     node::{
+        clock_monitor::ClockMonitor,
         directory::DataDirectory,
         executor::{Executor, ExecutorContext, ExecutorMailbox, Input},
         executors::Executors,
@@ -273,6 +274,7 @@ struct NodeData {
     member: u64,
     consensus: Consensus,
     writer: LogWriter,
+    clock: Arc<ClockMonitor>,
 }
 
 /// Followers that are less behind than this are sent their entries from memory.
@@ -316,7 +318,8 @@ fn recover(
     writer.append(&batch).and_then(|()| writer.sync())?;
     directory.log_has_begun()?;
     consensus.persisted(batch.ready_number());
-    Ok(NodeData { state, member, consensus, writer })
+    let data_us = state.partitions.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
+    Ok(NodeData { state, member, consensus, writer, clock: ClockMonitor::start(&config.data_dir, data_us) })
 }
 
 /// Every thread but the front ends'.
@@ -343,8 +346,8 @@ impl Threads {
         peers: Option<(TcpSocket, mpsc::Sender<Arrival>)>,
         pacing: Arc<Pacing>,
     ) -> Result<(Arc<Shared>, Threads)> {
-        let NodeData { state: NodeState { partitions, snapshots: files, report }, member, consensus, writer } =
-            data;
+        let NodeData { state, member, consensus, writer, clock } = data;
+        let NodeState { partitions, snapshots: files, report } = state;
         let ring = Arc::new(Ring::new(config.partitions));
         let helper = Arc::new(Helper::default());
         let mailboxes = (0..config.executor_count()).map(|_| Arc::new(ExecutorMailbox::new(helper.clone())));
@@ -363,7 +366,7 @@ impl Threads {
             executors.clone(),
             replication.clone(),
             to_snapshots.clone(),
-            start_ms,
+            (start_ms, clock),
         )?;
         let (config, board) = (shared.config.clone(), shared.board.clone());
         let _ = shared.addresses.set(addresses);
@@ -633,6 +636,7 @@ async fn keep_up(shared: Arc<Shared>, duties: Arc<LeaderDuties>) {
     loop {
         every.tick().await;
         check_usage(&shared);
+        shared.clock.check(&shared.replication, shared.board.last_timestamp_us());
         leader::follow_pause(&shared);
         shared.cluster.iter().for_each(|cluster| cluster.warn_of_clocks());
         duties.follow_files().await;

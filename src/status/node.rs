@@ -14,8 +14,8 @@ use crate::{
     export::{SourceNode, facts::ExportFacts},
     memory_pool::MemoryPool,
     node::{
-        executors::Executors, memory_provider::MemoryProvider, replication::Replication, snapshot_thread,
-        status_board::StatusBoard, watchdog::Watchdog,
+        clock_monitor::ClockMonitor, executors::Executors, memory_provider::MemoryProvider,
+        replication::Replication, snapshot_thread, status_board::StatusBoard, watchdog::Watchdog,
     },
     os::{clock, process::CpuLoad, usage},
     peers::cluster::Cluster,
@@ -77,6 +77,7 @@ pub struct Shared {
     pub schemas: Arc<Schemas>,
     /// Looks after calls that take long.
     pub watchdog: Arc<Watchdog>,
+    pub clock: Arc<ClockMonitor>,
     pub short_procedures: Arc<ShortProcedures>,
     pub schema_changes: Arc<SchemaChanges>,
     /// Admits queries over tables, and other slow work.
@@ -109,7 +110,7 @@ impl Shared {
         executors: Executors,
         replication: Replication,
         snapshot_requests: Sender<snapshot_thread::Request>,
-        cluster_start_ms: i64,
+        (cluster_start_ms, clock): (i64, Arc<ClockMonitor>),
     ) -> anyhow::Result<Shared> {
         let now_ms = clock::wall_us() / 1000;
         let high_watermarks = Arc::new(HighWatermarks::new(config.partitions));
@@ -167,6 +168,7 @@ impl Shared {
             backup: Arc::default(),
             schemas,
             watchdog,
+            clock,
             short_procedures,
             slots: Slots::new(),
             plan_slots: Slots::new(),

@@ -2,7 +2,7 @@
 
 use super::node::Shared;
 use crate::{
-    node::{status_board::PartitionRole, watchdog::LongCall},
+    node::{clock_monitor::ClockStatus, status_board::PartitionRole, watchdog::LongCall},
     os::clock,
     peers::cluster::Cluster,
 };
@@ -24,6 +24,7 @@ pub struct ServiceStatus {
     pub writes_refused: Option<String>,
     /// Calls that have run for a second and more: others wait for their partitions.
     pub long_calls: Vec<LongCall>,
+    pub clock: ClockStatus,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -61,13 +62,14 @@ impl ServiceStatus {
         let is_ready = matches!(outage, None | Some(Outage::WritesRejected | Outage::Paused))
             && cluster.is_none_or(Cluster::is_ready);
         let long_calls = shared.watchdog.long_calls();
+        let clock = shared.clock.status();
         let state = match is_ready {
             _ if shared.router.is_stopping() || cluster.is_some_and(Cluster::is_drained) => {
                 ServiceState::Stopping
             }
             false if uptime_s < STARTING_MAX_S && progress_problem.is_none() => ServiceState::Starting,
             false => ServiceState::Degraded,
-            true if refused.is_some() => ServiceState::Degraded,
+            true if refused.is_some() || clock.warning().is_some() => ServiceState::Degraded,
             true if long_calls.iter().any(|call| call.cannot_be_ended) => ServiceState::Degraded,
             true if progress_problem.is_some() || outage == Some(Outage::WritesRejected) => {
                 ServiceState::Degraded
@@ -91,6 +93,7 @@ impl ServiceStatus {
             partitions,
             writes_refused,
             long_calls,
+            clock,
         }
     }
 }

@@ -4,7 +4,6 @@ use super::{load, sql, tap, verify, wait_for_decisions};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask, failovers, report, transfer},
-    faults::{self, Fault},
     http,
     kafka_client::KafkaClient,
     line,
@@ -16,7 +15,7 @@ use std::{
     io::{BufRead, BufReader},
     process::Stdio,
 };
-use tollgate_schema::{codec::status::Status, timestamp::MICROS_PER_DAY, value::Value};
+use tollgate_schema::{codec::status::Status, value::Value};
 
 #[test]
 fn no_acknowledged_decision_is_lost_changed_or_made_twice() {
@@ -75,29 +74,6 @@ fn a_call_with_a_key_has_one_answer_and_a_minority_gives_none() {
     assert_eq!(http::get(alone.http, "/api/v1/health").unwrap().status, 503);
     assert_eq!(http::post(alone.http, "/api/v1/admin/backup", "application/json", "{}").unwrap().status, 503);
     ask(alone, &["backup", "copy", "--without-leader"]);
-}
-
-/// Time never goes back, so a transaction of the day after tomorrow would make rows and kept replies expire.
-#[test]
-fn transactions_follow_a_clock_that_jumps_ahead_only_if_another_node_agrees() {
-    let mut cluster = Cluster::start(&faults::settings());
-    let leader = cluster.leader();
-    // With one node left to ask, nobody can tell the leader that it is wrong.
-    cluster.nodes[(leader + 1) % 3].kill();
-    let [leader, follower] = [0, 2].map(|offset| &cluster.nodes[(leader + offset) % 3]);
-    sql(leader, "CREATE TABLE moments (at TIMESTAMP NOT NULL)");
-    let now_us = || {
-        sql(leader, "INSERT INTO moments VALUES (NOW)");
-        sql(leader, "SELECT SINCE_EPOCH(MICROS, MAX(at)) FROM moments").unwrap().as_integer().unwrap()
-    };
-    let tomorrow_us = now_us() + MICROS_PER_DAY;
-    faults::set(leader, Fault::ClockAhead);
-    assert!((0..10).all(|_| now_us() < tomorrow_us));
-    let is_warned = || report(follower).nodes[0].view.warnings.concat().contains("is ahead of this node's");
-    wait::until(|| is_warned().then_some(())).expect("the difference is told");
-    assert!(http::get(follower.http, "/metrics").unwrap().body.contains("\ntollgate_cluster_warnings 1\n"));
-    faults::set(follower, Fault::ClockAhead);
-    wait::until(|| (now_us() > tomorrow_us).then_some(())).expect("two clocks are believed");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! [`followers`] answer by themselves.
 
 mod bank;
+mod clocks;
 mod duties;
 mod failover;
 mod followers;

@@ -1,7 +1,7 @@
 //! One node of the simulation: the server's engine, consensus, log and recovery, with the threads' work done
 //! step by step.
 
-use super::damage;
+use super::{clock::Clock, damage};
 use bytes::Bytes;
 use rand::{Rng as _, rngs::SmallRng};
 use std::{
@@ -84,7 +84,7 @@ pub(super) struct Member {
     pub(super) id: u64,
     pub(super) name: String,
     pub(super) disk: FaultyDisk,
-    pub(super) clock_offset_us: i64,
+    pub(super) clock: Clock,
     /// Until then its process does not run, and until then its disk does not answer.
     pub(super) paused_until_us: i64,
     pub(super) stalled_until_us: i64,
@@ -136,7 +136,7 @@ impl Member {
             id,
             name: format!("node-{id}"),
             disk: FaultyDisk::new(seed),
-            clock_offset_us: 0,
+            clock: Clock::skewed(0),
             paused_until_us: 0,
             stalled_until_us: 0,
             life: 0,
@@ -226,13 +226,18 @@ impl Member {
 
     pub(super) fn call(&mut self, batch: &Batch, now_us: i64) {
         let up = self.up.as_mut().expect("it is up");
-        up.core.run(std::slice::from_ref(batch), now_us + self.clock_offset_us);
+        up.core.run(std::slice::from_ref(batch), self.clock.node_us(now_us));
+    }
+
+    /// Checks the clock, and returns whether rows may expire.
+    pub(super) fn check_clock(&mut self, now_us: i64) -> bool {
+        self.up.as_mut().is_some_and(|up| self.clock.check(now_us, &mut up.consensus, &up.core))
     }
 
     /// What it has while it runs, with its clocks set.
     pub(super) fn at(&mut self, now_us: i64) -> Option<&mut Up> {
         let up = self.up.as_mut().filter(|_| now_us >= self.paused_until_us)?;
-        up.consensus.set_time(Now { steady_us: now_us as u64, wall_us: now_us + self.clock_offset_us });
+        up.consensus.set_time(Now { steady_us: now_us as u64, wall_us: self.clock.node_us(now_us) });
         Some(up)
     }
 

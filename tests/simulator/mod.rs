@@ -5,6 +5,7 @@
 //! A failing seed is run again with `TOLLGATE_SEED=n cargo test simulator`; more seeds with
 //! `TOLLGATE_SEEDS=n`.
 
+mod clock;
 mod damage;
 mod faults;
 mod member;

@@ -4,6 +4,7 @@ mod incidents;
 mod stalls;
 
 use super::{
+    clock::Clock,
     faults::{Faults, chance},
     member::{Member, PARTITIONS},
     oracle::{self, Final, Outcome, Seen},
@@ -250,8 +251,10 @@ impl World {
             }
             Event::Cut => self.cut(),
             Event::ClockJump => {
-                let member = self.rng.random_range(0..self.members.len());
-                self.members[member].clock_offset_us = self.rng.random_range(-5_000_000..5_000_000);
+                Clock::disturb(
+                    self.members.iter_mut().map(|member| &mut member.clock).collect(),
+                    &mut self.rng,
+                );
                 self.at(self.faults.clock_jump_every_us, Event::ClockJump);
             }
             Event::Snapshot => {
@@ -263,7 +266,8 @@ impl World {
 
     fn tick(&mut self, member: usize) {
         self.at(TICK_US, Event::Tick(member));
-        let member_us = self.now_us + self.members[member].clock_offset_us;
+        let may_expire = self.members[member].check_clock(self.now_us);
+        let member_us = self.members[member].clock.node_us(self.now_us);
         let Some(up) = self.members[member].at(self.now_us) else { return };
         up.consensus.tick();
         // An executor ticks half as often, the snapshot thread looks twice a second.
@@ -272,7 +276,7 @@ impl World {
             up.core.tick();
             let keep =
                 Retention { stream_rows: u64::MAX, sessions_us: 3600 * 1_000_000, exports: Vec::new() };
-            up.core.expire(member_us, &keep);
+            up.core.expire(member_us, may_expire, &keep);
         }
         if self.chaos && chance(&mut self.rng, 15) {
             up.core.partition_mut(self.rng.random_range(0..PARTITIONS)).expect("it has all").compare();
@@ -576,7 +580,7 @@ impl World {
         self.chaos = false;
         self.connected.iter_mut().for_each(|row| row.fill(true));
         for member in 0..self.members.len() {
-            self.members[member].clock_offset_us = 0;
+            self.members[member].clock = Clock::skewed(0);
             self.at(0, Event::Restart(member));
         }
     }

@@ -40,6 +40,8 @@ pub struct Beat {
     pub peak_delays_ms: Vec<u64>,
     /// Why it should not lead.
     pub impediment: Option<Impediment>,
+    /// It ignores a jump of its system clock. It can lead, but would not expire anything.
+    pub has_clock_jumped: bool,
     /// What its operators should know.
     pub warnings: Vec<String>,
     /// All members, if it is the leader.
@@ -48,6 +50,13 @@ pub struct Beat {
     pub pause: Pause,
     /// How far its files are free of deleted rows.
     pub scrub: Scrub,
+}
+
+impl Beat {
+    /// Returns the impediment to show to operators, which includes a clock jump.
+    pub(super) fn reported_impediment(&self) -> Option<Impediment> {
+        self.impediment.or(self.has_clock_jumped.then_some(Impediment::Clock))
+    }
 }
 
 /// An operator's word that writes are paused or resumed. The greater of two is the newer.

@@ -48,6 +48,7 @@ pub(super) struct LeadershipState {
     clock_off_ticks: u64,
     is_drained: bool,
     is_short_of_space: bool,
+    pub(super) has_clock_jumped: bool,
     next_handover_tick: u64,
     /// The last member that was known to lead, with its term.
     last_leader: Option<(u64, u64)>,
@@ -262,6 +263,41 @@ impl Consensus {
         }
     }
 
+    /// Reports whether this node is ignoring a jump of its system clock. Call it periodically: such a
+    /// leader hands over to a node that has the same time and trusts its clock.
+    pub fn set_clock_jumped(&mut self, has_jumped: bool) {
+        self.leadership.has_clock_jumped = has_jumped;
+        if !has_jumped || self.ticks < self.leadership.next_handover_tick {
+            return;
+        }
+        let successor = self
+            .replica
+            .members()
+            .voters
+            .iter()
+            .copied()
+            .find(|&voter| self.has_trusted_clock(voter, 0) && self.successor(Some(voter)).is_ok());
+        if let Some(successor) = successor {
+            self.send_beat();
+            self.hand_over(successor);
+        }
+    }
+
+    /// Returns whether most other voters trust their own clocks and are `jump_us` ahead of this node.
+    pub fn confirms_clock_jump(&self, jump_us: i64) -> bool {
+        let others = self.replica.members().voters.iter().filter(|&&voter| voter != self.replica.member());
+        others.clone().filter(|&&voter| self.has_trusted_clock(voter, jump_us)).count() > others.count() / 2
+    }
+
+    /// Returns whether a live peer trusts its clock and is about `offset_us` ahead of this node.
+    fn has_trusted_clock(&self, member: u64, offset_us: i64) -> bool {
+        self.peers.get(&member).is_some_and(|peer| {
+            peer.is_alive(self.ticks)
+                && !peer.beat.has_clock_jumped
+                && peer.clock_offset_us.abs_diff(offset_us) <= CLOCK_OFFSET_MAX_US
+        })
+    }
+
     /// The name of a living node whose clock is too far ahead of this one's, and by how many microseconds.
     pub fn clock_ahead(&self) -> Option<(String, i64)> {
         let mut heard = self.peers.values().filter(|peer| peer.is_alive(self.ticks));
@@ -310,8 +346,9 @@ impl Consensus {
     }
 
     pub(super) fn note_handover(&mut self, from: u64) {
-        let cause =
-            |beat: &Beat| beat.impediment.map(|it| it.to_string()).or_else(|| beat.progress_problem());
+        let cause = |beat: &Beat| {
+            beat.reported_impediment().map(|it| it.to_string()).or_else(|| beat.progress_problem())
+        };
         let why = self.peers.get(&from).and_then(|peer| cause(&peer.beat));
         let why = why.map_or(String::new(), |why| format!(": {why}"));
         self.begin_change(format!("{} handed over{why}", self.name_of(from)), 0);

@@ -354,6 +354,7 @@ impl Consensus {
             scrub: self.scrub,
             warnings: problem.into_iter().chain(self.warnings.values().cloned()).collect(),
             impediment: self.impediment(),
+            has_clock_jumped: self.leadership.has_clock_jumped,
             members: self.tenure().map_or(Vec::new(), |_| self.replica.members().all()),
         }
     }

@@ -108,7 +108,7 @@ impl Consensus {
             is_caught_up,
             is_receiving: beat.is_receiving,
             committed_index: beat.committed_index,
-            impediment: beat.impediment,
+            impediment: beat.reported_impediment(),
             warnings: beat.warnings,
             clock_offset_ms: peer.clock_offset_us / 1000,
         }

@@ -275,7 +275,7 @@ fn prune(
     let mut pause = every;
     while wait(ended, clock::now() + pause) {
         let level_us = status.lock().level_us;
-        if level_us == 0 {
+        if level_us == 0 || !clock::is_trusted() {
             continue;
         }
         let outcome = pruner.survey(&clock::wall_us).and_then(|lost_pieces| {

@@ -61,7 +61,7 @@ pub(super) fn need(method: &Method, path: &str) -> Need {
         (_, ["session"]) => Nobody,
         (_, ["session", "password"] | ["procedures", _] | ["streams", ..]) => Login,
         (true, ["cluster" | "exports" | "status"] | ["admin", "backup"]) => Read(Monitor),
-        (_, ["cluster", _] | ["admin", "drain" | "snapshot"]) => Change(Operate),
+        (_, ["cluster", _] | ["admin", "accept-clock" | "drain" | "snapshot"]) => Change(Operate),
         (_, ["admin", "backup"]) => Change(Backup),
         (
             true,

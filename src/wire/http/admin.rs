@@ -1,4 +1,5 @@
 //! `POST /api/v1/admin/snapshot`: writes the rows of every partition to disk now, so that a restart is quick.
+//! `POST /api/v1/admin/accept-clock`: makes this node follow a jump of its system clock.
 
 use super::error::ApiError;
 use crate::{calls::router::Refusal, node::snapshot_thread::SnapshotReport, status::node::Shared};
@@ -38,4 +39,12 @@ pub(super) async fn snapshot(
         Ok(Ok(Err(error))) => Err(ApiError::internal(error)),
         Ok(Err(_)) | Err(_) => Err(Refusal::Stopping.into()),
     }
+}
+
+pub(super) async fn accept_clock(
+    State((shared, _)): State<(Arc<Shared>, OneAtATime)>,
+) -> Result<Json<serde_json::Value>, ApiError> {
+    let accepted = tokio::task::spawn_blocking(move || shared.clock.accept(shared.board.last_timestamp_us()));
+    let step_seconds = accepted.await.map_err(|_| Refusal::Stopping)?;
+    Ok(Json(serde_json::json!({ "step_seconds": step_seconds })))
 }

@@ -31,6 +31,8 @@ pub(super) struct Health {
     #[serde(skip_serializing_if = "Option::is_none")]
     writes_refused: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    clock_warning: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     recovery: Option<Recovery>,
     /// Calls that have run for a second and more: others wait for their partitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -74,6 +76,7 @@ pub(super) async fn show(State(shared): State<Arc<Shared>>) -> (StatusCode, Json
         uptime_s: service.uptime_s,
         partitions: service.partitions,
         writes_refused: service.writes_refused,
+        clock_warning: service.clock.warning(),
         recovery: None,
         long_calls: service.long_calls,
     };
@@ -94,6 +97,7 @@ pub(super) async fn show_recovering(
         uptime_s: progress.started.elapsed().as_secs(),
         partitions: Vec::new(),
         writes_refused: None,
+        clock_warning: None,
         recovery: Some(Recovery { applied_bytes, total_bytes }),
         long_calls: Vec::new(),
     };

@@ -126,6 +126,7 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Ro
         .with_state(front.clone());
     let admin = Router::new()
         .route("/api/v1/admin/snapshot", post(admin::snapshot))
+        .route("/api/v1/admin/accept-clock", post(admin::accept_clock))
         .with_state((shared.clone(), admin::OneAtATime::default()));
     let facts = (shared.clone(), kafka);
     let metrics = Router::new().route("/metrics", get(metrics::show)).with_state(facts);

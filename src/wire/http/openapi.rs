@@ -54,6 +54,7 @@ pub(super) const ENDPOINTS: &[(&str, &str, &str)] = &[
     ("post", "/api/v1/cluster/remove", "Take a node out of the cluster"),
     ("post", "/api/v1/admin/drain", "Have this node hand over and send its clients away"),
     ("post", "/api/v1/admin/snapshot", "Take a snapshot now"),
+    ("post", "/api/v1/admin/accept-clock", "Accept a jump of this node's system clock"),
     ("get", "/api/v1/admin/backup", "How the continuous backup is"),
     ("post", "/api/v1/admin/backup", "The files of a backup, for `tollgate backup`"),
     ("get", "/api/v1/session", "Who asks, and what he may do"),

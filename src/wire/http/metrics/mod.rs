@@ -62,6 +62,13 @@ fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
     security(&mut out, &status.security);
     out.gauge("tollgate_writes_refused", "1 while writes are refused to save memory or disk.")
         .value(u8::from(status.service.writes_refused.is_some()));
+    out.gauge(
+        "tollgate_clock_jump_seconds",
+        "System time minus node time. Expiry is suspended unless it is 0.",
+    )
+    .value(status.service.clock.jump_seconds);
+    out.gauge("tollgate_clock_behind_data_seconds", "How far the latest transaction is ahead of node time.")
+        .value(status.service.clock.transactions_ahead_seconds);
     out.gauge("tollgate_memory_used_bytes", "Memory that counts against the limit; excludes freed memory.")
         .value(status.process.memory_used_bytes);
     out.gauge("tollgate_memory_limit_bytes", "Memory of the process above which writes are refused.")

@@ -29,7 +29,10 @@ pub(super) async fn run(front: &Arc<KafkaFront>) {
     for look in 0_u64.. {
         every.tick().await;
         removal::go_on(front).await;
-        if let Err(error) = groups.look(front).await {
+        // Groups expire by transaction time, so that has to be right as well.
+        if front.shared.clock.status().warning().is_none()
+            && let Err(error) = groups.look(front).await
+        {
             tracing::debug!(%error, "old offsets were not deleted this time");
         }
         if look.is_multiple_of(COMPACT_EVERY)
@@ -71,6 +74,9 @@ async fn compact(front: &Arc<KafkaFront>, topic: &Topic) -> Result<(), CallError
         }
         (settings.delete_retention_ms(), settings.compaction_lag_ms())
     };
+    if !clock::is_trusted() {
+        return Ok(());
+    }
     let now_ms = clock::wall_us() / 1000;
     // Without a lag everything may go, records from a producer whose clock is ahead, too.
     let before_ms = if lag_ms == 0 { i64::MAX } else { now_ms - lag_ms };
@@ -92,7 +98,7 @@ async fn keep(front: &Arc<KafkaFront>, topic: &Topic) -> Result<(), CallError> {
     }
     let (retention_ms, retention_bytes) = {
         let settings = topic.settings.read();
-        (settings.retention_ms(), settings.retention_bytes())
+        (settings.retention_ms().filter(|_| clock::is_trusted()), settings.retention_bytes())
     };
     if retention_ms.is_none() && retention_bytes.is_none() {
         return Ok(());

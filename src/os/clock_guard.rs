@@ -1,0 +1,145 @@
+//! Checks the system clock against the monotonic clock. *Node time* follows the system clock while the two
+//! agree. After a jump it continues at the monotonic rate until the jump is reverted or accepted, so a wrong
+//! time never reaches a transaction. This module reads no clock, which lets the simulator run it.
+
+use serde::{Deserialize, Serialize};
+
+const SECOND_US: i64 = 1_000_000;
+/// Node time follows a smaller step immediately.
+const TOLERANCE_US: i64 = SECOND_US;
+/// A step of up to this size, such as an NTP correction, is accepted once it has lasted [`SETTLE_US`].
+const CORRECTION_MAX_US: i64 = 300 * SECOND_US;
+const SETTLE_US: i64 = 60 * SECOND_US;
+/// No monotonic clock spans a reboot, so a longer gap is treated as a jump rather than as downtime.
+const DOWNTIME_MAX_US: i64 = 14 * 86_400 * SECOND_US;
+
+/// Both clocks at one instant, in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Reading {
+    /// Since the machine booted.
+    pub monotonic_us: i64,
+    /// Since 1970.
+    pub system_us: i64,
+}
+
+impl Reading {
+    fn offset_us(self) -> i64 {
+        self.system_us.saturating_sub(self.monotonic_us)
+    }
+
+    /// Returns the system time, unless it has jumped away from a guard's offset.
+    pub fn trusted_us(self, offset_us: i64) -> Option<i64> {
+        (self.offset_us().abs_diff(offset_us) <= TOLERANCE_US as u64).then_some(self.system_us)
+    }
+
+    /// Returns the node time for a guard's offset.
+    pub fn node_us(self, offset_us: i64) -> i64 {
+        self.trusted_us(offset_us).unwrap_or(self.monotonic_us.saturating_add(offset_us))
+    }
+}
+
+/// The trusted relation between the two clocks. It remains valid across restarts until the machine reboots.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ClockGuard {
+    /// Node time minus monotonic time.
+    pub offset_us: i64,
+    /// System time minus node time; 0 unless the system clock has jumped.
+    pub jump_us: i64,
+    /// Node time at the last observation.
+    pub observed_us: i64,
+    /// Monotonic time at which the jump got its current size.
+    jumped_at_us: i64,
+    /// Node time resumed from the last known time, so it is behind by the unknown downtime.
+    is_lower_bound: bool,
+}
+
+impl ClockGuard {
+    /// Creates a guard that accepts the current system time.
+    pub fn trusting(now: Reading) -> ClockGuard {
+        let (offset_us, observed_us) = (now.offset_us(), now.system_us);
+        ClockGuard { offset_us, jump_us: 0, observed_us, jumped_at_us: 0, is_lower_bound: false }
+    }
+
+    /// Creates the first guard since the machine booted. `data_us` is the time of the latest transaction.
+    pub fn after_boot(previous: Option<ClockGuard>, data_us: i64, now: Reading) -> ClockGuard {
+        let last_us = previous.map_or(now.system_us, |guard| guard.observed_us).max(data_us);
+        let jump_us = previous.map_or(0, |guard| guard.jump_us);
+        // A reboot must not legitimize a jump that the clock may still have.
+        let corrected_us = now.system_us.saturating_sub(jump_us);
+        let is_still_ahead = jump_us > 0 && corrected_us >= last_us;
+        let system_us = if is_still_ahead { corrected_us } else { last_us };
+        let mut guard = ClockGuard::trusting(Reading { system_us, ..now });
+        guard.is_lower_bound = !is_still_ahead;
+        guard.observe(now);
+        guard
+    }
+
+    /// Follows small corrections of the system clock, and records jumps. Call it about twice a second.
+    pub fn observe(&mut self, now: Reading) {
+        self.observed_us = now.node_us(self.offset_us);
+        let jump_us = now.system_us.saturating_sub(self.observed_us);
+        if jump_us.abs_diff(self.jump_us) > TOLERANCE_US as u64 {
+            (self.jump_us, self.jumped_at_us) = (jump_us, now.monotonic_us);
+        }
+        let is_downtime = self.is_lower_bound && (0..=DOWNTIME_MAX_US).contains(&jump_us);
+        let has_settled = now.monotonic_us.saturating_sub(self.jumped_at_us) >= SETTLE_US;
+        if jump_us == 0 || is_downtime || has_settled && jump_us.saturating_abs() <= CORRECTION_MAX_US {
+            *self = ClockGuard::trusting(now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: i64 = 86_400;
+    const START: i64 = 20_000 * DAY;
+
+    /// Takes seconds since boot, and system seconds since `START`.
+    fn at(monotonic: i64, system: i64) -> Reading {
+        Reading { monotonic_us: monotonic * SECOND_US, system_us: (START + system) * SECOND_US }
+    }
+
+    /// Returns node time and jump in seconds.
+    fn observe(guard: &mut ClockGuard, now: Reading) -> (i64, i64) {
+        guard.observe(now);
+        (now.node_us(guard.offset_us) / SECOND_US - START, guard.jump_us / SECOND_US)
+    }
+
+    #[test]
+    fn large_jumps_are_never_followed_and_small_ones_after_a_minute() {
+        for jump in [100 * DAY, -100 * DAY, 3600, 30, -30] {
+            let guard = &mut ClockGuard::trusting(at(0, 0));
+            assert_eq!(observe(guard, at(100, 100 + jump)), (100, jump));
+            assert_eq!(observe(guard, at(110, 110)), (110, 0));
+            assert_eq!(observe(guard, at(200, 200 + jump)), (200, jump));
+            assert_eq!(observe(guard, at(259, 259 + jump)), (259, jump));
+            let expected = if jump.abs() == 30 { (260 + jump, 0) } else { (260, jump) };
+            assert_eq!(observe(guard, at(260, 260 + jump)), expected);
+        }
+    }
+
+    #[test]
+    fn a_reboot_with_an_implausible_clock_resumes_from_the_last_known_time() {
+        let previous = Some(ClockGuard::trusting(at(500, 0)));
+        assert_eq!(ClockGuard::after_boot(previous, 0, at(9, 3 * DAY)).jump_us, 0);
+        for wrong in [100 * DAY, -100 * DAY] {
+            let guard = &mut ClockGuard::after_boot(previous, 0, at(9, wrong));
+            assert_eq!(observe(guard, at(10, wrong + 1)), (1, wrong));
+            assert_eq!(observe(guard, at(11, DAY)), (DAY, 0));
+        }
+        assert_eq!(ClockGuard::after_boot(None, 0, at(9, 0)).jump_us, 0);
+        assert_eq!(ClockGuard::after_boot(None, at(0, DAY).system_us, at(9, 0)).jump_us, -DAY * SECOND_US);
+    }
+
+    #[test]
+    fn a_known_jump_survives_a_reboot() {
+        let mut previous = ClockGuard::trusting(at(500, 0));
+        previous.observe(at(500, DAY));
+        for jump in [DAY, 0] {
+            let guard = &mut ClockGuard::after_boot(Some(previous), 0, at(9, 90 + jump));
+            assert_eq!(observe(guard, at(10, 91 + jump)), (91, jump));
+        }
+    }
+}
