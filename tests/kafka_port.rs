@@ -24,7 +24,7 @@ use tollgate::wire::kafka::protocol::{
     offset_fetch::OffsetFetchRequest,
     sync_group::SyncGroupRequest,
 };
-use tollgate_engine::records::{Batch, Batches, Compression};
+use tollgate_engine::records::{Batch, BatchWriter, Batches, Compression, NewRecord};
 use tollgate_schema::value::Value;
 
 /// Of Fetch: the last one that names topics.
@@ -255,6 +255,23 @@ fn a_topic_may_count_the_time_of_the_append() {
     let all = fetched(client.ask(FETCH_VERSION, &fetch("timed", 1, 0)));
     let times: Vec<i64> = batches(&all[0]).iter().map(|batch| batch.head.time_ms(0)).collect();
     assert_eq!(times, [appended_ms, SENT_MS]);
+}
+
+#[test]
+fn future_timestamps_are_rejected_unless_the_topic_allows_or_replaces_them() {
+    let server = Server::start();
+    let mut client = KafkaClient::connect(&server);
+    for (topic, setting, expected) in [
+        ("plain", ("retention.ms", "2000"), ErrorCode::InvalidTimestamp),
+        ("replaced", ("message.timestamp.type", "LogAppendTime"), ErrorCode::None),
+        ("allowed", ("message.timestamp.after.max.ms", "9223372036854775807"), ErrorCode::None),
+    ] {
+        make(&mut client, topic, &[setting]);
+        let mut writer = BatchWriter::new();
+        writer.push(&NewRecord { timestamp_ms: 1_700_000_000_000_000, ..NewRecord::default() });
+        let records = writer.finish(Compression::None, None).unwrap().to_vec();
+        assert_eq!(client.produce(topic, 0, records.into()).error, expected, "{topic}");
+    }
 }
 
 /// A consumer of the newer protocol whose heartbeat is not listed waits for ever; one that is refused ends.

@@ -229,6 +229,8 @@ fn bury(tx: &mut Tx<'_>, head: &Head<'_>, log: (i64, i32), dead: &[DeadLetter<'_
         headers.push(("tollgate.partition", Some(part.as_bytes())));
         headers.push(("tollgate.record", Some(delta.as_bytes())));
         let IngestRecord { timestamp_ms, key, value, .. } = *record;
+        // A timestamp in the future would block retention for all later dead letters.
+        let timestamp_ms = timestamp_ms.min(tx.now_us() / 1000);
         writer.push(&NewRecord { timestamp_ms, key, value, headers: &headers });
         max_time_ms = max_time_ms.max(timestamp_ms);
         if writer.bytes() >= DEAD_BATCH_BYTES || number + 1 == dead.len() {

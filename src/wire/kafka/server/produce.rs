@@ -186,6 +186,7 @@ async fn take(
         }
         Content::MissingProcedure(reason) => return Err(Refused::new(ErrorCode::PolicyViolation, reason)),
         Content::Log { .. } => {
+            check_timestamp(topic, batch.head.max_timestamp_ms)?;
             let (compacts, counts_append_time) = {
                 let settings = topic.settings.read();
                 (settings.compacts(), settings.counts_append_time())
@@ -269,6 +270,21 @@ fn the_batch(records: Option<Bytes>) -> Result<Batch, Refused> {
         return Err(Refused::new(ErrorCode::InvalidRecord, "a producer with an id numbers its batches"));
     }
     Ok(batch)
+}
+
+/// Rejects a batch from the future, which would block retention for all batches after it.
+fn check_timestamp(topic: &Topic, timestamp_ms: i64) -> Result<(), Refused> {
+    // After a clock jump, producers may have either time.
+    let ahead_ms = timestamp_ms.saturating_sub(clock::wall_us().max(clock::system_us()) / 1000);
+    let Some(max_ms) = topic.settings.read().timestamp_after_max_ms().filter(|&max_ms| ahead_ms > max_ms)
+    else {
+        return Ok(());
+    };
+    let text = format!(
+        "timestamp {timestamp_ms} is more than {max_ms} ms ahead of the server's clock: send milliseconds \
+         since 1970, or raise message.timestamp.after.max.ms"
+    );
+    Err(Refused::new(ErrorCode::InvalidTimestamp, text))
 }
 
 fn append(

@@ -39,11 +39,12 @@ const fn setting(name: &'static str, default: &'static str, kind: SettingKind, r
 }
 
 /// Those that change something, and some that tools look for.
-pub(super) const TOPIC_SETTINGS: [Setting; 11] = [
+pub(super) const TOPIC_SETTINGS: [Setting; 12] = [
     setting("cleanup.policy", "delete", SettingKind::List, false),
     setting("compression.type", "producer", SettingKind::Text, true),
     setting("delete.retention.ms", "86400000", SettingKind::Long, false),
     setting("max.message.bytes", "1000000", SettingKind::Integer, true),
+    setting("message.timestamp.after.max.ms", "3600000", SettingKind::Long, false),
     setting("message.timestamp.type", TIMESTAMP_TYPES[0], SettingKind::Text, false),
     setting("min.compaction.lag.ms", "0", SettingKind::Long, false),
     setting("min.insync.replicas", "1", SettingKind::Integer, true),
@@ -195,6 +196,12 @@ impl Settings {
     /// Whether records have the time at which they are appended, whatever their producer says.
     pub(super) fn counts_append_time(&self) -> bool {
         self.set.get("message.timestamp.type").is_some_and(|value| value == TIMESTAMP_TYPES[1])
+    }
+
+    /// Returns how far ahead of the clock a producer's timestamp may be, in milliseconds (KIP-937).
+    pub(super) fn timestamp_after_max_ms(&self) -> Option<i64> {
+        Some(self.number("message.timestamp.after.max.ms"))
+            .filter(|&ms| ms >= 0 && !self.counts_append_time())
     }
 
     fn policy_has(&self, wanted: &str) -> bool {
