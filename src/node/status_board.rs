@@ -152,6 +152,11 @@ impl StatusBoard {
         self.executors.iter().map(|facts| sum(&facts.lock())).sum()
     }
 
+    /// Returns the memory that rows occupy, without indexes and free slots.
+    pub(crate) fn row_bytes(&self) -> u64 {
+        self.sum_tables(|table| table.copied_bytes() - table.reusable_bytes)
+    }
+
     /// Facts of all partitions, in order.
     pub fn partitions(&self) -> Vec<PartitionFacts> {
         let mut all: Vec<_> =

@@ -63,6 +63,39 @@ pub(crate) fn room_bytes(usage: Usage, configured: u64) -> u64 {
     (memory_max(usage, configured) / 4 * 3).saturating_sub(usage.own_bytes)
 }
 
+/// Keeps a full node from flapping. Rejecting writes frees their buffers, which would lift the rejection
+/// until the next write allocates them again. So for a while they count as used, unless the tables shrink.
+#[derive(Default)]
+pub(crate) struct WriteBuffers {
+    checks: u32,
+    peak_table_bytes: u64,
+}
+
+impl WriteBuffers {
+    const BYTES_MAX: u64 = 32 << 20;
+    /// Ten seconds.
+    const CHECKS_MAX: u32 = 20;
+
+    /// Returns whether a memory shortage continues although usage is below the limit. Call it at each check.
+    pub(crate) fn would_refill(
+        &mut self,
+        is_short: bool,
+        used_bytes: u64,
+        limit: u64,
+        table_bytes: u64,
+    ) -> bool {
+        if !is_short {
+            *self = WriteBuffers::default();
+            return false;
+        }
+        self.checks = self.checks.saturating_add(1);
+        self.peak_table_bytes = self.peak_table_bytes.max(table_bytes);
+        self.checks <= Self::CHECKS_MAX
+            && table_bytes >= self.peak_table_bytes - self.peak_table_bytes / 100
+            && used_bytes + Self::BYTES_MAX.min(limit / 4) > limit
+    }
+}
+
 /// Why writes must be refused, if they must. `refusing`: they are now; they are admitted again only with some
 /// room (a twentieth), so that it does not flap.
 pub(crate) fn verdict(usage: Usage, memory_max: u64, disk_free_min: u64, refusing: bool) -> Option<String> {
@@ -128,5 +161,13 @@ mod tests {
         assert_eq!(Usage { live_bytes: 40, ..full }.used_bytes(100), 54);
         assert_eq!(Usage { live_bytes: 40, own_bytes: 45, ..full }.used_bytes(100), 40);
         assert_eq!(Usage { live_bytes: 40, fatal_bytes: 124, ..full }.used_bytes(100), 92);
+    }
+
+    #[test]
+    fn freed_write_buffers_end_a_shortage_only_after_a_while() {
+        let mut buffers = WriteBuffers::default();
+        assert_eq!((0..99).filter(|_| buffers.would_refill(true, 90, 100, 50)).count(), 20);
+        assert!(!buffers.would_refill(false, 90, 100, 50) && buffers.would_refill(true, 90, 100, 50));
+        assert!(!buffers.would_refill(true, 70, 100, 50) && !buffers.would_refill(true, 90, 100, 40));
     }
 }

@@ -633,9 +633,10 @@ async fn last_answers(shared: &Shared) {
 
 async fn keep_up(shared: Arc<Shared>, duties: Arc<LeaderDuties>) {
     let mut every = tokio::time::interval(Duration::from_millis(500));
+    let mut buffers = usage::WriteBuffers::default();
     loop {
         every.tick().await;
-        check_usage(&shared);
+        check_usage(&shared, &mut buffers);
         shared.clock.check(&shared.replication, shared.board.last_timestamp_us());
         leader::follow_pause(&shared);
         shared.cluster.iter().for_each(|cluster| cluster.warn_of_clocks());
@@ -644,15 +645,18 @@ async fn keep_up(shared: Arc<Shared>, duties: Arc<LeaderDuties>) {
 }
 
 /// Looks once what the process uses, and has the router take or refuse writes.
-fn check_usage(shared: &Arc<Shared>) {
+fn check_usage(shared: &Arc<Shared>, buffers: &mut usage::WriteBuffers) {
     let limits = &shared.config.limits;
     let before = shared.router.writes_refused();
     let usage = shared.usage();
-    if usage.own_bytes > usage::memory_max(usage, limits.memory_bytes) / 10 * 9 {
+    let limit = usage::memory_max(usage, limits.memory_bytes);
+    if usage.own_bytes > limit / 10 * 9 {
         tokio::task::spawn_blocking(memory::purge);
     }
     let now = usage::verdict(usage, limits.memory_bytes, limits.disk_free_bytes, before.is_some());
-    if before.is_some() != now.is_some() {
+    let would_refill =
+        buffers.would_refill(before.is_some(), usage.used_bytes(limit), limit, shared.board.row_bytes());
+    if before.is_some() != now.is_some() && !would_refill {
         match &now {
             Some(reason) => tracing::error!(%reason, "writes are refused"),
             None => tracing::info!("writes are admitted again"),

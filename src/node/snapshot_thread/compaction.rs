@@ -17,7 +17,7 @@ impl Snapshots {
     /// Starts a compaction if disk space is short and the log has grown or the tables have shrunk.
     pub(super) fn compact_if_short(&mut self) {
         let source = &self.source;
-        let row_bytes = source.board.sum_tables(|table| table.copied_bytes() - table.reusable_bytes);
+        let row_bytes = source.board.row_bytes();
         self.peak_row_bytes = self.peak_row_bytes.max(row_bytes);
         let (scrub, (committed_index, _)) = source.replication.read(|now| (now.scrub(), now.log_ends()));
         if self.has_room_for(0)
