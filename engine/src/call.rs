@@ -48,7 +48,7 @@ pub struct Batch {
     pub received_us: u64,
     pub bytes: Bytes,
     pub calls: Vec<Call>,
-    /// What the node was short of when it admitted the batch. The calls may then read, delete and return
+    /// The resource shortage at the time of admission, if any. The calls may then read, delete and return
     /// stored replies; one that tries to insert or update is rolled back.
     pub shortage: Option<Arc<str>>,
 }

@@ -28,7 +28,7 @@ struct Saved {
 pub struct ClockStatus {
     /// System time minus node time.
     pub jump_seconds: i64,
-    /// How far the latest transaction is ahead of node time.
+    /// The time of the latest transaction minus node time.
     pub transactions_ahead_seconds: i64,
 }
 

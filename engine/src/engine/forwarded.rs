@@ -38,7 +38,10 @@ impl Engine {
         let (replies, receipts) = partition.open_replies_and_receipts();
         let (mut reply, mut failure_frame) = (&replies.bytes[reply_start..], Vec::new());
         if let Some((failed, write)) = replies.failure(failures_before).zip(forwarded.write_failure)
-            && !matches!(failed.1.kind, FailureKind::Interrupted | FailureKind::Unavailable)
+            && !matches!(
+                failed.1.kind,
+                FailureKind::Interrupted | FailureKind::Unavailable | FailureKind::NoSpace
+            )
         {
             write(&mut failure_frame, vec![failed.clone()]);
             reply = &failure_frame;
