@@ -650,6 +650,7 @@ fn check_usage(shared: &Arc<Shared>, buffers: &mut usage::WriteBuffers) {
     let before = shared.router.writes_refused();
     let usage = shared.usage();
     let limit = usage::memory_max(usage, limits.memory_bytes);
+    shared.memory_pool.update_capacity(usage.used_bytes(limit));
     if usage.own_bytes > limit / 10 * 9 {
         tokio::task::spawn_blocking(memory::purge);
     }
