@@ -31,7 +31,7 @@ use tollgate_procedures::{
 use tollgate_schema::{catalog::Catalog, ddl};
 use tollgate_sql::{
     Column, Conventions, Datum, ErrorKind, Extension, PlanBudget, Plans, Reach, ResultSet, Script, Setting,
-    SqlError, SqlType, Statement, Usage, Verb, Write,
+    SqlError, SqlType, Statement, Usage, Write,
 };
 use watch::Watch;
 
@@ -96,7 +96,6 @@ pub(crate) enum Answer {
         memory: Reservation,
     },
     Change {
-        verb: Verb,
         rows: u64,
     },
     SchemaChange,

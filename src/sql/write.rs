@@ -26,11 +26,8 @@ const LOOKS_MAX: usize = 12;
 /// Carries out all statements in one transaction, and answers for each.
 pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<Answer>, Reason> {
     let shared = job.shared.clone();
-    let verbs: Vec<_> = writes.iter().map(Write::verb).collect();
     let answers = |counts: Vec<i64>| {
-        Vec::from_iter(
-            verbs.into_iter().zip(counts).map(|(verb, rows)| Answer::Change { verb, rows: rows as u64 }),
-        )
+        Vec::from_iter(counts.into_iter().map(|rows| Answer::Change { rows: rows as u64 }))
     };
     if let Some(counts) =
         forwarded::claim::<RunTaskInPartition>().or_else(forwarded::claim::<RunTaskEverywhere>)
