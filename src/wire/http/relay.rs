@@ -1,7 +1,7 @@
 //! Forwards requests from a follower to the leader. If the leader is lost before it responds, the request is
 //! resubmitted with the receipts of whatever it committed, so that it takes effect exactly once.
 
-use super::{body, error::ApiError, handlers::Handlers, max_age};
+use super::{body, budget, error::ApiError, handlers::Handlers, max_age};
 use crate::{
     calls::{forwarded, router::Refusal},
     limits,
@@ -92,6 +92,16 @@ fn is_bounded(path: &str, registry: &Registry) -> bool {
     procedure.is_some_and(|id| registry.get(id).procedure.is_bounded) || path.starts_with("/api/v1/streams/")
 }
 
+fn runs_sql(path: &str) -> bool {
+    matches!(path, "/api/v1/sql" | "/mcp" | "/api/1.0/" | "/api/2.0/")
+}
+
+fn abandoned() -> ApiError {
+    let message = "the client has hung up before the leader responded, so the outcome is unknown; keep the \
+                   connection open until the response arrives";
+    ApiError::new(StatusCode::GATEWAY_TIMEOUT, "outcome_unknown", message)
+}
+
 fn unroutable(no_route: NoRoute) -> ApiError {
     match no_route {
         NoRoute::Stopping => Refusal::Stopping.into(),
@@ -162,7 +172,17 @@ impl Relay {
         }
         loop {
             match self.cluster.route().await.map_err(unroutable)? {
-                Route::Leader(leader) => return Box::pin(self.forward(leader, parts, &body, voucher)).await,
+                Route::Leader(leader) => {
+                    // Dropping the request closes its connection, which cancels it on the leader.
+                    let response = tokio::select! {
+                        response = Box::pin(self.forward(leader, parts, &body, voucher)) => response?,
+                        () = budget::client_left(), if runs_sql(parts.uri.path()) => return Err(abandoned()),
+                    };
+                    if response.status().is_success() {
+                        budget::set_authenticated();
+                    }
+                    return Ok(response);
+                }
                 Route::Here(admission) => {
                     if let Some(response) = self.answer_here(admission, request(), voucher, here).await? {
                         return Ok(response);

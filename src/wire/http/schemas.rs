@@ -55,10 +55,10 @@ async fn answer(State(shared): State<Arc<Shared>>, method: Method, uri: Uri, bod
     let is_read_only = method.is_safe() || uri.path().starts_with("/compatibility/");
     budget::set_read_only(is_read_only);
     let answer = tokio::select! {
-    answer = shared.schemas.answer(request) => answer,
-    () = budget::client_left(), if is_read_only => {
-    return error(StatusCode::REQUEST_TIMEOUT, 408, "the client closed the connection");
-    }
+        answer = shared.schemas.answer(request) => answer,
+        () = budget::client_left(), if is_read_only => {
+            return error(StatusCode::REQUEST_TIMEOUT, 408, "the client closed the connection");
+        }
     };
     match answer {
         Ok(answer) => {

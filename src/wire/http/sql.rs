@@ -154,8 +154,8 @@ impl Drop for CancelOnDrop {
 pub(super) async fn cancel_on_disconnect<F: Future>(cancellation: Cancellation, statements: F) -> F::Output {
     let (cancel, mut statements) = (CancelOnDrop(cancellation), pin!(statements));
     tokio::select! {
-    output = &mut statements => return output,
-    () = budget::client_left() => drop(cancel),
+        output = &mut statements => return output,
+        () = budget::client_left() => drop(cancel),
     }
     statements.await
 }

@@ -106,9 +106,9 @@ pub(super) async fn begin(
             });
             Due::Later(Box::pin(async move {
                 tokio::select! {
-                biased;
-                response = offload::when(is_large || scans_state(api), respond) => response,
-                () = disconnect.wait(), if is_long_read(api) => Out::default(),
+                    biased;
+                    response = offload::when(is_large || scans_state(api), respond) => response,
+                    () = disconnect.wait(), if is_long_read(api) => Out::default(),
                 }
             }))
         }

@@ -75,8 +75,9 @@ impl KafkaPort {
                 )
             };
             tokio::select! {
-            _ = duties => {}
-            () = front.closed() => {} }
+                _ = duties => {}
+                () = front.closed() => {}
+            }
         }));
         Ok(())
     }

@@ -141,8 +141,8 @@ impl Session {
         let disconnect = self.link.disconnect();
         let cancel_request = async {
             tokio::select! {
-            () = cancel_request => {}
-            () = disconnect.wait() => {}
+                () = cancel_request => {}
+                () = disconnect.wait() => {}
             }
         };
         let mut running = pin!(sql::run(&self.shared, &self.caller, request));
