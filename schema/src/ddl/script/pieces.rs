@@ -154,6 +154,11 @@ impl<'a> Splitter<'a> {
             if first.is("FILE") && text[end..].starts_with("--") {
                 return text[..self.skip_line()].trim_end().trim_end_matches(';').len();
             }
+            // A wildcard in a path, as in `lib/*.jar`, does not start a comment.
+            if first.is_any(&["FILE", "LOAD"]) && text[end..].starts_with("/*.") {
+                self.lexer.seek(end + 2);
+                continue;
+            }
             // An unterminated token becomes a statement, so that it is reported.
             let is_argument = |token: &Token<'_>| {
                 !token.is(";") && token.kind != Kind::Unterminated && !text[end..token.end()].contains('\n')
