@@ -85,7 +85,7 @@ impl World {
             transaction
                 .look(
                     stores.iter().map(Store::freeze).collect(),
-                    &mut environment(&self.ring, &mut |_| Ok(())),
+                    &mut Environment { memory_bytes: 64 << 20, ..environment(&self.ring, &mut |_| Ok(())) },
                 )
                 .expect("few rows");
         }
