@@ -30,4 +30,5 @@ fn other_programs_parquet_is_loaded() {
         sql(&mut connection, "DELETE FROM things");
     }
     assert!(load("nested.parquet").contains("column id: it is nested"));
+    assert!(load("corrupt.parquet").contains("checksum"));
 }

@@ -48,6 +48,11 @@ def write(folder):
         path = f"{folder}/{codec}.parquet"
         pyarrow.parquet.write_table(pyarrow.table(columns), path, compression=codec, **options)
     pyarrow.parquet.write_table(pyarrow.table({"id": [[1]]}), f"{folder}/nested.parquet")
+    with open(f"{folder}/corrupt.parquet", "w+b") as file:
+        pyarrow.parquet.write_table(pyarrow.table({"id": [123456]}), file, compression="none", write_page_checksum=True)
+        file.seek(0)
+        file.seek(file.read().index((123456).to_bytes(3, "little")))
+        file.write(b"\x41")
 
 
 for argument in sys.argv[2:]:
