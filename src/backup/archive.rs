@@ -4,7 +4,7 @@ use super::{
     Progress,
     manifest::{Manifest, Piece, StoredFile, parse_piece_name},
     protocol,
-    target::{Target, in_parallel},
+    target::{Missing, Target, in_parallel},
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -15,6 +15,17 @@ use std::{
 
 /// A node that backs up continuously may replace its newest manifest between a listing and the reading.
 const LISTINGS_MAX: u32 = 10;
+
+/// The reason why a piece of a backup cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum PieceError {
+    /// The store has answered, and the piece is missing or does not match its checksum.
+    #[error("{0}")]
+    Corrupt(String),
+    /// The request failed, so the state of the piece is unknown.
+    #[error("the backup store is unavailable; try again when it can be read: {0}")]
+    Unavailable(String),
+}
 
 /// The backups that a target holds, read from their manifests.
 pub struct Archive<'a> {
@@ -101,7 +112,7 @@ impl<'a> Archive<'a> {
         progress.begin("checking", newest.iter().map(StoredFile::bytes).sum());
         let (mut files, mut damaged) = (BTreeMap::new(), BTreeMap::new());
         for file in newest {
-            let whole = self.whole_beginning(file, &mut damaged, progress);
+            let whole = self.whole_beginning(file, &mut damaged, progress)?;
             files.insert(file.name.clone(), whole);
         }
         let known = self.listed_pieces();
@@ -140,13 +151,14 @@ impl<'a> Archive<'a> {
         file: &StoredFile,
         damaged: &mut BTreeMap<String, String>,
         progress: &mut dyn Progress,
-    ) -> StoredFile {
+    ) -> Result<StoredFile> {
         let mut whole = StoredFile { pieces: Vec::new(), ..file.clone() };
         let mut is_whole = true;
         for (name, piece, content) in Fetch::new(self.target, file.named_pieces()) {
-            let damage = match content {
-                Ok(content) => damage(self.target, &name, piece, &content),
-                Err(error) => Some(format!("{error:#}")),
+            let damage = match verify(self.target, &name, piece, content) {
+                Ok(_) => None,
+                Err(PieceError::Corrupt(damage)) => Some(damage),
+                Err(unavailable) => return Err(unavailable.into()),
             };
             is_whole &= damage.is_none();
             if is_whole {
@@ -155,7 +167,7 @@ impl<'a> Archive<'a> {
             damaged.extend(damage.map(|damage| (name, damage)));
             progress.add(piece.bytes);
         }
-        whole
+        Ok(whole)
     }
 
     fn mark(&self, file: &StoredFile) -> Result<u32> {
@@ -183,18 +195,12 @@ impl<'a> Archive<'a> {
 
     /// A segment of the log, in memory. The records in it have checksums of their own: one that is damaged
     /// comes up to the end of the first piece that is, with what is wrong.
-    pub fn read_segment(&self, file: &StoredFile) -> (Bytes, Option<String>) {
+    pub fn read_segment(&self, file: &StoredFile) -> (Bytes, Option<PieceError>) {
         let mut content = Vec::new();
         for (name, piece, read) in Fetch::new(self.target, file.named_pieces()) {
-            let damage = match read {
-                Ok(read) => {
-                    content.extend_from_slice(&read);
-                    damage(self.target, &name, piece, &read)
-                }
-                Err(error) => Some(format!("{error:#}")),
-            };
-            if damage.is_some() {
-                return (content.into(), damage);
+            content.extend_from_slice(read.as_deref().unwrap_or_default());
+            if let Err(error) = verify(self.target, &name, piece, read) {
+                return (content.into(), Some(error));
             }
         }
         (content.into(), None)
@@ -301,10 +307,16 @@ fn is_continued(before: &Manifest, backup: &Manifest) -> bool {
     before.segments().last().is_some_and(|last| backup.segments().any(|file| file.continues(last)))
 }
 
-/// Whether a piece's content is not what was written: what to say of it.
-fn damage(target: &dyn Target, name: &str, piece: Piece, content: &[u8]) -> Option<String> {
-    let is_whole = content.len() as u64 == piece.bytes && crc32c::crc32c(content) == piece.crc;
-    (!is_whole).then(|| format!("{name} in {} is damaged", target.describe()))
+/// Checks the outcome of reading a piece.
+fn verify(target: &dyn Target, name: &str, piece: Piece, read: Result<Bytes>) -> Result<Bytes, PieceError> {
+    match read {
+        Ok(content) if content.len() as u64 == piece.bytes && crc32c::crc32c(&content) == piece.crc => {
+            Ok(content)
+        }
+        Ok(_) => Err(PieceError::Corrupt(format!("{name} in {} is damaged", target.describe()))),
+        Err(error) if error.is::<Missing>() => Err(PieceError::Corrupt(format!("{error:#}"))),
+        Err(error) => Err(PieceError::Unavailable(format!("{error:#}"))),
+    }
 }
 
 /// Pieces in their order, each with what the target gave for it; several are asked for at once.
@@ -343,11 +355,10 @@ pub struct Pieces<'a> {
 impl Pieces<'_> {
     fn next_piece(&mut self) -> io::Result<Option<Bytes>> {
         let Some((name, piece, content)) = self.fetch.next() else { return Ok(None) };
-        let content = content.map_err(|error| io::Error::other(format!("{error:#}")))?;
-        match damage(self.fetch.target, &name, piece, &content) {
-            Some(damage) => Err(io::Error::new(io::ErrorKind::InvalidData, damage)),
-            None => Ok(Some(content)),
-        }
+        verify(self.fetch.target, &name, piece, content).map(Some).map_err(|error| match error {
+            PieceError::Corrupt(_) => io::Error::new(io::ErrorKind::InvalidData, error),
+            PieceError::Unavailable(_) => io::Error::other(error),
+        })
     }
 }
 

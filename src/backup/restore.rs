@@ -4,7 +4,7 @@
 
 use super::{
     Moment, Progress,
-    archive::{Archive, Chosen},
+    archive::{Archive, Chosen, PieceError},
     manifest::StoredFile,
     opened::{self, Contents},
     target::{ROOT_ENTRY, ensure_apart, make_directory},
@@ -167,12 +167,15 @@ fn plan(
 ) -> Result<(Result<Plan, Refusal>, Vec<String>)> {
     let files = chosen.segments.iter().chain(&chosen.snapshots);
     progress.begin("checking", files.map(|file| file.bytes()).sum());
-    let (mut snapshots, mut damaged) = (Vec::new(), Vec::new());
+    let (mut snapshots, mut damaged, mut unavailable) = (Vec::new(), Vec::new(), None);
     for file in &chosen.snapshots {
         match snapshot::check(&mut archive.read(file)) {
             Ok(Ok(head)) => snapshots.push(head),
             Ok(Err(reason)) => damaged.push(format!("{} is damaged: {reason}", file.name)),
-            Err(error) => damaged.push(error.to_string()),
+            Err(error) => {
+                damaged.push(error.to_string());
+                unavailable = unavailable.or((error.kind() != io::ErrorKind::InvalidData).then_some(error));
+            }
         }
         progress.add(file.bytes());
     }
@@ -186,10 +189,18 @@ fn plan(
         if timeline.is_settled() {
             break;
         }
-        read.with_context(|| damaged_log_advice(timeline.seen_us(), chosen.backup.taken_us))?;
+        read.map_err(|error| match error {
+            PieceError::Corrupt(_) => anyhow::Error::new(error)
+                .context(damaged_log_advice(timeline.seen_us(), chosen.backup.taken_us)),
+            PieceError::Unavailable(_) => error.into(),
+        })?;
         progress.add(file.bytes());
     }
-    Ok((timeline.finish(), damaged))
+    match (timeline.finish(), unavailable) {
+        // The snapshot that could not be fetched may be the one that is lacking.
+        (Err(_), Some(error)) => Err(error.into()),
+        (plan, _) => Ok((plan, damaged)),
+    }
 }
 
 fn read_segment(
@@ -197,12 +208,12 @@ fn read_segment(
     file: &StoredFile,
     log: &mut CopiedLog,
     visit: &mut dyn FnMut(u64, Vec<GroupAppend>),
-) -> Result<()> {
+) -> Result<(), PieceError> {
     let (segment, damage) = archive.read_segment(file);
     let read = log.read(&segment, visit);
     match damage {
-        Some(damage) => bail!(damage),
-        None => read.map_err(|reason| anyhow::anyhow!("{} is damaged: {reason}", file.name)),
+        Some(damage) => Err(damage),
+        None => read.map_err(|reason| PieceError::Corrupt(format!("{} is damaged: {reason}", file.name))),
     }
 }
 
@@ -231,7 +242,11 @@ fn explain(
         let earliest_us = if first.taken_us == chosen.backup.taken_us {
             Some(earliest_us)
         } else {
-            earliest_moment(archive, first.taken_us, progress)
+            match earliest_moment(archive, first.taken_us, progress) {
+                Ok(earliest_us) => earliest_us,
+                Err(error) if matches!(error.downcast_ref(), Some(PieceError::Corrupt(_))) => None,
+                Err(error) => return error,
+            }
         };
         let range = |earliest_us| format!("from {} to {}", Moment(earliest_us), Moment(last.taken_us));
         ranges.extend(earliest_us.map(range));
@@ -240,10 +255,10 @@ fn explain(
 }
 
 /// Of a backup that no other goes before; `None`: it is damaged.
-fn earliest_moment(archive: &Archive<'_>, taken_us: i64, progress: &mut dyn Progress) -> Option<i64> {
-    let chosen = archive.choose(Some(taken_us)).ok()?;
-    let (plan, _) = plan(archive, &chosen, Some(taken_us), progress).ok()?;
-    plan.ok().map(|plan| plan.earliest_us)
+fn earliest_moment(archive: &Archive<'_>, taken_us: i64, progress: &mut dyn Progress) -> Result<Option<i64>> {
+    let chosen = archive.choose(Some(taken_us))?;
+    let (plan, _) = plan(archive, &chosen, Some(taken_us), progress)?;
+    Ok(plan.ok().map(|plan| plan.earliest_us))
 }
 
 fn create(path: &Path) -> io::Result<File> {

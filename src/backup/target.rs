@@ -13,12 +13,17 @@ use std::{
 };
 use tollgate_cluster::disk::{DirectoryLock, RealDisk};
 
+/// The store's definite answer that a file does not exist. Any other error says nothing about the file.
+#[derive(Debug, thiserror::Error)]
+#[error("it is missing")]
+pub struct Missing;
+
 /// A place for backups. Names are `folder/file`, in ASCII; a file is at most some megabytes.
 pub trait Target: Sync {
     /// Writes a file. When this returns it is there, whole, and survives a power cut; it was not there
     /// before, or was damaged, or had the same content.
     fn put(&self, name: &str, content: &[u8]) -> Result<()>;
-    /// Reads a file.
+    /// Reads a file. The error wraps [`Missing`] if the file does not exist.
     fn get(&self, name: &str) -> Result<Bytes>;
     /// Names and lengths of a folder's files, in order; none if there is no such folder.
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
@@ -179,7 +184,12 @@ impl Target for Directory {
 
     fn get(&self, name: &str) -> Result<Bytes> {
         let path = self.path.join(name);
-        fs::read(&path).map(Bytes::from).with_context(|| format!("{} could not be read", path.display()))
+        let content = fs::read(&path).map_err(|error| match error.kind() {
+            // If the whole folder is gone, the volume is probably not mounted.
+            ErrorKind::NotFound if path.parent().is_some_and(Path::is_dir) => anyhow::Error::new(Missing),
+            _ => error.into(),
+        });
+        content.map(Bytes::from).with_context(|| format!("{} could not be read", path.display()))
     }
 
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {

@@ -22,7 +22,7 @@ impl Target for Memory {
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {
-        self.0.lock().get(name).cloned().with_context(|| format!("{name} is missing"))
+        self.0.lock().get(name).cloned().ok_or(Missing).with_context(|| name.to_string())
     }
 
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
@@ -176,8 +176,33 @@ fn a_damaged_piece_is_named() {
     let error = archive.read(&file).read_to_end(&mut Vec::new()).unwrap_err();
     assert!(error.kind() == io::ErrorKind::InvalidData && error.to_string().contains(&second), "{error}");
     let (content, damage) = archive.read_segment(&file);
-    assert!(content == "firstSecond" && damage.is_some_and(|damage| damage.contains(&second)));
+    assert!(
+        content == "firstSecond"
+            && matches!(damage, Some(PieceError::Corrupt(text)) if text.contains(&second))
+    );
     target.delete(&second).unwrap();
     let (content, damage) = archive.read_segment(&file);
-    assert!(content == "first" && damage.is_some_and(|damage| damage.contains("is missing")));
+    assert!(
+        content == "first"
+            && matches!(damage, Some(PieceError::Corrupt(text)) if text.contains("is missing"))
+    );
+}
+
+#[test]
+fn an_unavailable_store_is_not_reported_as_a_corrupt_backup() {
+    use crate::backup::{restore::Restorable, target::Directory};
+    for name in [segment(1), SNAPSHOT.to_string()] {
+        let directory = tempfile::tempdir().unwrap();
+        let target = Directory::to_write(directory.path()).unwrap();
+        let file = stored(&Memory::default(), &name, &["content"]);
+        let piece = directory.path().join(file.named_pieces().next().unwrap().0);
+        let mut archive = Archive::open(&target).unwrap();
+        archive.add(manifest(1, vec![file])).unwrap();
+        let error = || format!("{:#}", Restorable::verify(&archive, None, &mut ()).err().unwrap());
+        assert!(!error().contains("unavailable"), "a missing piece is corruption: {}", error());
+        // A directory in its place makes the read fail.
+        std::fs::create_dir(piece).unwrap();
+        assert!(error().starts_with("the backup store is unavailable"), "{}", error());
+        assert!(archive.held(&mut ()).is_err());
+    }
 }

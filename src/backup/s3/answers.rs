@@ -38,6 +38,12 @@ pub fn page(body: &[u8]) -> Result<Page> {
     Ok(Page { objects, next })
 }
 
+/// Returns whether a response says that the object does not exist. A 404 alone may come from a proxy.
+pub(super) fn is_no_such_key(status: u16, body: &[u8]) -> bool {
+    status == 404
+        && parse(body).is_ok_and(|document| text_of(document.root_element(), "Code") == Some("NoSuchKey"))
+}
+
 /// A refusal's status and code, with what to do about it. The store's own message is left out: some repeat
 /// the request in it, with its token.
 pub fn refusal(status: u16, region: Option<&str>, body: &[u8]) -> String {
