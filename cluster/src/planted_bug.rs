@@ -14,6 +14,8 @@ pub enum PlantedBug {
     NoSync,
     /// A member that has lost its disk comes back under its id, with its vote.
     VoteAfterWipe,
+    /// A member that truncated its log tail votes as if it had never had those entries.
+    VoteAfterTruncation,
     /// A snapshot claims an entry that its rows lack.
     SnapshotBeyondRows,
     /// The log is cut for the newest snapshot, so the one before is of no use.

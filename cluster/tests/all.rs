@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod consensus;
+mod corruption;
 mod golden;
 mod log_copy;
 mod log_crash;

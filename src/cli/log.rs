@@ -5,7 +5,7 @@ use super::{
     output::{Grid, bytes_text, grouped, print_line},
 };
 use crate::node::{
-    directory,
+    directory, log_repair,
     recover::{self, Blocks},
     upgrade,
 };
@@ -16,6 +16,7 @@ use std::{
     process::ExitCode,
 };
 use tollgate_cluster::{
+    DatabaseId,
     consensus::GROUP,
     disk::{Disk, RealDisk},
     log::{self, LogReport, RecordSummary, RecoveredGroup, Sound},
@@ -84,8 +85,20 @@ impl Inspect {
 
 impl Verify {
     fn run(self) -> Result<ExitCode> {
-        let Sound { report, groups } = log::verify(&RealDisk, &log_directory(&self.dir)?)?;
-        if self.dir.join("snapshots").is_dir() {
+        let (log, snapshots) = (log_directory(&self.dir)?, self.dir.join("snapshots"));
+        let verified = log::verify(&RealDisk, &log);
+        if let Err(log::LogError::Corrupt { path, offset, reason }) = &verified
+            && let Ok(partitions) = directory::partitions(&self.dir)
+            && let Ok(Some(_)) =
+                log_repair::plan(&RealDisk, &log, &snapshots, DatabaseId::UNKNOWN, partitions)
+        {
+            anyhow::bail!(
+                "{}:{offset}: {reason}. The snapshots cover it, so the next start repairs the log",
+                path.display()
+            );
+        }
+        let Sound { report, groups } = verified?;
+        if snapshots.is_dir() {
             check_snapshots(&groups, &self.dir)?;
         }
         let (records, entries) = (grouped(report.records), grouped(report.entries));
@@ -184,5 +197,5 @@ fn report_text(report: &LogReport) -> String {
 }
 
 fn torn_text(file: &str, offset: u64) -> String {
-    format!("{file}:{offset}: a write that was not acknowledged; the next start cuts it off")
+    format!("{file}:{offset}: the last record is torn or corrupt; the next start truncates it")
 }

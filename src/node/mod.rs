@@ -13,6 +13,7 @@ pub(crate) mod executor;
 pub(crate) mod executors;
 mod linger;
 pub(crate) mod log_end;
+pub mod log_repair;
 pub(crate) mod log_thread;
 pub(crate) mod mailbox;
 pub(crate) mod memory_provider;

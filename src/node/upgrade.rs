@@ -3,14 +3,18 @@
 //! record that begins the new log there and lets the old ones go. Until that record is durable, the old log
 //! counts.
 
-use super::recover::{self, Blocks, Recovery, ReplayReport};
+use super::{
+    log_repair,
+    recover::{self, Blocks, Recovery, ReplayReport},
+};
 use crate::os::clock;
 use anyhow::{Context, Result, ensure};
 use std::path::Path;
 use tollgate_cluster::{
     consensus::{FOUNDER, GROUP},
     log::{
-        self, GroupAppend, LogBatch, LogConfig, LogStart, LogWriter, Membership, OpenedLog, RecoveredGroup,
+        self, GroupAppend, LogBatch, LogConfig, LogError, LogStart, LogWriter, Membership, OpenedLog,
+        RecoveredGroup,
     },
     replica::Position,
 };
@@ -24,7 +28,30 @@ pub(crate) fn open_log(
 ) -> Result<(LogWriter, RecoveredGroup)> {
     let disk = &recovery.snapshots.disk;
     let open = || log::open(disk.clone(), path, config.clone()).context("the log could not be opened");
-    let mut opened = open()?;
+    let mut opened = match open() {
+        Err(error) => {
+            let Some(LogError::Corrupt { path: file, offset, reason }) = error.downcast_ref() else {
+                return Err(error);
+            };
+            let plan = log_repair::plan(
+                &**disk,
+                path,
+                &recovery.snapshots.path,
+                config.database,
+                recovery.partitions,
+            );
+            let Ok(Some(repair)) = plan else { return Err(error) };
+            tracing::warn!(
+                file = %file.display(),
+                offset,
+                reason,
+                "discarding corrupt log records that the snapshots cover; no data is lost, but check the disk"
+            );
+            repair.apply()?;
+            open()?
+        }
+        Ok(opened) => opened,
+    };
     if !opened.groups().is_empty() && !opened.groups().contains(&GROUP) {
         tracing::info!("the data is of an earlier version: a snapshot brings it to this one's layout");
         upgrade(opened, recovery)?;

@@ -71,7 +71,7 @@ use tokio::{
     sync::mpsc,
 };
 use tollgate_cluster::{
-    consensus::{Actions, Consensus, FOUNDER, MemberConfig},
+    consensus::{Actions, Consensus, FOUNDER, GROUP, MemberConfig},
     disk::RealDisk,
     log::{self, LogBatch, LogWriter},
 };
@@ -297,9 +297,7 @@ fn recover(
     // The first transaction brings the schemas in.
     let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
     let (mut writer, log) = upgrade::open_log(&directory.log(), &log_config(config, directory), &recovery)?;
-    if directory.member.is_some() {
-        log_end::check(&config.data_dir, log.last_index())?;
-    }
+    log_end::check(&config.data_dir, log.last_index())?;
     // All that a node alone has written is committed as soon as it leads.
     let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
     let state = recovery.run(&log, through_index)?;
@@ -372,11 +370,10 @@ impl Threads {
         let _ = shared.addresses.set(addresses);
         if let Some((socket, _)) = &peers {
             let own = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
-            let id = directory.member.as_ref().map(|identity| identity.cluster);
             let data_config = shared.data_config.clone();
             let cluster = Cluster::new(
                 own,
-                id,
+                directory.member.as_ref().map(|identity| identity.cluster),
                 start_ms,
                 &config,
                 data_config,
@@ -441,7 +438,10 @@ fn start_log(
             threads::keep_to(Processors::Others);
         }
         let persisted = |number| replication.change(|consensus| consensus.persisted(number));
-        Ok(log_thread::run(writer, requests, persisted, board, &pacing, config.sync_every())?)
+        log_thread::run(writer, requests, persisted, board, &pacing, config.sync_every())?;
+        // The whole log is synced now. A failure only weakens the check at the next start.
+        let _ = log_end::note(&config.data_dir, log_end::committed_index(&replication));
+        Ok(())
     })
 }
 
@@ -533,6 +533,7 @@ fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
         spares_kept: defaults.spares_kept.max(config.log.ready_segments),
         spares_at_open: config.log.ready_segments,
         is_cached: config.log.cached,
+        replicated_group: config.cluster.is_on().then_some(GROUP),
         database: directory.database(),
     }
 }
@@ -588,6 +589,12 @@ fn start_net(
             let postgres = tokio::spawn(wire::postgres::serve(postgres, shared.clone()));
             if shared.cluster.is_some() {
                 tokio::spawn(duties.clone().follow_leadership());
+            }
+            if shared.config.durability == Durability::Sync {
+                tokio::spawn(log_end::keep_current(
+                    shared.config.data_dir.clone(),
+                    shared.replication.clone(),
+                ));
             }
             let rules = tokio::spawn(crate::rules::duties::run(shared.clone()));
             let tasks = tokio::spawn(tasks::run(shared.clone()));

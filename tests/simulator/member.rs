@@ -39,7 +39,7 @@ use tollgate_schema::{
 };
 
 pub(super) const PARTITIONS: u16 = 2;
-const LOG: &str = "/data/log";
+pub(super) const LOG: &str = "/data/log";
 pub(super) const SNAPSHOTS: &str = "/data/snapshots";
 
 /// A reply as a client gets it: the operation's number, its VoltDB status, the scalar answer.
@@ -159,8 +159,13 @@ impl Member {
     pub(super) fn start(&mut self, seed: u64) {
         assert!(self.up.is_none());
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
-        let config =
-            LogConfig { segment_bytes: 64 << 10, spares_at_open: 0, spares_kept: 1, ..LogConfig::default() };
+        let config = LogConfig {
+            segment_bytes: 64 << 10,
+            spares_at_open: 0,
+            spares_kept: 1,
+            replicated_group: Some(GROUP),
+            ..LogConfig::default()
+        };
         let mut opened = log::open(disk.clone(), Path::new(LOG), config)
             .unwrap_or_else(|e| panic!("member {} cannot open its log: {e}", self.id));
         let recovery = Recovery {

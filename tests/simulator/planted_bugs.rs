@@ -24,6 +24,7 @@ planted_bugs! {
     a_deposed_leader_that_keeps_its_rows: NoRollback,
     an_append_that_is_not_synced: NoSync,
     a_wiped_member_that_votes: VoteAfterWipe,
+    a_truncated_member_that_votes_freely: VoteAfterTruncation,
     a_snapshot_that_claims_too_much: SnapshotBeyondRows,
     a_log_that_is_cut_too_early: EarlyLogCut,
     a_read_without_proof_of_leadership: ReadWithoutProof,

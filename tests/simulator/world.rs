@@ -1,5 +1,6 @@
 //! The simulated world: one queue of events in virtual time, one generator of chance.
 
+mod corruption;
 mod incidents;
 mod stalls;
 
@@ -44,6 +45,7 @@ pub(super) struct Report {
     pub(super) crashes: u64,
     pub(super) stalls: u64,
     pub(super) snapshots: u64,
+    pub(super) corruptions: corruption::Corruptions,
     /// Damaged ones that were passed over.
     pub(super) refused: u64,
     /// Calls that were asked for again and got the answer that was stored.
@@ -63,6 +65,7 @@ enum Event {
     Log { member: usize, life: u32 },
     Client(usize),
     Crash,
+    Corrupt,
     Restart(usize),
     Cut,
     Heal,
@@ -151,6 +154,7 @@ impl World {
         }
         let Faults { crash_every_us, cut_every_us, clock_jump_every_us, snapshot_every_us, .. } = self.faults;
         self.at(crash_every_us, Event::Crash);
+        self.at(2_500_000, Event::Corrupt);
         self.at(cut_every_us, Event::Cut);
         self.at(self.faults.incident_every_us, Event::Incident);
         self.at(clock_jump_every_us, Event::ClockJump);
@@ -204,7 +208,7 @@ impl World {
             self.now_us = now_us;
             self.handle(event);
         }
-        self.now_us = end_us;
+        self.now_us = self.now_us.max(end_us);
     }
 
     /// Until when an event has to wait for its member's process, or for that one's disk.
@@ -234,6 +238,7 @@ impl World {
             Event::Deliver { to, from, frame, .. } => self.deliver(to, from, &frame),
             Event::Fetch { member, offer, .. } => self.fetch(member, offer),
             Event::Log { member, .. } => self.log(member),
+            Event::Corrupt => self.corrupt(),
             Event::Client(client) => self.client(client),
             Event::Wake(member) => self.wake(member),
             Event::Restart(member) => self.restart(member),
@@ -394,6 +399,7 @@ impl World {
         let Some(to) = self.place_of(to) else { return };
         let mut bytes = Vec::new();
         frame.encode(&mut bytes);
+        self.corrupt_in_transit(frame, &mut bytes);
         bytes.hash(&mut self.hasher);
         let copies = if self.chaos && chance(&mut self.rng, self.faults.duplication) { 2 } else { 1 };
         for _ in 0..copies {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::Scrub;
+use super::{LogStatus, Scrub};
 use crate::replica::{MessageError, RaftMessage};
 
 /// A message between two members.
@@ -28,6 +28,8 @@ pub struct Beat {
     pub wall_us: i64,
     /// The last entry that it knows to be committed; 0 of a node that asks to join.
     pub committed_index: u64,
+    /// The state of its log; `None` from earlier versions and while its term is not durable.
+    pub log: Option<LogStatus>,
     /// It is fetching a snapshot.
     pub is_receiving: bool,
     /// Its partitions are far behind its log, or it is blocked.

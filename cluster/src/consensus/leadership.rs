@@ -346,6 +346,10 @@ impl Consensus {
     }
 
     pub(super) fn note_handover(&mut self, from: u64) {
+        if self.replica.is_leader() {
+            return self
+                .begin_change(format!("{} truncated its log and needed a new term", self.name_of(from)), 0);
+        }
         let cause = |beat: &Beat| {
             beat.reported_impediment().map(|it| it.to_string()).or_else(|| beat.progress_problem())
         };

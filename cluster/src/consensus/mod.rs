@@ -20,6 +20,7 @@ mod members;
 mod pause;
 mod peer;
 mod progress;
+mod recovery;
 mod scrub;
 mod snapshots;
 mod view;
@@ -42,6 +43,7 @@ pub use frame::{Beat, Digest, Frame, FrameError, Impediment, Pause};
 pub use leadership::LeaderChange;
 pub use members::{ChangeRefusal, check_removal};
 pub use progress::{Component, Outage, PROGRESS_CHECK_MS};
+pub use recovery::LogStatus;
 pub use scrub::{Scrub, ScrubDebtor};
 pub use view::{ClusterView, MemberView, Role};
 
@@ -175,6 +177,8 @@ pub struct Consensus {
     frames: Vec<(u64, Frame)>,
     /// Recovery has applied the entries up to here.
     recovered_index: u64,
+    /// Set while the log may lack entries that this member acknowledged; see [`recovery`].
+    vote_floor: Option<Position>,
     proofs: u64,
     is_applying: bool,
     /// A beat has left in answer to the leader's, in place of the next one that is due.
@@ -208,6 +212,7 @@ impl Consensus {
         let start = log.start().filter(|start| start.index > FOUNDING_INDEX).cloned();
         let start = start.map(|at| SnapshotMeta { index: at.index, term: at.term, members: at.members });
         let recovered_index = log.committed_index();
+        let vote_floor = log.state.vote_floor;
         let replica = Replica::new(&settings, log, start.as_ref(), config.seed)?;
         Ok(Consensus {
             snapshots: snapshots::SnapshotRetention::new(&replica),
@@ -222,6 +227,7 @@ impl Consensus {
             peers: BTreeMap::new(),
             frames: Vec::new(),
             recovered_index,
+            vote_floor,
             proofs: 0,
             is_applying: false,
             has_answered_beat: false,
@@ -257,6 +263,7 @@ impl Consensus {
     pub fn receive(&mut self, from: u64, frame: Frame) -> Result<(), BadCopy> {
         if let Frame::Beat(beat) = &frame {
             self.note_beat(from, beat);
+            self.assist_recovery(beat);
         }
         let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
         let is_silent = peer.has_timed_out(self.ticks);
@@ -288,6 +295,9 @@ impl Consensus {
     }
 
     fn step(&mut self, message: RaftMessage) -> Result<(), BadCopy> {
+        if self.intercept_for_recovery(&message) {
+            return Ok(());
+        }
         if message.is_handover() {
             self.note_handover(message.from());
         }
@@ -345,6 +355,7 @@ impl Consensus {
         Beat {
             wall_us: self.now.wall_us,
             committed_index: self.replica.committed_index(),
+            log: self.log_status(),
             is_receiving: self.snapshots.is_receiving(),
             is_applying: self.is_applying || self.is_blocked(),
             is_blocked: self.is_blocked(),
@@ -397,6 +408,7 @@ impl Consensus {
         }
         self.note_leader();
         self.note_progress();
+        self.update_recovery();
         self.start_tenure_if_due(&mut actions.events);
         actions.fetch = self.snapshots.to_fetch.take().or(actions.fetch);
     }
@@ -423,6 +435,7 @@ impl Consensus {
             self.replica.applied_to(index);
         }
         actions.events.extend(reads.drain(..).map(|read| read.context).max().map(LogEvent::Proof));
+        messages.iter_mut().for_each(RaftMessage::add_checksums);
         actions.frames.extend(messages.drain(..).map(|message| (message.to(), Frame::Raft(message))));
     }
 

@@ -1,6 +1,17 @@
 //! What is appended to the node log: one batch of any number of groups.
 
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
+use serde::{Deserialize, Serialize};
+
+/// A position in a group's log. Two entries with the same position are the same entry. Positions are ordered
+/// the way Raft compares logs: by term, then by index.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Position {
+    /// Term of the leader that proposed the entry.
+    pub term: u64,
+    /// Index of the entry.
+    pub index: u64,
+}
 
 /// One batch of the node: becomes one record, one write, one sync; whole or absent after a crash.
 #[derive(Debug, Default, Clone)]

@@ -23,6 +23,11 @@ pub enum LogError {
     /// The writer met an error before and refuses everything since.
     #[error("the log writer failed before; the process must end")]
     Poisoned,
+    /// An entry changed in memory after its checksum was computed.
+    #[error(
+        "entry {0} was corrupted in memory and was not written: check this machine's memory, then restart"
+    )]
+    CorruptEntry(u64),
     /// A batch that no record can hold.
     #[error("a batch of {bytes} bytes exceeds the largest record of {limit_bytes} bytes")]
     TooLarge {
@@ -34,8 +39,8 @@ pub enum LogError {
     /// Acknowledged data is damaged or missing.
     #[error(
         "the log is damaged: {reason} (file {path}, offset {offset}). \
-         Acknowledged data may be lost, so this member must not start: restore a \
-         backup (`tollgate restore`, docs/BACKUP.md), or remove the directory and join again under a new member id"
+         Acknowledged data may be lost, so this node must not start. If a majority of its cluster is intact, start \
+         it with an empty data directory; otherwise restore a backup (`tollgate restore`, docs/BACKUP.md)"
     )]
     Corrupt {
         /// The file.

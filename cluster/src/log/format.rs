@@ -212,6 +212,18 @@ pub(super) fn record_len(header: &[u8; RECORD_HEADER_BYTES]) -> Option<usize> {
         .then_some(RECORD_HEADER_BYTES + payload_bytes)
 }
 
+/// Returns whether `bytes` begin with the remains of record `sequence`, as opposed to unused space or a stale
+/// record in a recycled segment. The answer survives corruption of any one header field.
+pub(super) fn is_remnant_of(sequence: u64, bytes: &[u8]) -> bool {
+    let has_magic = bytes.starts_with(&RECORD_MAGIC);
+    if bytes.len() < RECORD_HEADER_BYTES {
+        return has_magic;
+    }
+    let (found, synced) = (read_u64(bytes, 16), read_u64(bytes, 24));
+    let is_stale = synced < found && found < sequence;
+    if has_magic { !is_stale } else { (found, synced) == (sequence, sequence - 1) }
+}
+
 /// The groups in a record's payload. Entries' data are slices of the payload, not copies.
 pub(super) fn decode_payload(payload: &Bytes) -> Result<Vec<GroupAppend>, String> {
     let batch = rkyv::access::<ArchivedBatchV1<'static>, rancor::Error>(payload)
@@ -311,11 +323,11 @@ fn record_crc(segment: u64, offset: u64, record: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, &record[12..])
 }
 
-fn read_u32(bytes: &[u8], at: usize) -> u32 {
+pub(super) fn read_u32(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes were sliced"))
 }
 
-fn read_u64(bytes: &[u8], at: usize) -> u64 {
+pub(super) fn read_u64(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes were sliced"))
 }
 

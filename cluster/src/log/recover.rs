@@ -1,8 +1,7 @@
 //! Reads the node log back at start: every durable record into the state of its groups, entries' data without
 //! a copy.
 //!
-//! Never mends damage: either the log ends in a write nobody was told of, which is cut, or it refuses with
-//! what and where.
+//! An invalid last record is truncated. Any other corruption is an error that names its location.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -11,11 +10,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, HardState};
 
-use super::batch::{GroupAppend, LogStart};
+use super::batch::{GroupAppend, LogStart, Position};
 use super::error::LogError;
 use super::format;
 use super::index::{Location, LogIndex};
 use super::ledger::Ledger;
+use super::receipt::ReceiptFile;
 use super::scan::{self, SegmentFile, Tail};
 use super::segment::{SparePool, parse_spare_name, segment_name};
 use super::writer::{LogConfig, LogWriter};
@@ -76,6 +76,8 @@ pub(crate) struct GroupRead {
     pub(crate) hard_state: HardState,
     /// All entries behind `start`, in order.
     pub(crate) entries: VecDeque<Entry>,
+    /// Upper bound of the entries that may have been acknowledged and then lost with a truncated tail.
+    pub(crate) vote_floor: Option<Position>,
 }
 
 impl GroupRead {
@@ -96,7 +98,7 @@ impl GroupRead {
 
     /// Whether everything between the start, the first entry and the commit index is there; `Err` says what
     /// is not.
-    fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), String> {
         let start = self.start.as_ref().map_or(0, |start| start.index);
         if let Some(first) = self.entries.front().filter(|first| first.index != start + 1) {
             return Err(format!("entries {} to {} are missing", start + 1, first.index - 1));
@@ -109,7 +111,7 @@ impl GroupRead {
     }
 
     /// Applies one part of a record; `Err` says what does not fit together.
-    fn apply(&mut self, part: GroupAppend) -> Result<(), String> {
+    pub(super) fn apply(&mut self, part: GroupAppend) -> Result<(), String> {
         if let Some(start) = part.start {
             while self.entries.front().is_some_and(|entry| start.reset || entry.index <= start.index) {
                 self.entries.pop_front();
@@ -250,6 +252,13 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
         bytes: segments.iter().map(|segment| segment.bytes.len() as u64).sum(),
         torn: tail.as_ref().filter(|tail| tail.torn).map(|tail| (segment_name(tail.segment), tail.offset)),
     };
+    let open_receipt = |group| {
+        let mut receipt = ReceiptFile::open(&*disk, directory, group)?;
+        receipt
+            .recover(groups.0.get_mut(&group), ledger.last_sequence, report.torn.is_some())
+            .map(|()| receipt)
+    };
+    let receipt = config.replicated_group.map(open_receipt).transpose()?;
     keep_segments(&*disk, &segments, tail.as_ref(), &index)?;
     drop(segments);
     let spares = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
@@ -261,7 +270,7 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
     while spares.ready_count() < config.spares_at_open {
         spares.begin(config.segment_bytes, config.is_cached)?.fill()?;
     }
-    let writer = LogWriter::new(config, ledger, spares);
+    let writer = LogWriter::new(config, ledger, spares, receipt);
     Ok(OpenedLog { writer, report, groups, index })
 }
 

@@ -26,7 +26,7 @@ pub(super) struct Tail {
     pub(super) segment: u64,
     /// Where the log ends.
     pub(super) offset: u64,
-    /// Whether a write that was not acknowledged stands there.
+    /// Whether a torn or corrupt record stands there.
     pub(super) torn: bool,
 }
 
@@ -111,12 +111,11 @@ fn scan_segment(
 /// whether anything at all stands there.
 fn check_tail(segment: &SegmentFile, end: u64, missing: u64) -> Result<bool, LogError> {
     let bytes = &segment.bytes;
-    let tail = bytes.get(end as usize..).unwrap_or_default();
-    let offsets = memchr::memmem::find_iter(tail, &format::RECORD_MAGIC).map(|found| end + found as u64);
-    for offset in offsets.filter(|offset| offset.is_multiple_of(RECORD_ALIGN)) {
-        if let Some(record) = format::decode_record(segment.header.number, bytes, offset)
-            && record.place.synced >= missing
-        {
+    let mut from = end;
+    while let Some(record) = next_valid_record(segment.header.number, bytes, from) {
+        from = record.end();
+        if record.place.synced >= missing {
+            let offset = record.place.offset;
             let reason = format!(
                 "record {missing} is not valid, but record {} at offset {offset} says that it had been durable",
                 record.place.sequence
@@ -124,5 +123,13 @@ fn check_tail(segment: &SegmentFile, end: u64, missing: u64) -> Result<bool, Log
             return Err(LogError::corrupt(&segment.path, end, reason));
         }
     }
-    Ok(tail.starts_with(&format::RECORD_MAGIC))
+    Ok(format::is_remnant_of(missing, bytes.get(end as usize..).unwrap_or_default()))
+}
+
+/// Returns the first valid record of a segment at or after offset `from`.
+pub(super) fn next_valid_record(segment: u64, bytes: &Bytes, from: u64) -> Option<RawRecord> {
+    memchr::memmem::find_iter(bytes.get(from as usize..)?, &format::RECORD_MAGIC)
+        .map(|found| from + found as u64)
+        .filter(|offset| offset.is_multiple_of(RECORD_ALIGN))
+        .find_map(|offset| format::decode_record(segment, bytes, offset))
 }

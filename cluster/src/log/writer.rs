@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::batch::{GroupAppend, LogBatch};
+use super::checksum;
 use super::copy::{LogFile, LogFiles};
 use super::error::LogError;
 use super::format::{
@@ -15,6 +16,7 @@ use super::format::{
 };
 use super::index::Location;
 use super::ledger::{GroupState, Ledger, SegmentState};
+use super::receipt::ReceiptFile;
 use super::segment::{NewSpare, SparePool, segment_name};
 use crate::DatabaseId;
 use crate::disk::DiskFile;
@@ -47,6 +49,8 @@ pub struct LogConfig {
     pub is_cached: bool,
     /// New segments name it, and a log with a segment of another one is refused.
     pub database: DatabaseId,
+    /// The group that has members on other nodes, if any. The log keeps a receipt for it.
+    pub replicated_group: Option<u32>,
 }
 
 impl Default for LogConfig {
@@ -58,6 +62,7 @@ impl Default for LogConfig {
             spares_at_open: 1,
             is_cached: true,
             database: DatabaseId::UNKNOWN,
+            replicated_group: None,
         }
     }
 }
@@ -127,6 +132,7 @@ pub struct LogWriter {
     config: LogConfig,
     ledger: Ledger,
     spares: Arc<SparePool>,
+    receipt: Option<ReceiptFile>,
     open: Option<OpenSegment>,
     synced_sequence: u64,
     appended_bytes: u64,
@@ -142,12 +148,18 @@ pub struct LogWriter {
 
 impl LogWriter {
     /// A writer that goes on, in a new segment, from what recovery found.
-    pub(super) fn new(config: LogConfig, ledger: Ledger, spares: Arc<SparePool>) -> Self {
+    pub(super) fn new(
+        config: LogConfig,
+        ledger: Ledger,
+        spares: Arc<SparePool>,
+        receipt: Option<ReceiptFile>,
+    ) -> Self {
         let synced_sequence = ledger.last_sequence;
         Self {
             config,
             ledger,
             spares,
+            receipt,
             open: None,
             synced_sequence,
             appended_bytes: 0,
@@ -243,6 +255,10 @@ impl LogWriter {
             self.rotate()?;
             self.encode_first(batch)?;
         }
+        let mut entries = batch.groups.iter().flat_map(|part| &part.entries);
+        if let Some(entry) = entries.find(|entry| checksum::is_corrupt(entry)) {
+            return Err(LogError::CorruptEntry(entry.index));
+        }
         let sequence = self.ledger.last_sequence + 1;
         let path = self.open_path();
         let open = self.open.as_mut().expect("a segment was opened above");
@@ -252,6 +268,7 @@ impl LogWriter {
         self.ledger.add_record(location, sequence, open.offset);
         for part in &batch.groups {
             self.reclaim_due |= self.ledger.add_part(part, location);
+            self.receipt.iter_mut().for_each(|receipt| receipt.track(part));
         }
         Ok(())
     }
@@ -306,6 +323,9 @@ impl LogWriter {
             open.uncache_behind();
         }
         self.synced_sequence = self.ledger.last_sequence;
+        if let Some(receipt) = &mut self.receipt {
+            receipt.write(self.synced_sequence)?;
+        }
         if self.reclaim_due { self.reclaim() } else { Ok(()) }
     }
 

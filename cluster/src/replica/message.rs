@@ -6,7 +6,7 @@ use raft::eraftpb::{EntryType, Message, MessageType};
 use thiserror::Error;
 
 use super::fields;
-use crate::log::{Membership, SnapshotMeta};
+use crate::log::{Membership, SnapshotMeta, checksum};
 
 /// No log gets there: one can be added to an index that is not beyond it.
 const INDEX_MAX: u64 = i64::MAX as u64;
@@ -81,6 +81,11 @@ impl RaftMessage {
         self.0.entries.iter().map(|entry| entry.data.len()).sum()
     }
 
+    /// Adds checksums to the entries that have none because Raft created them or they were read from disk.
+    pub(crate) fn add_checksums(&mut self) {
+        self.0.entries.iter_mut().for_each(checksum::add);
+    }
+
     /// Whether the leader asks its receiver to take over.
     #[must_use]
     pub fn is_handover(&self) -> bool {
@@ -121,7 +126,7 @@ impl RaftMessage {
 
     /// Whether members send each other such a message at all. Proposals and reads are answered by the
     /// leader's own clients, never forwarded: a forwarded proposal could commit after its fate was reported.
-    pub(super) fn check(&self, member: u64, last_index: u64) -> Result<(), MessageError> {
+    pub(super) fn check(&self, member: u64, term: u64, last_index: u64) -> Result<(), MessageError> {
         let message = &self.0;
         let refuse = |reason| Err(MessageError::Refused { from: message.from, reason });
         if message.to != member || message.from == member || message.from == 0 {
@@ -132,6 +137,9 @@ impl RaftMessage {
         }
         if message.index > INDEX_MAX {
             return refuse("its index is larger than any");
+        }
+        if message.entries.iter().any(checksum::is_corrupt) {
+            return refuse("an entry does not match its checksum; check the network and both nodes' memory");
         }
         match message.msg_type {
             MessageType::MsgAppend => {
@@ -146,7 +154,7 @@ impl RaftMessage {
                     (_, false) => refuse("it has an entry of a kind that is never proposed"),
                 }
             }
-            MessageType::MsgHeartbeat if message.commit > last_index => {
+            MessageType::MsgHeartbeat if message.term >= term && message.commit > last_index => {
                 Err(MessageError::LostEntries { commit: message.commit, last_index })
             }
             MessageType::MsgSnapshot if message.get_snapshot().get_metadata().index == 0 => {

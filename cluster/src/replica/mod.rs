@@ -11,6 +11,7 @@ mod message;
 mod outbox;
 mod outstanding;
 mod ready;
+mod recovery;
 mod start;
 
 use bytes::Bytes;
@@ -19,13 +20,14 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, Entry
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
 use thiserror::Error;
 
-use crate::log::{LogStart, LogView, Membership, SnapshotMeta};
+use crate::log::{LogStart, LogView, Membership, SnapshotMeta, checksum};
 use outstanding::{Outstanding, Unpersisted};
 use start::ElectionTimeouts;
 
+pub use crate::log::Position;
 pub use config::{FOUNDING_INDEX, FOUNDING_TERM, GroupConfig};
 pub use message::{MessageError, RaftMessage};
-pub use outbox::{CommittedEntry, EntryKind, Outbox, Position, ReadReady, RoleChange, SnapshotToInstall};
+pub use outbox::{CommittedEntry, EntryKind, Outbox, ReadReady, RoleChange, SnapshotToInstall};
 pub use start::{StartError, check};
 
 /// Why a proposal was not taken. It is certain that it will not commit.
@@ -267,10 +269,15 @@ impl Replica {
         self.propose_entry(Entry { data, entry_type: EntryType::EntryConfChangeV2, ..Entry::default() })
     }
 
-    fn propose_entry(&mut self, entry: Entry) -> Result<Position, ProposeError> {
+    fn propose_entry(&mut self, mut entry: Entry) -> Result<Position, ProposeError> {
         // A follower would forward the proposal, and its fate would be unknown.
         if !self.is_leader() {
             return Err(ProposeError::NotLeader { leader: self.leader() });
+        }
+        // On a single node the entry goes straight into a checksummed record.
+        if !self.members.is_of_one() {
+            (entry.term, entry.index) = (self.term(), self.last_index() + 1);
+            checksum::add(&mut entry);
         }
         let message = Message {
             msg_type: MessageType::MsgPropose,
@@ -287,7 +294,7 @@ impl Replica {
 
     /// Takes a message from another member. A refused message changes nothing.
     pub fn step(&mut self, message: RaftMessage) -> Result<(), MessageError> {
-        message.check(self.member, self.last_index())?;
+        message.check(self.member, self.term(), self.last_index())?;
         if message.0.msg_type == MessageType::MsgRequestPreVote {
             self.pre_voters_term = self.pre_voters_term.max(message.0.term - 1);
         }

@@ -3,16 +3,7 @@
 use bytes::Bytes;
 
 use super::message::RaftMessage;
-use crate::log::{GroupAppend, Membership, SnapshotMeta};
-
-/// A place in a group's log. Two entries with the same position are the same entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
-    /// Term of the leader that proposed the entry.
-    pub term: u64,
-    /// Index of the entry.
-    pub index: u64,
-}
+use crate::log::{GroupAppend, Membership, Position, SnapshotMeta};
 
 /// Collects what [`super::Replica::poll`] wants done. The caller empties the vectors; a replica only adds to
 /// them.

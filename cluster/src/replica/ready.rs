@@ -8,10 +8,10 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
 use raft::{GetEntriesContext, ReadState, Ready};
 
-use super::outbox::{CommittedEntry, EntryKind, Outbox, Position, ReadReady, RoleChange, SnapshotToInstall};
+use super::outbox::{CommittedEntry, EntryKind, Outbox, ReadReady, RoleChange, SnapshotToInstall};
 use super::outstanding::Unpersisted;
 use super::{RaftMessage, Replica, message, start};
-use crate::log::{GroupAppend, LogStart, Membership};
+use crate::log::{GroupAppend, LogStart, Membership, Position};
 
 impl Replica {
     /// Adds to `out` what is to be done. Returns false when there is nothing more; call it until then after

@@ -410,7 +410,7 @@ proptest! {
     #[test]
     fn random_bytes_as_a_message_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         if let Ok(message) = RaftMessage::decode(&Bytes::from(bytes)) {
-            let _ = message.check(1, 10);
+            let _ = message.check(1, 1, 10);
             let _ = message.snapshot();
         }
     }

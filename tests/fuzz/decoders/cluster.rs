@@ -135,6 +135,7 @@ const LOG_CONFIG: LogConfig = LogConfig {
     spares_kept: 0,
     spares_at_open: 0,
     is_cached: true,
+    replicated_group: None,
     database: DatabaseId::UNKNOWN,
 };
 const SEGMENTS: [&str; 2] = ["log/0000000000000001.log", "log/0000000000000002.log"];

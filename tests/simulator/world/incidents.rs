@@ -35,10 +35,11 @@ impl World {
     }
 
     /// Nothing is promised when a majority loses its disks, so every member has to know all as voters.
-    fn may_lose_a_disk(&self) -> bool {
+    pub(super) fn may_lose_a_disk(&self) -> bool {
         let mut nodes =
             self.members.iter().flat_map(|member| &member.up).flat_map(|up| up.consensus.view().members);
         self.members.len() >= 3
+            && self.members.iter().flat_map(|member| &member.up).all(|up| !up.consensus.is_recovering())
             && self.is_whole()
             && nodes.all(|node| node.role.is_voter() && self.place_of(node.member).is_some())
     }

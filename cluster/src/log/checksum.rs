@@ -1,0 +1,24 @@
+//! End-to-end checksums of entries. The leader computes one when it proposes an entry, followers verify it on
+//! receipt, and every log writer verifies it once the record checksum has taken over.
+//!
+//! The checksum travels in the entry's `context` field, which earlier versions ignore and leave empty.
+
+use bytes::Bytes;
+use raft::eraftpb::Entry;
+
+fn compute(entry: &Entry) -> [u8; 4] {
+    let header = [entry.term, entry.index, entry.entry_type as u64].map(u64::to_le_bytes);
+    crc32c::crc32c_append(crc32c::crc32c(header.as_flattened()), &entry.data).to_le_bytes()
+}
+
+/// Adds a checksum unless the entry has one.
+pub(crate) fn add(entry: &mut Entry) {
+    if entry.context.is_empty() {
+        entry.context = Bytes::copy_from_slice(&compute(entry));
+    }
+}
+
+/// Returns whether the entry has a checksum that does not match.
+pub(crate) fn is_corrupt(entry: &Entry) -> bool {
+    !entry.context.is_empty() && entry.context[..] != compute(entry)
+}

@@ -1,0 +1,60 @@
+//! The Raft operations that protocol-aware recovery needs. The policy is in `consensus/recovery.rs`.
+
+use raft::eraftpb::{Message, MessageType};
+
+use super::{Position, RaftMessage, Replica};
+
+impl Replica {
+    /// Returns the position of the last entry, committed or not.
+    pub(crate) fn last_position(&self) -> Position {
+        Position { term: self.node.raft.raft_log.last_term(), index: self.last_index() }
+    }
+
+    /// Returns the term on disk, or `None` while a new term or vote is being written.
+    pub(crate) fn durable_term(&self) -> Option<u64> {
+        self.vote_unpersisted.is_none().then_some(self.logged_vote.0)
+    }
+
+    /// Returns the last term in which this process committed an entry as the leader, or 0.
+    pub(crate) fn led_term(&self) -> u64 {
+        self.led_and_applied_term
+    }
+
+    /// Moves to `term` as a follower, unless this member has reached it already.
+    pub(crate) fn advance_term(&mut self, term: u64) {
+        if term > self.term() {
+            self.node.raft.become_follower(term, raft::INVALID_ID);
+            self.after_step();
+        }
+    }
+
+    /// Returns the last position of the candidate that this member would help to elect by handling
+    /// `message`. The candidate may be this member itself.
+    pub(crate) fn supported_candidate(&self, RaftMessage(message): &RaftMessage) -> Option<Position> {
+        match message.msg_type {
+            MessageType::MsgRequestPreVote | MessageType::MsgRequestVote => {
+                Some(Position { term: message.log_term, index: message.index })
+            }
+            MessageType::MsgRequestPreVoteResponse | MessageType::MsgRequestVoteResponse => {
+                (!message.reject).then(|| self.last_position())
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns a request to stand for reelection at once, if `message` is from the leader of an earlier term.
+    /// Raft's own reply would depose it too, but leave the cluster leaderless for an election timeout.
+    pub(crate) fn reelection_request(&self, RaftMessage(message): &RaftMessage) -> Option<RaftMessage> {
+        let is_from_leader = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat);
+        (is_from_leader && message.term < self.term() && self.leader().is_none()).then(|| {
+            let (from, to, term) = (self.member, message.from, self.term());
+            RaftMessage(Message {
+                msg_type: MessageType::MsgTimeoutNow,
+                from,
+                to,
+                term,
+                ..Message::default()
+            })
+        })
+    }
+}

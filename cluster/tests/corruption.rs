@@ -1,0 +1,257 @@
+//! Corrupt log records and entries: protocol-aware recovery, repair of obsolete records, and checksums.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tollgate_cluster::DatabaseId;
+use tollgate_cluster::consensus::{Actions, Consensus, Frame, GROUP, MemberConfig, ReplicatedLog, TICK_MS};
+use tollgate_cluster::disk::{Disk, FaultyDisk, Keep};
+use tollgate_cluster::log::{
+    self, LogBatch, LogConfig, LogError, LogWriter, Membership, RecoveredGroup, Repair, SnapshotMeta,
+};
+
+const SECOND: u64 = 1_000 / TICK_MS;
+const PAYMENT: &str = "an acknowledged payment";
+
+fn directory() -> &'static Path {
+    Path::new("log")
+}
+
+fn read_log(disk: &FaultyDisk) -> Result<RecoveredGroup, LogError> {
+    log::verify(disk, directory()).map(|mut sound| sound.groups.remove(0))
+}
+
+/// Returns the file and offset of the last record that has an entry at or before `index`.
+fn record_of(disk: &FaultyDisk, index: u64) -> (PathBuf, u64) {
+    let mut found = None;
+    let mut visit = |record: log::RecordSummary| {
+        if record.groups.iter().flat_map(|part| &part.entries).any(|entry| entry.index <= index) {
+            found = Some((directory().join(record.file), record.offset));
+        }
+    };
+    log::inspect(disk, directory(), &mut visit).unwrap();
+    found.unwrap()
+}
+
+struct Cluster {
+    disks: Vec<FaultyDisk>,
+    running: Vec<Option<(Consensus, LogWriter)>>,
+    /// The number of frames with [`PAYMENT`] that are still to be corrupted in transit.
+    frames_to_corrupt: u32,
+}
+
+impl Cluster {
+    /// Returns a cluster led by node 0.
+    fn new(size: usize) -> Cluster {
+        let (disks, running) = (0..size).map(|_| (FaultyDisk::new(1), None)).unzip();
+        let mut cluster = Cluster { disks, running, frames_to_corrupt: 0 };
+        assert_eq!(cluster.start(0..size), Some(0));
+        cluster
+    }
+
+    /// Starts nodes, and returns the leader after several election timeouts.
+    fn start(&mut self, nodes: impl IntoIterator<Item = usize>) -> Option<usize> {
+        nodes.into_iter().for_each(|node| self.boot(node));
+        self.run(10 * SECOND)
+    }
+
+    fn boot(&mut self, node: usize) {
+        let replicated_group = Some(GROUP);
+        let config = LogConfig { segment_bytes: 1024, replicated_group, ..LogConfig::default() };
+        let mut opened = log::open(Arc::new(self.disks[node].clone()), directory(), config).unwrap();
+        let member = node as u64 + 1;
+        let config = MemberConfig {
+            member,
+            name: member.to_string(),
+            recent_bytes_max: 0,
+            seed: member,
+            election_timeout_ms: 500,
+        };
+        let mut consensus = Consensus::new(config, opened.take_group(GROUP)).unwrap();
+        for other in (1..=self.disks.len() as u64).filter(|&other| other != member) {
+            consensus.introduce(other, &other.to_string());
+        }
+        self.running[node] = Some((consensus, opened.writer));
+    }
+
+    fn crash(&mut self, node: usize, keep: Keep) {
+        (self.running[node], self.disks[node]) = (None, self.disks[node].after_crash(keep, 1));
+    }
+
+    fn flip_in_last_record(&self, node: usize, at: u64) {
+        let (path, offset) = record_of(&self.disks[node], u64::MAX);
+        self.disks[node].flip_bit(&path, offset + at, 0);
+    }
+
+    fn run(&mut self, ticks: u64) -> Option<usize> {
+        for _ in 0..ticks {
+            self.running.iter_mut().flatten().for_each(|(consensus, _)| consensus.tick());
+            (0..self.disks.len()).cycle().take(4 * self.disks.len()).for_each(|node| self.step(node));
+        }
+        self.running.iter().position(|node| node.as_ref().is_some_and(|node| node.0.tenure().is_some()))
+    }
+
+    fn step(&mut self, node: usize) {
+        let Some((consensus, writer)) = &mut self.running[node] else { return };
+        if consensus.needs_snapshots() {
+            consensus.snapshots_reach(consensus.log_ends().0, None);
+        }
+        let mut actions = Actions::default();
+        consensus.poll(&mut actions);
+        let batch = LogBatch { groups: actions.appends };
+        writer.append(&batch).unwrap();
+        consensus.persisted(batch.ready_number());
+        actions.fetch.into_iter().for_each(|_| consensus.fetched(true).unwrap());
+        for (to, mut frame) in actions.frames {
+            if self.frames_to_corrupt > 0 && frame.entry_bytes() == PAYMENT.len() {
+                let mut bytes = Vec::new();
+                frame.encode(&mut bytes);
+                let at = memchr::memmem::find(&bytes, PAYMENT.as_bytes()).unwrap();
+                bytes[at] ^= 1;
+                frame = Frame::decode(&bytes.into()).unwrap();
+                self.frames_to_corrupt -= 1;
+            }
+            if let Some((receiver, _)) = &mut self.running[to as usize - 1] {
+                receiver.receive(node as u64 + 1, frame).unwrap();
+            }
+        }
+    }
+
+    fn commit(&mut self, data: &'static str) {
+        let (leader, _) = self.running[0].as_mut().unwrap();
+        let position = leader.propose(leader.tenure().unwrap(), data.into()).unwrap();
+        self.run(SECOND);
+        assert_eq!(self.running[0].as_ref().unwrap().0.log_ends().0, position.index);
+    }
+
+    fn assert_recovered(&self) {
+        for (disk, node) in self.disks.iter().zip(&self.running) {
+            let Some((consensus, _)) = node else { continue };
+            assert!(read_log(disk).unwrap().blocks().any(|(_, data)| data == PAYMENT));
+            assert!(!consensus.is_recovering() && consensus.view().members[0].warnings.is_empty());
+        }
+    }
+
+    /// Returns three stopped nodes, of which node 2 lacks the payment.
+    fn with_two_copies(keep: Keep) -> Cluster {
+        let mut cluster = Cluster::new(3);
+        cluster.crash(2, keep);
+        cluster.commit(PAYMENT);
+        (0..2).for_each(|node| cluster.crash(node, keep));
+        cluster
+    }
+}
+
+#[test]
+fn a_truncated_member_elects_no_leader_that_may_lack_its_entries() {
+    // The offsets are those of the magic number, length, checksum, sequence numbers and payload.
+    for (at, corrupt) in [0, 4, 8, 16, 24, 40].into_iter().flat_map(|at| [(at, 0), (at, 1)]) {
+        for keep in [Keep::Everything, Keep::Durable] {
+            let mut cluster = Cluster::with_two_copies(keep);
+            cluster.flip_in_last_record(corrupt, at);
+            assert_eq!(cluster.start([corrupt, 2]), None, "offset {at}, {keep:?}");
+            cluster.crash(corrupt, Keep::Durable);
+            assert_eq!(cluster.start([corrupt]), None, "the restriction survives a restart");
+            assert_eq!(cluster.start([1 - corrupt]), Some(1 - corrupt));
+            cluster.assert_recovered();
+        }
+    }
+}
+
+#[test]
+fn a_record_that_vanished_is_detected_and_one_intact_copy_suffices() {
+    let mut cluster = Cluster::with_two_copies(Keep::Everything);
+    let (path, offset) = record_of(&cluster.disks[1], u64::MAX);
+    cluster.disks[1].open(&path).unwrap().set_len(offset).unwrap();
+    assert_eq!(cluster.start([1, 2]), None);
+    cluster.crash(2, Keep::Everything);
+    assert_eq!(cluster.start([0]), Some(0));
+    cluster.assert_recovered();
+}
+
+#[test]
+fn a_cluster_restarts_after_a_power_cut_tore_every_log() {
+    for size in [1, 2, 3, 5] {
+        let mut cluster = Cluster::new(size);
+        cluster.commit(PAYMENT);
+        cluster.commit("torn");
+        for node in 0..size {
+            cluster.crash(node, Keep::Durable);
+            cluster.flip_in_last_record(node, 40);
+        }
+        assert!(cluster.start(0..size).is_some(), "{size} nodes");
+        cluster.assert_recovered();
+    }
+}
+
+#[test]
+fn a_majority_with_intact_logs_restarts_after_a_power_cut() {
+    let mut cluster = Cluster::with_two_copies(Keep::Durable);
+    assert_eq!(cluster.start([1, 2]), Some(1));
+}
+
+#[test]
+fn a_running_leader_repairs_a_truncated_follower() {
+    for (is_third_down, ticks) in [(false, 12), (true, 10 * SECOND)] {
+        let mut cluster = Cluster::new(3);
+        cluster.commit(PAYMENT);
+        is_third_down.then(|| cluster.crash(2, Keep::Durable));
+        cluster.crash(1, Keep::Durable);
+        cluster.flip_in_last_record(1, 40);
+        cluster.boot(1);
+        assert_eq!(cluster.run(ticks), Some(0));
+        cluster.assert_recovered();
+    }
+}
+
+#[test]
+fn an_entry_corrupted_in_transit_is_rejected_and_resent() {
+    let mut cluster = Cluster::new(3);
+    cluster.frames_to_corrupt = 3;
+    cluster.commit(PAYMENT);
+    assert_eq!(cluster.frames_to_corrupt, 0);
+    cluster.assert_recovered();
+}
+
+/// Repairs the log if necessary, given a snapshot at `index`. Returns whether the log is usable.
+fn repair(disk: &FaultyDisk, index: u64) -> Result<bool, LogError> {
+    if read_log(disk).is_ok() {
+        return Ok(true);
+    }
+    let snapshot = SnapshotMeta { index, term: 2, members: Membership::of_voters(&[1]) };
+    let plan = Repair::plan(disk, directory(), DatabaseId::UNKNOWN, GROUP, &snapshot)?;
+    plan.map_or(Ok(false), |plan| plan.apply().map(|()| true))
+}
+
+#[test]
+fn corrupt_records_are_discarded_only_if_a_snapshot_covers_them() {
+    let mut cluster = Cluster::new(1);
+    (3..=20).for_each(|_| cluster.commit(PAYMENT));
+    for (corrupt, snapshot) in (2..20).flat_map(|corrupt| [(corrupt, 9), (corrupt, 20)]) {
+        for operation in 1.. {
+            let disk = cluster.disks[0].after_crash(Keep::Durable, 1);
+            let (path, offset) = record_of(&disk, corrupt);
+            disk.flip_bit(&path, offset + 40, 0);
+            disk.crash_at(disk.operations() + operation);
+            let was_interrupted = repair(&disk, snapshot).is_err();
+            let disk = disk.after_crash(Keep::Subset, operation);
+            assert_eq!(repair(&disk, snapshot).unwrap(), corrupt <= snapshot, "entry {corrupt}");
+            let span = read_log(&disk).ok().map(|log| (log.start().unwrap().index, log.last_index()));
+            assert_eq!(span, (corrupt <= snapshot).then_some((snapshot, 20)));
+            if !was_interrupted {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_corrupt_record_that_may_hold_the_newest_entries_is_not_discarded() {
+    let mut cluster = Cluster::new(1);
+    (3..=4).for_each(|_| cluster.commit(PAYMENT));
+    let (consensus, _) = cluster.running[0].as_mut().unwrap();
+    consensus.snapshots_reach(3, Some(3));
+    cluster.run(1);
+    cluster.flip_in_last_record(0, 40);
+    assert!(!repair(&cluster.disks[0], 3).unwrap());
+}
