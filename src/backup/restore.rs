@@ -10,6 +10,7 @@ use super::{
     target::{ROOT_ENTRY, ensure_apart, make_directory},
     timeline::{Plan, Refusal, Timeline},
 };
+use crate::node::directory::RESTORED;
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     fs::{self, File, OpenOptions, Permissions},
@@ -73,6 +74,7 @@ impl<'a> Restorable<'a> {
             }
             let _ = fs::remove_file(data_dir.join("schema.sql"));
             let _ = fs::remove_file(data_dir.join("identity.toml"));
+            let _ = fs::remove_file(data_dir.join(RESTORED));
             if is_new {
                 let _ = fs::remove_dir(data_dir);
             }
@@ -98,6 +100,7 @@ impl<'a> Restorable<'a> {
         }
         self.write_log(&data_dir.join("log"), progress)?;
         let backup = self.chosen.backup;
+        create(&data_dir.join(RESTORED)).and_then(|_| File::open(data_dir)?.sync_all())?;
         // The identity last: without it no server starts on the directory.
         let texts = [("schema.sql", &backup.schema), ("identity.toml", &backup.identity)];
         for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {

@@ -9,7 +9,7 @@
 use super::protocol::{self, FileState, Offer, OfferedFile, Request};
 use crate::{
     limits,
-    node::{log_thread, replication::Replication},
+    node::{directory, log_thread, replication::Replication},
     os::clock,
 };
 use anyhow::{Context, Result, bail};
@@ -59,11 +59,7 @@ impl Source {
         disk: &dyn Disk,
         request: &Request,
     ) -> Result<Source> {
-        let text = |name: &str| {
-            let path = data_dir.join(name);
-            std::fs::read_to_string(&path).with_context(|| format!("{} could not be read", path.display()))
-        };
-        let identity = text("identity.toml")?;
+        let identity = directory::identity_for_backup(data_dir)?;
         // Only old data has one beside it.
         let schema = std::fs::read_to_string(data_dir.join("schema.sql")).unwrap_or_default();
         let held: Held<'_> = request.files.iter().map(|file| (file.name.as_str(), file)).collect();

@@ -31,6 +31,8 @@ pub(super) struct Cluster {
 #[derive(Subcommand)]
 enum Action {
     /// Make this machine's node the first of a cluster, whether it runs or not; takes the options of `serve`
+    ///
+    /// On restored data this starts a new cluster epoch: members of the old cluster stop when they see it.
     Init(Serve),
     /// Show the nodes; exit code 0 if this is a member, the leader serves and all keep up without warnings
     Status {

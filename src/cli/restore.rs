@@ -60,6 +60,9 @@ impl Restore {
                     "restored to {}, the time of the last change: {rows} rows in {tables} tables and streams",
                     Moment(plan.moment_us)
                 ))?;
+                print_line(
+                    "in a cluster, run `tollgate cluster init` on this node only; the others start empty",
+                )?;
                 print_line(&start_advice(data_dir, restorable.partitions()))?;
             }
         }

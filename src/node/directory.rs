@@ -22,6 +22,14 @@ struct Identity {
     version: u32,
     partitions: u16,
     cluster_start_ms: i64,
+    /// In a restored directory, the epoch of the cluster that was backed up.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    epoch: u64,
+}
+
+/// Keeps files readable by earlier versions until an epoch is started.
+fn is_zero(epoch: &u64) -> bool {
+    *epoch == 0
 }
 
 /// Written once, when the node founds a cluster or joins one. No backup has it: what is restored is a node
@@ -35,6 +43,9 @@ pub(crate) struct MemberIdentity {
     pub(crate) name: String,
     /// Of the cluster that it joined.
     pub(crate) cluster_start_ms: Option<i64>,
+    /// The cluster epoch; 0 for a cluster that was initialized without data.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) epoch: u64,
 }
 
 const MEMBER_IDENTITY: &str = "cluster.toml";
@@ -59,6 +70,50 @@ impl MemberIdentity {
         fs::remove_file(&draft)?;
         linked.and_then(|()| File::open(directory)?.sync_all()).with_context(|| path.display().to_string())
     }
+}
+
+/// Marks a directory that `tollgate restore` created.
+pub(crate) const RESTORED: &str = "restored";
+pub(crate) const AWAITS_INIT: &str = "this data directory was restored from a backup and does not serve in a \
+    cluster until you run `tollgate cluster init`. Run it on exactly one node, and start the others with empty \
+    data directories";
+
+/// Returns whether this is a restored cluster node that no operator has chosen yet.
+pub(crate) fn awaits_init(config: &Config) -> bool {
+    let has = |name| config.data_dir.join(name).exists();
+    config.cluster.is_on() && has(RESTORED) && !has(MEMBER_IDENTITY)
+}
+
+/// Marks the directory of a member whose cluster was replaced, and contains the later epoch.
+const SUPERSEDED: &str = "superseded";
+
+/// Durably prevents a server from starting on the directory.
+pub(crate) fn mark_superseded(directory: &Path, epoch: u64) -> Result<()> {
+    // The name alone is enough, so a full disk that rejects the content does not defeat it.
+    let mut file = File::create(directory.join(SUPERSEDED))?;
+    let _ = write!(file, "{epoch}").and_then(|()| file.sync_all());
+    Ok(File::open(directory)?.sync_all()?)
+}
+
+pub(crate) fn superseded_error(directory: &Path, epoch: &str) -> anyhow::Error {
+    anyhow::anyhow!(
+        "this node's cluster was superseded by cluster epoch {epoch}, which `tollgate cluster init` started on a \
+         copy of its data. Move {} aside, because it may hold decisions that the new cluster lacks, and start \
+         the node with an empty data directory (docs/CLUSTER.md, \"Disaster recovery\")",
+        directory.display()
+    )
+}
+
+/// Returns the creation time of the database in milliseconds, and the epoch that it was restored from.
+pub(crate) fn origin(directory: &Path) -> Result<(i64, u64)> {
+    read_identity(directory).map(|identity| (identity.cluster_start_ms, identity.epoch))
+}
+
+/// Returns the `identity.toml` to store in a backup, which includes the current epoch.
+pub(crate) fn identity_for_backup(directory: &Path) -> Result<String> {
+    let identity = read_identity(directory)?;
+    let epoch = MemberIdentity::read(directory)?.map_or(identity.epoch, |member| member.epoch);
+    Ok(toml::to_string(&Identity { epoch, ..identity })?)
 }
 
 /// A file that says when it was made. A copy of it is made at another time, and still says the old one.
@@ -202,7 +257,7 @@ impl DataDirectory {
             let joined_start_ms = member.as_ref().and_then(|member| member.cluster_start_ms);
             write_identity(&path, config.partitions, joined_start_ms.unwrap_or(clock::wall_us() / 1000))?;
         }
-        let Identity { version, partitions, cluster_start_ms } = read_identity(&path)?;
+        let Identity { version, partitions, cluster_start_ms, .. } = read_identity(&path)?;
         ensure!(
             (1..=VERSION).contains(&version),
             "{}: layout version {version}, this binary knows {VERSION}",
@@ -236,7 +291,7 @@ impl DataDirectory {
 
     /// The log has begun: from now on it must be there, and it is of this layout.
     pub(crate) fn log_has_begun(&self) -> Result<()> {
-        let Identity { version, partitions, cluster_start_ms } = read_identity(&self.path)?;
+        let Identity { version, partitions, cluster_start_ms, .. } = read_identity(&self.path)?;
         if version < VERSION {
             write_identity(&self.path, partitions, cluster_start_ms)?;
         }
@@ -315,6 +370,11 @@ pub(crate) fn has_served(directory: &Path) -> bool {
 /// A member's directory is used by that member only: two nodes with one vote could elect two leaders.
 fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) -> Result<()> {
     let (path, name) = (config.data_dir.display(), &config.cluster.name);
+    let superseded = config.data_dir.join(SUPERSEDED);
+    if superseded.try_exists()? {
+        return Err(superseded_error(&config.data_dir, &fs::read_to_string(superseded).unwrap_or_default()));
+    }
+    ensure!(!awaits_init(config), AWAITS_INIT);
     match member {
         Some(member) if !config.cluster.is_on() => bail!(
             "{path} is that of the node {:?} of a cluster, and the configuration has no [cluster]: put that back. A \
@@ -335,7 +395,7 @@ fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) 
 }
 
 fn write_identity(directory: &Path, partitions: u16, cluster_start_ms: i64) -> Result<()> {
-    let identity = Identity { version: VERSION, partitions, cluster_start_ms };
+    let identity = Identity { version: VERSION, partitions, cluster_start_ms, epoch: 0 };
     write(directory, &directory.join(IDENTITY), &toml::to_string(&identity)?)
 }
 

@@ -7,13 +7,13 @@ use super::{
     profile::{self, Profile},
     relay::{self, Arrival, Service},
     report::{ClusterReport, NodeReport},
-    rivalry::{Rival, Rivalry, Standing},
     roster::Roster,
 };
 use crate::{
     config::{Config, replicated::ReplicatedConfig},
     limits,
     node::{
+        directory::MemberIdentity,
         executors::{Executors, LocalCopy},
         replication::{Leadership, Replication},
     },
@@ -26,10 +26,7 @@ use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     io,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 use tokio::{
@@ -65,8 +62,10 @@ pub struct Cluster {
     pub(super) forwarding: Forwarding,
     is_drained: watch::Sender<bool>,
     is_stopping: watch::Sender<bool>,
-    /// It is the only member, and a seed has data that goes before its own: it should have joined that.
-    pub(super) is_second_founder: AtomicBool,
+    /// Set together with `id`.
+    pub(super) epoch: OnceLock<u64>,
+    /// A later epoch that this node has learned of. The process is about to exit.
+    pub(super) superseded_by: OnceLock<u64>,
 }
 
 /// Where a call goes.
@@ -90,16 +89,12 @@ pub(crate) enum NoRoute {
     Unreachable(String),
     #[error("not applied: this node is shutting down; please try another")]
     Stopping,
-    #[error(
-        "not applied: this node has other data than the cluster of its seeds; ask another, and see `tollgate cluster status` here"
-    )]
-    SecondFounder,
 }
 
 impl Cluster {
     pub(crate) fn new(
         mut own: Profile,
-        id: Option<u64>,
+        identity: Option<&MemberIdentity>,
         start_ms: i64,
         config: &Config,
         data_config: Arc<ReplicatedConfig>,
@@ -109,8 +104,10 @@ impl Cluster {
         let mut roster = Roster::read(&config.data_dir)?;
         let connector = Connector::new(&config.cluster.tls)?;
         roster.enter(&mut own);
-        let (id, roster) = (id.map(OnceLock::from).unwrap_or_default(), Mutex::new(roster));
-        let (admission, is_drained, is_stopping, is_second_founder) = Default::default();
+        let (id, epoch) =
+            identity.map(|own| (OnceLock::from(own.cluster), OnceLock::from(own.epoch))).unwrap_or_default();
+        let roster = Mutex::new(roster);
+        let (admission, is_drained, is_stopping, superseded_by) = Default::default();
         Ok(Cluster {
             forwarding: Forwarding::new((config.cluster.listen.ip(), own.peers.port).into()),
             replication,
@@ -124,7 +121,8 @@ impl Cluster {
             admission,
             is_drained,
             is_stopping,
-            is_second_founder,
+            epoch,
+            superseded_by,
         })
     }
 
@@ -132,8 +130,10 @@ impl Cluster {
         let members = self.members();
         let introduction = |&cluster| Introduction {
             cluster,
+            epoch: self.epoch.get().copied().unwrap_or(0),
             cluster_start_ms: self.start_ms,
             profile: self.own.clone(),
+            is_leaderless: members.iter().all(|(view, _)| view.role != Role::Leader),
             names_in_use: members
                 .iter()
                 .filter(|(view, _)| view.is_alive && view.role.is_member())
@@ -141,42 +141,13 @@ impl Cluster {
                 .collect(),
             others: members.into_iter().skip(1).map(|(_, profile)| profile).collect(),
         };
-        Greeting::new(purpose, self.id.get().map(introduction)).with_standing(self.standing())
-    }
-
-    /// `None`: the seed is of this node's cluster, or is this node.
-    pub(super) fn rivalry_with(&self, seed: &Greeting) -> Option<Rivalry> {
-        let rival = match (&seed.sender, &seed.standing) {
-            (Some(sender), _) if Some(&sender.cluster) == self.id.get() => return None,
-            (None, Some(other)) if other.name == self.own.name => return None,
-            (_, Some(other)) => Rival::Alone(other),
-            (Some(sender), None) => Rival::Member { cluster_start_ms: sender.cluster_start_ms },
-            (None, None) => return None,
-        };
-        Some(Rivalry::between(self.standing().as_ref(), rival))
-    }
-
-    /// `None`: it is not the only member of its database.
-    fn standing(&self) -> Option<Standing> {
-        let nodes = self.replication.read(Consensus::view).members;
-        let (own, others) = nodes.split_first()?;
-        (own.role.is_member() && !others.iter().any(|other| other.role.is_member())).then(|| Standing {
-            start_ms: self.start_ms,
-            is_founded: self.id.get().is_some(),
-            gives_way: self.is_second_founder(),
-            committed_index: own.committed_index,
-            name: self.own.name.clone(),
-        })
+        Greeting::new(purpose, self.id.get().map(introduction)).with_lineage(self.lineage())
     }
 
     /// Where a call goes now. While there is no leader it waits, for as long as an election may take.
     pub(crate) async fn route(&self) -> Result<Route<'_>, NoRoute> {
         if *self.is_stopping.borrow() {
             return Err(NoRoute::Stopping);
-        }
-        // What it decided would be missing from the cluster, and lost when its directory is emptied.
-        if self.is_second_founder() {
-            return Err(NoRoute::SecondFounder);
         }
         loop {
             let admission = self.admission.read().await;
@@ -425,10 +396,6 @@ impl Cluster {
         self.is_stopping.send_replace(true);
     }
 
-    pub(crate) fn is_second_founder(&self) -> bool {
-        self.is_second_founder.load(Ordering::Relaxed)
-    }
-
     pub(crate) fn is_drained(&self) -> bool {
         *self.is_drained.borrow()
     }
@@ -442,7 +409,7 @@ impl Cluster {
     pub(crate) fn is_ready(&self) -> bool {
         let Leadership { is_serving, other, .. } = self.replication.leadership();
         let is_level = || self.replication.read(Consensus::view).members[0].is_caught_up;
-        (is_serving || other.is_some() && is_level()) && !self.is_second_founder()
+        (is_serving || other.is_some() && is_level()) && self.superseded_by.get().is_none()
     }
 
     /// Waits until the log here has all that any node which is heard had committed when this was called.

@@ -2,8 +2,10 @@
 //! directory only ever joins, and under a member id that nobody had before.
 
 use super::{
+    epoch::{self, Lineage},
     link::{Connector, Greeting, Introduction, Purpose},
     profile::DataSettings,
+    roster::Roster,
 };
 use crate::{
     config::Config,
@@ -20,7 +22,7 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 const NAME_ATTEMPTS_MAX: u32 = 8;
 
 /// Makes this node the first of a new cluster, with whatever data it has. A server that runs on the
-/// directory notices it within a second.
+/// directory notices it within a second. Existing data starts a new epoch.
 pub(crate) fn found(config: &Config) -> Result<()> {
     config.check_cluster()?;
     ensure!(
@@ -33,46 +35,87 @@ pub(crate) fn found(config: &Config) -> Result<()> {
         "{} belongs to a cluster already",
         directory.display()
     );
-    match (ask_seeds(config)?, directory::has_served(directory)) {
-        (Ok(seed), false) => bail!(
-            "the seed {} belongs to a cluster already: a node that starts with an empty directory joins it",
-            seed.profile.name
-        ),
-        (Ok(seed), true) => bail!(
-            "the seed {} belongs to a cluster already, and this node has data of its own. If that cluster is lost and \
-             this data is to take its place, stop its nodes and empty their directories first, also of those that \
-             only ask to join",
-            seed.profile.name
-        ),
-        (Err(SeedAnswers { has_several_clusters: true, text, .. }), _) => {
-            bail!("the seeds belong to several clusters already{text}")
-        }
-        (Err(SeedAnswers { alone: Some(seed), .. }), false) => bail!(
-            "the seed {seed} serves alone and has data, and this node has none: found the cluster there, or it would \
-             begin empty"
-        ),
-        (Err(SeedAnswers { rival: Some(seed), .. }), true) => bail!(
-            "the seed {seed} serves alone, too, and may have decisions that this node lacks. Keep the one whose data \
-             counts, as a rule the one that takes calls: stop the other, and empty its directory"
-        ),
-        (Err(_), _) => {}
+    let (seeds, own) = (ask_seeds(config)?, stored_lineage(config)?);
+    for seed in &seeds.members {
+        let name = &seed.profile.name;
+        let Some(own) = &own else {
+            bail!(
+                "the seed {name} belongs to a cluster already: a node that starts with an empty directory joins it"
+            )
+        };
+        ensure!(
+            seed.is_leaderless && seed.cluster_start_ms == own.database_ms,
+            "the seed {name} belongs to a cluster already, which may still be serving. To join it, start this node \
+             with an empty data directory. To replace it with this node's data, stop its nodes first"
+        );
+    }
+    let is_standalone = |seed: &&Lineage| seed.epoch.is_none() && seed.name != config.cluster.name;
+    if let Some(Lineage { name, .. }) = seeds.lineages.iter().find(is_standalone) {
+        bail!("the seed {name} serves alone and has data: found the cluster there, or stop that node first");
+    }
+    let mut epoch = 0;
+    if own.is_some() {
+        let known = seeds
+            .lineages
+            .iter()
+            .filter_map(|seed| seed.epoch)
+            .fold(directory::origin(directory)?.1, u64::max);
+        // The clock orders this epoch after those that neither the backup nor a reachable seed knows of.
+        epoch = known.saturating_add(1).max(clock::wall_us().try_into().unwrap_or(0));
     }
     // TOML's numbers have a sign.
     let (cluster, name) = (clock::entropy() >> 1 | 1, config.cluster.name.clone());
-    MemberIdentity { cluster, member: FOUNDER, name, cluster_start_ms: None }.write(directory)
+    MemberIdentity { cluster, member: FOUNDER, name, cluster_start_ms: None, epoch }.write(directory)
 }
 
-/// Returns when the node can start: at once, unless it is to be one of a cluster and its directory is empty.
-/// False: it was told to stop before that.
+/// Returns the lineage of the data directory, or `None` if it has no data.
+fn stored_lineage(config: &Config) -> Result<Option<Lineage>> {
+    if !directory::has_served(&config.data_dir) {
+        return Ok(None);
+    }
+    let (database_ms, _) = directory::origin(&config.data_dir)?;
+    let epoch = MemberIdentity::read(&config.data_dir)?.map(|identity| identity.epoch);
+    Ok(Some(Lineage { name: config.cluster.name.clone(), database_ms, epoch }))
+}
+
+/// Consults the seeds before a node without other members starts, because it would serve immediately.
+fn check_seeds_if_alone(config: &Config) -> Result<()> {
+    if config.cluster.is_on()
+        && Roster::read(&config.data_dir)?.all().count() <= 1
+        && let Some(own) = stored_lineage(config)?
+    {
+        for seed in ask_seeds(config)?.lineages {
+            if let Some(later) = own.superseded_by(&seed) {
+                return Err(epoch::fence(&config.data_dir, later));
+            }
+            own.ensure_may_serve_beside(&seed)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns when the node can start: at once, unless it is to be one of a cluster and its directory is empty
+/// or restored. False: it was told to stop before that.
 pub(crate) fn wait_for_cluster(config: &Config, registry: &Registry, stop: &Stop) -> Result<bool> {
     config.check_cluster()?;
     let (directory, mut told, mut name_attempts) = (&config.data_dir, None, 0);
+    if directory::awaits_init(config) {
+        tracing::warn!("{}", directory::AWAITS_INIT);
+    }
+    while directory::awaits_init(config) {
+        if stop.wait_until(clock::now() + ASK_EVERY) {
+            return Ok(false);
+        }
+    }
+    check_seeds_if_alone(config)?;
     while config.cluster.is_on()
         && !directory::has_served(directory)
         && MemberIdentity::read(directory)?.is_none()
     {
-        match ask_seeds(config)? {
-            Ok(seed) if seed.names_in_use.contains(&config.cluster.name) => {
+        let SeedAnswers { text: answers, members, .. } = ask_seeds(config)?;
+        let has_several_clusters = members.iter().any(|seed| seed.cluster != members[0].cluster);
+        match members.first().filter(|_| !has_several_clusters) {
+            Some(seed) if seed.names_in_use.contains(&config.cluster.name) => {
                 name_attempts += 1;
                 ensure!(
                     name_attempts < NAME_ATTEMPTS_MAX,
@@ -80,9 +123,9 @@ pub(crate) fn wait_for_cluster(config: &Config, registry: &Registry, stop: &Stop
                     config.cluster.name
                 );
             }
-            Ok(seed) => return join(config, registry, &seed).map(|()| true),
-            Err(answers) if told.as_ref() == Some(&answers.text) => {}
-            Err(SeedAnswers { text: answers, has_several_clusters, .. }) => {
+            Some(seed) => return join(config, registry, seed).map(|()| true),
+            None if told.as_ref() == Some(&answers) => {}
+            None => {
                 let advice = match has_several_clusters {
                     true => "the seeds belong to several: stop the nodes of all but one",
                     false => "`tollgate cluster init` on one node founds it",
@@ -110,49 +153,36 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
     let member = FOUNDER + 1 + clock::entropy() % (i32::MAX as u64 - FOUNDER);
     tracing::info!(member, "joining the cluster of {}", seed.profile.name);
     let (name, cluster_start_ms) = (config.cluster.name.clone(), Some(seed.cluster_start_ms));
-    MemberIdentity { cluster: seed.cluster, member, name, cluster_start_ms }.write(&config.data_dir)
+    MemberIdentity { cluster: seed.cluster, member, name, cluster_start_ms, epoch: seed.epoch }
+        .write(&config.data_dir)
 }
 
-/// What seeds have answered, which belong to no cluster or to several.
+/// The answers of the seeds. A node that waits for a cluster does not answer.
 #[derive(Default)]
 struct SeedAnswers {
     /// For people; each begins with a semicolon.
     text: String,
-    /// One that serves by itself. A node that waits for a cluster answers nobody.
-    alone: Option<String>,
-    /// The same, if it is known to be another node than this one.
-    rival: Option<String>,
-    /// Nobody but an operator knows which of them counts.
-    has_several_clusters: bool,
+    /// The seeds that belong to a cluster.
+    members: Vec<Introduction>,
+    lineages: Vec<Lineage>,
 }
 
-/// The first seed that belongs to the cluster if there is just one, or what each of them answered.
-fn ask_seeds(config: &Config) -> Result<Result<Introduction, SeedAnswers>> {
+fn ask_seeds(config: &Config) -> Result<SeedAnswers> {
     let connector = Connector::new(&config.cluster.tls)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (mut answers, mut first) = (SeedAnswers::default(), None::<Introduction>);
-    let (mut founded, mut unfounded) = (Vec::new(), Vec::new());
+    let mut answers = SeedAnswers::default();
     for seed in &config.cluster.seeds {
         match runtime.block_on(connector.connect(seed, &Greeting::new(Purpose::Nothing, None))) {
-            Ok((_, Greeting { sender: Some(introduction), standing, .. })) => {
-                founded.extend(standing);
-                let cluster = introduction.cluster;
-                answers.text += &format!("; {seed} belongs to the cluster {cluster:016x}");
-                answers.has_several_clusters |= first.get_or_insert(introduction).cluster != cluster;
-            }
-            Ok((_, Greeting { standing, .. })) => {
-                if standing.as_ref().is_some_and(|other| other.name != config.cluster.name) {
-                    answers.rival = Some(seed.clone());
-                }
-                answers.text += &format!("; {seed} belongs to none");
-                answers.alone = Some(seed.clone());
-                unfounded.extend(standing);
+            Ok((_, Greeting { sender, lineage, .. })) => {
+                answers.text += &match &sender {
+                    Some(sender) => format!("; {seed} belongs to the cluster {:016x}", sender.cluster),
+                    None => format!("; {seed} belongs to none"),
+                };
+                answers.members.extend(sender);
+                answers.lineages.extend(lineage);
             }
             Err(error) => answers.text += &format!("; {seed}: {error}"),
         }
     }
-    // A founder that gives way would take calls again once it had a second member.
-    answers.has_several_clusters |=
-        founded.iter().any(|founder| unfounded.iter().any(|other| other.goes_before(founder)));
-    Ok(first.filter(|_| !answers.has_several_clusters).ok_or(answers))
+    Ok(answers)
 }

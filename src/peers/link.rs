@@ -1,11 +1,11 @@
 //! A connection between two nodes: TLS if it is configured, messages with their length before them, and the
 //! greeting by which each end says who it is (docs/FORMAT.md, "Between nodes").
 
-use super::{profile::Profile, rivalry::Standing};
+use super::{epoch::Lineage, handshake::Handshake, profile::Profile};
 use crate::{
     config::PeerTlsConfig,
     limits,
-    tls::{self, ClientCertificates, Renewable, Stream},
+    tls::{self, Checksummed, ClientCertificates, Renewable, Stream},
 };
 use anyhow::{Context, Result};
 use bytes::{Buf, Bytes, BytesMut};
@@ -39,20 +39,24 @@ pub(super) struct Greeting {
     pub(super) purpose: Purpose,
     /// `None`: the node belongs to no cluster.
     pub(super) sender: Option<Introduction>,
-    /// `None`: it does not serve alone, or is of an earlier version.
-    #[serde(default)]
-    pub(super) standing: Option<Standing>,
+    /// `None` if the sender is not a running server, or is of an earlier version.
+    pub(super) lineage: Option<Lineage>,
 }
 
 /// A node of a cluster, and the others that it knows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Introduction {
     pub(super) cluster: u64,
+    #[serde(default)]
+    pub(super) epoch: u64,
     pub(super) cluster_start_ms: i64,
     pub(super) profile: Profile,
     pub(super) others: Vec<Profile>,
     /// Of the members that are alive.
     pub(super) names_in_use: Vec<String>,
+    /// True if the node knows of no leader. Earlier versions omit it.
+    #[serde(default)]
+    pub(super) is_leaderless: bool,
 }
 
 /// What follows the greetings.
@@ -68,11 +72,11 @@ pub(super) enum Purpose {
 
 impl Greeting {
     pub(super) fn new(purpose: Purpose, sender: Option<Introduction>) -> Greeting {
-        Greeting { protocol: PROTOCOL, purpose, sender, standing: None }
+        Greeting { protocol: PROTOCOL, purpose, sender, lineage: None }
     }
 
-    pub(super) fn with_standing(self, standing: Option<Standing>) -> Greeting {
-        Greeting { standing, ..self }
+    pub(super) fn with_lineage(self, lineage: Lineage) -> Greeting {
+        Greeting { lineage: Some(lineage), ..self }
     }
 }
 
@@ -116,14 +120,14 @@ impl Connector {
 
     /// Shakes hands with the node at `host:port`, to which the socket leads.
     pub(super) async fn as_client(&self, socket: TcpStream, address: &str) -> io::Result<Link> {
-        let Some(tls) = &self.0 else { return Ok(Link::new(Stream::Plain(socket))) };
+        let Some(tls) = &self.0 else { return Ok(Link::without_tls(socket)) };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
         Ok(Link::new(Stream::tls(tls.get().1.connect(name, socket).await?)))
     }
 
     pub(super) async fn as_server(&self, socket: TcpStream) -> io::Result<Link> {
-        let Some(tls) = &self.0 else { return Ok(Link::new(Stream::Plain(socket))) };
+        let Some(tls) = &self.0 else { return Ok(Link::without_tls(socket)) };
         Ok(Link::new(Stream::tls(tls.get().0.accept(socket).await?)))
     }
 }
@@ -140,6 +144,8 @@ fn tuned(stream: TcpStream) -> io::Result<TcpStream> {
 pub(crate) struct Link {
     stream: Stream,
     buffer: BytesMut,
+    /// Set until checksums are agreed on. TLS needs none.
+    handshake: Option<Handshake>,
 }
 
 /// Appends the message that `write` makes, with its length.
@@ -157,7 +163,20 @@ pub(super) fn invalid(reason: impl ToString) -> io::Error {
 
 impl Link {
     pub(crate) fn new(stream: Stream) -> Link {
-        Link { stream, buffer: BytesMut::new() }
+        Link { stream, buffer: BytesMut::new(), handshake: None }
+    }
+
+    fn without_tls(socket: TcpStream) -> Link {
+        let stream = Stream::Checksummed(Box::new(Checksummed::new(socket)));
+        Link { handshake: Some(Handshake::default()), ..Link::new(stream) }
+    }
+
+    fn enable_checksums_if_agreed(&mut self) {
+        if self.handshake.take_if(|handshake| handshake.is_agreed()).is_some()
+            && let Stream::Checksummed(stream) = &mut self.stream
+        {
+            stream.enable(&self.buffer.split());
+        }
     }
 
     /// For another protocol, which the other end must not have begun to speak.
@@ -180,9 +199,12 @@ impl Link {
     }
 
     pub(crate) async fn send_json(&mut self, value: &impl Serialize) -> io::Result<()> {
-        let (json, mut message) = (serde_json::to_vec(value)?, Vec::new());
+        let (mut json, mut message) = (serde_json::to_vec(value)?, Vec::new());
+        self.handshake.iter_mut().for_each(|handshake| handshake.add_checksum(&mut json));
         put_message(&mut message, |out| out.extend(json));
-        self.send(&message).await
+        self.send(&message).await?;
+        self.enable_checksums_if_agreed();
+        Ok(())
     }
 
     pub(crate) async fn receive_json<T: DeserializeOwned>(&mut self) -> io::Result<T> {
@@ -190,7 +212,10 @@ impl Link {
     }
 
     pub(super) async fn receive_long_json<T: DeserializeOwned>(&mut self, bytes_max: usize) -> io::Result<T> {
-        serde_json::from_slice(&self.receive(bytes_max).await?).map_err(invalid)
+        let message = self.receive(bytes_max).await?;
+        self.handshake.iter_mut().try_for_each(|handshake| handshake.verify(&message))?;
+        self.enable_checksums_if_agreed();
+        serde_json::from_slice(&message).map_err(invalid)
     }
 
     /// Waits for the next message. Nothing is lost if the wait is given up.

@@ -2,7 +2,7 @@
 //! client's call has to go. What is decided about leaders and members is `tollgate_cluster::consensus`.
 //!
 //! In reading order: `profile`, what a node says of itself; `link`, a connection and its greeting; `joining`,
-//! how a data directory comes to belong to a cluster; `rivalry`, which of two with different data goes on;
+//! how a data directory comes to belong to a cluster; `epoch`, how a restored cluster fences the old one;
 //! `roster`, the nodes that are known; `cluster`, the handle of front ends, with the `report` for operators;
 //! `transport`, the thread that carries frames, and `outlet`, where they leave; `transfer`, snapshots on
 //! their way; `relay`, clients that are passed on to the leader; `comparer`, digests of the rows.
@@ -13,14 +13,15 @@
 mod admission;
 pub(crate) mod cluster;
 pub(crate) mod comparer;
+mod epoch;
 pub(crate) mod forwarding;
+mod handshake;
 pub(crate) mod joining;
 pub(crate) mod link;
 pub(crate) mod outlet;
 pub(crate) mod profile;
 pub(crate) mod relay;
 pub mod report;
-mod rivalry;
 mod roster;
 pub(crate) mod ticket;
 mod transfer;

@@ -9,7 +9,6 @@ use super::{
     link::{Greeting, Link, Purpose},
     outlet::{Outlet, Outlets},
     relay::{self, Arrival},
-    rivalry::Rivalry,
     roster::Roster,
     transfer::{Download, Transfers},
 };
@@ -18,7 +17,6 @@ use crate::{
     limits,
     node::{
         directory::{self, MemberIdentity},
-        log_end,
         snapshot_files::SnapshotDirectory,
         snapshot_thread,
         thread::{guarded, join, spawn},
@@ -32,7 +30,7 @@ use parking_lot::{Mutex, RwLock};
 use std::{
     collections::BTreeMap,
     io::{self, ErrorKind},
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     thread::JoinHandle,
     time::{Duration, Instant},
 };
@@ -41,7 +39,7 @@ use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
     sync::{Semaphore, mpsc, oneshot},
     task::JoinSet,
-    time::{sleep, sleep_until, timeout, timeout_at},
+    time::{sleep, sleep_until, timeout_at},
 };
 use tollgate_cluster::consensus::{Consensus, Frame, MemberView, Role, SnapshotOffer};
 use tollgate_engine::expiry::Retention;
@@ -131,7 +129,7 @@ impl PeersThread {
                 tokio::spawn(transport.clone().greet_seeds());
                 tokio::spawn(transport.clone().tick());
                 tokio::spawn(transport.clone().take_offers(offers));
-                transport.note_log_end(stopped).await;
+                let _ = stopped.await;
             });
             runtime.shutdown_background();
             Ok(())
@@ -186,6 +184,7 @@ impl Transport {
 
     /// The member that greets so, if it is another node of this cluster.
     fn recognise(self: &Arc<Self>, greeting: Greeting) -> Option<u64> {
+        self.cluster.check_epoch(&greeting, &self.config.data_dir);
         let sender = greeting.sender.filter(|sender| Some(&sender.cluster) == self.cluster.id.get())?;
         let member =
             Some(sender.profile.member).filter(|&member| member != self.cluster.own.member && member != 0)?;
@@ -276,6 +275,8 @@ impl Transport {
             while frames[0].is_bulk() && self.has_enough_entries() {
                 sleep(Duration::from_millis(1)).await;
             }
+            // A superseded member must not help to commit anything while it notifies the others.
+            anyhow::ensure!(self.cluster.superseded_by.get().is_none(), "this node is superseded");
             let receive = |consensus: &mut Consensus| {
                 frames.drain(..).try_for_each(|frame| consensus.receive(member, frame))
             };
@@ -320,32 +321,29 @@ impl Transport {
 
     /// The seeds say where the others are now. They are asked each second while a node is missing.
     async fn greet_seeds(self: Arc<Self>) {
-        let mut rivalries = BTreeMap::new();
         for second in 0_u64.. {
             let nodes = self.cluster.replication.read(Consensus::view).members;
             if second.is_multiple_of(30) || nodes.len() == 1 || nodes.iter().any(|node| !node.is_alive) {
-                self.greet_each_seed(&mut rivalries).await;
+                self.greet_each_seed().await;
             }
             sleep(Duration::from_secs(1)).await;
         }
     }
 
-    /// `rivalries`: by seed, as the last round has left them.
-    async fn greet_each_seed(self: &Arc<Self>, rivalries: &mut BTreeMap<String, Rivalry>) {
+    async fn greet_each_seed(self: &Arc<Self>) {
+        let mut warning = None;
         for seed in &self.config.cluster.seeds {
             let answer = self.cluster.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
-            // Else this node would take the calls whenever the other copy is restarted.
-            let mut rivalry = rivalries.remove(seed).filter(|last| *last == Rivalry::BehindCopy);
-            if let Ok((_, greeting)) = answer {
-                rivalry = self.cluster.rivalry_with(&greeting);
-                self.recognise(greeting);
+            let Ok((_, greeting)) = answer else { continue };
+            if self.cluster.check_seed(&greeting) {
+                warning = Some(format!(
+                    "the seed {seed} has separate data and is not in this cluster: start it with an empty data \
+                     directory, or correct cluster.seeds"
+                ));
             }
-            rivalries.extend(rivalry.map(|rivalry| (seed.clone(), rivalry)));
+            self.recognise(greeting);
         }
-        let gravest = rivalries.iter().max_by_key(|(_, rivalry)| **rivalry);
-        let gives_way = gravest.is_some_and(|(_, rivalry)| *rivalry != Rivalry::Ahead);
-        self.cluster.is_second_founder.store(gives_way, Ordering::Relaxed);
-        self.cluster.warn("seeds", gravest.map(|(seed, rivalry)| rivalry.warning(seed)).as_deref());
+        self.cluster.warn("seeds", warning.as_deref());
     }
 
     async fn keep_up(self: Arc<Self>) {
@@ -373,22 +371,6 @@ impl Transport {
         }
     }
 
-    /// Ends, after a last note, when it is told to or the node is dropped.
-    async fn note_log_end(&self, mut stopped: oneshot::Receiver<()>) {
-        let (mut noted, mut is_last) = (0, false);
-        while !is_last {
-            is_last = timeout(UPKEEP_EVERY, &mut stopped).await.is_ok();
-            let view = self.cluster.replication.read(Consensus::view);
-            let index = view.durable_index.min(view.members[0].committed_index);
-            if index > noted && self.cluster.id.get().is_some() {
-                let data_dir = self.config.data_dir.clone();
-                // It only tells less if it fails, and a disk that fails is noticed by the log.
-                drop(tokio::task::spawn_blocking(move || log_end::note(&data_dir, index)).await);
-                noted = index;
-            }
-        }
-    }
-
     async fn renew_birth(self: Arc<Self>) {
         loop {
             sleep(BIRTH_EVERY).await;
@@ -406,6 +388,7 @@ impl Transport {
     fn visit_directory(&self, roster: Option<Roster>) -> Result<()> {
         let data_dir = &self.config.data_dir;
         if let Some(identity) = MemberIdentity::read(data_dir)?
+            && self.cluster.epoch.set(identity.epoch).is_ok()
             && self.cluster.id.set(identity.cluster).is_ok()
         {
             tracing::info!("the cluster is founded: other nodes can join");

@@ -373,7 +373,7 @@ impl Threads {
             let data_config = shared.data_config.clone();
             let cluster = Cluster::new(
                 own,
-                directory.member.as_ref().map(|identity| identity.cluster),
+                directory.member.as_ref(),
                 start_ms,
                 &config,
                 data_config,

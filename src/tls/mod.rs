@@ -5,6 +5,7 @@
 //! `error` has what can be wrong; `pem`, how files are read; `renewal`, how they are read again; `subject`,
 //! whose a certificate is; `stream`, a connection with or without TLS.
 
+mod checksummed;
 mod error;
 mod pem;
 mod renewal;
@@ -14,6 +15,7 @@ mod subject;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use checksummed::Checksummed;
 pub(crate) use error::{TlsError, TlsFault};
 pub(crate) use renewal::Renewable;
 pub(crate) use stream::{ReadHalf, Stream, WriteHalf};

@@ -1,6 +1,7 @@
 //! A connection, encrypted or not. Whoever writes to one flushes, for TLS holds bytes back.
 
 use super::subject;
+use crate::tls::Checksummed;
 use std::{
     io::{self, IoSlice},
     pin::Pin,
@@ -15,6 +16,8 @@ use tokio_rustls::TlsStream;
 pub(crate) enum Stream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
+    /// A connection between nodes without TLS.
+    Checksummed(Box<Checksummed<TcpStream>>),
 }
 
 pub(crate) type ReadHalf = Box<dyn AsyncRead + Send + Unpin>;
@@ -29,6 +32,7 @@ impl Stream {
         match self {
             Stream::Plain(socket) => socket,
             Stream::Tls(stream) => stream.get_ref().0,
+            Stream::Checksummed(stream) => &stream.socket,
         }
     }
 
@@ -38,14 +42,14 @@ impl Stream {
         subject::common_name(stream.get_ref().1.peer_certificates()?.first()?)
     }
 
-    /// For two tasks. Without TLS they share no lock.
+    /// For two tasks. The halves of a plain socket share no lock.
     pub(crate) fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Stream::Plain(socket) => {
                 let (read, write) = socket.into_split();
                 (Box::new(read), Box::new(write))
             }
-            Stream::Tls(stream) => {
+            stream => {
                 let (read, write) = tokio::io::split(stream);
                 (Box::new(read), Box::new(write))
             }
@@ -56,6 +60,7 @@ impl Stream {
         match self.get_mut() {
             Stream::Plain(socket) => Pin::new(socket),
             Stream::Tls(stream) => Pin::new(stream),
+            Stream::Checksummed(stream) => Pin::new(stream),
         }
     }
 }
@@ -69,6 +74,7 @@ impl AsyncRead for Stream {
         match self.get_mut() {
             Stream::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
             Stream::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Stream::Checksummed(stream) => Pin::new(stream).poll_read(cx, buffer),
         }
     }
 }

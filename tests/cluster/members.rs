@@ -13,6 +13,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
+use tollgate_schema::value::Value;
 
 fn wait_for_words(node: &Server, words: &str) {
     wait::until(|| node.log().contains(words).then_some(())).unwrap_or_else(|| panic!("no {words:?}"));
@@ -133,13 +134,6 @@ fn whoever_has_lost_a_majority_is_not_told_to_give_up_the_last_copy() {
     });
     let status = status.expect("the empty node hears the one with the data");
     assert!(status.contains("waits for a leader") && !status.contains("removed"), "{status}");
-
-    assert!(cluster.nodes[survivor].stop().success());
-    // So is a directory that was restored from a backup.
-    fs::remove_file(cluster.nodes[survivor].data_directory().join("cluster.toml")).unwrap();
-    assert!(
-        refusal(&cluster.nodes[survivor], &["cluster", "init"]).contains("empty their directories first")
-    );
 }
 
 #[test]
@@ -203,80 +197,90 @@ fn last_decision(node: &Server) -> Option<(PathBuf, usize)> {
 }
 
 #[test]
-fn of_two_founders_only_the_older_is_well_and_nobody_joins_either() {
-    let mut cluster = Cluster::prepare(3, &Settings::default());
-    let (founders, [third]) = cluster.nodes.split_at_mut(2) else { panic!("there are three") };
-    founders.iter().for_each(|node| drop(programs::run(&mut node.command(&["cluster", "init"]))));
-    founders[0].restart();
-    founders[1].start_unwatched();
-    wait_for_words(&founders[1], "belongs to another cluster, which is older");
-    wait_for_words(&founders[0], "belongs to another cluster, with other data");
-    for (node, health) in founders.iter().zip([200, 503]) {
-        let status = |path| node.request(&node.credentials, "GET", path, "").ok().map(|reply| reply.status);
-        wait::until(|| status("/api/v1/cluster").filter(|status| *status == 200)).expect("it has started");
-        refusal(node, &["cluster", "status", "--http", &node.http.to_string()]);
-        assert_eq!(status("/api/v1/health"), Some(health));
-        assert_eq!(status("/api/v1/packs"), Some(health));
-    }
-    third.start_unwatched();
-    wait_for_words(third, "the seeds belong to several");
-    founders[1].kill();
-    third.wait_until_well();
-}
-
-#[test]
-fn a_node_that_has_served_alone_takes_no_calls_beside_an_older_cluster() {
+fn a_node_with_separate_data_does_not_serve_beside_its_seed() {
     let mut cluster = Cluster::prepare(2, &Settings::default());
+    cluster.nodes.iter().for_each(init);
     let [founder, stray] = &mut cluster.nodes[..] else { panic!("there are two") };
-    programs::run(&mut founder.command(&["cluster", "init"]));
     founder.restart();
-    assert!(founder.stop().success());
-    programs::run(&mut stray.command(&["cluster", "init"]));
-    stray.restart();
-    assert!(stray.stop().success());
-    // What is left is a directory as any node alone has it.
+    assert!(refusal(stray, &["serve"]).contains("the seed 0 is already serving"));
     fs::remove_file(stray.data_directory().join("cluster.toml")).unwrap();
-    founder.restart();
-    stray.start_unwatched();
-    wait_for_words(stray, "belongs to another cluster, which is older");
-    wait_until_calls_are_refused(stray);
-}
-
-#[test]
-fn a_node_with_a_copy_of_the_data_takes_no_calls() {
-    let mut cluster = Cluster::prepare(2, &Settings::default());
-    let [founder, copy] = &mut cluster.nodes[..] else { panic!("there are two") };
-    programs::run(&mut founder.command(&["cluster", "init"]));
-    founder.restart();
-    ask(founder, &["backup", "copy"]);
-    programs::run(founder.command(&["restore", "copy", "--data-dir"]).arg(copy.data_directory()));
-    copy.start_unwatched();
-    wait_until_calls_are_refused(copy);
+    assert!(refusal(stray, &["serve"]).contains("the seed 0 is already serving"));
     assert_eq!(http::get(founder.http, "/api/v1/packs").unwrap().status, 200);
 }
 
+fn init(node: &Server) {
+    programs::run(&mut node.command(&["cluster", "init"]));
+}
+
+/// Replaces a node's data with a backup of that data.
+fn restore(node: &mut Server) {
+    ask(node, &["backup", "copy", "--without-leader"]);
+    node.kill();
+    fs::remove_dir_all(node.data_directory()).unwrap();
+    programs::run(node.command(&["restore", "copy", "--data-dir"]).arg(node.data_directory()));
+}
+
 #[test]
-fn of_two_nodes_that_were_restored_from_one_backup_only_one_takes_calls() {
-    for are_founded in [false, true] {
-        let mut cluster = Cluster::prepare(3, &Settings::default());
-        let (source, copies) = cluster.nodes.split_first_mut().expect("there are three");
-        programs::run(&mut source.command(&["cluster", "init"]));
-        source.restart();
-        ask(source, &["backup", "copy"]);
-        source.kill();
-        for copy in copies.iter() {
-            programs::run(source.command(&["restore", "copy", "--data-dir"]).arg(copy.data_directory()));
-            are_founded.then(|| programs::run(&mut copy.command(&["cluster", "init"])));
-        }
-        // The one that starts first has the longer log then, although its name comes last.
-        copies[1].restart();
-        super::load(&copies[1]);
-        copies[0].start_unwatched();
-        wait_until_calls_are_refused(&copies[0]);
-        wait_for_words(&copies[1], "with other data");
-        assert_eq!(http::get(copies[1].http, "/api/v1/packs").unwrap().status, 200);
-        assert!(are_founded || refusal(&copies[0], &["cluster", "init"]).contains("serves alone, too"));
-        wait_for_words(&copies[0], "serves from a copy of the same data");
+fn a_restored_member_waits_for_init_and_its_epoch_stops_old_members_permanently() {
+    const SUPERSEDED: &str = "was superseded by cluster epoch";
+    let mut cluster = Cluster::start(&Settings::default());
+    sql(&cluster.nodes[0], "CREATE TABLE t (id INTEGER)");
+    transfer(&cluster.nodes[0], "0");
+    let [running, returning, restored] = &mut cluster.nodes[..] else { panic!("there are three") };
+    restore(restored);
+    restored.start_unwatched();
+    wait_for_words(restored, "until you run `tollgate cluster init`");
+    assert!(refusal(restored, &["cluster", "init"]).contains("may still be serving"));
+    assert!(http::get(restored.http, "/api/v1/packs").is_err());
+
+    returning.kill();
+    wait::until(|| report(running).leader().is_none().then_some(())).expect("the quorum is lost");
+    init(restored);
+    restored.wait_until_well();
+    wait_for_words(running, SUPERSEDED);
+    assert!(refusal(returning, &["serve"]).contains(SUPERSEDED));
+    restored.kill();
+    assert!(!running.end().success());
+    for old in [running, returning] {
+        assert!(refusal(old, &["serve"]).contains(SUPERSEDED), "it stays stopped without the new cluster");
+        fs::remove_dir_all(old.data_directory()).unwrap();
+    }
+    cluster.nodes.iter_mut().for_each(Server::start_unwatched);
+    cluster.leader();
+    sql(&cluster.nodes[0], "INSERT INTO t VALUES (1)");
+}
+
+/// Returns a stopped single node with a flipped bit in its last decision, taken before that many snapshots.
+fn node_with_corrupt_record(snapshots: i64) -> Server {
+    let mut node =
+        Server::with(&Settings { made: "[log]\nsegment_bytes = \"1MiB\"\n".into(), ..Settings::default() });
+    sql(&node, "CREATE TABLE t (text VARCHAR(99))");
+    sql(&node, "INSERT INTO t VALUES ('the last decision')");
+    for _ in 0..snapshots {
+        assert_eq!(
+            http::post(node.http, "/api/v1/admin/snapshot", "application/json", "{}").unwrap().status,
+            200
+        );
+        sql(&node, "INSERT INTO t VALUES ('later')");
+    }
+    assert!(node.stop().success());
+    let (path, at) = last_decision(&node).expect("its log has it");
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[at] ^= 1;
+    fs::write(path, bytes).unwrap();
+    node
+}
+
+#[test]
+fn a_single_node_survives_a_corrupt_record_only_if_a_snapshot_covers_it() {
+    assert!(refusal(&node_with_corrupt_record(0), &["serve"]).contains("is damaged"));
+    for snapshots in [1, 3] {
+        let mut node = node_with_corrupt_record(snapshots);
+        node.restart();
+        wait_for_words(&node, "discarding corrupt log records");
+        restore(&mut node);
+        node.restart();
+        assert_eq!(sql(&node, "SELECT COUNT(*) FROM t"), Some(Value::BigInt(snapshots + 1)));
     }
 }
 
@@ -290,13 +294,6 @@ fn no_node_is_removed_when_another_has_just_fallen_silent() {
         http::post(cluster.nodes[leader].http, "/api/v1/cluster/remove", "application/json", &removal);
     let refusal = reply.unwrap().body;
     assert!(refusal.contains("no majority"), "{refusal}");
-}
-
-fn wait_until_calls_are_refused(node: &Server) {
-    let call = || node.request(&node.credentials, "GET", "/api/v1/packs", "").ok();
-    let refusal =
-        wait::until(|| call().filter(|reply| reply.body.contains("has other data than the cluster")));
-    assert_eq!(refusal.expect("it is refused").status, 503);
 }
 
 /// A certificate for the loopback address and its authority, in a directory; the configuration for them.

@@ -14,7 +14,6 @@ use crate::{
     limits,
     memory_pool::Reservation,
     offload,
-    peers::cluster::NoRoute,
     ports::{disconnect::Disconnect, port::Place},
     security::Caller,
     wire::kafka::protocol::{
@@ -55,10 +54,6 @@ pub(super) async fn begin(
         let (caller, security) = (&session.caller, &session.front.shared.security);
         security.refuse(caller.name().unwrap_or_default(), caller.origin, "a request without a login");
         return Err(broken(format!("{} before the login", head.api.name())));
-    }
-    // The connection may be older than that finding.
-    if session.front.shared.cluster.as_ref().is_some_and(|cluster| cluster.is_second_founder()) {
-        return Err(io::Error::other(NoRoute::SecondFounder));
     }
     if head.api == ApiKey::Produce && !head.api.served().contains(head.version) {
         // Advertised for clients that look for it; none of them sends it.
