@@ -37,10 +37,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::sync::{OnceCell, RwLockReadGuard};
-use tollgate_engine::{
-    failure::{Failure, FailureKind},
-    forwarding::Channel,
-};
+use tollgate_engine::forwarding::Channel;
 use tollgate_procedures::Registry;
 
 /// A connection is not used again after it was idle for so long: the leader may be about to close it.
@@ -103,10 +100,6 @@ fn abandoned() -> ApiError {
     let message = "the client has hung up before the leader responded, so the outcome is unknown; keep the \
                    connection open until the response arrives";
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, "outcome_unknown", message)
-}
-
-fn runs_sql(path: &str) -> bool {
-    matches!(path, "/api/v1/sql" | "/api/1.0/" | "/api/2.0/" | "/mcp")
 }
 
 fn unroutable(no_route: NoRoute) -> ApiError {
