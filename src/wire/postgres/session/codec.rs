@@ -7,7 +7,7 @@ use tollgate_schema::{
     types::Type,
     value::Decimal,
 };
-use tollgate_sql::{Column, Datum, Interval, SqlType, Verb};
+use tollgate_sql::{Column, Datum, Interval, SqlType};
 
 const FIELD: &str = "forwarded value";
 const ARRAY_DEPTH_MAX: usize = 8;
@@ -60,16 +60,6 @@ enum TypeDef {
     Varchar { max: u32, in_bytes: bool },
     Varbinary { max: u32 },
     Timestamp,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Verb")]
-pub(super) enum VerbDef {
-    Insert,
-    Upsert,
-    Update,
-    Delete,
-    Truncate,
 }
 
 #[derive(Serialize, Deserialize)]

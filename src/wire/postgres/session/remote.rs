@@ -12,7 +12,7 @@ use super::{
         settings::Settings,
     },
     Session,
-    codec::{self, VerbDef, WireColumns, WireType},
+    codec::{self, WireColumns, WireType},
     engine::{Arguments, Mode, Output},
 };
 use crate::{
@@ -38,7 +38,7 @@ use tollgate_engine::{
     forwarding::Channel,
 };
 use tollgate_schema::codec::Cursor;
-use tollgate_sql::{Datum, ResultSet, Verb};
+use tollgate_sql::{Datum, ResultSet};
 
 /// The message type of a [`Statement`] or a [`Reply`].
 const JSON: u8 = b'J';
@@ -70,7 +70,7 @@ enum Reply {
 #[derive(Serialize, Deserialize)]
 enum AnswerHead {
     Rows(WireColumns, usize),
-    Change(#[serde(with = "VerbDef")] Verb, u64),
+    Change(u64),
     SchemaChange,
 }
 
@@ -172,7 +172,7 @@ impl Session {
         let mut answers = Vec::new();
         for head in heads {
             answers.push(match head {
-                AnswerHead::Change(verb, rows) => Ok(Answer::Change { verb, rows }),
+                AnswerHead::Change(rows) => Ok(Answer::Change { rows }),
                 AnswerHead::SchemaChange => Ok(Answer::SchemaChange),
                 AnswerHead::Rows(columns, count) => self.receive_rows(link, columns, count).await?,
             });
@@ -261,7 +261,7 @@ impl Session {
 async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>) -> io::Result<()> {
     let head = |answer: &Answer| match answer {
         Answer::Rows { rows, .. } => AnswerHead::Rows(rows.columns[..].into(), rows.rows.len()),
-        Answer::Change { verb, rows } => AnswerHead::Change(*verb, *rows),
+        Answer::Change { rows } => AnswerHead::Change(*rows),
         Answer::SchemaChange => AnswerHead::SchemaChange,
     };
     match (outcome, mode) {
