@@ -218,8 +218,8 @@ impl Port {
                     true => Stream::Plain(socket),
                     false => port.shake_hands(socket, peer, no_tls).await?,
                 };
-                let user = if is_simulator { Some(client::SIMULATORS) } else { stream.peer_name() };
-                let voucher = Voucher { address: peer, user: user.map(str::to_string) };
+                let user = if is_simulator { Some(client::SIMULATORS.into()) } else { stream.peer_name() };
+                let voucher = Voucher { address: peer, user };
                 serve(Client { stream, place, voucher, is_relayed: false, channel: None }).await
             });
         }

@@ -37,7 +37,7 @@ impl Stream {
     }
 
     /// The common name in the certificate that the other end has shown.
-    pub(crate) fn peer_name(&self) -> Option<&str> {
+    pub(crate) fn peer_name(&self) -> Option<String> {
         let Stream::Tls(stream) = self else { return None };
         subject::common_name(stream.get_ref().1.peer_certificates()?.first()?)
     }

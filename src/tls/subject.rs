@@ -1,44 +1,31 @@
-//! Whose a certificate is: the common name of its subject (RFC 5280, 4.1). Pure. It is asked only about
-//! certificates that rustls has verified, and takes any bytes all the same.
+//! The common name of a certificate's subject (RFC 5280, section 4.1).
 
-const VERSION_TAG: u8 = 0xa0;
-/// 2.5.4.3.
-const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+use x509_parser::{asn1_rs::Tag, parse_x509_certificate};
 
-/// The tags and contents of the DER elements that follow each other, as far as they are whole.
-fn elements(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    std::iter::from_fn(move || {
-        let (&[tag, first], rest) = bytes.split_first_chunk()?;
-        let (length, rest) = match first {
-            ..=0x7f => (usize::from(first), rest),
-            0x81..=0x83 => {
-                let (digits, rest) = rest.split_at_checked(usize::from(first & 3))?;
-                (digits.iter().fold(0, |length, &digit| length << 8 | usize::from(digit)), rest)
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        bytes = rest;
-        Some((tag, content))
-    })
-}
-
-/// `None`: it has none, or several, of which an authority may have checked only one.
-pub(super) fn common_name(certificate: &[u8]) -> Option<&str> {
-    let (_, signed) = elements(elements(certificate).next()?.1).next()?;
-    // Before it stand the serial number, the algorithm, the issuer and the validity.
-    let (_, subject) = elements(signed).skip_while(|(tag, _)| *tag == VERSION_TAG).nth(4)?;
-    let mut names = elements(subject).flat_map(|(_, set)| elements(set)).filter_map(|(_, attribute)| {
-        let mut parts = elements(attribute);
-        (parts.next()?.1 == COMMON_NAME).then_some(parts.next()?.1)
-    });
-    std::str::from_utf8(names.next().filter(|_| names.next().is_none())?).ok()
+/// Returns the common name, decoded according to its ASN.1 string type.
+///
+/// Returns `None` if it is missing or cannot be decoded unambiguously, or if there are several: the
+/// certificate authority may have verified only one of them.
+pub(super) fn common_name(certificate: &[u8]) -> Option<String> {
+    let (_, certificate) = parse_x509_certificate(certificate).ok()?;
+    let mut names = certificate.subject().iter_common_name();
+    let name = names.next().filter(|_| names.next().is_none())?.attr_value();
+    let utf8 = || String::from_utf8(name.data.to_vec()).ok();
+    match name.tag() {
+        Tag::Utf8String => utf8(),
+        Tag::PrintableString | Tag::Ia5String | Tag::TeletexString if name.data.is_ascii() => utf8(),
+        Tag::BmpString => {
+            let (units, []) = name.data.as_chunks::<2>() else { return None };
+            units.iter().map(|unit| char::from_u32(u16::from_be_bytes(*unit).into())).collect()
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
+    use rcgen::{CertificateParams, DnType, DnValue, Issuer, KeyPair};
 
     #[test]
     fn it_is_the_subject_s_name_and_no_bytes_make_it_panic() {
@@ -51,12 +38,23 @@ mod tests {
         let authority = Issuer::new(named("admin"), KeyPair::generate().unwrap());
         let certificate = named("gate-7").signed_by(&KeyPair::generate().unwrap(), &authority).unwrap();
         let whole = certificate.der().to_vec();
-        assert_eq!(common_name(&whole), Some("gate-7"));
+        assert_eq!(common_name(&whole).as_deref(), Some("gate-7"));
         for at in 0..whole.len() {
             assert_eq!(common_name(&whole[..at]), None);
             for byte in [0, 0x7f, 0x80, 0x83, 0xff] {
                 common_name(&[&whole[..at], &[byte], &whole[at + 1..]].concat());
             }
+        }
+    }
+
+    #[test]
+    fn the_name_is_decoded_according_to_its_string_type() {
+        // In UTF-16, the first name has the same bytes as "gate" in UTF-8.
+        for name in ["\u{6761}\u{7465}", "gate"] {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, DnValue::BmpString(name.try_into().unwrap()));
+            let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+            assert_eq!(common_name(certificate.der()).as_deref(), Some(name));
         }
     }
 }

@@ -44,7 +44,7 @@ pub(super) async fn open(mut client: Client, has_tls: bool) -> io::Result<(Clien
             (Ok(Opening::TlsRequest), Stream::Plain(mut socket)) if needs_tls => {
                 socket.write_all(b"S").await?;
                 client.stream = client.place.encrypt(socket).await?;
-                client.voucher.user = client.stream.peer_name().map(str::to_string);
+                client.voucher.user = client.stream.peer_name();
             }
             (Ok(Opening::TlsRequest | Opening::GssRequest), mut stream) => {
                 stream.write_all(b"N").await?;
