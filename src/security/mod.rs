@@ -127,7 +127,7 @@ pub(crate) struct Security {
     logins_refused: AtomicU64,
     denials: AtomicU64,
     pub(crate) audit: Audit,
-    pub(crate) provider: Option<Provider>,
+    pub(crate) provider: Option<Arc<Provider>>,
 }
 
 /// 256 bits that nobody can guess.

@@ -22,12 +22,16 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::sync::Mutex;
+use tokio::{sync::watch, time::timeout};
 
 /// Where the provider sends browsers back to.
 pub(crate) const CALLBACK: &str = "/api/v1/session/oidc/callback";
-/// A key that the provider has withdrawn is taken for so long.
+/// Age at which the cached keys are refreshed.
 const KEYS_AGE_MAX: Duration = Duration::from_secs(600);
+/// Age up to which the cached keys remain valid while the provider is unavailable.
+const STALE_KEYS_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Time that a periodic refresh may delay requests before they fall back to the cached keys.
+const REFRESH_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Whatever tokens strangers send, the provider is not asked more often.
 const ASKED_EVERY: Duration = Duration::from_secs(5);
 
@@ -35,11 +39,28 @@ pub(crate) struct Provider {
     config: OidcConfig,
     secret: Option<Password>,
     client: Client,
-    discovery: Mutex<Option<Inquiry>>,
+    cache: watch::Sender<Cache>,
 }
 
-/// When the provider was last asked about itself, and what came of that.
-type Inquiry = (Instant, Result<Arc<Discovery>, String>);
+/// The provider's metadata and keys, and the state of their refresh.
+#[derive(Default)]
+struct Cache {
+    /// Result and time of the last successful refresh. A failed refresh does not replace it.
+    discovery: Option<(Arc<Discovery>, Instant)>,
+    /// Error and time of the last refresh, if it failed.
+    failure: Option<(String, Instant)>,
+    refreshing_since: Option<Instant>,
+}
+
+impl Cache {
+    fn get(&self, age_max: Duration) -> Result<Arc<Discovery>, SignOnError> {
+        match (&self.discovery, &self.failure) {
+            (Some((discovery, fetched)), _) if fetched.elapsed() < age_max => Ok(discovery.clone()),
+            (_, Some((error, _))) => Err(SignOnError::Provider(anyhow!("{error}"))),
+            _ => Err(SignOnError::Provider(anyhow!("its keys have not been fetched yet; try again"))),
+        }
+    }
+}
 
 #[derive(Deserialize)]
 struct Discovery {
@@ -79,13 +100,18 @@ fn form<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
 
 impl Provider {
     /// `None`: there is none. It is first asked when somebody logs in, so a node starts without it.
-    pub(super) fn new(config: &OidcConfig) -> Result<Option<Provider>> {
+    pub(super) fn new(config: &OidcConfig) -> Result<Option<Arc<Provider>>> {
         if !config.is_on() {
             return Ok(None);
         }
         let client = Client::new(Some(&*config.ca).filter(|ca| !ca.as_os_str().is_empty()))?;
         let secret = Password::read(&config.client_secret_file)?;
-        Ok(Some(Provider { config: config.clone(), secret, client, discovery: Mutex::default() }))
+        Ok(Some(Arc::new(Provider {
+            config: config.clone(),
+            secret,
+            client,
+            cache: watch::Sender::default(),
+        })))
     }
 
     fn redirect_uri(&self) -> String {
@@ -93,8 +119,8 @@ impl Provider {
     }
 
     /// Where a browser logs in whose cookie has that secret.
-    pub(crate) async fn login_url(&self, secret: &str) -> Result<String, SignOnError> {
-        let endpoint = &self.discover(KEYS_AGE_MAX).await?.authorization_endpoint;
+    pub(crate) async fn login_url(self: &Arc<Self>, secret: &str) -> Result<String, SignOnError> {
+        let endpoint = &self.discover().await?.authorization_endpoint;
         let query = form([
             ("response_type", "code"),
             ("client_id", &self.config.client_id),
@@ -110,7 +136,7 @@ impl Provider {
 
     /// Ends the login of the browser that has come back with that code and state.
     pub(crate) async fn finish_login(
-        &self,
+        self: &Arc<Self>,
         secret: &str,
         state: &str,
         code: &str,
@@ -119,7 +145,7 @@ impl Provider {
         if state != derived("state", secret) {
             return Err(refused("the login was begun in another browser"));
         }
-        let discovery = self.discover(KEYS_AGE_MAX).await?;
+        let discovery = self.discover().await?;
         let answer = self.redeem(&discovery, secret, code).await.map_err(SignOnError::Provider)?;
         let id_token =
             answer["id_token"].as_str().ok_or_else(|| refused("the provider does not take the code"))?;
@@ -153,24 +179,26 @@ impl Provider {
     }
 
     /// Whom a program's token names.
-    pub(crate) async fn bearer(&self, token: &str) -> Result<Person, SignOnError> {
+    pub(crate) async fn bearer(self: &Arc<Self>, token: &str) -> Result<Person, SignOnError> {
         self.person(&self.verify(token).await?)
     }
 
-    async fn verify(&self, token: &str) -> Result<Json, SignOnError> {
+    async fn verify(self: &Arc<Self>, token: &str) -> Result<Json, SignOnError> {
         let OidcConfig { issuer, client_id, .. } = &self.config;
         let expected = Expectation { issuer, audience: client_id, now_s: clock::system_us() as f64 / 1e6 };
-        let mut claims = token::verify(token, &self.discover(KEYS_AGE_MAX).await?.keys, expected);
+        let mut claims = token::verify(token, &self.discover().await?.keys, expected);
         if claims == Err(TokenError::Signature) {
             // The provider may have a new key.
-            claims = token::verify(token, &self.discover(ASKED_EVERY).await?.keys, expected);
+            claims = token::verify(token, &self.rediscover().await?.keys, expected);
         }
         claims.map_err(|error| SignOnError::Refused(error.to_string()))
     }
 
     fn person(&self, claims: &Json) -> Result<Person, SignOnError> {
         let OidcConfig { user_claim, groups_claim, .. } = &self.config;
-        if user_claim == "email" && claims["email_verified"] == false {
+        // Some providers omit the claim, and some send it as a string.
+        let is_verified = claims.get("email_verified").is_none_or(|claim| *claim == true || *claim == "true");
+        if user_claim == "email" && !is_verified {
             return Err(SignOnError::Refused("the provider has not verified the user's email".to_string()));
         }
         let lacks =
@@ -179,18 +207,49 @@ impl Provider {
         Ok(Person { name, groups: token::texts(&claims[groups_claim]).map(str::to_string).collect() })
     }
 
-    /// What the provider says of itself, no older than that.
-    async fn discover(&self, age_max: Duration) -> Result<Arc<Discovery>, SignOnError> {
-        let mut known = self.discovery.lock().await;
-        let is_fresh = known.as_ref().is_some_and(|(asked, outcome)| {
-            asked.elapsed() < if outcome.is_ok() { age_max } else { ASKED_EVERY }
-        });
-        if !is_fresh {
-            let outcome = self.fetch_discovery().await.map(Arc::new).map_err(|error| format!("{error:#}"));
-            *known = Some((clock::now(), outcome));
+    /// Returns the provider's metadata and keys. Falls back to the cache if a refresh fails or hangs.
+    async fn discover(self: &Arc<Self>) -> Result<Arc<Discovery>, SignOnError> {
+        if let Ok(fresh) = self.cache.borrow().get(KEYS_AGE_MAX) {
+            return Ok(fresh);
         }
-        let (_, outcome) = known.clone().expect("it was just asked");
-        outcome.map_err(|text| SignOnError::Provider(anyhow!(text)))
+        let wait = match &*self.cache.borrow() {
+            cache if cache.get(STALE_KEYS_AGE_MAX).is_err() => Duration::MAX,
+            Cache { refreshing_since: Some(since), .. } => REFRESH_WAIT_MAX.saturating_sub(since.elapsed()),
+            _ => REFRESH_WAIT_MAX,
+        };
+        let _ = timeout(wait, self.rediscover()).await;
+        self.cache.borrow().get(STALE_KEYS_AGE_MAX)
+    }
+
+    /// Refreshes the cache, at most once per [`ASKED_EVERY`]. The refresh continues if the caller gives up.
+    async fn rediscover(self: &Arc<Self>) -> Result<Arc<Discovery>, SignOnError> {
+        self.cache.send_if_modified(|cache| {
+            let is_due = cache.refreshing_since.is_none()
+                && cache.get(ASKED_EVERY).is_err()
+                && cache.failure.as_ref().is_none_or(|(_, failed)| failed.elapsed() >= ASKED_EVERY);
+            if is_due {
+                cache.refreshing_since = Some(clock::now());
+                tokio::spawn(self.clone().refresh());
+            }
+            is_due
+        });
+        let _ = self.cache.subscribe().wait_for(|cache| cache.refreshing_since.is_none()).await;
+        let cache = self.cache.borrow();
+        cache.get(if cache.failure.is_some() { Duration::ZERO } else { KEYS_AGE_MAX })
+    }
+
+    async fn refresh(self: Arc<Self>) {
+        let outcome = self.fetch_discovery().await;
+        self.cache.send_modify(|cache| match outcome {
+            Ok(discovery) => {
+                *cache = Cache { discovery: Some((Arc::new(discovery), clock::now())), ..Cache::default() };
+            }
+            Err(error) => {
+                tracing::warn!("cannot refresh the keys of the OpenID Connect provider: {error:#}");
+                cache.failure = Some((format!("{error:#}"), clock::now()));
+                cache.refreshing_since = None;
+            }
+        });
     }
 
     async fn fetch_discovery(&self) -> Result<Discovery> {
@@ -202,7 +261,9 @@ impl Provider {
             "it calls itself {:?}: write security.oidc.issuer so",
             discovery.issuer
         );
-        Ok(Discovery { keys: self.ask(request("GET", &discovery.jwks_uri)?, &[200]).await?, ..discovery })
+        let keys: KeySet = self.ask(request("GET", &discovery.jwks_uri)?, &[200]).await?;
+        ensure!(!keys.is_empty(), "{} returned no keys", discovery.jwks_uri);
+        Ok(Discovery { keys, ..discovery })
     }
 
     async fn ask<T: DeserializeOwned>(&self, request: Request, statuses: &[u16]) -> Result<T> {
@@ -217,4 +278,45 @@ fn request(method: &str, url: &str) -> Result<Request> {
     let url: Url = url.parse().context("an address that it gives")?;
     ensure!(url.is_private(), "{url} is not encrypted");
     Ok(Request::new(method, url).header("accept", "application/json"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn provider(issuer: String) -> Arc<Provider> {
+        Provider::new(&OidcConfig { issuer, ..OidcConfig::default() }).unwrap().unwrap()
+    }
+
+    #[tokio::test]
+    async fn cached_keys_survive_a_refresh_that_hangs_and_then_fails() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let provider = provider(format!("http://{}", silent.local_addr().unwrap()));
+        let document =
+            json!({ "issuer": "", "authorization_endpoint": "", "token_endpoint": "", "jwks_uri": "" });
+        let cached: Arc<Discovery> = Arc::new(serde_json::from_value(document).unwrap());
+        let set_age = |age: Duration| {
+            provider.cache.send_modify(|cache| cache.discovery = Some((cached.clone(), clock::now() - age)));
+        };
+        set_age(KEYS_AGE_MAX);
+        assert!(Arc::ptr_eq(&provider.discover().await.unwrap(), &cached));
+        drop(silent);
+        assert!(provider.rediscover().await.is_err());
+        assert!(Arc::ptr_eq(&provider.discover().await.unwrap(), &cached));
+        set_age(STALE_KEYS_AGE_MAX);
+        assert!(provider.discover().await.is_err());
+    }
+
+    #[test]
+    fn email_verified_must_be_true_if_present() {
+        let provider = provider("http://localhost".to_string());
+        let accepts =
+            |claim: Json| provider.person(&json!({ "email": "a@b", "email_verified": claim })).is_ok();
+        assert_eq!([json!(true), json!("true")].map(accepts), [true; 2]);
+        assert_eq!(
+            [json!(false), json!("false"), json!("False"), json!(0), Json::Null].map(accepts),
+            [false; 5]
+        );
+    }
 }

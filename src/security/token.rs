@@ -19,6 +19,12 @@ pub struct KeySet {
     keys: Vec<Key>,
 }
 
+impl KeySet {
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+}
+
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Key {

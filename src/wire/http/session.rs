@@ -152,7 +152,7 @@ async fn change_password(
     })
 }
 
-fn provider(shared: &Shared) -> Result<&Provider, ApiError> {
+fn provider(shared: &Shared) -> Result<&Arc<Provider>, ApiError> {
     let none = || {
         ApiError::new(
             StatusCode::CONFLICT,
