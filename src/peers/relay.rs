@@ -107,7 +107,11 @@ pub(super) async fn accept(
             return Err(link::invalid("it is a node of another cluster"));
         }
         link.send_json(&true).await?;
-        Ok((link.into_stream()?, opening.service, opening.voucher.unwrap_or(Voucher { address, user: None })))
+        Ok((
+            link.into_stream()?,
+            opening.service,
+            opening.voucher.unwrap_or(Voucher { address, user: None, user_id: None }),
+        ))
     };
     timeout(GREETING_MAX, accept).await?
 }

@@ -41,6 +41,8 @@ pub(crate) struct Voucher {
     pub(crate) address: SocketAddr,
     /// Its certificate has this name, or it has logged in as this user at the node that it came to.
     pub(crate) user: Option<String>,
+    /// The ID of that user, if the client has logged in at the forwarding node.
+    pub(crate) user_id: Option<i64>,
 }
 
 /// `[tls]`, as its files are now.

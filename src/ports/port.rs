@@ -219,7 +219,7 @@ impl Port {
                     false => port.shake_hands(socket, peer, no_tls).await?,
                 };
                 let user = if is_simulator { Some(client::SIMULATORS.into()) } else { stream.peer_name() };
-                let voucher = Voucher { address: peer, user };
+                let voucher = Voucher { address: peer, user, user_id: None };
                 serve(Client { stream, place, voucher, is_relayed: false, channel: None }).await
             });
         }

@@ -25,8 +25,21 @@ pub(crate) const BUILT_IN_ROLES: [(&str, &[Permission]); 7] = {
     ]
 };
 
+/// Distinguishes users that have had the same name. It is 0 for users that predate IDs.
+pub(crate) type UserId = i64;
+
+/// The ID of users in `[[users]]`. Replacing one requires a restart, which closes their connections.
+pub(super) const CONFIGURED_USER_ID: UserId = -1;
+
+/// Minimum age of a login address before a new one evicts it. It bounds the writes caused by a user with
+/// more addresses than can be stored.
+const ADDRESS_AGE_MIN_US: i64 = 24 * 3600 * 1_000_000;
+
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct User {
+    /// Assigned at creation; never changed or reused.
+    #[serde(default)]
+    pub(crate) id: UserId,
     pub(crate) roles: Vec<String>,
     pub(crate) disabled: bool,
     /// `None`: the user comes by a certificate or by single sign-on.
@@ -42,6 +55,8 @@ pub(crate) struct User {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub(crate) name: String,
+    /// The user that had this name at login. `None` for a single sign-on identity without a local user.
+    pub(crate) user_id: Option<UserId>,
     /// Of somebody who came by single sign-on: the roles that his groups there give him.
     pub(crate) group_roles: Option<Vec<String>>,
 }
@@ -81,6 +96,8 @@ pub(crate) enum Change {
         idle_end_us: i64,
     },
     EndSession(String),
+    /// User names, each with an address from which the user has logged in with a password.
+    AddLoginAddresses(Vec<(String, IpAddr)>),
 }
 
 /// Why a change is not made.
@@ -103,6 +120,8 @@ pub(crate) struct Accounts {
     /// Without those that are built in.
     pub(crate) roles: BTreeMap<String, Vec<Grant>>,
     pub(crate) sessions: BTreeMap<String, Session>,
+    /// Addresses of successful password logins and the time of the first, by user, oldest first.
+    pub(super) login_addresses: BTreeMap<String, Vec<(IpAddr, i64)>>,
     /// Those of `CREATE ROLE`, which are no rows. Any other role of the name comes first.
     pub(crate) declared_roles: Vec<RoleDef>,
     /// Tells these accounts from all others that this process has had.
@@ -163,6 +182,9 @@ impl Accounts {
             sessions: of_kind(entries, "session/")
                 .filter_map(|(key, session)| Some((key, session?)))
                 .collect(),
+            login_addresses: of_kind(entries, "addresses/")
+                .map(|(name, addresses)| (name, addresses.unwrap_or_default()))
+                .collect(),
             ..Accounts::default()
         }
     }
@@ -190,7 +212,36 @@ impl Accounts {
             |session| serde_json::json!(session),
             &mut changes,
         );
+        let addresses = (&before.login_addresses, &self.login_addresses);
+        compare("addresses/", addresses, |addresses| serde_json::json!(addresses), &mut changes);
         changes
+    }
+
+    /// Returns an identity that is bound to the user who currently has this name.
+    pub(super) fn identity(&self, name: &str, group_roles: Option<Vec<String>>) -> Identity {
+        Identity { name: name.to_string(), user_id: self.users.get(name).map(|user| user.id), group_roles }
+    }
+
+    pub(super) fn is_login_address(&self, name: &str, address: IpAddr) -> bool {
+        self.login_addresses.get(name).is_some_and(|all| all.iter().any(|(known, _)| *known == address))
+    }
+
+    /// Returns whether [`Change::AddLoginAddresses`] would store this address.
+    pub(super) fn accepts_login_address(&self, name: &str, address: IpAddr, now_us: i64) -> bool {
+        let has_capacity = self.login_addresses.get(name).is_none_or(|all| {
+            all.len() < limits::LOGIN_ADDRESSES_MAX || now_us - all[0].1 >= ADDRESS_AGE_MIN_US
+        });
+        has_capacity && self.users.contains_key(name) && !self.is_login_address(name, address)
+    }
+
+    fn add_login_addresses(&mut self, logins: Vec<(String, IpAddr)>, now_us: i64) {
+        for (name, address) in logins {
+            if self.accepts_login_address(&name, address, now_us) {
+                let all = self.login_addresses.entry(name).or_default();
+                all.push((address, now_us));
+                all.drain(..all.len().saturating_sub(limits::LOGIN_ADDRESSES_MAX));
+            }
+        }
     }
 
     pub(crate) fn role_names(&self) -> impl Iterator<Item = &str> + Clone {
@@ -230,7 +281,11 @@ impl Accounts {
     /// `None`: he may not come in, or no longer. Single sign-on never leads to a user who has a password: at
     /// the provider somebody else may be called `admin`.
     pub(super) fn rights_of(&self, identity: &Identity) -> Option<Rights> {
-        let roles = match (self.users.get(&identity.name), &identity.group_roles) {
+        let user = self.users.get(&identity.name);
+        if identity.user_id.is_some() && identity.user_id != user.map(|user| user.id) {
+            return None;
+        }
+        let roles = match (user, &identity.group_roles) {
             (Some(user), _) if user.disabled => return None,
             (Some(user), None) => user.roles.clone(),
             (Some(user), Some(roles)) if user.verifier.is_none() => [&user.roles[..], roles].concat(),
@@ -244,7 +299,7 @@ impl Accounts {
     /// A role of the schema does not count: DROP ROLE asks nobody here.
     fn has_administrator(&self) -> bool {
         let own = Accounts { users: self.users.clone(), roles: self.roles.clone(), ..Accounts::default() };
-        let rights = |name: &String| own.rights_of(&Identity { name: name.clone(), group_roles: None });
+        let rights = |name: &String| own.rights_of(&own.identity(name, None));
         let able = self.users.iter().filter(|(_, user)| user.verifier.is_some() || user.is_configured);
         able.filter_map(|(name, _)| rights(name)).any(|rights| rights.has(Permission::Admin))
     }
@@ -270,6 +325,7 @@ impl Accounts {
                 next.sessions.entry(key).and_modify(|session| session.idle_end_us = idle_end_us);
             }
             Change::EndSession(key) => drop(next.sessions.remove(&key)),
+            Change::AddLoginAddresses(logins) => next.add_login_addresses(logins, now_us),
         }
         let conflict = |text: &str| Err(AccountsRefusal::Conflict(text.to_string()));
         let count = |accounts: &Accounts| accounts.users.len() + accounts.roles.len();
@@ -309,7 +365,8 @@ impl Accounts {
         now_us: i64,
     ) -> Result<(), AccountsRefusal> {
         check_name(&name)?;
-        let user = self.row_of(&name)?.cloned().unwrap_or_default();
+        // Every change increases the version, so no earlier user had this ID.
+        let user = self.row_of(&name)?.cloned().unwrap_or(User { id: self.version + 1, ..User::default() });
         let mut roles = roles.unwrap_or(user.roles);
         roles.sort();
         roles.dedup();
@@ -328,7 +385,14 @@ impl Accounts {
         let verifier = verifier.or(user.verifier);
         self.users.insert(
             name,
-            Arc::new(User { roles, disabled, verifier, changed_us: now_us, is_configured: false }),
+            Arc::new(User {
+                id: user.id,
+                roles,
+                disabled,
+                verifier,
+                changed_us: now_us,
+                is_configured: false,
+            }),
         );
         Ok(())
     }
@@ -339,6 +403,7 @@ impl Accounts {
             return Err(AccountsRefusal::Unknown(format!("there is no user {name:.80}{hint}")));
         }
         self.users.remove(name);
+        self.login_addresses.remove(name);
         self.sessions.retain(|_, session| session.identity.name != name);
         Ok(())
     }
@@ -414,7 +479,7 @@ mod tests {
     }
 
     fn session(key: &str, name: &str, idle_end_us: i64) -> Change {
-        let identity = Identity { name: name.into(), group_roles: None };
+        let identity = Identity { name: name.into(), user_id: None, group_roles: None };
         Change::BeginSession(
             key.into(),
             Session { identity, address: [10, 0, 0, 1].into(), idle_end_us, end_us: 1000 },
@@ -457,9 +522,7 @@ mod tests {
         let accounts = made([user("ann", &["admin"], true), user("bob", &["auditor"], false)]).unwrap();
         let roles = |name: &str, roles: &[&str]| {
             let group_roles = Some(roles.iter().map(|role| role.to_string()).collect());
-            accounts
-                .rights_of(&Identity { name: name.into(), group_roles })
-                .map(|rights| rights.roles().join(" "))
+            accounts.rights_of(&accounts.identity(name, group_roles)).map(|rights| rights.roles().join(" "))
         };
         assert_eq!(roles("ann", &["monitor"]), None);
         assert_eq!(roles("bob", &["monitor"]).unwrap(), "auditor monitor");

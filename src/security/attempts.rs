@@ -23,6 +23,8 @@ pub(super) struct Attempt<'a> {
     /// When that user was last changed; `None`: there is no such user, which nobody must be able to tell.
     pub(super) changed_us: Option<i64>,
     pub(super) address: IpAddr,
+    /// Whether the replicated accounts list this address for the user.
+    pub(super) is_known_address: bool,
     pub(super) now_us: i64,
 }
 
@@ -32,6 +34,17 @@ struct Counts {
     of_strangers: Count,
     /// The newest last.
     of_known: VecDeque<(IpAddr, Count)>,
+}
+
+impl Counts {
+    /// Gives an address its own count and returns its index.
+    fn add_known(&mut self, address: IpAddr) -> usize {
+        if self.of_known.len() == limits::LOGIN_ADDRESSES_MAX {
+            self.of_known.pop_front();
+        }
+        self.of_known.push_back((address, Count::default()));
+        self.of_known.len() - 1
+    }
 }
 
 #[derive(Clone, Copy, Default)]
@@ -57,7 +70,7 @@ impl Attempts {
 
     /// Asks whether the password is right, unless the user is locked out, and counts the answer.
     pub(super) fn judge(&mut self, attempt: Attempt<'_>, is_right: impl FnOnce() -> bool) -> Verdict {
-        let Attempt { name, changed_us, address, now_us } = attempt;
+        let Attempt { name, changed_us, address, is_known_address, now_us } = attempt;
         if !self.by_name.contains_key(name) {
             if self.by_name.len() >= limits::LOGIN_NAMES_MAX {
                 self.by_name.retain(|_, counts| counts.changed_us.is_some());
@@ -70,6 +83,7 @@ impl Attempts {
             counts.of_known.iter_mut().for_each(|(_, count)| *count = Count::default());
         }
         let known = counts.of_known.iter().position(|(known, _)| *known == address);
+        let known = known.or_else(|| is_known_address.then(|| counts.add_known(address)));
         let count = known.map_or(&mut counts.of_strangers, |at| &mut counts.of_known[at].1);
         let failures = if now_us < count.end_us { count.failures } else { 0 };
         if failures >= self.failures_max {
@@ -81,10 +95,7 @@ impl Attempts {
         }
         *count = Count::default();
         if known.is_none() {
-            if counts.of_known.len() == limits::LOGIN_ADDRESSES_MAX {
-                counts.of_known.pop_front();
-            }
-            counts.of_known.push_back((address, Count::default()));
+            counts.add_known(address);
         }
         Verdict::Right
     }
@@ -95,7 +106,13 @@ mod tests {
     use super::{Verdict::*, *};
 
     fn ann(host: u8, now_us: i64) -> Attempt<'static> {
-        Attempt { name: "ann", changed_us: Some(0), address: [10, 0, 0, host].into(), now_us }
+        Attempt {
+            name: "ann",
+            changed_us: Some(0),
+            address: [10, 0, 0, host].into(),
+            is_known_address: false,
+            now_us,
+        }
     }
 
     #[test]

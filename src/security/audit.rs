@@ -2,9 +2,9 @@
 //! batch whose fate is unknown is sent again, so an event may be there twice. It never knows: what is worth a
 //! row.
 
-use super::backlog::Backlog;
+use super::{Security, accounts::Change, backlog::Backlog, login::PASSWORD_LOGIN};
 use crate::{
-    calls::{own::Calls, router::CallRouter},
+    calls::own::Calls,
     os::clock,
     peers::{
         cluster::{Cluster, Route},
@@ -142,14 +142,14 @@ impl Audit {
     }
 
     /// Writes events until the task is ended.
-    pub(super) async fn write_all(&self, router: &CallRouter, cluster: Option<&Cluster>) {
+    pub(super) async fn write_all(&self, security: &Security, cluster: Option<&Cluster>) {
         loop {
             self.backlog.lock().close_counts(clock::wall_us(), false);
             let events = self.backlog.lock().oldest(BATCH_EVENTS);
             let count = events.len();
             if count == 0 {
                 let _ = timeout(COUNTS_EVERY, self.news.notified()).await;
-            } else if let Err(error) = write(router, cluster, events).await {
+            } else if let Err(error) = write(security, cluster, events).await {
                 tracing::debug!("the audit trail waits: {error:#}");
                 sleep(RETRY).await;
             } else {
@@ -164,9 +164,9 @@ impl Audit {
     }
 }
 
-async fn write(router: &CallRouter, cluster: Option<&Cluster>, events: Vec<AuditEvent>) -> Result<()> {
-    let Some(cluster) = cluster else { return append(router, events).await };
-    let Route::Leader(leader) = cluster.route().await? else { return append(router, events).await };
+async fn write(security: &Security, cluster: Option<&Cluster>, events: Vec<AuditEvent>) -> Result<()> {
+    let Some(cluster) = cluster else { return append(security, events).await };
+    let Route::Leader(leader) = cluster.route().await? else { return append(security, events).await };
     let stream = cluster.connect(leader, Service::Audit, None, clock::now()).await?;
     let mut link = Link::new(stream.context("the leader is gone")?);
     link.send_json(&events).await?;
@@ -175,13 +175,30 @@ async fn write(router: &CallRouter, cluster: Option<&Cluster>, events: Vec<Audit
 }
 
 /// The trail goes on while writes are paused or refused: who does what matters most then.
-async fn append(router: &CallRouter, events: Vec<AuditEvent>) -> Result<()> {
-    Ok(Calls::in_need(router).run_with(Some(0), AuditAppend { events }).await?)
+async fn append(security: &Security, events: Vec<AuditEvent>) -> Result<()> {
+    let (accounts, now_us) = (security.accounts(), clock::wall_us());
+    let mut logins: Vec<_> = events.iter().filter_map(password_login).collect();
+    logins.retain(|(name, address)| accounts.accepts_login_address(name, *address, now_us));
+    // The logins of all nodes pass through here. Replicating their addresses lets every node exempt them
+    // from a lockout caused elsewhere, also after a restart.
+    if !logins.is_empty()
+        && let Err(error) = security.change(Change::AddLoginAddresses(logins), None).await
+    {
+        tracing::debug!(%error, "cannot store login addresses; a later login will retry");
+    }
+    Ok(Calls::in_need(&security.router).run_with(Some(0), AuditAppend { events }).await?)
+}
+
+/// Returns the user and the client address if the event is a successful password login.
+fn password_login(event: &AuditEvent) -> Option<(String, IpAddr)> {
+    let address = event.origin.split(' ').nth(1)?.parse().ok()?;
+    (event.kind == Kind::Login.word() && event.subject == PASSWORD_LOGIN)
+        .then(|| (event.user_name.clone(), address))
 }
 
 /// Appends the events that another node sends, and tells it when they are committed.
-pub(crate) async fn receive(router: &CallRouter, stream: Stream) -> Result<()> {
+pub(crate) async fn receive(security: &Security, stream: Stream) -> Result<()> {
     let mut link = Link::new(stream);
-    append(router, timeout(SEND_MAX, link.receive_json()).await??).await?;
+    append(security, timeout(SEND_MAX, link.receive_json()).await??).await?;
     Ok(link.send_json(&true).await?)
 }

@@ -6,9 +6,11 @@ use super::{
     accounts::Identity,
     audit::{Kind, Origin},
 };
+use crate::ports::client::Voucher;
 use serde_json::Value as Json;
 use std::{
     fmt::Display,
+    net::SocketAddr,
     sync::{Arc, atomic::Ordering},
 };
 use tollgate_procedures::{
@@ -78,6 +80,16 @@ impl Caller {
     /// The user, if somebody has logged in.
     pub(crate) fn name(&self) -> Option<&str> {
         self.identity.as_ref().map(|identity| identity.name.as_str())
+    }
+
+    pub(crate) fn identity(&self) -> Option<&Identity> {
+        self.identity.as_deref()
+    }
+
+    /// Returns the client identity that a follower sends along with forwarded requests.
+    pub(crate) fn voucher(&self, address: SocketAddr) -> Voucher {
+        let user_id = self.identity().and_then(|identity| identity.user_id);
+        Voucher { address, user: self.name().map(str::to_string), user_id }
     }
 
     pub(crate) fn rights(&self) -> &Rights {

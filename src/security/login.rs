@@ -3,7 +3,7 @@
 
 use super::{
     Caller, ChangeError, Security,
-    accounts::{Change, Identity, Session, check_name},
+    accounts::{Change, Identity, Session, UserId, check_name},
     attempts::{Attempt, Verdict},
     audit::{Kind, Origin},
     random_text,
@@ -25,6 +25,9 @@ use subtle::ConstantTimeEq;
 
 /// A follower waits so long for the row of a session that its leader has just begun.
 const SESSION_LAG_MAX_US: i64 = 2_000_000;
+
+/// Subject of the audit event for a password login.
+pub(super) const PASSWORD_LOGIN: &str = "password";
 
 /// What shows that a client has a user's password.
 #[derive(Clone, Copy)]
@@ -145,13 +148,17 @@ impl Security {
             (Some(_), Proof::Scram { is_right }) => is_right,
         };
         let name = &name[..name.floor_char_boundary(limits::ACCOUNT_NAME_BYTES_MAX)];
-        let attempt =
-            Attempt { name, changed_us: user.map(|user| user.changed_us), address: origin.address, now_us };
+        let attempt = Attempt {
+            name,
+            changed_us: user.map(|user| user.changed_us),
+            address: origin.address,
+            is_known_address: accounts.is_login_address(name, origin.address),
+            now_us,
+        };
         let verdict = self.attempts.lock().judge(attempt, is_right);
-        let identity = || Identity { name: name.to_string(), group_roles: None };
         let (reason, refusal) = match verdict {
-            Verdict::Right => match self.caller(identity(), origin) {
-                Some(caller) => return Ok(self.admit(caller, "password")),
+            Verdict::Right => match self.caller(accounts.identity(name, None), origin) {
+                Some(caller) => return Ok(self.admit(caller, PASSWORD_LOGIN)),
                 None => ("the user is disabled", LoginRefusal::Credentials),
             },
             Verdict::Wrong => ("wrong password", LoginRefusal::Credentials),
@@ -202,16 +209,18 @@ impl Security {
             return None;
         }
         let roles = ["application", "analyst"].map(str::to_string).to_vec();
-        self.caller(Identity { name: SIMULATORS.to_string(), group_roles: Some(roles) }, origin)
+        self.caller(self.accounts().identity(SIMULATORS, Some(roles)), origin)
     }
 
     /// The user whom a verified certificate names, or whom another node of the cluster has let in.
     pub(crate) fn log_in_vouched(
         self: &Arc<Self>,
         name: &str,
+        user_id: Option<UserId>,
         origin: Origin,
     ) -> Result<Caller, LoginRefusal> {
-        match self.caller(Identity { name: name.to_string(), group_roles: None }, origin) {
+        let current = self.accounts().identity(name, None);
+        match self.caller(Identity { user_id: user_id.or(current.user_id), ..current }, origin) {
             Some(caller) => Ok(self.admit(caller, "certificate, or another node's word")),
             None => Err(self.refuse(name, origin, "the certificate names no user, or one who is disabled")),
         }
@@ -229,7 +238,7 @@ impl Security {
         let config = self.data_config.get();
         let roles = groups.filter_map(|group| config.groups.get(group)).flatten();
         let roles: std::collections::BTreeSet<String> = roles.cloned().collect();
-        let identity = Identity { name: name.to_string(), group_roles: Some(roles.into_iter().collect()) };
+        let identity = self.accounts().identity(name, Some(roles.into_iter().collect()));
         let reason = "he is in none of security.groups and is no user without a password, or is disabled";
         match self.caller(identity, origin) {
             Some(caller) => Ok(self.admit(caller, method)),
@@ -265,7 +274,7 @@ impl Security {
         let (key, config) = (session_key(cookie), &self.config.security);
         let begun_us = cookie.split('.').next().and_then(|time| time.parse::<i64>().ok()).unwrap_or(0);
         let deadline_us = clock::wall_us().min(begun_us).saturating_add(SESSION_LAG_MAX_US);
-        while self.accounts().version < begun_us && clock::wall_us() < deadline_us {
+        while !self.accounts().sessions.contains_key(&key) && clock::wall_us() < deadline_us {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         let now_us = clock::wall_us();

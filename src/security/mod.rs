@@ -196,7 +196,8 @@ impl Security {
         let user = |(name, user): (&String, &UserRoles)| {
             let verifier = || self.file_verifiers.get(name).unwrap_or_else(|| &*UNKNOWN_PASSWORD).clone();
             let (roles, verifier) = (user.roles.clone(), user.has_password.then(verifier));
-            (name.clone(), Arc::new(User { roles, verifier, is_configured: true, ..User::default() }))
+            let id = accounts::CONFIGURED_USER_ID;
+            (name.clone(), Arc::new(User { id, roles, verifier, is_configured: true, ..User::default() }))
         };
         Accounts::read(version, entries, &self.data_config.get().users.iter().map(user).collect())
     }
@@ -291,7 +292,7 @@ impl Security {
 
     /// Whether a user may call a procedure who has not logged in: a task does it in his name.
     pub(crate) fn may_call(&self, user: &str, registry: &Registry, id: ProcedureId) -> bool {
-        let (_, rights) = self.rights_of(Some(&Identity { name: user.to_string(), group_roles: None }));
+        let (_, rights) = self.rights_of(Some(&self.accounts().identity(user, None)));
         rights.may_call(registry.catalog(), registry.get(id))
     }
 
@@ -366,7 +367,7 @@ impl Security {
                 self.refresh().await;
             }
         };
-        tokio::join!(follow, self.audit.write_all(&self.router, cluster.as_deref()));
+        tokio::join!(follow, self.audit.write_all(&self, cluster.as_deref()));
     }
 
     /// Records that the node stops, and writes what waits.

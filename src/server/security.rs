@@ -74,7 +74,7 @@ async fn take_relay(front: &Arc<Front>, arrival: Arrival) -> Result<()> {
         Service::Http => &shared.ports.http,
         Service::Kafka => &shared.ports.kafka,
         Service::Postgres => &shared.ports.postgres,
-        Service::Audit => return audit::receive(&shared.router, stream).await,
+        Service::Audit => return audit::receive(&shared.security, stream).await,
         Service::Statistics => return answer_node(front.clone(), stream).await,
     };
     port.take_relayed(stream, voucher, channel).await;

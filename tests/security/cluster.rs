@@ -111,3 +111,39 @@ fn users_and_topics_change_when_the_files_of_all_running_nodes_agree() {
     cluster.nodes.iter_mut().for_each(Server::start_unwatched);
     assert_eq!(lead(&mut cluster, 2), ([false, true], [401, 401]), "the old file brings nothing back");
 }
+
+#[test]
+fn a_connection_to_a_follower_does_not_become_a_new_user_of_the_same_name() {
+    let mut cluster = Cluster::start(&secured());
+    let leader = cluster.leader();
+    let (leader, follower) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
+    add_user(leader, "sam", &["monitor"]);
+    let mut idle = wait::until(|| Connection::open_as(&follower.volt.into(), &user("sam")).ok()).unwrap();
+    administer(leader, "DELETE", "/api/v1/users/sam", &json!({}));
+    add_user(leader, "sam", &["admin"]);
+    assert!(!sql(&mut idle, "CREATE TABLE t (n INTEGER)").is_success());
+    assert!(sql(&mut volt(leader, "sam"), "CREATE TABLE t (n INTEGER)").is_success());
+}
+
+#[test]
+fn a_login_address_is_exempt_from_lockouts_on_other_nodes_and_after_a_restart() {
+    let made = "[security]\nlogin_attempts = 1\n".to_string();
+    let mut cluster = Cluster::start(&Settings { made, ..secured() });
+    let leader = cluster.leader();
+    let follower = &cluster.nodes[(leader + 1) % 3];
+    add_user(follower, "switch", &["monitor"]);
+    // This waits until the follower knows the user, without a failed login.
+    let cookie = begin_session(follower, "admin");
+    Exchange::make(follower, 1, "GET /api/v1/session", &[&cookie], "");
+    volt(follower, "switch");
+    assert_recorded(follower, "login|switch|volt");
+    cluster.fail_over();
+    cluster.leader();
+    let node = &cluster.nodes[leader];
+    transfer(node, &leader.to_string());
+    let log_in = |host, password: &str| {
+        let body = json!({ "user": "switch", "password": password }).to_string();
+        Exchange::make(node, host, "POST /api/v1/session", &[], &body).reply.status
+    };
+    assert_eq!([log_in(9, "a guess"), log_in(8, PASSWORD), log_in(1, PASSWORD)], [401, 429, 200]);
+}

@@ -59,7 +59,9 @@ pub(super) fn check(
         return Err(SaslError::ProofLength { length: last.proof.len(), needed: hash.bytes() });
     }
     said.push_str(last.without_proof);
-    if !users.admits_proof(&user, keys.proves(hash, said.as_bytes(), &last.proof)) {
+    // The password may have changed, or the user may have been replaced, since the challenge.
+    let is_current = users.scram_keys(hash, &user) == keys;
+    if !users.admits_proof(&user, is_current && keys.proves(hash, said.as_bytes(), &last.proof)) {
         return Err(SaslError::Credentials { user });
     }
     let signature = hash.hmac(&keys.server_key, &[said.as_bytes()]);

@@ -175,7 +175,7 @@ pub(super) async fn identify(
     } else if let Some(simulator) = security.simulator(voucher, origin) {
         simulator
     } else if let Some(user) = &voucher.user {
-        security.log_in_vouched(user, origin)?
+        security.log_in_vouched(user, voucher.user_id, origin)?
     } else {
         return Ok(None);
     };

@@ -44,6 +44,7 @@ fn user(accounts: &Accounts, name: &str) -> Json {
     accounts.users.get(name).map_or(json!({ "name": name, "removed": true }), |user| {
         json!({
             "name": name,
+            "id": (!user.is_configured).then_some(user.id),
             "roles": user.roles,
             "disabled": user.disabled,
             "has_password": user.verifier.is_some(),

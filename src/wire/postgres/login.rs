@@ -81,7 +81,7 @@ pub(super) async fn log_in(
     let outcome = if security.is_open() {
         Ok(security.anonymous(origin))
     } else if voucher.user.as_deref() == Some(user) {
-        security.log_in_vouched(user, origin)
+        security.log_in_vouched(user, voucher.user_id, origin)
     } else {
         scram(link, security, user, origin, memory).await?
     };

@@ -68,7 +68,7 @@ impl Login {
     pub(super) fn new(security: &Arc<Security>, voucher: &Voucher) -> (Login, Caller) {
         let origin = Origin::new("kafka", voucher.address.ip());
         let user = voucher.user.as_ref().filter(|name| security.accounts().users.contains_key(*name));
-        let certified = user.and_then(|name| security.log_in_vouched(name, origin).ok());
+        let certified = user.and_then(|name| security.log_in_vouched(name, voucher.user_id, origin).ok());
         match certified.or_else(|| security.simulator(voucher, origin)) {
             Some(caller) => (Login::Certified, caller),
             None => {

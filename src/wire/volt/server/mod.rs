@@ -161,7 +161,7 @@ fn log_in(
     if let Some(simulator) = security.simulator(voucher, origin) {
         return Some(simulator);
     }
-    let vouched = |name: &str| security.log_in_vouched(name, origin).ok();
+    let vouched = |name: &str| security.log_in_vouched(name, voucher.user_id, origin).ok();
     match &voucher.user {
         _ if security.is_open() => Some(security.anonymous(origin)),
         // Its client has had its answer; if he may not come in by now, each call tells him.

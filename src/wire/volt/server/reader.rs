@@ -7,10 +7,7 @@ use crate::{
     node::mailbox::RunOn,
     offload,
     os::clock,
-    ports::{
-        client::{Voucher, read_large_frame},
-        port::Place,
-    },
+    ports::{client::read_large_frame, port::Place},
     security::Caller,
     status::connections::ConnectionFacts,
     tls::ReadHalf,
@@ -44,7 +41,7 @@ pub(super) async fn read_calls(
     let mut buffer = BytesMut::with_capacity(limits::READ_BYTES);
     buffer.extend_from_slice(&begun);
     drop(begun);
-    let voucher = Voucher { address: place.peer, user: caller.name().map(str::to_string) };
+    let voucher = caller.voucher(place.peer);
     let mut dispatcher = Dispatcher::new(front.clone(), sink.clone(), facts.clone(), caller);
     let mut relay = Relay::new(front.shared.clone(), sink.clone(), voucher);
     let mut by = RunOn::NetThread;
