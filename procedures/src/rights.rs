@@ -177,6 +177,20 @@ impl Rights {
         self.permissions & 1 << permission as u16 != 0
     }
 
+    /// Returns whether these rights include every grant of `other`, including those from `ALLOW` clauses.
+    pub fn includes(&self, other: &Rights, catalog: &Catalog) -> bool {
+        let has_all =
+            |own: &[String], names: &[String]| own == names || names.iter().all(|name| is_among(own, name));
+        let of_topics = catalog.topics.iter().map(|topic| &topic.allow);
+        let mut clauses = of_topics.chain(catalog.procedures.iter().map(|procedure| &procedure.allow));
+        self.has(Permission::Admin)
+            || other.permissions & !self.permissions == 0
+                && has_all(&self.procedures, &other.procedures)
+                && has_all(&self.readable, &other.readable)
+                && has_all(&self.writable, &other.writable)
+                && clauses.all(|roles| self.is_allowed(roles) || !other.is_allowed(roles))
+    }
+
     /// `catalog`: that of the procedure's registry.
     #[inline]
     pub fn may_call(&self, catalog: &Catalog, procedure: &Registered) -> bool {

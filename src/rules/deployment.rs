@@ -109,6 +109,7 @@ fn ruleset_of(registry: &Registry, pack: &str) -> String {
 
 impl Order {
     fn check(&self, registry: &Registry, pack: &str) -> Result<(), SchemaRefusal> {
+        self.caller.iter().try_for_each(Caller::check_revoked)?;
         let now = ruleset_of(registry, pack);
         match self.only_over.clone().filter(|expected| *expected != now) {
             Some(expected) => Err(SchemaRefusal::RulesetChanged { pack: pack.to_string(), now, expected }),
@@ -127,7 +128,7 @@ impl Order {
             Permission::Admin,
             format_args!("change tables, views, topics or procedures, as the schema.sql of {pack} does"),
         );
-        allowed.map_err(|denial| SchemaRefusal::Forbidden(denial.to_string()))
+        Ok(allowed?)
     }
 
     fn line(&self, pack: &PackDef, kind: DeploymentKind) -> Deployment {

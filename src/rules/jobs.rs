@@ -14,6 +14,7 @@ use crate::{
         throttle::Throttle,
         usage,
     },
+    security::Caller,
     status::node::Shared,
 };
 use anyhow::{Result, bail, ensure};
@@ -48,6 +49,8 @@ pub(crate) enum News {
 
 pub(crate) struct Job {
     shared: Arc<Shared>,
+    /// The user who started the job. Revoking their permissions stops it.
+    caller: Option<Caller>,
     runtime: tokio::runtime::Handle,
     news: mpsc::Sender<News>,
     throttle: Throttle,
@@ -91,6 +94,7 @@ impl Progress for Job {
 impl Job {
     pub(crate) fn start(
         shared: &Arc<Shared>,
+        caller: Option<Caller>,
         work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
     ) -> std::io::Result<mpsc::Receiver<News>> {
         let (shared, runtime, (news, receiver)) =
@@ -101,6 +105,7 @@ impl Job {
             lower_priority();
             let mut job = Job {
                 shared,
+                caller,
                 runtime,
                 news,
                 throttle: Throttle::for_long_work(),
@@ -125,7 +130,7 @@ impl Job {
         shared: &Arc<Shared>,
         work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
     ) -> Result<Json> {
-        let mut news = Job::start(shared, work)?;
+        let mut news = Job::start(shared, None, work)?;
         loop {
             match news.recv().await {
                 Some(News::Progress { .. }) => {}
@@ -135,9 +140,17 @@ impl Job {
         }
     }
 
+    fn check_revoked(&self) -> Result<(), Abort> {
+        self.caller
+            .iter()
+            .try_for_each(Caller::check_revoked)
+            .map_err(|denial| Abort::user(denial.to_string()))
+    }
+
     /// Says how far it is. An error: nobody listens.
     fn tell(&mut self) -> Result<(), Abort> {
         self.told = clock::now();
+        self.check_revoked()?;
         if self.news.is_closed() {
             return Err(Abort::user("nobody waits for it any more"));
         }
@@ -160,6 +173,7 @@ impl Job {
 
     /// The call is made from the net thread: this one must not hold an executor at its low priority.
     fn call<C: OwnCall<Answer: Send> + Send>(&self, call: C) -> Result<C::Answer> {
+        self.check_revoked()?;
         let (router, (reply, answer)) = (self.shared.router.clone(), oneshot::channel());
         self.runtime.spawn(async move { drop(reply.send(own::call(&router, None, call).await)) });
         Ok(answer.blocking_recv()??)

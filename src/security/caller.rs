@@ -6,7 +6,7 @@ use super::{
     accounts::Identity,
     audit::{Kind, Origin},
 };
-use crate::ports::client::Voucher;
+use crate::{calls::schema_change::SchemaRefusal, ports::client::Voucher};
 use serde_json::Value as Json;
 use std::{
     fmt::Display,
@@ -29,6 +29,12 @@ use tollgate_schema::{
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Denial(String);
+
+impl From<Denial> for SchemaRefusal {
+    fn from(denial: Denial) -> SchemaRefusal {
+        SchemaRefusal::Forbidden(denial.0)
+    }
+}
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -106,6 +112,43 @@ impl Caller {
     pub(crate) fn refresh(&mut self) {
         if self.edition != self.security.edition() {
             (self.edition, self.rights) = self.security.rights_of(self.identity.as_deref());
+        }
+    }
+
+    /// Returns whether the user has lost a grant, or was disabled or removed, since the last refresh. It
+    /// costs one atomic load while the accounts are unchanged.
+    #[inline]
+    pub(crate) fn is_revoked(&self) -> bool {
+        if self.edition == self.security.edition() || !self.is_admitted() {
+            return false;
+        }
+        let (_, current) = self.security.rights_of(self.identity());
+        Arc::ptr_eq(&current, &self.security.nothing)
+            || !current.includes(&self.rights, self.security.router.registry().catalog())
+    }
+
+    /// Fails if [`Caller::is_revoked`]. Any request that can wait or run for long calls this before it
+    /// writes and before it returns data.
+    pub(crate) fn check_revoked(&self) -> Result<(), Denial> {
+        if !self.is_revoked() {
+            return Ok(());
+        }
+        self.security.denials.fetch_add(1, Ordering::Relaxed);
+        self.note(Kind::Refusal, "continue a request after a revocation");
+        let user = self.name().unwrap_or("anonymous clients");
+        Err(Denial(format!(
+            "permissions of {user} were revoked while the request was in flight; send it again if it is still allowed"
+        )))
+    }
+
+    /// Waits until [`Caller::is_revoked`].
+    pub(crate) async fn revoked(&self) {
+        loop {
+            let changed = self.security.changed.notified();
+            if self.is_revoked() {
+                return;
+            }
+            changed.await;
         }
     }
 

@@ -86,6 +86,8 @@ pub(crate) enum ChangeError {
     Refused(#[from] AccountsRefusal),
     #[error(transparent)]
     Call(#[from] CallError),
+    #[error(transparent)]
+    Revoked(#[from] Denial),
 }
 
 #[derive(Clone, Copy, Debug, serde::Serialize)]
@@ -112,6 +114,8 @@ pub(crate) struct Security {
     accounts: RwLock<Arc<Accounts>>,
     /// That of the accounts, for those who look at each call whether it is still theirs.
     edition: AtomicI64,
+    /// Notified whenever `edition` changes.
+    changed: tokio::sync::Notify,
     is_open: AtomicBool,
     /// One change at a time.
     changing: tokio::sync::Mutex<()>,
@@ -164,6 +168,7 @@ impl Security {
             file_verifiers: BTreeMap::new(),
             accounts: RwLock::default(),
             edition: AtomicI64::new(0),
+            changed: tokio::sync::Notify::new(),
             is_open: AtomicBool::new(false),
             changing: tokio::sync::Mutex::default(),
             proven: Mutex::default(),
@@ -249,6 +254,7 @@ impl Security {
         self.is_open.store(!has_users && reach::may_be_open(&self.config), Ordering::Release);
         self.edition.store(accounts.edition, Ordering::Release);
         *current = Arc::new(accounts);
+        self.changed.notify_waiters();
     }
 
     /// Reads the rows if they have changed.
@@ -335,12 +341,22 @@ impl Security {
         change: Change,
         subject: String,
     ) -> Result<(), ChangeError> {
-        self.change(change, Some(caller.event(Kind::Change, subject))).await
+        let turn = self.changing.lock().await;
+        caller.check_revoked()?;
+        self.change_locked(turn, change, Some(caller.event(Kind::Change, subject))).await
     }
 
     /// It is made even while writes are paused: somebody has to log in to resume them.
     async fn change(&self, change: Change, event: Option<AuditEvent>) -> Result<(), ChangeError> {
-        let _turn = self.changing.lock().await;
+        self.change_locked(self.changing.lock().await, change, event).await
+    }
+
+    async fn change_locked(
+        &self,
+        _turn: tokio::sync::MutexGuard<'_, ()>,
+        change: Change,
+        event: Option<AuditEvent>,
+    ) -> Result<(), ChangeError> {
         for _ in 0..CHANGE_TRIES {
             self.read_changes().await;
             let before = self.accounts();

@@ -210,7 +210,7 @@ async fn attempt(
         let job = Job {
             shared: shared.clone(),
             catalog: catalog.clone(),
-            watch: Watch::new(&request),
+            watch: Watch::new(&request, caller.clone()),
             now_us: clock::wall_us(),
         };
         let writes = matches!(group, Group::Write(_));
@@ -224,6 +224,10 @@ async fn attempt(
                 None => write::run(job, writes).await,
             },
         };
+        // The outcome of a submitted write is reported even after a revocation.
+        let is_submitted = writes && !matches!(outcome, Err(Reason::Statement(_)));
+        let outcome =
+            if is_submitted { outcome } else { caller.check_revoked().map_err(Reason::from).and(outcome) };
         answers.extend(outcome.map_err(|reason| Refusal { reason, done: answers.len(), has_written })?);
         has_written |= writes;
     }

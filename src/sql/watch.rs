@@ -6,6 +6,7 @@ use crate::{
     limits,
     memory_pool::{OutOfMemory, Reservation},
     os::clock,
+    security::Caller,
 };
 use parking_lot::Mutex;
 use std::{
@@ -36,15 +37,16 @@ pub(super) struct Watch {
     /// How long the statements have made way for others, which [`QUERY_MAX`] does not count.
     excused: Arc<Mutex<Duration>>,
     cancellation: Cancellation,
+    pub(super) caller: Caller,
 }
 
 const QUERY_MAX: Duration = Duration::from_millis(limits::QUERY_MAX_MS);
 
 impl Watch {
     /// The time begins now.
-    pub(super) fn new(request: &Request) -> Watch {
+    pub(super) fn new(request: &Request, caller: Caller) -> Watch {
         let cancellation = request.cancellation.clone();
-        Watch { start: clock::now(), timeout: request.timeout, excused: Arc::default(), cancellation }
+        Watch { start: clock::now(), timeout: request.timeout, excused: Arc::default(), cancellation, caller }
     }
 
     /// The statements have waited so long for their turn, or have left the processors to calls.
@@ -67,6 +69,9 @@ impl Watch {
                 ErrorKind::Cancellation,
                 "the query was ended because its caller asked for that, or has hung up",
             ));
+        }
+        if self.caller.is_revoked() {
+            return Err(SqlError::new(ErrorKind::Cancellation, "the user's permissions were revoked"));
         }
         if self.left().is_zero() { Err(self.timeout()) } else { Ok(()) }
     }

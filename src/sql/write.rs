@@ -41,6 +41,7 @@ pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<Answer>, Rea
     if task.transaction.wants_views() {
         task = shared.slots.clone().run(move || task.search().map(|()| task)).await??;
     }
+    task.job.watch.caller.check_revoked()?;
     let registry = shared.router.registry().clone();
     let ticket = registry.tasks().put(task);
     let number = ticket.number();

@@ -7,6 +7,7 @@ mod logins;
 mod masks;
 mod permissions;
 mod postgres;
+mod revocation;
 mod roles;
 mod sign_on;
 mod tls;

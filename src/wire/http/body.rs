@@ -1,6 +1,6 @@
 //! A request's body, bounded in size and in time, and charged to the request memory pool.
 
-use super::{budget, error::ApiError};
+use super::{budget, error::ApiError, revocation};
 use crate::limits;
 use axum::{
     body::{Body, HttpBody},
@@ -49,7 +49,7 @@ async fn read_frames(body: &mut Body) -> Result<Vec<u8>, ApiError> {
     check_length(body.size_hint().lower())?;
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| ApiError::malformed(error.to_string()))?;
+        let frame = frame.map_err(|error| revocation::body_error(&error))?;
         let Ok(data) = frame.into_data() else { continue };
         let length = bytes.len() + data.len();
         check_length(length as u64)?;

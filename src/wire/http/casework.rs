@@ -233,11 +233,13 @@ struct Labels {
 
 async fn label(
     State(shared): Node,
+    Extension(caller): Sender,
     Path(policy): Path<PolicyName>,
     JsonBody(all): JsonBody<Labels>,
 ) -> Result<Response, ApiError> {
     let (mut unknown, mut ambiguous) = (Vec::new(), Vec::new());
     for labels in all.labels.chunks(LABELS_AT_ONCE) {
+        caller.check_revoked()?;
         let labels = labels.iter().cloned().map(|(id, label)| EventLabel { id, label }).collect();
         let call = Label { policy: policy.clone(), column: all.column.clone(), labels };
         let report = own::call(&shared.router, None, call).await?;

@@ -149,6 +149,7 @@ impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> ApiError {
         match error {
             ChangeError::Refused(refusal) => refusal.into(),
+            ChangeError::Revoked(denial) => denial.into(),
             ChangeError::Call(error) => error.into(),
         }
     }

@@ -5,7 +5,7 @@ use super::{
     access::{self, Action, Need},
     body, budget,
     error::ApiError,
-    policies, schemas, spans,
+    policies, revocation, schemas, spans,
 };
 use crate::{limits, os::clock, ports::client::Voucher, security::Caller, status::node::Shared};
 use axum::{
@@ -94,10 +94,11 @@ impl Handlers {
     }
 
     async fn decide(&self, request: Request, voucher: &Voucher) -> Result<Response, ApiError> {
-        let caller = self.caller(Need::Login, request.headers(), voucher).await?;
+        let mut caller = self.caller(Need::Login, request.headers(), voucher).await?;
         let (began, (head, body)) = (clock::now(), request.into_parts());
         let policy = policies::policy_for(&self.shared, &head)?;
         let body = body::read(body).await?;
+        caller.refresh();
         Ok(policies::decide(&self.shared, &caller, policy, &head, &body, began).await?.into_response())
     }
 
@@ -110,11 +111,15 @@ impl Handlers {
         }
         let record = matches!(need, Need::Change(_)).then(|| caller.begin_change(action.to_string()));
         request.extensions_mut().insert(caller.clone());
-        let response = self.routes.call(request).await.into_response();
+        let is_read = request.method().is_safe() && matches!(need, Need::Login | Need::Read(_));
+        let response = self.routes.call(revocation::guard_request(request, &caller)).await.into_response();
         if let Some(record) = record {
             record.finish(response.status().is_success()).await;
         }
-        Ok(response)
+        if is_read {
+            caller.check_revoked()?;
+        }
+        Ok(revocation::guard_response(response, &caller))
     }
 }
 

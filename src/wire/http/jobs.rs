@@ -67,7 +67,7 @@ async fn backtest(
     // Its rules may ask for any column.
     caller.note_personal_read(format_args!("a back-test of {}", pack.name));
     let period = period(wanted.since, wanted.until);
-    answer(&shared, &one, move |job| job.backtest(&pack, wanted.reinstate, period)).await
+    answer(&shared, &one, caller, move |job| job.backtest(&pack, wanted.reinstate, period)).await
 }
 
 #[derive(Deserialize)]
@@ -89,32 +89,35 @@ async fn report(
     if registry.policies().of_pack(&pack).any(|policy| masking::reads_personal(policy, registry.catalog())) {
         caller.note_personal_read(format_args!("a report of {pack}"));
     }
-    answer(&shared, &one, move |job| job.report(&pack, &period(wanted.since, wanted.until))).await
+    answer(&shared, &one, caller, move |job| job.report(&pack, &period(wanted.since, wanted.until))).await
 }
 
 async fn erase(
     State((shared, one)): Jobs,
+    Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
     JsonBody(whom): JsonBody<Erasure>,
 ) -> Result<Response, ApiError> {
-    answer(&shared, &one, move |job| job.erase(&pack, &whom)).await
+    answer(&shared, &one, caller, move |job| job.erase(&pack, &whom)).await
 }
 
 async fn run(
     State((shared, one)): Jobs,
+    Extension(caller): Extension<Caller>,
     Path(policy): Path<PolicyName>,
     _: JsonBody<Json>,
 ) -> Result<Response, ApiError> {
-    answer(&shared, &one, move |job| job.run_schedule(&policy, clock::wall_us(), false)).await
+    answer(&shared, &one, caller, move |job| job.run_schedule(&policy, clock::wall_us(), false)).await
 }
 
 async fn answer(
     shared: &Arc<Shared>,
     one: &OneAtATime,
+    caller: Caller,
     work: impl FnOnce(&mut Job) -> anyhow::Result<Json> + Send + 'static,
 ) -> Result<Response, ApiError> {
     let permit = one.begin("another back-test, report, run or erasure is under way")?;
-    let job = Job::start(shared, move |job| {
+    let job = Job::start(shared, Some(caller), move |job| {
         let _permit = permit;
         work(job)
     });

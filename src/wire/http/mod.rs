@@ -48,6 +48,7 @@ mod procedures;
 pub(crate) mod recovering;
 mod relay;
 mod results;
+mod revocation;
 mod schemas;
 mod session;
 mod spans;

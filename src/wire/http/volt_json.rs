@@ -97,7 +97,8 @@ async fn answer(
     match run(front, &caller, &fields).await {
         Ok(reply) => {
             let json = reply.written(move |reply| json(form, &reply.response()?)).await?;
-            respond(StatusCode::OK, callback, json)
+            // The user may have logged in through the form fields, which the router does not see.
+            Ok(super::revocation::guard_response(respond(StatusCode::OK, callback, json)?, &caller))
         }
         Err(SystemError { status, text }) => {
             let http = match front.shared.router.is_stopping() {

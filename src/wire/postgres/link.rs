@@ -1,6 +1,10 @@
 //! A client's connection as whole messages in and replies out. It never knows: what they mean.
 
-use super::{error::Error, message, reply::Replies};
+use super::{
+    error::{Error, code},
+    message,
+    reply::Replies,
+};
 use crate::{
     limits,
     memory_pool::Reservation,
@@ -8,6 +12,7 @@ use crate::{
         client::{discard_rest, read_large_frame},
         disconnect::Disconnect,
     },
+    security::Caller,
     tls::Stream,
 };
 use std::{io, time::Duration};
@@ -25,11 +30,13 @@ const LAST_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Link {
     stream: BufReader<Stream>,
     pub(super) replies: Replies,
+    /// The rights under which the current reply was produced. Revoking them interrupts a long reply.
+    pub(super) caller: Option<Caller>,
 }
 
 impl Link {
     pub(super) fn new(stream: Stream) -> Link {
-        Link { stream: BufReader::new(stream), replies: Replies::default() }
+        Link { stream: BufReader::new(stream), replies: Replies::default(), caller: None }
     }
 
     pub(super) fn disconnect(&self) -> Disconnect {
@@ -82,6 +89,10 @@ impl Link {
         if self.replies.0.len() >= REPLY_BYTES {
             self.flush().await?;
             tokio::task::yield_now().await;
+            if let Some(Err(denial)) = self.caller.as_ref().map(Caller::check_revoked) {
+                self.end(Error::fatal(code::INSUFFICIENT_PRIVILEGE, denial.to_string())).await;
+                return Err(io::Error::other(denial));
+            }
         }
         Ok(())
     }

@@ -90,6 +90,23 @@ pub(super) fn mask(front: &KafkaFront, caller: &Caller, topic: &Topic) -> Result
     Ok(None)
 }
 
+/// Waits for a rebalance, unless the user loses access to consumer groups first.
+pub(super) async fn while_consumer<T>(
+    front: &KafkaFront,
+    caller: &Caller,
+    rebalance: impl Future<Output = T>,
+) -> Result<T, ErrorCode> {
+    let (mut caller, mut rebalance) = (caller.clone(), std::pin::pin!(rebalance));
+    while caller.rights().is_consumer(front.shared.router.registry().catalog()) {
+        tokio::select! {
+            biased;
+            () = caller.revoked() => caller.refresh(),
+            response = &mut rebalance => return Ok(response),
+        }
+    }
+    Err(ErrorCode::GroupAuthorizationFailed)
+}
+
 /// Why a whole request is refused.
 pub(super) struct Refusal(ErrorCode, Denial);
 

@@ -22,6 +22,8 @@ use crate::{
         consumer_group_heartbeat::ConsumerGroupHeartbeatResponse,
         describe_acls::DescribeAclsResponse,
         init_producer_id::{InitProducerIdRequest, InitProducerIdResponse},
+        join_group::JoinGroupResponse,
+        sync_group::SyncGroupResponse,
         write_response,
     },
 };
@@ -84,9 +86,11 @@ pub(super) async fn begin(
         }
         request => {
             let (front, address) = (session.front.clone(), session.address.clone());
-            let caller = session.caller.clone();
+            let mut caller = session.caller.clone();
             let (api, disconnect) = (head.api, session.disconnect);
             let respond = Box::pin(async move {
+                // The request may have been queued behind a long poll.
+                caller.refresh();
                 let response = match access::check(&front, &caller, &request) {
                     Err(refusal) => refusal.response(request, head.version),
                     Ok(None) => answer(&front, &address, &caller, &head, request).await,
@@ -189,9 +193,13 @@ async fn answer(
         Request::InitProducerId(request) => init_producer_id(front, request).await.into(),
         Request::JoinGroup(request) => {
             let client = (head.client_id.as_deref().unwrap_or_default(), caller.origin.address.to_string());
-            groups::join(front, request, version, client).await.into()
+            let joined = access::while_consumer(front, caller, groups::join(front, request, version, client));
+            joined.await.unwrap_or_else(|error| JoinGroupResponse { error, ..Default::default() }).into()
         }
-        Request::SyncGroup(request) => groups::sync(front, request).await.into(),
+        Request::SyncGroup(request) => {
+            let synced = access::while_consumer(front, caller, groups::sync(front, request));
+            synced.await.unwrap_or_else(|error| SyncGroupResponse { error, ..Default::default() }).into()
+        }
         Request::Heartbeat(request) => groups::heartbeat(front, request).await.into(),
         Request::LeaveGroup(request) => groups::leave(front, request, version).await.into(),
         Request::ConsumerGroupHeartbeat(_) => ConsumerGroupHeartbeatResponse::refusal().into(),

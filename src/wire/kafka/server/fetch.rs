@@ -71,22 +71,30 @@ pub(super) async fn answer(
     }
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     let deadline = clock::now() + wait;
+    let mut caller = caller.clone();
     loop {
-        let mut wanted = look_up(front, caller, &request, wants_ids);
+        caller.refresh();
+        let mut wanted = look_up(front, &caller, &request, wants_ids);
         let topics: Vec<Arc<Topic>> = distinct(&wanted);
         // Told of whatever comes after this: what came before is read now.
         let mut growing: Vec<_> = topics.iter().map(|topic| Box::pin(grown(topic))).collect();
         growing.iter_mut().for_each(|grown| _ = grown.as_mut().enable());
         let mut memory = front.shared.memory_pool.reservation();
         read(front, &mut wanted, request.max_bytes, &mut memory).await;
+        if caller.is_revoked() {
+            continue;
+        }
         let (bytes, is_final) = weigh(&wanted);
         memory.force_resize(bytes);
         let left = deadline.saturating_duration_since(clock::now());
         if is_final || bytes >= request.min_bytes.max(0) as usize || left.is_zero() || growing.is_empty() {
             return response(request, wanted);
         }
-        if tokio::time::timeout(left, any(&mut growing)).await.is_err() {
-            return response(request, wanted);
+        tokio::select! {
+            biased;
+            () = caller.revoked() => {}
+            () = any(&mut growing) => {}
+            () = tokio::time::sleep(left) => return response(request, wanted),
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{
         command::Sql,
         error::{Code, Error, Result, code},
     },
-    STOPPING, Session,
+    PortalState, STOPPING, Session,
 };
 use crate::{
     calls::CallError,
@@ -43,7 +43,13 @@ pub(super) struct Output {
 impl Session {
     /// A session lasts as long as its user may come in.
     pub(super) fn check_caller(&mut self) -> Result<()> {
+        if self.caller.is_revoked() {
+            let open =
+                self.portals.values_mut().filter(|portal| matches!(portal.state, PortalState::Open(_)));
+            open.for_each(|portal| portal.state = PortalState::Revoked);
+        }
         self.caller.refresh();
+        self.link.caller = Some(self.caller.clone());
         if self.caller.is_admitted() {
             return Ok(());
         }

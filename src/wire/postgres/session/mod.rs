@@ -87,8 +87,13 @@ struct Portal {
 }
 
 enum PortalState {
-    Ready { statement: Arc<Statement>, values: Vec<Datum> },
+    Ready {
+        statement: Arc<Statement>,
+        values: Vec<Datum>,
+    },
     Open(Cursor),
+    /// The rows were discarded because the user lost permissions after the query ran.
+    Revoked,
     Done,
 }
 
@@ -114,6 +119,13 @@ impl From<io::Error> for Failure {
 
 fn unknown_portal(name: &str) -> Error {
     Error::new(code::UNKNOWN_CURSOR, format!("there is no cursor or portal \"{name}\""))
+}
+
+fn revoked_portal(name: &str) -> Error {
+    let message = format!(
+        "permissions were revoked after cursor \"{name}\" was opened: close it and run the query again"
+    );
+    Error::new(code::INSUFFICIENT_PRIVILEGE, message)
 }
 
 fn unknown_statement(name: &str) -> Error {
@@ -408,7 +420,7 @@ impl Session {
                 let columns = match &portal.state {
                     PortalState::Ready { statement, .. } => of_statement(statement),
                     PortalState::Open(cursor) => Some(cursor.columns.clone()),
-                    PortalState::Done => None,
+                    PortalState::Done | PortalState::Revoked => None,
                 };
                 (columns, &portal.formats)
             }
@@ -436,6 +448,7 @@ impl Session {
                 cursor
             }
             PortalState::Open(cursor) => self.transaction.check_usable().map(|()| cursor)?,
+            PortalState::Revoked => return Err(revoked_portal(name).into()),
             PortalState::Done => {
                 return Err(
                     Error::new(code::UNKNOWN_CURSOR, format!("portal \"{name}\" has run already")).into()

@@ -11,6 +11,7 @@ use super::{
     },
     Outcome, Portal, PortalState, Session,
     engine::Arguments,
+    revoked_portal,
     rows::{self, Cursor},
     unknown_portal, unknown_statement,
 };
@@ -165,8 +166,10 @@ impl Session {
                 self.link.replies.complete("DECLARE CURSOR");
             }
             Command::Fetch { name, rows, is_move } => {
-                let Some(Portal { state: PortalState::Open(cursor), .. }) = self.portals.get_mut(name) else {
-                    return Err(unknown_portal(name).into());
+                let cursor = match self.portals.get_mut(name).map(|portal| &mut portal.state) {
+                    Some(PortalState::Open(cursor)) => cursor,
+                    Some(PortalState::Revoked) => return Err(revoked_portal(name).into()),
+                    _ => return Err(unknown_portal(name).into()),
                 };
                 let part = cursor.fetch(*rows);
                 if !is_move {
