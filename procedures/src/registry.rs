@@ -114,6 +114,19 @@ impl Registered {
         }
     }
 
+    /// Returns whether calls are recorded in the audit trail. That applies to every write except those of
+    /// policies and compiled procedures, which are the application's regular traffic.
+    #[inline]
+    pub fn is_audited(&self) -> bool {
+        !self.procedure.read_only
+            && match self.origin {
+                Origin::Schema(_) => self.procedure.name.starts_with('@'),
+                Origin::Pack => self.procedure.policy.is_none(),
+                Origin::Table | Origin::Sql => true,
+                Origin::Former => false,
+            }
+    }
+
     /// The table that has it by itself, as `CARDS` has `CARDS.select`.
     pub fn default_of(&self, catalog: &Catalog) -> Option<TableId> {
         let (table, _) = (self.origin == Origin::Table).then(|| self.procedure.name.rsplit_once('.'))??;

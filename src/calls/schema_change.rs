@@ -125,10 +125,12 @@ impl SchemaChanges {
 
     /// Changes the schema as the DDL says; what it says in vain. It goes on when whoever asked is gone: the
     /// users have to be told of what is in force. With `four_eyes` it must leave the packs as they are.
+    /// `inspect` receives the catalogs before and after the change, and can reject it.
     pub(crate) async fn by_ddl(
         self: &Arc<Self>,
         text: &str,
         four_eyes: bool,
+        inspect: impl FnOnce(&Catalog, &Catalog) -> Result<(), SchemaRefusal> + Send + 'static,
     ) -> Result<Vec<String>, SchemaRefusal> {
         let text = text.to_string();
         let plan = move |registry: &Registry, now_us| {
@@ -140,6 +142,7 @@ impl SchemaChanges {
                 let reason = "this server wants four eyes on a change of rules, and DDL has no author: deploy the pack";
                 return Err(SchemaRefusal::User(reason.to_string()));
             }
+            inspect(registry.catalog(), change.after())?;
             Ok((change, warnings.iter().map(ToString::to_string).collect()))
         };
         self.by_plan(plan).await
@@ -298,8 +301,8 @@ impl SchemaChanges {
 
     /// Brings into the data what the server's schemas declare and it does not have yet. Nobody else calls
     /// yet. `given_us` is as in [`SchemaChange::by_schemas`]. Without it the data stays as it is, if the
-    /// procedures can run on it.
-    pub(crate) async fn by_schemas(&self, given_us: Option<i64>) -> Result<(), CallError> {
+    /// procedures can run on it. Returns the previous catalog.
+    pub(crate) async fn by_schemas(&self, given_us: Option<i64>) -> Result<Arc<Catalog>, CallError> {
         let registry = self.router.registry();
         let before = Arc::default();
         // A node that refuses writes has to be able to take over all the same.
@@ -343,7 +346,7 @@ impl SchemaChanges {
             let (kind, name) = (table.kind_word(), &table.name);
             tracing::info!("{kind} {name} is in the data and in none of the server's schemas");
         }
-        Ok(())
+        Ok(before)
     }
 
     async fn run(calls: Calls<'_>, registry: &Registry, task: impl Task + 'static) -> Result<(), CallError> {

@@ -6,7 +6,7 @@ use crate::{
         own,
         schema_change::{SchemaRefusal, beside},
     },
-    security::Caller,
+    security::{Caller, subject},
     status::node::Shared,
 };
 use tollgate_procedures::{
@@ -192,6 +192,8 @@ impl Order {
         let other_keys =
             shared.cluster.as_ref().map(|cluster| cluster.with_other_token_key()).unwrap_or_default();
         let has_older_files = shared.has_older_files();
+        let record = self.caller.as_ref().map(|caller| caller.begin_change(format!("deploy {}", pack.name)));
+        let planned = record.clone();
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &pack.name)?;
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
@@ -227,9 +229,16 @@ impl Order {
             }
             let kind = if is_rollback { DeploymentKind::Rollback } else { DeploymentKind::Deployment };
             change.describe(&self.line(&pack, kind));
+            if let Some(record) = planned {
+                record.describe(|| subject::catalog_changes(registry.catalog(), change.after()));
+            }
             Ok((change, warnings))
         };
-        Ok(Receipt { ruleset, is_proposal: false, warnings: shared.schema_changes.by_plan(plan).await? })
+        let outcome = shared.schema_changes.by_plan(plan).await;
+        if let Some(record) = record {
+            record.finish(outcome.is_ok()).await;
+        }
+        Ok(Receipt { ruleset, is_proposal: false, warnings: outcome? })
     }
 
     /// Adds the guards that are asked for, and those that go on. Answers what the author should know; the

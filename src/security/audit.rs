@@ -2,7 +2,7 @@
 //! batch whose fate is unknown is sent again, so an event may be there twice. It never knows: what is worth a
 //! row.
 
-use super::{Security, accounts::Change, backlog::Backlog, login::PASSWORD_LOGIN};
+use super::{Security, accounts::Change, backlog::Backlog, login::PASSWORD_LOGIN, subject};
 use crate::{
     calls::own::Calls,
     os::clock,
@@ -32,7 +32,7 @@ const RETRY: Duration = Duration::from_millis(200);
 const COUNTS_EVERY: Duration = Duration::from_secs(5);
 
 /// The column `KIND`.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Hash)]
 pub(crate) enum Kind {
     Login,
     LoginRefused,
@@ -40,6 +40,8 @@ pub(crate) enum Kind {
     /// Somebody who has logged in may not do that.
     Refusal,
     Change,
+    /// A routine data write. It is counted separately, so that a flood of failed changes cannot hide it.
+    Write,
     PersonalRead,
     /// What befell the trail itself, or its node.
     Node,
@@ -52,7 +54,7 @@ impl Kind {
             Kind::LoginRefused => "login_refused",
             Kind::Logout => "logout",
             Kind::Refusal => "refusal",
-            Kind::Change => "change",
+            Kind::Change | Kind::Write => "change",
             Kind::PersonalRead => "personal_read",
             Kind::Node => "node",
         }
@@ -101,21 +103,24 @@ impl Audit {
             kind: kind.word().to_string(),
             user_name: user.to_string(),
             origin,
-            subject,
+            subject: subject::redact(subject),
         }
     }
 
     /// Has an event written soon, or counted if it was a moment ago.
     pub(super) fn note(&self, kind: Kind, user: &str, origin: Option<Origin>, subject: String) {
-        if self.backlog.lock().push_or_count(self.event(kind, user, origin, subject)) {
+        if self.backlog.lock().push_or_count(kind, self.event(kind, user, origin, subject)) {
             self.news.notify_one();
         }
     }
 
-    /// Has an event written, and waits until it is.
-    pub(super) async fn record(&self, event: AuditEvent) {
-        let end = self.backlog.lock().push(event);
-        self.wait_for(end).await;
+    /// Queues an event in full, using several rows if necessary. [`Audit::flush`] waits for them.
+    pub(super) fn record(&self, mut event: AuditEvent) {
+        let (parts, mut backlog) = (subject::split(&std::mem::take(&mut event.subject)), self.backlog.lock());
+        for subject in parts {
+            backlog.push(AuditEvent { subject, ..event.clone() });
+        }
+        self.news.notify_one();
     }
 
     /// Has what is being counted written, too: the node stops.
@@ -127,10 +132,6 @@ impl Audit {
     /// Waits until the events so far are rows.
     pub(crate) async fn flush(&self) {
         let end = self.backlog.lock().end();
-        self.wait_for(end).await;
-    }
-
-    async fn wait_for(&self, end: u64) {
         self.news.notify_one();
         let _ = timeout(WAIT_MAX, self.written.subscribe().wait_for(|written| *written >= end)).await;
     }

@@ -2,8 +2,13 @@
 //! times a second, must not fill the trail: what is repeated is a row at once, and another with its count
 //! after a minute. Pure; it never knows how rows are written.
 
+use super::audit::Kind;
 use crate::limits;
-use std::collections::{BTreeMap, VecDeque};
+use rustc_hash::FxHashMap;
+use std::{
+    collections::VecDeque,
+    hash::{BuildHasher, RandomState},
+};
 use tollgate_procedures::builtin::audit::{AuditEvent, TEXT_BYTES_MAX};
 
 const COUNTED_FOR_US: i64 = 60_000_000;
@@ -16,58 +21,71 @@ pub(super) struct Backlog {
     /// How many events have left.
     written: u64,
     lost: u64,
-    /// By kind, user, origin and subject: when it was first seen, and how often since.
-    repetitions: BTreeMap<[String; 4], (i64, u64)>,
+    /// Events whose repetitions are being counted, oldest first.
+    counted: VecDeque<Counted>,
+    /// Number of repetitions by [`Counted::key`].
+    repetitions: FxHashMap<u64, u64>,
+    /// Number of distinct events by [`Counted::group`].
+    variety: FxHashMap<u64, usize>,
+    /// Randomly keyed, so that clients cannot construct collisions.
+    hasher: RandomState,
+}
+
+struct Counted {
+    first: AuditEvent,
+    /// Hash of the kind and the user.
+    group: u64,
+    /// Hash of the group, the origin and the subject.
+    key: u64,
 }
 
 impl Backlog {
-    /// Returns how many have to be written until this one is.
-    pub(super) fn push(&mut self, mut event: AuditEvent) -> u64 {
-        event.subject.truncate(event.subject.floor_char_boundary(TEXT_BYTES_MAX));
+    pub(super) fn push(&mut self, event: AuditEvent) {
         if self.waiting.len() < limits::AUDIT_EVENTS_WAITING_MAX {
             self.waiting.push_back(event);
         } else {
             self.lost += 1;
         }
-        self.end()
     }
 
-    /// Whether it is the first of its kind, and so has to be written now.
-    pub(super) fn push_or_count(&mut self, event: AuditEvent) -> bool {
-        let AuditEvent { at_us, kind, user_name, origin, mut subject } = event;
-        subject.truncate(subject.floor_char_boundary(SUBJECT_BYTES_MAX));
-        let mut key = [kind, user_name, origin, subject];
-        if !self.repetitions.contains_key(&key) && self.variety(&key[0], &key[1]) >= limits::AUDIT_VARIETY_MAX
-        {
-            key[2].clear();
-            key[3] = "too many different events to name them".to_string();
+    /// Queues a new event or counts a repeated one, in constant time. Returns whether it was queued.
+    pub(super) fn push_or_count(&mut self, kind: Kind, mut event: AuditEvent) -> bool {
+        event.subject.truncate(event.subject.floor_char_boundary(SUBJECT_BYTES_MAX));
+        let group = self.hasher.hash_one((kind, &event.user_name));
+        let mut key = self.hasher.hash_one((group, &event.origin, &event.subject));
+        let variety = self.variety.entry(group).or_default();
+        if *variety >= limits::AUDIT_VARIETY_MAX && !self.repetitions.contains_key(&key) {
+            key = group;
         }
-        if let Some((_, count)) = self.repetitions.get_mut(&key) {
+        if let Some(count) = self.repetitions.get_mut(&key) {
             *count += 1;
             return false;
         }
-        self.repetitions.insert(key.clone(), (at_us, 0));
-        let [kind, user_name, origin, subject] = key;
-        self.push(AuditEvent { at_us, kind, user_name, origin, subject });
+        if key == group {
+            event.origin.clear();
+            event.subject = "too many different events to name them".to_string();
+        }
+        event.subject.shrink_to_fit();
+        *variety += 1;
+        self.repetitions.insert(key, 0);
+        self.counted.push_back(Counted { first: event.clone(), group, key });
+        self.push(event);
         true
     }
 
-    /// How many different events of a kind are being counted for a user.
-    fn variety(&self, kind: &str, user: &str) -> usize {
-        let first = [kind, user, "", ""].map(String::from);
-        self.repetitions.range(first..).take_while(|(key, _)| key[0] == kind && key[1] == user).count()
-    }
-
-    /// Makes events of the counts whose minute is over; of all, if this is the end.
+    /// Queues the counts whose minute is over, or all counts if `is_end`.
     pub(super) fn close_counts(&mut self, now_us: i64, is_end: bool) {
-        let is_due =
-            |_: &[String; 4], (first_us, _): &mut (i64, u64)| is_end || now_us >= *first_us + COUNTED_FOR_US;
-        let due: Vec<_> = self.repetitions.extract_if(.., is_due).collect();
-        for ([kind, user_name, origin, subject], (_, count)) in
-            due.into_iter().filter(|(_, (_, count))| *count > 0)
-        {
-            let subject = format!("{subject} ({count} more within a minute)");
-            self.push(AuditEvent { at_us: now_us, kind, user_name, origin, subject });
+        // The clock may have been set back.
+        let is_due = |counted: &&Counted| is_end || (now_us - counted.first.at_us).abs() >= COUNTED_FOR_US;
+        let due = self.counted.iter().take_while(is_due).count();
+        for Counted { first, group, key } in self.counted.drain(..due).collect::<Vec<_>>() {
+            if let Some(variety @ 2..) = self.variety.remove(&group) {
+                self.variety.insert(group, variety - 1);
+            }
+            if let Some(count @ 1..) = self.repetitions.remove(&key) {
+                let subject = format!("{} ({count} more within a minute)", first.subject);
+                self.push(AuditEvent { at_us: now_us, subject, ..first });
+            }
         }
     }
 
@@ -105,23 +123,23 @@ mod tests {
     fn repetitions_are_counted_and_none_is_forgotten() {
         let mut backlog = Backlog::default();
         assert_eq!(
-            ["a", "a", "b", "a"].map(|subject| backlog.push_or_count(event(subject, 5))),
+            ["a", "a", "b", "a"].map(|subject| backlog.push_or_count(Kind::Refusal, event(subject, 5))),
             [true, false, true, false]
         );
         backlog.close_counts(COUNTED_FOR_US, false);
         assert_eq!(subjects(&backlog), ["a", "b"]);
         backlog.close_counts(COUNTED_FOR_US + 5, false);
         assert_eq!(subjects(&backlog), ["a", "b", "a (2 more within a minute)"]);
-        assert!(backlog.push_or_count(event("a", COUNTED_FOR_US + 6)));
+        assert!(backlog.push_or_count(Kind::Refusal, event("a", COUNTED_FOR_US + 6)));
     }
 
     #[test]
     fn floods_are_bounded_and_counted() {
         let mut backlog = Backlog::default();
         for number in 0..limits::AUDIT_VARIETY_MAX + 500 {
-            backlog.push_or_count(event(&number.to_string(), 0));
+            backlog.push_or_count(Kind::Refusal, event(&number.to_string(), 0));
         }
-        backlog.push_or_count(AuditEvent { user_name: "bob".into(), ..event("his own", 0) });
+        backlog.push_or_count(Kind::Refusal, AuditEvent { user_name: "bob".into(), ..event("his own", 0) });
         assert_eq!(subjects(&backlog).pop().unwrap(), "his own");
         backlog.close_counts(1, true);
         assert_eq!(subjects(&backlog).len(), limits::AUDIT_VARIETY_MAX + 3);
@@ -130,5 +148,17 @@ mod tests {
             backlog.push(event("a change", 2));
         }
         assert_eq!(backlog.confirm(7), (7, limits::AUDIT_VARIETY_MAX as u64 + 3));
+    }
+
+    #[test]
+    fn a_flood_of_failed_changes_hides_no_write_and_leaves_no_state() {
+        let mut backlog = Backlog::default();
+        for number in 0..2 * limits::AUDIT_VARIETY_MAX {
+            backlog.push_or_count(Kind::Change, event(&number.to_string(), 0));
+        }
+        backlog.push_or_count(Kind::Write, event("CARDS.delete", 0));
+        assert_eq!(subjects(&backlog).pop().unwrap(), "CARDS.delete");
+        backlog.close_counts(COUNTED_FOR_US, false);
+        assert!(backlog.counted.is_empty() && backlog.repetitions.is_empty() && backlog.variety.is_empty());
     }
 }

@@ -5,8 +5,10 @@ use super::{
     Security,
     accounts::Identity,
     audit::{Kind, Origin},
+    subject,
 };
 use crate::{calls::schema_change::SchemaRefusal, ports::client::Voucher};
+use parking_lot::Mutex;
 use serde_json::Value as Json;
 use std::{
     fmt::Display,
@@ -22,7 +24,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
-    mask::{self, Mask},
+    mask::Mask,
 };
 
 /// Why somebody may not do something, and what he would need.
@@ -48,22 +50,54 @@ pub(crate) struct Caller {
     pub(super) edition: i64,
 }
 
-/// A change under way. If it is given up, because its client has gone, that is recorded.
-pub(crate) struct ChangeRecord<'a> {
-    caller: &'a Caller,
-    subject: Option<String>,
+/// The audit record of a change in flight. Clones share the record. If the last one is dropped unfinished,
+/// because the client disconnected, the change is recorded with an unknown outcome.
+#[derive(Clone)]
+pub(crate) struct ChangeRecord(Arc<PendingChange>);
+
+struct PendingChange {
+    caller: Caller,
+    subjects: Mutex<Vec<String>>,
 }
 
-impl ChangeRecord<'_> {
+impl PendingChange {
+    fn take_subjects(&self) -> Vec<String> {
+        if self.caller.security.is_open() { Vec::new() } else { std::mem::take(&mut *self.subjects.lock()) }
+    }
+
+    /// Queues the subjects and returns whether there were any.
+    fn record(&self, outcome: &str) -> bool {
+        let subjects = self.take_subjects();
+        for subject in &subjects {
+            self.caller
+                .security
+                .audit
+                .record(self.caller.event(Kind::Change, format!("{outcome}: {subject}")));
+        }
+        !subjects.is_empty()
+    }
+}
+
+impl ChangeRecord {
+    /// Replaces the description once the effects are known, unless there are none. Each gets its own row.
+    pub(crate) fn describe(&self, effects: impl FnOnce() -> Vec<String>) {
+        if !self.0.caller.security.is_open()
+            && let Some(effects) = Some(effects()).filter(|all| !all.is_empty())
+        {
+            *self.0.subjects.lock() = effects;
+        }
+    }
+
     /// Waits for the row, so that a change which is acknowledged is in the trail. Failures cost their caller
     /// nothing, so those that are repeated are counted.
-    pub(crate) async fn finish(mut self, is_done: bool) {
-        let Some(subject) = self.subject.take() else { return };
-        if is_done {
-            let event = self.caller.event(Kind::Change, format!("done: {subject}"));
-            self.caller.security.audit.record(event).await;
-        } else {
-            self.caller.note_change(format_args!("failed: {subject}"));
+    pub(crate) async fn finish(self, is_done: bool) {
+        let caller = &self.0.caller;
+        if !is_done {
+            for subject in self.0.take_subjects() {
+                caller.note(Kind::Change, format_args!("failed: {subject}"));
+            }
+        } else if self.0.record("done") {
+            caller.security.audit.flush().await;
         }
     }
 
@@ -74,11 +108,9 @@ impl ChangeRecord<'_> {
     }
 }
 
-impl Drop for ChangeRecord<'_> {
+impl Drop for PendingChange {
     fn drop(&mut self) {
-        if let Some(subject) = &self.subject {
-            self.caller.note_change(format_args!("outcome unknown: {subject}"));
-        }
+        self.record("outcome unknown");
     }
 }
 
@@ -174,13 +206,13 @@ impl Caller {
     }
 
     /// Begins a change that is recorded with its outcome.
-    pub(crate) fn begin_change(&self, subject: String) -> ChangeRecord<'_> {
-        ChangeRecord { caller: self, subject: (!self.security.is_open()).then_some(subject) }
+    pub(crate) fn begin_change(&self, subject: String) -> ChangeRecord {
+        ChangeRecord(Arc::new(PendingChange { caller: self.clone(), subjects: Mutex::new(vec![subject]) }))
     }
 
     /// Records a change of the kind that programs make many of.
     pub(crate) fn note_change(&self, subject: impl Display) {
-        self.note(Kind::Change, subject);
+        self.note(Kind::Write, subject);
     }
 
     pub(crate) fn note_personal_read(&self, source: impl Display) {
@@ -219,7 +251,7 @@ impl Caller {
             );
         }
         match permission {
-            Permission::DefaultProc => self.note_change(name),
+            _ if registered.is_audited() => self.note_change(name),
             // Its rows go from the partition to the socket as they are.
             Permission::DefaultProcRead
                 if registered
@@ -254,7 +286,9 @@ impl Caller {
             return masked;
         }
         match masked["key"].as_str().or(masked["id"].as_str()) {
-            Some(name) => self.note_personal_read(format_args!("{source} {}", mask::unless_card(name))),
+            Some(name) => {
+                self.note_personal_read(format_args!("{source} {:.100}", subject::redact(name.to_string())))
+            }
             None => self.note_personal_read(source),
         }
         answer

@@ -16,11 +16,12 @@ mod caller;
 mod login;
 pub(crate) mod oidc;
 pub mod sasl;
+pub(crate) mod subject;
 pub mod token;
 pub mod verifier;
 
 pub(crate) use audit::Origin;
-pub(crate) use caller::{Caller, Denial};
+pub(crate) use caller::{Caller, ChangeRecord, Denial};
 pub(crate) use login::{LoginRefusal, Proof};
 
 use crate::{
@@ -65,7 +66,11 @@ use tollgate_procedures::{
     registry::ProcedureId,
     rights::Rights,
 };
-use tollgate_schema::{catalog::RoleDef, store::Store};
+use tollgate_schema::{
+    catalog::{Catalog, RoleDef},
+    store::Store,
+    task::TaskDef,
+};
 use verifier::{Hash, Verifier};
 
 /// A follower learns of a change of the accounts so late.
@@ -343,7 +348,32 @@ impl Security {
     ) -> Result<(), ChangeError> {
         let turn = self.changing.lock().await;
         caller.check_revoked()?;
-        self.change_locked(turn, change, Some(caller.event(Kind::Change, subject))).await
+        let parts = subject::split(&subject::redact(subject));
+        let mut events = parts.into_iter().map(|part| caller.event(Kind::Change, part));
+        self.change_locked(turn, change, events.next()).await?;
+        if events.len() > 0 {
+            events.for_each(|event| self.audit.record(event));
+            self.audit.flush().await;
+        }
+        Ok(())
+    }
+
+    /// Records a write by a scheduled task.
+    pub(crate) fn note_task_write(&self, task: &TaskDef) {
+        if !self.is_open() {
+            let subject = format!("{} through task {}", task.procedure, task.name);
+            self.audit.note(Kind::Write, task.user.as_deref().unwrap_or_default(), None, subject);
+        }
+    }
+
+    /// Records the changes that this node's schema and pack files have made to an existing catalog.
+    pub(crate) fn record_file_changes(&self, before: &Catalog) {
+        let after = self.router.registry().catalog().clone();
+        if !self.is_open() && !before.tables.is_empty() && *before != *after {
+            for change in subject::catalog_changes(before, &after) {
+                self.audit.record(self.audit.event(Kind::Change, "", None, format!("from files: {change}")));
+            }
+        }
     }
 
     /// It is made even while writes are paused: somebody has to log in to resume them.

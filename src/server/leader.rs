@@ -101,8 +101,10 @@ impl LeaderDuties {
         let given_us = schemas_given_us(shared);
         self.had_older_files.store(given_us.is_none(), Relaxed);
         let brought_in = shared.schema_changes.by_schemas(given_us).await;
+        let brought_in = brought_in.map(|before| shared.security.record_file_changes(&before));
         if !self.tolerate(tenure, "the schema stays as it was", brought_in.context(UNFIT_SCHEMAS))? {
-            shared.schema_changes.by_schemas(None).await.context(UNFIT_SCHEMAS)?;
+            let before = shared.schema_changes.by_schemas(None).await.context(UNFIT_SCHEMAS)?;
+            shared.security.record_file_changes(&before);
         }
         let registry = shared.router.registry();
         let warnings = registry.path_warnings().chain(registry.pack_warnings().iter().cloned());

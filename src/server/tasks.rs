@@ -130,7 +130,9 @@ impl Runner {
                     );
                     let (ddl, four_eyes) =
                         (format!("ALTER TASK {name} DISABLE"), self.shared.wants_four_eyes());
-                    if let Err(error) = self.shared.schema_changes.by_ddl(&ddl, four_eyes).await {
+                    if let Err(error) =
+                        self.shared.schema_changes.by_ddl(&ddl, four_eyes, |_, _| Ok(())).await
+                    {
                         tracing::warn!("task {name} could not be disabled, and runs again: {error}");
                         sleep(RETRY).await;
                     } else {
@@ -184,6 +186,9 @@ impl Runner {
             }
             (TaskScope::Database | TaskScope::Hosts, _) => vec![None],
         };
+        if registry.get(id).is_audited() {
+            self.shared.security.note_task_write(task);
+        }
         let mut outcome = Ok(());
         for partition in partitions {
             outcome = outcome.and(with_retries(|| self.call(due_us, partition)).await);

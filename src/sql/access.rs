@@ -53,7 +53,8 @@ pub(super) fn note_writes(caller: &Caller, catalog: &Catalog, writes: &[Write]) 
     for write in writes {
         let (name, mut tables) = (catalog.table(write.table()).name.as_str(), write.tables());
         if matches!(write.verb(), Verb::Insert | Verb::Upsert) {
-            caller.note_change(format_args!("INSERT in {name}"));
+            let verb = if write.verb() == Verb::Insert { "INSERT" } else { "UPSERT" };
+            caller.note_change(format_args!("{verb} in {name}"));
         } else {
             changed.insert(name);
             tables.remove(&write.table());

@@ -21,7 +21,7 @@ use crate::{
     memory_pool::Reservation,
     node::executors::LocalCopy,
     os::clock,
-    security::Caller,
+    security::{Caller, ChangeRecord, subject},
     status::node::Shared,
 };
 use std::{sync::Arc, time::Duration};
@@ -169,12 +169,13 @@ async fn attempt(
 ) -> Result<Vec<Answer>, Refusal> {
     let catalog = shared.router.registry().catalog().clone();
     let planning = (request.clone(), catalog.clone(), shared.clone(), access::masks_personal(caller));
-    let watch = Watch::new(&request);
+    let watch = Watch::new(&request, caller.clone());
     let planned = plan_within_budget(shared, watch, move |budget| {
         let (request, catalog, shared, masks_personal) = planning;
         groups(&request, &catalog, &shared, masks_personal, budget)
     });
     let (groups, _plan_memory) = planned.await?;
+    caller.check_revoked()?;
     let reads_no_rows = |groups: &Vec<Group>| groups.iter().all(|group| group.reads_no_rows(shared));
     let is_from_memory = groups.as_ref().map_or(true, |groups| groups.as_ref().is_some_and(reads_no_rows));
     if is_from_memory && request.copy.is_none() {
@@ -191,7 +192,8 @@ async fn attempt(
     }
     let Some(groups) = groups else {
         caller.require(Permission::Admin, "change the schema")?;
-        caller.begin_change(request.text.clone()).around(change_schema(shared, &request.text)).await?;
+        let record = caller.begin_change("DDL".to_string());
+        record.clone().around(change_schema(shared, caller.clone(), record, &request.text)).await?;
         return Ok(vec![Answer::SchemaChange]);
     };
     for group in &groups {
@@ -258,7 +260,7 @@ pub(crate) async fn describe(
     caller.require(Permission::SqlRead, "ask by SQL")?;
     let (catalog, masks_personal) =
         (shared.router.registry().catalog().clone(), access::masks_personal(caller));
-    let described = plan_within_budget(shared, Watch::new(&request), move |budget| {
+    let described = plan_within_budget(shared, Watch::new(&request, caller.clone()), move |budget| {
         let Some(script) = Script::parse(&request.text, budget)? else { return Ok(Description::default()) };
         let Plans { statements, parameters } =
             tollgate_sql::plan(&script, &request.setting(&catalog, masks_personal))?;
@@ -340,7 +342,12 @@ impl Job {
 }
 
 /// DDL that says what is there already succeeds: scripts that create their tables first can be run.
-async fn change_schema(shared: &Shared, text: &str) -> Result<(), Reason> {
+async fn change_schema(
+    shared: &Shared,
+    caller: Caller,
+    record: ChangeRecord,
+    text: &str,
+) -> Result<(), Reason> {
     if forwarded::claim::<RunShortTaskEverywhere>().is_some() {
         return Ok(());
     }
@@ -350,7 +357,22 @@ async fn change_schema(shared: &Shared, text: &str) -> Result<(), Reason> {
         return Ok(shared.schema_changes.confirm().await?);
     };
     shared.admit_new_text().map_err(|refusal| Reason::Schema(refusal.to_string()))?;
-    match shared.schema_changes.by_ddl(text, shared.wants_four_eyes()).await {
+    let (planned, statements) = (record.clone(), text.to_string());
+    let inspect = move |before: &Catalog, after: &Catalog| {
+        planned.describe(|| {
+            // Recreating a topic deletes its records without changing the catalog.
+            let emptied = ddl::dropped_topics(before, &statements)
+                .into_iter()
+                .map(|topic| format!("delete the records of topic {topic}"));
+            subject::catalog_changes(before, after).into_iter().chain(emptied).collect()
+        });
+        Ok(caller.check_revoked()?)
+    };
+    let outcome = shared.schema_changes.by_ddl(text, shared.wants_four_eyes(), inspect).await;
+    if let Err(SchemaRefusal::Change(SchemaChangeError::Ddl(error))) = &outcome {
+        record.describe(|| vec![format!("DDL: {}", error.message)]);
+    }
+    match outcome {
         Ok(warnings) => {
             warnings.iter().for_each(|warning| tracing::warn!("a change of the schema, {warning}"));
             if shared.has_older_files() {

@@ -1,7 +1,9 @@
 //! The audit trail has what was acknowledged, shows what was changed in it, and leaves for other systems.
 
 use super::*;
+use crate::support::kafka_client;
 use std::fs;
+use tollgate_engine::records::Compression;
 
 #[test]
 fn a_change_that_was_acknowledged_is_in_the_trail_after_a_kill() {
@@ -18,9 +20,9 @@ fn a_change_that_was_acknowledged_is_in_the_trail_after_a_kill() {
     let rows = trail(&server);
     for expected in [
         "change|admin|http 127.0.0.1|user ann: made, a new password, roles [operator]",
-        "change|admin|volt 127.0.0.1|done: CREATE TABLE notes (id INTEGER)",
+        "change|admin|volt 127.0.0.1|done: CREATE TABLE NOTES (ID INTEGER)",
         "change|admin|volt 127.0.0.1|done: UPDATE or DELETE in CARDS",
-        "change|admin|volt 127.0.0.1|failed: CREATE TABLE notes (other FLOAT)",
+        "change|admin|volt 127.0.0.1|failed: DDL: XXX",
         "change|ann|volt 127.0.0.1|done: @Pause",
         "login|ann|http 127.0.0.1|a browser's session begins",
         "personal_read|admin|http 127.0.0.1|TOLLGATE_AUDIT",
@@ -93,4 +95,33 @@ fn the_trail_is_exported_like_a_stream_and_verified_there() {
         printed(&command(&server, &["audit", "verify", "--file", file.to_str().unwrap()], ""), true)
             .contains("are whole")
     );
+}
+
+#[test]
+fn writes_are_audited_whichever_way_they_arrive() {
+    let server = Server::with(&secured());
+    run_sql(
+        &server,
+        "CREATE TABLE t (id INTEGER NOT NULL, mail VARCHAR(9) PERSONAL, PRIMARY KEY (id));
+         PARTITION TABLE t ON COLUMN id;
+         CREATE PROCEDURE Wipe AS DELETE FROM t;
+         CREATE TOPIC removals EXECUTE PROCEDURE T.delete;
+         CREATE TASK sweep ON SCHEDULE EVERY 100 MILLISECONDS PROCEDURE Wipe",
+    );
+    run_sql(&server, &format!("/*{}*/ ALTER TABLE t ALTER COLUMN mail SET NOT PERSONAL", " ".repeat(2000)));
+    assert!(server.connect().call("Wipe", &[]).unwrap().is_success());
+    let batch = kafka_client::batch(&["1".to_string()], Compression::None, None);
+    assert_eq!(kafka(&server, "admin").produce("removals", 0, batch.into()).error, ErrorCode::None);
+    administer(&server, "POST", "/subjects/s/versions", &json!({ "schema": "\"int\"" }));
+    add_user(&server, "eve", &[&["monitor"; 150][..], &["admin"]].concat());
+    for row in [
+        "admin|volt 127.0.0.1|done: ALTER TABLE T ALTER COLUMN MAIL SET NOT PERSONAL",
+        "admin|volt 127.0.0.1|Wipe",
+        "admin|kafka 127.0.0.1|T.delete through topic removals",
+        "admin|http 127.0.0.1|done: POST /subjects/s/versions",
+        "||Wipe through task",
+    ] {
+        assert_recorded(&server, &format!("change|{row}"));
+    }
+    assert!(trail(&server).iter().any(|row| row.ends_with("monitor, admin]")));
 }

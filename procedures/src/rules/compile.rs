@@ -51,8 +51,8 @@ pub struct CompiledPack {
 /// A file of test cases: `assess.test.toml` has those of the policy in `assess.toml`.
 pub const TEST_SUFFIX: &str = ".test.toml";
 
-/// Which rules a pack has: the first bytes of a hash over its files, without test cases and attachments.
-pub fn ruleset(pack: &PackDef) -> Ruleset {
+/// Hashes a pack's files, excluding test cases and attachments.
+fn hash(pack: &PackDef) -> Sha256 {
     let mut hash = Sha256::new();
     for (name, text) in
         pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX) && !is_attachment(name))
@@ -62,7 +62,17 @@ pub fn ruleset(pack: &PackDef) -> Ruleset {
             hash.update(part);
         }
     }
-    let hash: [u8; 32] = hash.finalize().into();
+    hash
+}
+
+/// Returns the full SHA-256 digest of a pack's rules, in hexadecimal.
+pub fn sha256(pack: &PackDef) -> String {
+    format!("{:x}", hash(pack).finalize())
+}
+
+/// Returns the short ID of a pack's rules: the first 64 bits of [`sha256`]. It is not collision-resistant.
+pub fn ruleset(pack: &PackDef) -> Ruleset {
+    let hash: [u8; 32] = hash(pack).finalize().into();
     // Rows keep it in a BIGINT, whose smallest value is NULL.
     let number = i64::from_be_bytes(hash[..8].try_into().expect("eight of 32 bytes"));
     Ruleset(number.max(i64::MIN + 1))

@@ -83,7 +83,9 @@ pub mod tokens;
 mod uncomputable;
 mod warnings;
 
-pub use compile::{CompiledPack, NAME_RULE, TEST_SUFFIX, compile, is_name, length_us, model_files, ruleset};
+pub use compile::{
+    CompiledPack, NAME_RULE, TEST_SUFFIX, compile, is_name, length_us, model_files, ruleset, sha256,
+};
 pub use compiled_catalog::CompiledCatalog;
 pub use costs::Cost;
 pub use decide::{decision_id, hex, parse_id};

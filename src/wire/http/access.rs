@@ -9,6 +9,7 @@ use crate::{
     security::{
         Caller, LoginRefusal, Origin, Proof, Security,
         oidc::{Person, SignOnError},
+        subject,
         verifier::PasswordHash,
     },
     status::node::Shared,
@@ -49,7 +50,7 @@ pub(super) fn need(method: &Method, path: &str) -> Need {
             ["openapi.json"] => Login,
             // Its fields may have the user and the password.
             _ if volt_json::is_at(path) => Nobody,
-            ["subjects", _, "versions"] if *method == Method::POST => Read(StreamWrite),
+            ["subjects", _, "versions"] if *method == Method::POST => Change(StreamWrite),
             ["subjects", _] | ["compatibility", ..] if *method == Method::POST => Login,
             _ if schemas::is_at(path) && is_read => Login,
             _ => Change(Admin),
@@ -106,6 +107,8 @@ impl fmt::Display for Action<'_> {
             ["", "api", "v1", "packs", _, "ledgers", _, _, ..] => Some(7),
             _ => None,
         };
+        let has_tokens = || self.shared.router.registry().policies().iter().any(|policy| policy.has_tokens());
+        let token_at = key_at.filter(|at| *at != 4 && has_tokens());
         let key_at = key_at.filter(|_| {
             let registry = self.shared.router.registry();
             registry
@@ -115,10 +118,16 @@ impl fmt::Display for Action<'_> {
         });
         let shown = |(at, part): (usize, &&str)| match key_at == Some(at) {
             true => mask::text(part),
-            false => mask::unless_card(part),
+            // A tokenized value can be shorter than a card number, such as a phone number.
+            false if token_at == Some(at) && may_be_untokenized(part) => mask::text(part),
+            false => format!("{:.100}", subject::redact(format!("{part:.300}"))),
         };
         write!(f, "{} {}", self.method, parts.iter().enumerate().map(shown).collect::<Vec<_>>().join("/"))
     }
+}
+
+fn may_be_untokenized(key: &str) -> bool {
+    !key.starts_with("tok_") && key.bytes().filter(u8::is_ascii_digit).count() >= 7
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

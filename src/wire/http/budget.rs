@@ -122,6 +122,11 @@ pub(super) fn reserve_response(bytes: usize) -> Result<(), ApiError> {
     with(|budget| budget.reserve_response(bytes)).unwrap_or(Ok(()))
 }
 
+/// Sets the charge to the size of a finished response that will be sent in slices.
+pub(super) fn charge_response(bytes: usize) {
+    with(|budget| budget.response.force_resize(bytes));
+}
+
 /// Completes once the client has closed its connection.
 pub(super) async fn client_left() {
     match with(|budget| budget.disconnect) {
@@ -204,7 +209,9 @@ impl HttpBody for ChargedBody {
                 Some(Ok(frame)) if frame.is_data() => frame.into_data().unwrap_or_default(),
                 other => return Poll::Ready(other),
             };
-            self.memory.force_resize(data.len());
+            // The frame may be a slice of a larger buffer that is already charged.
+            let bytes = data.len().max(self.memory.bytes());
+            self.memory.force_resize(bytes);
             self.unsent = data;
         }
         let length = self.unsent.len().min(CHUNK_BYTES);

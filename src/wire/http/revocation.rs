@@ -1,7 +1,7 @@
 //! Request and response bodies that end when the user's permissions are revoked. The client controls how
 //! long a transfer takes, so authorizing only the request headers is not enough.
 
-use super::error::ApiError;
+use super::{budget, error::ApiError};
 use crate::security::{Caller, Denial};
 use axum::{
     body::{Body, HttpBody},
@@ -41,6 +41,7 @@ pub(super) fn guard_response(response: Response, caller: &Caller) -> Response {
     if response.body().size_hint().upper().is_some_and(|bytes| bytes <= CHUNK_BYTES as u64) {
         return response;
     }
+    budget::charge_response(response.body().size_hint().lower() as usize);
     let is_ndjson =
         response.headers().get(header::CONTENT_TYPE).is_some_and(|value| value == "application/x-ndjson");
     response.map(|body| Revocable::wrap(body, caller, is_ndjson))

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     format::topic_identity::is_for_errors,
-    security::{Caller, Denial},
+    security::{Caller, ChangeRecord, Denial},
     wire::kafka::protocol::{
         ErrorCode, Request, Response, alter_configs, create_partitions, create_topics, delete_groups,
         delete_records, delete_topics, describe_groups, describe_log_dirs, heartbeat,
@@ -15,6 +15,7 @@ use crate::{
         offset_delete, offset_fetch, offset_for_leader_epoch, sync_group,
     },
 };
+use std::collections::BTreeSet;
 use tollgate_procedures::rights::Permission;
 use tollgate_schema::mask::Mask;
 
@@ -38,6 +39,20 @@ pub(super) fn check_write(front: &KafkaFront, caller: &Caller, name: &str) -> Re
         "a role with write:{name:.80}, or one that may call its procedure, or STREAMWRITE for a plain topic"
     );
     Err(caller.deny(format_args!("write {name:.80}"), need))
+}
+
+/// Records produced records in the audit trail, like the equivalent call on any other port.
+pub(super) fn note_write(front: &KafkaFront, caller: &Caller, topic: &Topic) {
+    match &topic.content {
+        Content::Procedure(target) => {
+            let registry = front.shared.router.registry();
+            let called = registry.get(target.procedure);
+            if called.is_audited() {
+                caller.note_change(format_args!("{} through topic {}", called.procedure.name, topic.name));
+            }
+        }
+        _ => caller.note_change(format_args!("Produce {}", topic.name)),
+    }
 }
 
 /// A topic with `ALLOW` keeps strangers from its stream, whatever other topic the configuration makes of
@@ -150,7 +165,8 @@ pub(super) fn check(
             each(&mut request.topics.iter().map(|topic| &topic.name), check_read)
         }
         Request::OffsetDelete(request) => {
-            each(&mut request.topics.iter().map(|topic| &topic.name), check_read)
+            each(&mut request.topics.iter().map(|topic| &topic.name), check_read)?;
+            Ok(Some(format!("{api} {:.255}", request.group_id)))
         }
         Request::JoinGroup(_) | Request::SyncGroup(_) | Request::Heartbeat(_) | Request::LeaveGroup(_) => {
             of_groups(Permission::StreamRead)
@@ -166,7 +182,8 @@ pub(super) fn check(
             Permission::StreamWrite,
             TopicAuthorizationFailed,
             &mut request.topics.iter().map(|topic| &topic.name),
-        ),
+        )
+        .map(|subject| subject.filter(|_| !request.validate_only)),
         Request::DeleteTopics(request) => alter(
             &mut request.topics.iter().filter_map(|topic| topic.name.as_ref()).chain(&request.topic_names),
         ),
@@ -194,20 +211,36 @@ pub(super) fn check(
     }
 }
 
-/// Whether some part of a change was made.
-pub(super) fn has_changed(response: &Response) -> bool {
-    match response {
-        Response::DeleteGroups(all) => all.results.iter().any(|one| !one.error.is_error()),
-        Response::CreateTopics(all) => all.topics.iter().any(|one| !one.error.is_error()),
-        Response::DeleteTopics(all) => all.responses.iter().any(|one| !one.error.is_error()),
-        Response::CreatePartitions(all) => all.results.iter().any(|one| !one.error.is_error()),
-        Response::DeleteRecords(all) => {
-            all.topics.iter().flat_map(|one| &one.partitions).any(|one| !one.error.is_error())
+/// Records the outcome of an administrative request, naming every topic or group that it changed.
+pub(super) async fn record_outcome(record: ChangeRecord, api: &str, response: &Response) {
+    let results: Vec<(&str, ErrorCode)> = match response {
+        Response::DeleteGroups(all) => all.results.iter().map(|one| (&*one.group_id, one.error)).collect(),
+        Response::CreateTopics(all) => all.topics.iter().map(|one| (&*one.name, one.error)).collect(),
+        Response::DeleteTopics(all) => {
+            all.responses.iter().map(|one| (one.name.as_deref().unwrap_or_default(), one.error)).collect()
         }
-        Response::AlterConfigs(all) => all.responses.iter().any(|one| !one.error.is_error()),
-        Response::IncrementalAlterConfigs(all) => all.responses.iter().any(|one| !one.error.is_error()),
-        _ => false,
+        Response::CreatePartitions(all) => all.results.iter().map(|one| (&*one.name, one.error)).collect(),
+        Response::DeleteRecords(all) => all
+            .topics
+            .iter()
+            .flat_map(|one| one.partitions.iter().map(|part| (&*one.name, part.error)))
+            .collect(),
+        Response::AlterConfigs(all) => {
+            all.responses.iter().map(|one| (&*one.resource_name, one.error)).collect()
+        }
+        Response::IncrementalAlterConfigs(all) => {
+            all.responses.iter().map(|one| (&*one.resource_name, one.error)).collect()
+        }
+        Response::OffsetDelete(all) => return record.finish(!all.error.is_error()).await,
+        _ => Vec::new(),
+    };
+    let changed: BTreeSet<_> =
+        results.iter().filter(|(_, error)| !error.is_error()).map(|(name, _)| *name).collect();
+    let is_done = !changed.is_empty();
+    if is_done {
+        record.describe(|| vec![format!("{api} {}", Vec::from_iter(changed).join(", "))]);
     }
+    record.finish(is_done).await;
 }
 
 /// A message with these fields, and the defaults of the others.

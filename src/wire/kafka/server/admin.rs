@@ -10,6 +10,7 @@ use crate::{
     calls::{CallError, own},
     format::topic_identity::TopicId,
     os::clock,
+    security::Caller,
     wire::kafka::protocol::{
         ErrorCode,
         create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult},
@@ -55,6 +56,7 @@ impl KafkaFront {
     /// The topic of that name; made, if there is none, this is allowed and the client wants it.
     pub(super) async fn topic_or_make(
         self: &Arc<KafkaFront>,
+        caller: &Caller,
         name: &str,
         is_wanted: bool,
     ) -> Option<Arc<Topic>> {
@@ -63,7 +65,8 @@ impl KafkaFront {
             return known;
         }
         let wanted = CreatableTopic { name: name.to_string(), num_partitions: -1, ..Default::default() };
-        match make(self, &wanted, false).await {
+        let record = caller.begin_change(format!("CreateTopics {name:.255} (automatic)"));
+        match record.around(make(self, &wanted, false)).await {
             Ok(topic) => Some(topic),
             // Somebody else made it meanwhile, or it can't be.
             Err(_) => self.topics.named(name),

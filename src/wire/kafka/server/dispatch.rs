@@ -97,7 +97,7 @@ pub(super) async fn begin(
                     Ok(Some(subject)) => {
                         let record = caller.begin_change(subject);
                         let response = answer(&front, &address, &caller, &head, request).await;
-                        record.finish(access::has_changed(&response)).await;
+                        access::record_outcome(record, head.api.name(), &response).await;
                         response
                     }
                 };

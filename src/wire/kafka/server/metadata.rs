@@ -67,6 +67,7 @@ pub(super) async fn answer(
             }
             Some(name) => match front
                 .topic_or_make(
+                    caller,
                     name,
                     request.allow_auto_topic_creation && access::may_write(front, caller, name),
                 )

@@ -131,7 +131,10 @@ pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: Pro
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for data in request.topic_data {
         let access = access::check_write(front, caller, &data.name);
-        let topic = front.topic_or_make(&data.name, access.is_ok()).await;
+        let topic = front.topic_or_make(caller, &data.name, access.is_ok()).await;
+        if let (Ok(()), Some(topic)) = (&access, &topic) {
+            access::note_write(front, caller, topic);
+        }
         let mut parts = Vec::with_capacity(data.partition_data.len());
         for part in data.partition_data {
             let (index, mut spans) = (part.index, Spans::default());
