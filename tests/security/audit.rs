@@ -125,3 +125,17 @@ fn writes_are_audited_whichever_way_they_arrive() {
     }
     assert!(trail(&server).iter().any(|row| row.ends_with("monitor, admin]")));
 }
+
+#[test]
+fn a_topic_over_the_trail_requires_the_audit_permission() {
+    let made = "[[kafka.topics]]\nname = 'trail'\nstream = 'TOLLGATE_AUDIT'\n".to_string();
+    let server = Server::with(&Settings { made, ..secured() });
+    run_sql(&server, "CREATE TOPIC USING STREAM TOLLGATE_AUDIT");
+    add_user_with(&server, "program", &["STREAMREAD", "read:trail"]);
+    add_user(&server, "ann", &["auditor"]);
+    for topic in ["trail", "TOLLGATE_AUDIT"] {
+        let errors = ["program", "ann"].map(|name| fetch(&mut kafka(&server, name), topic).error);
+        assert_eq!(errors, [ErrorCode::TopicAuthorizationFailed, ErrorCode::None]);
+    }
+    assert_recorded(&server, "personal_read|ann|kafka 127.0.0.1|TOLLGATE_AUDIT");
+}

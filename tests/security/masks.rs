@@ -314,3 +314,28 @@ fn a_history_masks_each_decision_by_its_own_policy_and_no_table_that_nobody_read
     let seen = history("orders");
     assert!(seen.contains("It is a throwaway") && !seen.contains("ann@"), "{seen}");
 }
+
+#[test]
+fn tokenizing_a_number_through_a_list_requires_the_personal_permission() {
+    let shell = "echo 0123456789abcdef0123456789abcdef0123456789abcdef > token.key";
+    let server = Server::with(&Settings { shell, keys: "token_key_file = 'token.key'", ..secured() });
+    let schema = "CREATE TABLE pays (card VARCHAR(36 BYTES) NOT NULL, at TIMESTAMP NOT NULL);
+        PARTITION TABLE pays ON COLUMN card; CREATE INDEX of_card ON pays (card, at);";
+    let policy = "policy = 'pay'\nprocedure = 'Pay'\nentities.holder = 'card'\nlists.stolen = 'card'
+        event = { table = 'pays', time = 'at', tokens = ['card'] }\notherwise.action = 'PASS'";
+    administer(
+        &server,
+        "POST",
+        "/api/v1/packs/pay",
+        &json!({ "files": { "schema.sql": schema, "pay.toml": policy } }),
+    );
+    add_user(&server, "clerk", &["reviewer"]);
+    let change = |name: &str, entry: &str| {
+        [json!({ "put": [{ "entry": entry }] }), json!({ "remove": [entry] })].map(|body| {
+            server.request(&user(name), "POST", "/api/v1/lists/stolen", &body.to_string()).unwrap().status
+        })
+    };
+    assert_eq!(change("clerk", "4111111111111111"), [403; 2]);
+    assert_eq!(change("clerk", "tok_0123456789abcdef0123456789abcdef"), [200; 2]);
+    assert_eq!(change("admin", "4111111111111111"), [200; 2]);
+}

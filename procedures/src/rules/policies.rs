@@ -286,7 +286,7 @@ impl Policies {
     }
 
     /// Whether a list is of a value that is kept as a token.
-    fn has_tokens_on(&self, list: &str) -> bool {
+    pub fn has_tokens_on(&self, list: &str) -> bool {
         self.iter().any(|policy| {
             policy.lists.iter().any(|known| known.name == list && policy.event.is_token(&known.of))
         })

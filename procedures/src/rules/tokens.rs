@@ -87,7 +87,8 @@ impl TokenKey {
     }
 }
 
-pub(super) fn is_token(text: &str) -> bool {
+/// Returns whether the text has the format of a token.
+pub fn is_token(text: &str) -> bool {
     let is_hex = |digits: &str| digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     text.len() == TOKEN_BYTES && text.strip_prefix(PREFIX).is_some_and(is_hex)
 }

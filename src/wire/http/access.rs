@@ -17,7 +17,10 @@ use crate::{
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{fmt, sync::Arc};
-use tollgate_procedures::{rights::Permission, rules::masking};
+use tollgate_procedures::{
+    rights::Permission,
+    rules::{masking, tokens},
+};
 use tollgate_schema::mask;
 
 pub(super) const SESSION_COOKIE: &str = "tollgate_session";
@@ -127,7 +130,7 @@ impl fmt::Display for Action<'_> {
 }
 
 fn may_be_untokenized(key: &str) -> bool {
-    !key.starts_with("tok_") && key.bytes().filter(u8::is_ascii_digit).count() >= 7
+    !tokens::is_token(key) && key.bytes().filter(u8::is_ascii_digit).count() >= 7
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

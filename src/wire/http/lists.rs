@@ -12,11 +12,12 @@ use axum::{
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
+use tollgate_procedures::rights::Permission;
 use tollgate_procedures::rules::{
     Policy,
     answer::iso,
     lists::{ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
-    masking,
+    masking, tokens,
 };
 use tollgate_schema::value::timestamp::parse_moment;
 
@@ -90,6 +91,13 @@ pub(super) async fn change(
         return Err(ApiError::malformed(format!("more than {ENTRIES_MAX} entries at once")));
     }
     let registry = shared.router.registry();
+    // Reading the list before and after the change would reveal the token of a chosen number.
+    if registry.policies().has_tokens_on(&list)
+        && !put.iter().map(|put| &put.entry).chain(&remove).all(|entry| tokens::is_token(&entry.0))
+    {
+        caller
+            .require(Permission::Personal, format_args!("send numbers instead of tokens to list {list}"))?;
+    }
     let stored = registry.policies().entry_form(&list, shared.router.token_key());
     // An entry may have been put there before the list was matched so.
     let remove =

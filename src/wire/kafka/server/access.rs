@@ -16,7 +16,7 @@ use crate::{
     },
 };
 use std::collections::BTreeSet;
-use tollgate_procedures::rights::Permission;
+use tollgate_procedures::{builtin::audit, rights::Permission};
 use tollgate_schema::mask::Mask;
 
 pub(super) fn may_write(front: &KafkaFront, caller: &Caller, name: &str) -> bool {
@@ -64,6 +64,9 @@ fn may_read(front: &KafkaFront, caller: &Caller, name: &str) -> bool {
         Content::Stream(stream) => Some(&catalog.table(stream.table).name),
         _ => None,
     });
+    if stream.is_some_and(|stream| stream == audit::STREAM) {
+        return rights.has(Permission::Audit);
+    }
     rights.names_readable(name) || rights.may_read(catalog, stream.map_or(name, String::as_str))
 }
 
@@ -91,7 +94,11 @@ pub(super) fn mask(front: &KafkaFront, caller: &Caller, topic: &Topic) -> Result
     check_read(front, caller, name)?;
     match &topic.content {
         Content::Stream(stream) => {
-            return Ok(caller.mask(front.shared.router.registry().catalog(), stream.table));
+            let registry = front.shared.router.registry();
+            if registry.catalog().table(stream.table).name == audit::STREAM {
+                caller.note_personal_read(audit::STREAM);
+            }
+            return Ok(caller.mask(registry.catalog(), stream.table));
         }
         // Dead letters are kept as they came, and no mask fits them.
         _ if topic.is_declared() && is_for_errors(name) => {
