@@ -179,14 +179,9 @@ impl Order {
         let ((ruleset, pack), is_rollback) = (with_ruleset(pack).await?, self.terms.is_rollback);
         let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
         if shared.wants_four_eyes()
-            && let Approval::Missing { warnings } = self.seek_approval(shared, &pack, ruleset).await?
+            && let Approval::Missing { warnings } = self.seek_approval(shared, &pack).await?
         {
-            let registry = shared.router.registry();
-            self.check(&registry, &pack.name)?;
-            let proposal = Propose::new(self.line(&pack, DeploymentKind::Proposal), &self.terms, &pack);
-            let checked = tokio::task::spawn_blocking(move || change_by(&registry, &pack, 0).map(drop)).await;
-            checked.map_err(|error| SchemaRefusal::User(error.to_string()))??;
-            own::call(&shared.router, Some(0), proposal).await?;
+            self.propose(shared, pack).await?;
             return Ok(Receipt { ruleset, is_proposal: true, warnings });
         }
         let other_keys =
@@ -241,6 +236,22 @@ impl Order {
         Ok(Receipt { ruleset, is_proposal: false, warnings: outcome? })
     }
 
+    /// Validates a pack and stores it for a second person to approve.
+    async fn propose(self, shared: &Shared, pack: PackDef) -> Result<(), SchemaRefusal> {
+        let registry = shared.router.registry();
+        let validate = move || {
+            self.check(&registry, &pack.name)?;
+            let change_by =
+                if self.terms.is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
+            change_by(&registry, &pack, 0)?;
+            let proposer = serde_json::json!(self.caller.as_ref().and_then(Caller::identity));
+            let line = self.line(&pack, DeploymentKind::Proposal);
+            Ok::<_, SchemaRefusal>(Propose::new(line, &self.terms, &pack, proposer))
+        };
+        let proposal = beside(validate).await??;
+        Ok(own::call(&shared.router, Some(0), proposal).await?)
+    }
+
     /// Adds the guards that are asked for, and those that go on. Answers what the author should know; the
     /// note says which rules count again.
     fn settle_guards(
@@ -269,12 +280,7 @@ impl Order {
     }
 
     /// With an approval, the order gets the terms that the two agree on.
-    async fn seek_approval(
-        &mut self,
-        shared: &Shared,
-        pack: &PackDef,
-        ruleset: Ruleset,
-    ) -> Result<Approval, SchemaRefusal> {
+    async fn seek_approval(&mut self, shared: &Shared, pack: &PackDef) -> Result<Approval, SchemaRefusal> {
         let refusal = || {
             SchemaRefusal::User(
                 "this server wants four eyes on a change of rules: name its author".to_string(),
@@ -282,7 +288,11 @@ impl Order {
         };
         let author = self.author.clone().ok_or_else(refusal)?;
         let history = self.history(shared, &pack.name).await?;
-        let proposals = deployments::proposals_of_others(&history, ruleset, &author);
+        let pack = pack.clone();
+        let sha256 = beside(move || rules::sha256(&pack)).await?;
+        let proposals = deployments::proposals_of_others(&history, &sha256, &author, |proposer| {
+            shared.security.permits(serde_json::from_value(proposer).ok().as_ref(), Permission::Rules)
+        });
         if let Some(terms) = proposals.iter().find_map(|(_, terms)| self.terms.agreement(terms)) {
             self.terms = terms;
             return Ok(Approval::Given);

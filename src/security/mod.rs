@@ -64,7 +64,7 @@ use tollgate_procedures::{
         audit::AuditEvent,
     },
     registry::ProcedureId,
-    rights::Rights,
+    rights::{Permission, Rights},
 };
 use tollgate_schema::{
     catalog::{Catalog, RoleDef},
@@ -305,6 +305,11 @@ impl Security {
     pub(crate) fn may_call(&self, user: &str, registry: &Registry, id: ProcedureId) -> bool {
         let (_, rights) = self.rights_of(Some(&self.accounts().identity(user, None)));
         rights.may_call(registry.catalog(), registry.get(id))
+    }
+
+    /// Returns whether an identity from an earlier request currently has a permission.
+    pub(crate) fn permits(&self, identity: Option<&Identity>, permission: Permission) -> bool {
+        self.rights_of(identity).1.has(permission)
     }
 
     /// Whether everybody may do everything without a login.

@@ -327,10 +327,15 @@ fn four_eyes_are_two_users_whatever_their_requests_say() {
         let body = json!({ "files": files, "author": author }).to_string();
         server.request(&user(name), "POST", "/api/v1/packs/bonus", &body).unwrap().status
     };
-    assert_eq!(deploy("ann", "ann"), 202);
+    add_user(&server, "eve", &["analyst"]);
+    assert_eq!(deploy("eve", "eve"), 202);
+    administer(&server, "DELETE", "/api/v1/users/eve", &json!({}));
+    add_user(&server, "eve", &["analyst"]);
+    assert_eq!(deploy("ann", "ann"), 202, "the proposal of a removed user does not count");
     assert_ne!(deploy("ann", "bob"), 200);
     assert_eq!(deploy("bob", "ann"), 200);
     assert_recorded(&server, "change|bob|http 127.0.0.1|done: POST /api/v1/packs/bonus");
+    assert_recorded(&server, "change|bob|http 127.0.0.1|done: ALTER PACK bonus; after:");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::{
     language::span_text,
     own_tables::{IndexKey, OwnTables, clip},
     policy::Ruleset,
-    ruleset,
+    ruleset, sha256,
 };
 use crate::{
     abort::Abort,
@@ -137,9 +137,20 @@ impl DeploymentTerms {
     }
 }
 
+/// The fields that a proposal stores next to its [`DeploymentTerms`]. Older versions did not write them.
+#[derive(Deserialize)]
+struct Endorsement {
+    sha256: String,
+    proposer: Json,
+}
+
 impl Propose {
-    pub fn new(mut proposal: Deployment, terms: &DeploymentTerms, pack: &PackDef) -> Propose {
-        proposal.guards = Some(serde_json::to_string(terms).expect("its keys are texts"));
+    /// Creates a proposal. `proposer` is an opaque identity, which is authorized again at the approval.
+    pub fn new(mut proposal: Deployment, terms: &DeploymentTerms, pack: &PackDef, proposer: Json) -> Propose {
+        let mut stored = json!(terms);
+        stored["sha256"] = sha256(pack).into();
+        stored["proposer"] = proposer;
+        proposal.guards = Some(stored.to_string());
         let mut pack = pack.clone();
         pack.files.retain(|(name, _)| !name.ends_with(TEST_SUFFIX));
         Propose { proposal, ddl: ddl::pack_text(&pack) }
@@ -176,6 +187,7 @@ impl Deployment {
             "at": iso(self.at_us),
             "kind": KINDS[self.kind as usize].1,
             "ruleset": Ruleset(self.ruleset).to_string(),
+            "sha256": self.endorsement().map(|endorsement| endorsement.sha256),
             "author": self.author,
             "note": self.note,
             "terms": self.terms().as_ref().map(DeploymentTerms::to_json),
@@ -186,6 +198,10 @@ impl Deployment {
     fn terms(&self) -> Option<DeploymentTerms> {
         let read = || self.guards.as_deref().and_then(|text| serde_json::from_str(text).ok());
         (self.kind == DeploymentKind::Proposal).then(|| read().unwrap_or_default())
+    }
+
+    fn endorsement(&self) -> Option<Endorsement> {
+        serde_json::from_str(self.guards.as_deref().filter(|_| self.kind == DeploymentKind::Proposal)?).ok()
     }
 
     fn guards(&self) -> ByRule<Guard> {
@@ -220,15 +236,16 @@ pub fn last_guards(history: &[Deployment], ruleset: Ruleset) -> ByRule<Guard> {
 /// last word counts, and the latest comes first. Nobody has asked to reinstate a rule that was demoted later.
 pub fn proposals_of_others<'h>(
     history: &'h [Deployment],
-    ruleset: Ruleset,
+    sha256: &str,
     author: &str,
+    is_authorized: impl Fn(Json) -> bool,
 ) -> Vec<(&'h str, DeploymentTerms)> {
     let mut authors = BTreeSet::from([author.to_lowercase()]);
     let open = history.iter().rev().take_while(|line| !line.puts_in_force());
     let (mut proposals, mut has_later_demotion) = (Vec::new(), false);
     for line in open {
         has_later_demotion |= line.kind == DeploymentKind::Demotion;
-        if line.ruleset == ruleset.0
+        if line.endorsement().is_some_and(|it| it.sha256 == sha256 && is_authorized(it.proposer))
             && let Some((other, terms)) = line.author.as_deref().zip(line.terms())
             && authors.insert(other.to_lowercase())
             && !(terms.reinstates && has_later_demotion)
@@ -333,12 +350,27 @@ mod tests {
         let pack = PackDef { name: "wallet".to_string(), files: Vec::new() };
         let by_ann =
             Deployment { author: Some("ann".into()), ..Deployment::new(&pack, DeploymentKind::Proposal) };
-        let proposal =
-            Propose::new(by_ann, &DeploymentTerms { reinstates: true, ..DeploymentTerms::default() }, &pack)
-                .proposal;
+        let proposal = Propose::new(
+            by_ann,
+            &DeploymentTerms { reinstates: true, ..DeploymentTerms::default() },
+            &pack,
+            Json::Null,
+        )
+        .proposal;
         let mut history = [Deployment::new(&pack, DeploymentKind::Demotion), proposal];
-        assert_eq!(proposals_of_others(&history, ruleset(&pack), "bob").len(), 1);
+        assert_eq!(proposals_of_others(&history, &sha256(&pack), "bob", |_| true).len(), 1);
         history.reverse();
-        assert_eq!(proposals_of_others(&history, ruleset(&pack), "bob"), []);
+        assert_eq!(proposals_of_others(&history, &sha256(&pack), "bob", |_| true), []);
+    }
+
+    #[test]
+    fn an_approval_does_not_match_other_rules_with_the_same_short_id() {
+        let [harmless, harmful] =
+            ["a", "b"].map(|text| PackDef { name: "p".into(), files: vec![("p.toml".into(), text.into())] });
+        let colliding =
+            Deployment { author: Some("ann".into()), ..Deployment::new(&harmful, DeploymentKind::Proposal) };
+        let history = [Propose::new(colliding, &DeploymentTerms::default(), &harmless, Json::Null).proposal];
+        let count = |pack| proposals_of_others(&history, &sha256(pack), "bob", |_| true).len();
+        assert_eq!([count(&harmless), count(&harmful)], [1, 0]);
     }
 }
