@@ -355,6 +355,9 @@ pub const BROWSER_SESSIONS_MAX: usize = 2_000;
 /// Those of one user, so that nobody ends the sessions of others.
 pub const BROWSER_SESSIONS_PER_USER_MAX: usize = 20;
 
+/// Rulesets that a pack's folder remembers having been deployed as or pulled from.
+pub const PACK_BASES_MAX: usize = 500;
+
 /// Names whose wrong passwords are counted. Beyond these, names that nobody has are forgotten.
 pub const LOGIN_NAMES_MAX: usize = 10_000;
 

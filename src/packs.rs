@@ -7,7 +7,7 @@ use tollgate_procedures::{packs::PackFiles, rules};
 use tollgate_schema::{catalog::PackDef, ddl::DDL_BYTES_MAX};
 
 /// Files that belong to a pack, by how their names end. Those of models do if a policy names them.
-const ENDINGS: [&str; 3] = [".toml", ".csv", ".sql"];
+pub(crate) const ENDINGS: [&str; 3] = [".toml", ".csv", ".sql"];
 
 /// What the pack in a folder is called.
 pub(crate) fn name_of(folder: &Path) -> String {

@@ -12,6 +12,7 @@ mod kafka;
 mod limits;
 mod messages;
 mod noon;
+mod pull;
 mod times;
 
 use crate::support::{

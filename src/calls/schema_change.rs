@@ -90,6 +90,9 @@ pub(crate) enum SchemaRefusal {
     /// A node with an older program would end at a word that it does not know.
     #[error("new DDL and new rules have to wait, for {0}")]
     Upgrade(String),
+    /// A deployment would overwrite changes that its author has not seen.
+    #[error("{0}")]
+    Conflict(String),
     #[error("the ruleset of {pack} is {now}, not {expected}: look at what has changed first")]
     RulesetChanged { pack: String, now: String, expected: String },
     #[error(transparent)]

@@ -1,6 +1,7 @@
 //! The ways in which a pack changes: it is deployed, rolled back, gets a shadow, or has a rule demoted. Each
 //! is one change of the schema, planned over the pack that is in force when its turn has come.
 
+use super::conflict::WorkingCopy;
 use crate::{
     calls::{
         own,
@@ -43,6 +44,8 @@ pub(crate) struct Order {
     /// The ruleset that the pack must have until then.
     pub(crate) only_over: Option<String>,
     pub(crate) terms: DeploymentTerms,
+    /// Enables conflict detection.
+    pub(crate) working_copy: Option<WorkingCopy>,
 }
 
 pub(crate) struct Receipt {
@@ -178,9 +181,12 @@ impl Order {
     ) -> Result<Receipt, SchemaRefusal> {
         let ((ruleset, pack), is_rollback) = (with_ruleset(pack).await?, self.terms.is_rollback);
         let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
-        if shared.wants_four_eyes()
-            && let Approval::Missing { warnings } = self.seek_approval(shared, &pack).await?
-        {
+        let mut overwritten = None;
+        // An approval cannot conflict: its proposal was checked, and any later deployment voids a proposal.
+        if !shared.wants_four_eyes() {
+            overwritten = self.check_conflicts(shared, &pack).await?;
+        } else if let Approval::Missing { mut warnings } = self.seek_approval(shared, &pack).await? {
+            warnings.extend(self.check_conflicts(shared, &pack).await?);
             self.propose(shared, pack).await?;
             return Ok(Receipt { ruleset, is_proposal: true, warnings });
         }
@@ -192,7 +198,7 @@ impl Order {
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &pack.name)?;
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
-            let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
+            let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).chain(overwritten).collect();
             self.check_schema(registry.catalog(), change.after(), &pack.name)?;
             let policies = change.after().policies();
             if is_rollback && let Some(column) = registry.policies().tokens_lacking_in(&policies).first() {
@@ -234,6 +240,22 @@ impl Order {
             record.finish(outcome.is_ok()).await;
         }
         Ok(Receipt { ruleset, is_proposal: false, warnings: outcome? })
+    }
+
+    /// Rejects a pack that would overwrite unseen changes. Reading the history pins the active ruleset, so
+    /// the deployment fails if another one commits after this check.
+    async fn check_conflicts(
+        &mut self,
+        shared: &Shared,
+        pack: &PackDef,
+    ) -> Result<Option<String>, SchemaRefusal> {
+        let Some(copy) = self.working_copy.take() else { return Ok(None) };
+        let history = self.history(shared, &pack.name).await?;
+        let registry = shared.router.registry();
+        self.check(&registry, &pack.name)?;
+        let Ok(active) = in_force(&registry, &pack.name) else { return Ok(None) };
+        let active = (ruleset_in_force(&registry, active), active.clone());
+        copy.check(shared, &history, active, pack.clone()).await
     }
 
     /// Validates a pack and stores it for a second person to approve.

@@ -215,7 +215,7 @@ impl Tollgate {
 
     /// Puts the pack of rules in a folder in force.
     pub(crate) fn deploy(&self, folder: &Path) -> anyhow::Result<()> {
-        self.rules(&["deploy"], folder).map(drop)
+        self.rules(&["deploy", "--force"], folder).map(drop)
     }
 
     /// What `tollgate rules` answers. `last`: a folder, a file, or a pack's name.

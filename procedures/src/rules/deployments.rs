@@ -208,7 +208,7 @@ impl Deployment {
         guards::read(self.guards.as_deref())
     }
 
-    pub(crate) fn puts_in_force(&self) -> bool {
+    pub fn puts_in_force(&self) -> bool {
         matches!(self.kind, DeploymentKind::Deployment | DeploymentKind::Rollback)
     }
 }
@@ -224,6 +224,16 @@ pub fn ruleset_before(history: &[Deployment]) -> Option<Ruleset> {
         }
     }
     versions.iter().rev().nth(1).copied().map(Ruleset)
+}
+
+/// Returns the version that a local copy is based on: the last of `bases` that has been active on this
+/// server. The others were deployed to other servers or still await approval.
+pub fn common_base(history: &[Deployment], active: Ruleset, bases: &[Ruleset]) -> Option<Ruleset> {
+    bases.iter().copied().rfind(|base| {
+        let mut lines = history.iter().filter(|line| line.ruleset == base.0);
+        let last = lines.rfind(|line| line.puts_in_force() || line.kind == DeploymentKind::Proposal);
+        *base == active || last.is_some_and(Deployment::puts_in_force)
+    })
 }
 
 /// The guards that a ruleset had when it was last in force.

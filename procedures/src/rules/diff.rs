@@ -49,6 +49,49 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
     found
 }
 
+/// Returns the differences from `active` to `candidate` that overwrite a change made since `base`.
+pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec<Difference> {
+    let remote = between(base, active);
+    let remote: BTreeMap<_, _> = remote.iter().map(|it| ((&*it.file, &*it.key), it)).collect();
+    let share_line = |left: &Option<String>, right: &Option<String>| {
+        let lines: FxHashSet<_> = left.iter().flat_map(|text| text.lines()).collect();
+        right.iter().flat_map(|text| text.lines()).any(|line| lines.contains(line))
+    };
+    let mut lost = between(active, candidate);
+    lost.retain(|local| match remote.get(&(&*local.file, &*local.key)) {
+        None => false,
+        Some(remote) if local.key.is_empty() => {
+            share_line(&remote.after, &local.before) || share_line(&remote.before, &local.after)
+        }
+        // Added and removed rules are reported under their own keys.
+        Some(_) if local.key.ends_with(" order") => {
+            let [before, after] = [&local.before, &local.after]
+                .map(|names| Vec::from_iter(names.iter().flat_map(|names| names.split(", "))));
+            has_moved(&before, &after)
+        }
+        Some(_) => true,
+    });
+    for (file, _) in active
+        .files
+        .iter()
+        .filter(|(file, _)| file.ends_with(".toml") && !file.ends_with(TEST_SUFFIX) && !is_attachment(file))
+    {
+        let [base, active, candidate] = [base, active, candidate].map(|pack| {
+            let lines = pack.text(file).unwrap_or_default().lines().map(str::trim);
+            lines.filter(|line| line.starts_with('#')).collect::<BTreeSet<_>>()
+        });
+        lost.extend(active.difference(&base).filter(|line| !candidate.contains(*line)).map(|line| {
+            Difference {
+                file: file.clone(),
+                key: "comment".into(),
+                before: Some(line.to_string()),
+                after: None,
+            }
+        }));
+    }
+    lost
+}
+
 /// Nobody can read the difference of two models.
 fn summary(text: &str) -> Option<String> {
     let hash = Sha256::digest(text);

@@ -94,7 +94,7 @@ pub use finding::Finding;
 pub use former_pack::FormerPack;
 pub use input::OnError;
 pub use lifetimes::Lifetimes;
-pub use models::model_text;
+pub use models::{file_bytes, model_text};
 pub use pack_schema::{SCHEMA_FILE, rollback_warnings};
 pub use policies::{Policies, PolicyName};
 pub use policy::Policy;

@@ -2,7 +2,7 @@
 
 use super::{
     api::{Api, Signature, cell, items, path, table},
-    figures,
+    figures, pull,
 };
 use crate::{
     cli::{moment, options},
@@ -52,6 +52,8 @@ pub(super) enum Change {
     },
     /// Put a pack in force on a running server, in the place of the one of that name
     Deploy(Deploy),
+    /// Update a local pack from the deployed version, preserving local edits
+    Pull(pull::Pull),
     /// Go back to the rules before; tables stay as they are
     Rollback {
         #[command(flatten)]
@@ -107,6 +109,9 @@ pub(super) struct Deploy {
     /// Back-test it first, and for so long demote a changed rule that declines much more than that said: 1d
     #[arg(long, value_name = "TIME")]
     guard: Option<String>,
+    /// Overwrite changes made on the server since this folder was last deployed or pulled
+    #[arg(long)]
+    force: bool,
     /// Let rules count again that a guard has demoted
     #[arg(long)]
     reinstate: bool,
@@ -169,6 +174,7 @@ impl Change {
                 api.print(&api.post(&path(&["packs", &pack, "shadow"]), &signed(&signature))?, |_| format!("{pack} has no shadow any more"))
             }
             Change::Deploy(deploy) => deploy.run(),
+            Change::Pull(pull) => pull.run(),
             Change::Rollback { pack, to, signature } => {
                 let mut body = signed(&signature);
                 body["to"] = json!(to);
@@ -186,6 +192,8 @@ impl Deploy {
     fn run(self) -> Result<ExitCode> {
         let mut body = signed(&self.signature);
         body["reinstate"] = json!(self.reinstate);
+        body["bases"] = json!(pull::bases(&self.folder.folder)?);
+        body["force"] = json!(self.force);
         if let Some(lasts) = self.guard {
             let result = self.folder.post(&["backtest"], json!({ "reinstate": self.reinstate }))?;
             let has_past = items(&result["policies"]).iter().any(|policy| policy["after"]["decisions"] != 0);
@@ -196,12 +204,21 @@ impl Deploy {
             );
             body["guard"] = json!({ "lasts": lasts, "rules": result["guards"] });
         }
-        self.folder.api.print(&self.folder.post(&[], body)?, receipt)
+        let answer = self.folder.post(&[], body)?;
+        if let Err(error) = pull::record_base(&self.folder.folder, &cell(&answer["ruleset"])) {
+            eprintln!(
+                "warning: {error:#}; the next deployment cannot distinguish your changes from those of others"
+            );
+        }
+        self.folder.api.print(&answer, receipt)
     }
 }
 
 fn warn(answer: &Json) {
-    items(&answer["warnings"]).iter().for_each(|warning| eprintln!("warning: {}", cell(warning)));
+    for warning in items(&answer["warnings"]).iter().filter_map(Json::as_str) {
+        let lines: Vec<_> = warning.lines().map(|line| cell(&line.into())).collect();
+        eprintln!("warning: {}", lines.join("\n"));
+    }
 }
 
 fn receipt(answer: &Json) -> String {

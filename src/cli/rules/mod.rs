@@ -6,6 +6,7 @@ mod casework;
 mod changes;
 mod csv_file;
 mod figures;
+mod pull;
 mod uploads;
 
 use super::{options, output::print_line};

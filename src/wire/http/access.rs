@@ -75,6 +75,7 @@ pub(super) fn need(method: &Method, path: &str) -> Need {
             | ["packs", _, "history"]
             | ["packs", _, "ledgers", _, _],
         ) => Read(Decisions),
+        (_, ["packs", _, "pull"]) => Read(Decisions),
         (_, ["packs", _, "check" | "diff" | "backtest" | "report"]) => Read(Rules),
         (_, ["packs", _] | ["packs", _, "shadow" | "rollback"] | ["packs", _, "policies", _, "run"]) => {
             Change(Rules)

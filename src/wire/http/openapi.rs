@@ -20,6 +20,7 @@ pub(super) const ENDPOINTS: &[(&str, &str, &str)] = &[
     ("get", "/api/v1/packs", "The packs of rules that are in force"),
     ("post", "/api/v1/packs/{pack}", "Put a pack in force, or its new rules"),
     ("get", "/api/v1/packs/{pack}/rulesets/{ruleset}", "The files of one version"),
+    ("post", "/api/v1/packs/{pack}/pull", "Get the deployed files and the base of a local copy"),
     ("post", "/api/v1/packs/{pack}/check", "What is wrong with other files, and where"),
     ("post", "/api/v1/packs/{pack}/diff", "What other files say otherwise"),
     ("post", "/api/v1/packs/{pack}/backtest", "What other rules would have decided"),

@@ -9,7 +9,11 @@ use super::{
 };
 use crate::{
     calls::{own, schema_change::SchemaRefusal},
-    rules::deployment::{Order, Receipt, in_force, ruleset_in_force, version},
+    limits,
+    rules::{
+        conflict::WorkingCopy,
+        deployment::{Order, Receipt, in_force, ruleset_in_force, version},
+    },
     security::Caller,
     status::node::Shared,
 };
@@ -29,7 +33,7 @@ use tollgate_procedures::{
     rules::{
         self,
         answer::iso,
-        deployments::{DeploymentTerms, DeploymentsRead},
+        deployments::{DeploymentTerms, DeploymentsRead, common_base},
         guards::{self, ByRule, Guard, GuardRequest},
         policy::Ruleset,
     },
@@ -47,6 +51,7 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
         .route("/api/v1/packs", get(list))
         .route("/api/v1/packs/{pack}", post(deploy))
         .route("/api/v1/packs/{pack}/rulesets/{ruleset}", get(files_of))
+        .route("/api/v1/packs/{pack}/pull", post(pull))
         .route("/api/v1/packs/{pack}/check", post(check))
         .route("/api/v1/packs/{pack}/diff", post(diff))
         .route("/api/v1/packs/{pack}/shadow", post(shadow))
@@ -101,6 +106,39 @@ async fn files_of(
     ok(&json!({ "pack": pack.name, "ruleset": ruleset.to_string(), "files": files }))
 }
 
+fn parse_bases(bases: &[String]) -> Result<Vec<Ruleset>, ApiError> {
+    let recent = &bases[bases.len().saturating_sub(limits::PACK_BASES_MAX)..];
+    recent.iter().map(|base| parse_ruleset("bases", base)).collect()
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Pull {
+    #[serde(default)]
+    bases: Vec<String>,
+}
+
+/// Returns the active files, and those of the version that the client's copy is based on.
+async fn pull(
+    State(shared): Node,
+    Path(name): Path<String>,
+    JsonBody(wanted): JsonBody<Pull>,
+) -> Result<Response, ApiError> {
+    let pack = known(&shared, &name)?.name;
+    let history = own::call(&shared.router, Some(0), DeploymentsRead { pack }).await?;
+    let registry = shared.router.registry();
+    let pack = in_force(&registry, &name)?;
+    let ruleset = ruleset_in_force(&registry, pack);
+    let base_files = match common_base(&history, ruleset, &parse_bases(&wanted.bases)?) {
+        Some(base) => version(&shared, pack, base).await?.files.into_iter().collect(),
+        None => Files::new(),
+    };
+    let files: Files = pack.files.iter().filter(|(name, _)| !rules::is_attachment(name)).cloned().collect();
+    ok(
+        &json!({ "pack": pack.name, "ruleset": ruleset.to_string(), "files": files, "base_files": base_files }),
+    )
+}
+
 fn guards_of(pack: &PackDef) -> Json {
     let of_policy = |(policy, rules): (String, BTreeMap<String, Guard>)| {
         rules.into_iter().map(move |(rule, guard)| {
@@ -149,6 +187,10 @@ struct Deployment {
     guard: Option<Guards>,
     #[serde(default)]
     reinstate: bool,
+    /// See [`WorkingCopy`].
+    bases: Option<Vec<String>>,
+    #[serde(default)]
+    force: bool,
 }
 
 #[derive(Deserialize)]
@@ -177,7 +219,11 @@ async fn deploy(
     let name = in_force(&before, &name).map_or(name, |pack| pack.name.clone());
     let guard = wanted.guard.map(|guard| GuardRequest { lasts_us: guard.lasts.0, per_million: guard.rules });
     let terms = DeploymentTerms { is_rollback: false, guard, reinstates: wanted.reinstate };
-    let order = Order { terms, ..order(&caller, &headers, wanted.author, wanted.note) };
+    let mut order = Order { terms, ..order(&caller, &headers, wanted.author, wanted.note) };
+    if let Some(bases) = wanted.bases {
+        let (bases, author) = (parse_bases(&bases)?, order.author.clone());
+        order.working_copy = Some(WorkingCopy { bases, force: wanted.force, author });
+    }
     let receipt = order.deploy(&shared, candidate(name.clone(), wanted.files)?).await?;
     answer(&shared, &name, &before, &receipt)
 }
@@ -287,6 +333,7 @@ impl From<SchemaRefusal> for ApiError {
             SchemaRefusal::Call(error) => error.into(),
             SchemaRefusal::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, "forbidden", text),
             SchemaRefusal::Upgrade(_) => ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", text),
+            SchemaRefusal::Conflict(_) => ApiError::new(StatusCode::CONFLICT, "deploy_conflict", text),
             SchemaRefusal::Unknown(_) => ApiError::not_found(text),
             SchemaRefusal::RulesetChanged { .. } => {
                 ApiError::new(StatusCode::PRECONDITION_FAILED, "ruleset_changed", text)

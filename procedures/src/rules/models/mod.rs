@@ -40,6 +40,19 @@ pub fn model_text(file: &str, bytes: &[u8]) -> String {
     if file.ends_with(ONNX_SUFFIX) { STANDARD.encode(bytes) } else { String::from_utf8_lossy(bytes).into() }
 }
 
+/// Returns the contents on disk of a pack's file; the inverse of [`model_text`].
+///
+/// # Errors
+/// Fails if an ONNX model is not valid base64.
+pub fn file_bytes(file: &str, text: &str) -> Result<Vec<u8>, String> {
+    if !file.ends_with(ONNX_SUFFIX) {
+        return Ok(text.into());
+    }
+    // The program `base64` breaks its lines.
+    let letters: String = text.split_ascii_whitespace().collect();
+    STANDARD.decode(letters).map_err(|error| format!("send it in base64: {error}"))
+}
+
 /// Reads what [`model_text`] made. An error says what is wrong with the file.
 pub(super) fn read(file: &str, text: &str) -> Result<Model, String> {
     require!(text.len() <= DDL_BYTES_MAX, "it has more than {DDL_BYTES_MAX} bytes; train a smaller model");
@@ -47,8 +60,5 @@ pub(super) fn read(file: &str, text: &str) -> Result<Model, String> {
         return xgboost::read(text);
     }
     require!(file.ends_with(ONNX_SUFFIX), "the file of a model is an .onnx, or a .json of XGBoost");
-    // The program `base64` breaks its lines.
-    let letters: String = text.split_ascii_whitespace().collect();
-    let bytes = STANDARD.decode(letters).map_err(|error| format!("send it in base64: {error}"))?;
-    onnx::read(&bytes)
+    onnx::read(&file_bytes(file, text)?)
 }
