@@ -4,6 +4,8 @@
 
 const assert = require("node:assert/strict");
 const { execFile } = require("node:child_process");
+const fs = require("node:fs");
+const os = require("node:os");
 const path = require("node:path");
 const { promisify } = require("node:util");
 const support = require("./support");
@@ -87,7 +89,11 @@ const checks = {
   },
 
   async "a policy is tried, and its user is found"() {
-    await node.command("rules", "deploy", PAYMENTS, "--http", node.http);
+    // A deployment writes to its folder, so it must not run in the source tree.
+    const copy = path.join(fs.mkdtempSync(path.join(os.tmpdir(), "pack-")), "payments");
+    fs.cpSync(PAYMENTS, copy, { recursive: true });
+    await node.command("rules", "deploy", copy, "--http", node.http);
+    fs.rmSync(path.dirname(copy), { recursive: true });
     const { page, close } = await open(`${node.base}/console/start`);
     await write(page, page.getByLabel("user_id"), "ann");
     await page.keyboard.press("Enter");

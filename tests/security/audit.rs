@@ -22,7 +22,7 @@ fn a_change_that_was_acknowledged_is_in_the_trail_after_a_kill() {
         "change|admin|http 127.0.0.1|user ann: made, a new password, roles [operator]",
         "change|admin|volt 127.0.0.1|done: CREATE TABLE NOTES (ID INTEGER)",
         "change|admin|volt 127.0.0.1|done: UPDATE or DELETE in CARDS",
-        "change|admin|volt 127.0.0.1|failed: DDL: XXX",
+        "change|admin|volt 127.0.0.1|failed: DDL: there is a table NOTES already",
         "change|ann|volt 127.0.0.1|done: @Pause",
         "login|ann|http 127.0.0.1|a browser's session begins",
         "personal_read|admin|http 127.0.0.1|TOLLGATE_AUDIT",
