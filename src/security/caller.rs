@@ -11,6 +11,7 @@ use crate::{calls::schema_change::SchemaRefusal, ports::client::Voucher};
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 use std::{
+    collections::BTreeSet,
     fmt::Display,
     net::SocketAddr,
     sync::{Arc, atomic::Ordering},
@@ -24,6 +25,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
+    codec::ParamReader,
     mask::Mask,
 };
 
@@ -213,6 +215,21 @@ impl Caller {
     /// Records a change of the kind that programs make many of.
     pub(crate) fn note_change(&self, subject: impl Display) {
         self.note(Kind::Write, subject);
+    }
+
+    /// Records the tables that a call of a bulk loader names in its parameters.
+    #[cold]
+    pub(crate) fn note_bulk_load(&self, parameters: &[u8]) {
+        let (false, Ok(mut reader)) = (self.security.is_open(), ParamReader::new(parameters)) else { return };
+        // An optional partition key precedes triples of table name, upsert flag and rows.
+        let keys = reader.total() % 3;
+        let names = std::iter::from_fn(|| reader.next_param().ok()?).skip(keys).step_by(3);
+        let names: BTreeSet<_> =
+            names.filter_map(|name| name.as_str().map(str::to_ascii_uppercase)).collect();
+        let registry = self.security.router.registry();
+        for table in registry.catalog().tables.iter().filter(|table| names.contains(&table.name)) {
+            self.note_change(format_args!("bulk load into {}", table.name));
+        }
     }
 
     pub(crate) fn note_personal_read(&self, source: impl Display) {

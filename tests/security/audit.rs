@@ -110,12 +110,15 @@ fn writes_are_audited_whichever_way_they_arrive() {
     );
     run_sql(&server, &format!("/*{}*/ ALTER TABLE t ALTER COLUMN mail SET NOT PERSONAL", " ".repeat(2000)));
     assert!(server.connect().call("Wipe", &[]).unwrap().is_success());
+    // Attempts are recorded too, so the rows do not have to be valid.
+    server.connect().call("@LoadMultipartitionTable", &["t".into(), Value::TinyInt(0), Value::Null]).unwrap();
     let batch = kafka_client::batch(&["1".to_string()], Compression::None, None);
     assert_eq!(kafka(&server, "admin").produce("removals", 0, batch.into()).error, ErrorCode::None);
     administer(&server, "POST", "/subjects/s/versions", &json!({ "schema": "\"int\"" }));
     add_user(&server, "eve", &[&["monitor"; 150][..], &["admin"]].concat());
     for row in [
         "admin|volt 127.0.0.1|done: ALTER TABLE T ALTER COLUMN MAIL SET NOT PERSONAL",
+        "admin|volt 127.0.0.1|bulk load into T",
         "admin|volt 127.0.0.1|Wipe",
         "admin|kafka 127.0.0.1|T.delete through topic removals",
         "admin|http 127.0.0.1|done: POST /subjects/s/versions",

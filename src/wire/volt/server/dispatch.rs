@@ -119,6 +119,7 @@ impl Dispatcher {
             .await;
         }
         for call in sorted.batches {
+            self.caller.refresh();
             let body = &bytes[call.start as usize..call.end as usize];
             batch_call::make(&self.call_sink, &self.caller, body, received_us).await;
         }
@@ -131,6 +132,7 @@ impl Dispatcher {
                     break;
                 }
             }
+            self.caller.refresh();
             let frame = bytes.slice(call.start as usize..call.end as usize);
             self.system.answer(&self.caller, frame, received_us);
         }
@@ -158,6 +160,9 @@ impl Dispatcher {
             },
         };
         let id = *id;
+        if procedure.name.starts_with("@Load") {
+            self.caller.note_bulk_load(call.params);
+        }
         let mut parameters = range_in(bytes, call.params);
         let target = parameters::adapt(router, procedure, call).map(|(target, adapted)| {
             match adapted {
