@@ -18,11 +18,6 @@ pub fn text(personal: &str) -> String {
     format!("{STARS}{}", if is_card { &personal[personal.len() - 4..] } else { "" })
 }
 
-/// A text that somebody has typed, for a log: it may be the number of a card.
-pub fn unless_card(typed: &str) -> String {
-    Some(text(typed)).filter(|masked| masked != STARS).unwrap_or_else(|| format!("{typed:.100}"))
-}
-
 /// The personal columns of one table, stream or view.
 #[derive(Clone, Debug)]
 pub struct Mask {
