@@ -26,7 +26,7 @@ use crate::{
         relay::Service,
         ticket::{Ticket, response_lost},
     },
-    ports::client::{Client, Voucher},
+    ports::client::Client,
     security::Origin,
     sql::{Answer, Description},
     status::node::Shared,
@@ -128,7 +128,7 @@ impl Session {
         if let Some(remote) = self.remote.take().filter(|remote| !cluster.is_outdated(&remote.1)) {
             return Ok(remote);
         }
-        let voucher = Voucher { address: self.place.peer, user: self.caller.name().map(str::to_string) };
+        let voucher = self.caller.voucher(self.place.peer);
         let opened =
             cluster.open_upstream(Service::Postgres, Some(&voucher), ticket.receipts(), clock::now());
         let (stream, upstream) = opened.await.map_err(|no_route| error_of(ticket.give_up(no_route)))?;
@@ -222,7 +222,10 @@ impl Session {
         let cluster = shared.cluster.clone().expect("only a cluster has channels");
         let Client { stream, place, voucher, .. } = client;
         let (security, origin) = (&shared.security, Origin::new("postgres", voucher.address.ip()));
-        let caller = voucher.user.as_deref().and_then(|name| security.log_in_vouched(name, origin).ok());
+        let caller = voucher
+            .user
+            .as_deref()
+            .and_then(|name| security.log_in_vouched(name, voucher.user_id, origin).ok());
         let caller = caller.unwrap_or_else(|| security.anonymous(origin));
         let startup = Startup { minor_version: 0, parameters: Vec::new() };
         place.logged_in();
