@@ -2,7 +2,7 @@
 //! look for rows and the transaction others change rows, too.
 
 use super::Transaction;
-use crate::{Script, Setting, Statement, limits::CHANGED_ROWS_MAX, plan, tests::environment};
+use crate::{Environment, Script, Setting, Statement, limits::CHANGED_ROWS_MAX, plan, tests::environment};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::{
