@@ -215,6 +215,7 @@ pub(super) async fn explain(
     Path(id): Path<String>,
     Options(Choice { number }): Options<Choice>,
 ) -> Result<Response, ApiError> {
+    budget::offload_handler().await;
     let registry = shared.router.registry();
     if let Some(explained) = histories::explain(&shared, &caller, &id).await? {
         return ok(&masked_for(&shared, &registry, &caller, explained.into(), "decision").await?);

@@ -244,7 +244,7 @@ async fn check(
     JsonBody(wanted): JsonBody<Candidate>,
 ) -> Result<Response, ApiError> {
     let (registry, pack) = (shared.router.registry(), candidate(known(&shared, &name)?.name, wanted.files)?);
-    let checked = tokio::task::spawn_blocking(move || {
+    let checked = analyze(move || {
         let mut costs: Vec<Json> = Vec::new();
         let findings = match rules::check(&registry, &pack) {
             Ok((after, warnings)) => {
@@ -259,7 +259,7 @@ async fn check(
         };
         json!({ "ruleset": rules::ruleset(&pack).to_string(), "findings": findings, "costs": costs })
     });
-    ok(&checked.await.map_err(|error| ApiError::internal(error.to_string()))?)
+    ok(&checked.await?)
 }
 
 async fn diff(
@@ -268,8 +268,20 @@ async fn diff(
     JsonBody(wanted): JsonBody<Candidate>,
 ) -> Result<Response, ApiError> {
     let (before, after) = (known(&shared, &name)?, candidate(name, wanted.files)?);
-    let differences = tokio::task::spawn_blocking(move || rules::diff::between(&before, &after)).await;
-    ok(&json!({ "differences": differences.map_err(|error| ApiError::internal(error.to_string()))? }))
+    let differences = analyze(move || rules::diff::between(&before, &after)).await?;
+    ok(&json!({ "differences": differences }))
+}
+
+/// Analyzes one pack at a time, on a blocking thread. An analysis is bounded but cannot be canceled, so it
+/// holds its permit even if the client disconnects.
+async fn analyze<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let permit = RUNNING.lock().await;
+    let result = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    result.await.map_err(|error| ApiError::internal(error.to_string()))
 }
 
 async fn shadow(
