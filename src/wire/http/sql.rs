@@ -7,6 +7,7 @@ use super::{
     budget::{self, ResponseBuffer},
     error::ApiError,
     max_age::{AGE_HEADER, MaxAge},
+    procedures::identity,
 };
 use crate::{
     calls::slots::{SlotError, beside_calls},
@@ -115,6 +116,12 @@ async fn answer(
     max_age: MaxAge,
     JsonBody(statements): JsonBody<Statements>,
 ) -> Result<Response, ApiError> {
+    // A client that sends a key expects retries to be safe, but SQL replies are not stored.
+    if identity(&headers)?.is_some() && !statements.read_only {
+        let reason = "SQL requests are not deduplicated, so a retry could write twice; call a stored procedure, \
+                      set read_only, or remove the Idempotency-Key header";
+        return Err(ApiError::parameter("Idempotency-Key", reason));
+    }
     let format = format.map_or_else(|| AnswerFormat::of_accept(&headers), Ok)?;
     let answers = run(&shared, &caller, statements, max_age).await?;
     let (mut age_ms, mut row_count, mut has_written) = (0, 0, false);

@@ -75,3 +75,17 @@ fn keys_are_bounded_and_hidden() {
     assert_eq!(server.call("TOLLGATE_SESSIONS.insert", "[]").error().0, 404);
     assert!(!server.get("/openapi.json").body.contains("TOLLGATE_SESSIONS"));
 }
+
+#[test]
+fn sql_rejects_a_key_unless_it_is_read_only() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
+    let sql = |body: &str| {
+        server.connect().send("POST", "/api/v1/sql", &[("Idempotency-Key", "k")], body.as_bytes())
+    };
+    let expected = (422, "invalid_parameter".to_string(), Some("Idempotency-Key".to_string()));
+    assert_eq!(sql(r#"{"sql": "DELETE FROM accounts"}"#).error(), expected);
+    assert_eq!(sql(r#"{"sql": "SELECT * FROM accounts", "read_only": true}"#).status, 200);
+    assert_eq!(keyed(&server, "Pay", "[1, 5]", "k").scalar(), 15);
+}
