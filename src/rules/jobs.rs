@@ -57,8 +57,6 @@ pub(crate) struct Job {
     what: &'static str,
     done: u64,
     of: Option<u64>,
-    /// The clock is read only for some of them.
-    advances: u64,
     told: Instant,
     /// Whether it continues when memory is short.
     frees_space: bool,
@@ -71,9 +69,8 @@ impl Progress for Job {
 
     fn advance(&mut self, steps: u64) -> Result<(), Abort> {
         self.throttle.step();
-        (self.done, self.advances) = (self.done + steps, self.advances + 1);
-        let is_due = self.advances.is_multiple_of(64) && self.told.elapsed() >= TELL_EVERY;
-        if !is_due && !self.news.is_closed() {
+        self.done += steps;
+        if self.told.elapsed() < TELL_EVERY {
             return Ok(());
         }
         self.tell()?;
@@ -112,7 +109,6 @@ impl Job {
                 what: "",
                 done: 0,
                 of: None,
-                advances: 0,
                 told: clock::now(),
                 frees_space: false,
             };
