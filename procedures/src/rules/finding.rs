@@ -2,6 +2,9 @@
 
 use std::{fmt, ops::Range};
 
+/// Locating a finding scans its file. Beyond this many, only the first of each severity is recorded.
+const FINDINGS_MAX: usize = 1_000;
+
 /// Something about a pack, and where it stands.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Finding {
@@ -53,17 +56,16 @@ impl<'a> Findings<'a> {
 
     /// `at`: a byte of the file.
     pub(super) fn error(&mut self, at: usize, message: impl Into<String>) {
-        self.add(at, true, message.into());
+        self.found.extend(self.locate(at, (true, false), message.into()));
     }
 
     pub(super) fn warning(&mut self, at: usize, message: impl Into<String>) {
-        self.add(at, false, message.into());
+        self.found.extend(self.locate(at, (false, false), message.into()));
     }
 
     /// See [`Finding::is_mistake`].
     pub(super) fn mistake(&mut self, at: usize, message: impl Into<String>) {
-        self.warning(at, message);
-        let mistake = Finding { is_mistake: true, ..self.found.pop().expect("it was just added") };
+        let Some(mistake) = self.locate(at, (false, true), message.into()) else { return };
         // The rules of each delay are compiled apart, and what they share would be told again.
         if !self.found.contains(&mistake) {
             self.found.push(mistake);
@@ -87,16 +89,44 @@ impl<'a> Findings<'a> {
         self.error((text.start + quotes + within).min(text.end), message);
     }
 
-    fn add(&mut self, at: usize, is_error: bool, message: String) {
+    /// Returns the finding at byte `at`, unless [`FINDINGS_MAX`] suppresses it.
+    fn locate(
+        &self,
+        at: usize,
+        (is_error, is_mistake): (bool, bool),
+        mut message: String,
+    ) -> Option<Finding> {
+        if let Some(excess) = self.found.get(FINDINGS_MAX..) {
+            if excess.iter().any(|found| (found.is_error, found.is_mistake) == (is_error, is_mistake)) {
+                return None;
+            }
+            message.push_str(" (further findings are not shown)");
+        }
         let before = &self.text.as_bytes()[..at.min(self.text.len())];
         let line_start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
-        self.found.push(Finding {
+        Some(Finding {
             file: self.file.to_string(),
             line: 1 + before.iter().filter(|byte| **byte == b'\n').count(),
             column: 1 + String::from_utf8_lossy(&before[line_start..]).chars().count(),
             is_error,
-            is_mistake: false,
+            is_mistake,
             message,
-        });
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_warnings_is_truncated_and_hides_no_error() {
+        let mut found = Vec::new();
+        let mut findings = Findings::new("file", "", &mut found);
+        (0..2 * FINDINGS_MAX).for_each(|_| findings.warning(0, "warning"));
+        findings.mistake(0, "mistake");
+        findings.error(0, "error");
+        let [warning, mistake, error] = &found[FINDINGS_MAX..] else { panic!("{} findings", found.len()) };
+        assert!(warning.message.contains("not shown") && mistake.is_mistake && error.is_error);
     }
 }
