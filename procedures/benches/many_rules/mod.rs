@@ -19,7 +19,7 @@ CREATE INDEX payments_of_user ON payments (user_id, at);
 const POLICY: &str = r#"
 policy = "payments"
 procedure = "Pay"
-event = { table = "payments", time = "at" }
+event = { table = "payments", time = "at", time_mode = "replay", max_ahead = "36500d" }
 entities = { user = "user_id" }
 otherwise = { action = "PASS" }
 lists = { blocked = "user_id" }
