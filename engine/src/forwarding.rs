@@ -54,7 +54,7 @@ pub fn set_handle(frame: &mut [u8], handle: i64) {
 /// The replies of a request's committed transactions, by step.
 pub type CommittedSteps = FxHashMap<u64, Vec<u8>>;
 
-/// One forwarding connection, as the leader sees it. It closes for good when the tenure ends.
+/// One forwarding connection, as the leader sees it. It closes permanently when leadership is lost.
 pub struct Channel {
     tenure: Tenure,
     is_closed: AtomicBool,

@@ -1,6 +1,6 @@
 //! Opens forwarding channels, and determines what was committed through one that has ended.
 //!
-//! A channel belongs to one tenure of one leader. A follower has seen all of its receipts once its own log
+//! A channel belongs to one leadership epoch. A follower has seen all of its receipts once its own log
 //! has a committed entry of a later term. If the term lasts, it asks the leader to fence the channel: to
 //! close it and commit a barrier. A follower that becomes the leader resubmits through a channel to itself.
 
