@@ -3,7 +3,6 @@
 //! log in the test's own hands. A batch has a part in each partition, and each may refuse its part or never
 //! see it. A batch for a procedure of all partitions comes whole, and counts as all of its parts.
 
-use crate::support::engine::{self, ManualLog};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use std::{
     collections::BTreeMap,
@@ -28,6 +27,7 @@ use tollgate_schema::{
     typed::Access,
     value::Value,
 };
+use tollgate_testkit::engine::{self, ManualLog};
 
 const PARTITIONS: u16 = 3;
 const TOPIC: i64 = 7;

@@ -1,7 +1,6 @@
 //! Rules of the server's core that `ARCHITECTURE.md` numbers, one by one: partitions without threads and
 //! with the log in the test's own hands, so that "before" and "after" are what the test says.
 
-use crate::support::engine::{self, ManualLog};
 use std::sync::{Arc, Mutex};
 use tollgate::wire::volt::system::SystemError;
 use tollgate_cluster::{
@@ -29,6 +28,7 @@ use tollgate_schema::{
     typed::Access,
     value::Value,
 };
+use tollgate_testkit::engine::{self, ManualLog};
 
 const PARTITIONS: u16 = 2;
 /// Rows of a mebibyte that `PutMuch` writes.

@@ -16,7 +16,7 @@ use tollgate_schema::{
 
 use crate::transit::random::Random;
 use crate::trial::{START_US, Trial, take_turns};
-use crate::{engine, many_rules};
+use tollgate_testkit::{engine, many_rules};
 
 #[derive(Serialize)]
 pub(crate) struct Figure {

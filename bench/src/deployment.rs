@@ -14,7 +14,8 @@ use crate::load::callers::{self, Calls};
 use crate::load::connection::Connection;
 use crate::transit::random::Random;
 use crate::wire::http::{HttpCodec, post};
-use crate::{clock, machine, many_rules, median::middle};
+use crate::{clock, machine, median::middle};
+use tollgate_testkit::many_rules;
 
 const RULES: usize = 1_000;
 const ROUNDS: usize = 9;

@@ -6,8 +6,6 @@
 #[allow(unreachable_pub, reason = "the server exports it")]
 #[path = "../../src/os/allocator.rs"]
 mod allocator;
-#[path = "../../tests/support/cables.rs"]
-mod cables;
 mod cards;
 mod cli;
 mod clock;
@@ -15,15 +13,11 @@ mod cluster;
 mod contenders;
 mod decisions;
 mod deployment;
-#[path = "../../tests/support/engine.rs"]
-mod engine;
 mod installation;
 mod java;
 mod kafka;
 mod load;
 mod machine;
-#[path = "../../procedures/benches/many_rules/mod.rs"]
-mod many_rules;
 mod median;
 #[cfg(test)]
 mod mock;
@@ -31,8 +25,6 @@ mod node;
 mod noon;
 mod permissions;
 mod physical;
-#[path = "../../tests/support/published_assessment.rs"]
-mod published_assessment;
 mod report;
 mod risk;
 mod taps;

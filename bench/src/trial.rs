@@ -11,8 +11,8 @@ use tollgate_engine::failure::FailedCall;
 use tollgate_procedures::{Registry, registry::ProcedureId, rules::Policy};
 use tollgate_schema::codec::ParamWriter;
 
-use crate::engine::ManualLog;
 use crate::{clock, machine};
+use tollgate_testkit::engine::ManualLog;
 
 /// 2026-03-02 10:00:00 UTC.
 pub(crate) const START_US: i64 = 1_772_445_600_000_000;

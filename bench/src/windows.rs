@@ -8,9 +8,10 @@ use tollgate_engine::call::Target;
 use tollgate_procedures::Registry;
 use tollgate_schema::{catalog::PackDef, codec::ParamWriter};
 
+use crate::median;
 use crate::transit::random::Random;
 use crate::trial::{START_US, Trial, take_turns};
-use crate::{engine, median};
+use tollgate_testkit::engine;
 
 const WINDOWS: [&str; 8] = ["1m", "10m", "1h", "6h", "12h", "1d", "3d", "7d"];
 const WEEK_US: u64 = 7 * 86_400_000_000;

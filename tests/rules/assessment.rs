@@ -5,10 +5,6 @@ use super::{folder, payments};
 use crate::support::{
     Server, Settings,
     http::{self, KeptConnection},
-    published_assessment::{
-        Assessment, BLOCKED_MERCHANT, BLOCKED_USER, Counters, Request, published_assessment, random_request,
-        random_time_after,
-    },
 };
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value as Json, json};
@@ -16,6 +12,10 @@ use std::thread;
 use tollgate::testing::Database;
 use tollgate_procedures::{Registry, rules::message};
 use tollgate_schema::{codec::ParamReader, value::timestamp};
+use tollgate_testkit::published_assessment::{
+    Assessment, BLOCKED_MERCHANT, BLOCKED_USER, Counters, Request, published_assessment, random_request,
+    random_time_after,
+};
 
 /// 2026-03-02 10:00:00 UTC.
 const MORNING_MS: i64 = 1_772_445_600_000;

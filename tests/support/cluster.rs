@@ -1,14 +1,9 @@
 //! Three servers that are one cluster, called "0", "1" and "2".
 
-use super::{
-    Server, Settings,
-    cables::{self, Cables},
-    programs,
-    server::free_address,
-    wait,
-};
+use super::{Server, Settings, programs, server::free_address, wait};
 use std::{net::SocketAddr, process::Stdio, sync::Arc};
 use tollgate::peers::report::{ClusterReport, Role};
+use tollgate_testkit::cables::{self, Cables};
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Server>,

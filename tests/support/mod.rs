@@ -6,10 +6,8 @@
 //! ([`published_assessment`]), [`certificates`], and the one place where a test waits ([`wait`]). An object
 //! store and a collector of traces are [`service`]s, and [`faults`] spoils disks and clocks.
 
-pub(crate) mod cables;
 pub(crate) mod certificates;
 pub(crate) mod cluster;
-pub(crate) mod engine;
 pub(crate) mod faults;
 pub(crate) mod files;
 pub(crate) mod http;
@@ -20,7 +18,6 @@ pub(crate) mod node;
 pub(crate) mod postgres_client;
 pub(crate) mod programs;
 pub(crate) mod programs_kafka;
-pub(crate) mod published_assessment;
 pub(crate) mod server;
 pub(crate) mod service;
 pub(crate) mod stream;

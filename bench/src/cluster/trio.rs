@@ -9,12 +9,12 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
-use crate::cables::{self, Cables};
 use crate::clock;
 use crate::contenders::Options;
 use crate::contenders::process::{self, free_port};
 use crate::contenders::tollgate::{Purpose, START_LIMIT, Tollgate};
 use crate::node::http;
+use tollgate_testkit::cables::{self, Cables};
 
 pub(super) struct Trio {
     pub(super) nodes: Vec<Tollgate>,

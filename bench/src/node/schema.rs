@@ -12,7 +12,8 @@ use crate::clock;
 use crate::contenders::{Contender, Options, tollgate::Tollgate};
 use crate::load::closed_loop::Closed;
 use crate::load::open_loop::{self, Open};
-use crate::{machine, many_rules};
+use crate::machine;
+use tollgate_testkit::many_rules;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Schema {

@@ -18,9 +18,9 @@ use crate::{
         redis::{Persistence, Redis},
     },
     installation,
-    published_assessment::{BLOCKED_MERCHANT, BLOCKED_USER},
     wire::resp::Form,
 };
+use tollgate_testkit::published_assessment::{BLOCKED_MERCHANT, BLOCKED_USER};
 
 const PROGRAM: &str = include_str!("assess.py");
 const REQUIREMENTS: &str = include_str!("requirements.txt");

@@ -23,10 +23,10 @@ use crate::{
     },
     machine,
     median::middle,
-    published_assessment::{Request, random_request},
     transit::random::Random,
     wire::http::{HttpCodec, post},
 };
+use tollgate_testkit::published_assessment::{Request, random_request};
 
 const PATH: &str = "/api/v1/risk/assess";
 

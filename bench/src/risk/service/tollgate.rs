@@ -5,10 +5,8 @@ use std::{net::SocketAddr, path::Path};
 use serde_json::json;
 
 use super::Service;
-use crate::{
-    contenders::{Contender as _, Options, tollgate},
-    published_assessment::{BLOCKED_MERCHANT, BLOCKED_USER},
-};
+use crate::contenders::{Contender as _, Options, tollgate};
+use tollgate_testkit::published_assessment::{BLOCKED_MERCHANT, BLOCKED_USER};
 
 pub(in crate::risk) struct Tollgate(tollgate::Tollgate);
 

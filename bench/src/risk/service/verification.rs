@@ -10,11 +10,11 @@ use crate::{
         callers::{self, Calls},
         connection::Connection,
     },
-    published_assessment::{
-        Assessment, BLOCKED_USER, Counters, Request, published_assessment, random_request,
-    },
     transit::{judge::Outcome, random::Random},
     wire::http::post,
+};
+use tollgate_testkit::published_assessment::{
+    Assessment, BLOCKED_USER, Counters, Request, published_assessment, random_request,
 };
 
 /// So many payments a user makes: enough for every limit of an hour and of a day.

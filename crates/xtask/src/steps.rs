@@ -1,0 +1,145 @@
+//! Steps, run one after the other: each is announced, a failed one is remembered, and the last lines say what
+//! failed.
+
+use anyhow::{Context as _, Result, bail};
+use std::{
+    path::{Path, PathBuf},
+    process::{Command, ExitCode, Stdio},
+};
+
+/// Where the sources are, and where built things go.
+pub(crate) struct Workspace {
+    pub root: PathBuf,
+    /// Cargo's target directory, wherever it was told to put it.
+    pub target: PathBuf,
+}
+
+impl Workspace {
+    pub(crate) fn find() -> Workspace {
+        let manifest =
+            std::env::var_os("CARGO_MANIFEST_DIR").map_or(env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
+        let program = std::env::current_exe().expect("a running program has a path");
+        let above = |path: &Path, levels| {
+            path.ancestors().nth(levels).expect("the path has that many levels").to_path_buf()
+        };
+        // TARGET/PROFILE/xtask, and ROOT/crates/xtask.
+        Workspace { root: above(&manifest, 2), target: above(&program, 2) }
+    }
+
+    /// Tools that tests need and that aren't Debian packages; the tests look for them at the same place.
+    pub(crate) fn tools(&self) -> PathBuf {
+        self.target.join("test-tools")
+    }
+}
+
+/// The steps run so far.
+pub(crate) struct Steps<'a> {
+    pub workspace: &'a Workspace,
+    done: usize,
+    failures: Vec<String>,
+}
+
+impl<'a> Steps<'a> {
+    pub(crate) fn new(workspace: &'a Workspace) -> Steps<'a> {
+        Steps { workspace, done: 0, failures: Vec::new() }
+    }
+
+    /// Announces a step and runs it. It may say what failed in several lines; an error is one more.
+    pub(crate) fn step(&mut self, name: &str, work: impl FnOnce(&Workspace, &mut Vec<String>) -> Result<()>) {
+        println!("==> {name}");
+        let mut failures = Vec::new();
+        if let Err(error) = work(self.workspace, &mut failures) {
+            failures.push(format!("{error:#}"));
+        }
+        self.done += 1;
+        for failure in failures {
+            eprintln!("==> {name}: {failure}");
+            self.failures.push(format!("{name}: {failure}"));
+        }
+    }
+
+    pub(crate) fn cargo(&mut self, name: &str, arguments: &[&str]) {
+        self.step(name, |workspace, _| succeed(cargo(workspace).args(arguments)));
+    }
+
+    /// Runs two rows of steps at the same time, and remembers what failed in either.
+    pub(crate) fn side_by_side(&mut self, one: impl FnOnce(&mut Self) + Send, other: impl FnOnce(&mut Self)) {
+        let mut beside = Steps::new(self.workspace);
+        std::thread::scope(|scope| {
+            scope.spawn(|| one(&mut beside));
+            other(self);
+        });
+        self.done += beside.done;
+        self.failures.append(&mut beside.failures);
+    }
+
+    pub(crate) fn summary(self) -> ExitCode {
+        if self.failures.is_empty() {
+            println!("==> all {} steps passed", self.done);
+            return ExitCode::SUCCESS;
+        }
+        println!("==> failed:");
+        for failure in &self.failures {
+            println!("      {failure}");
+        }
+        ExitCode::FAILURE
+    }
+}
+
+/// Cargo, in the workspace, building where this program was built.
+pub(crate) fn cargo(workspace: &Workspace) -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.current_dir(&workspace.root).env("CARGO_TARGET_DIR", &workspace.target);
+    // `cargo run` has set these for this program. ring's build script watches them, so ring and all that uses
+    // it would be built again whenever cargo is started by hand in between.
+    for (name, _) in std::env::vars_os() {
+        if name
+            .to_str()
+            .is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
+        {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
+/// Runs a command to its end; anything but success is an error that names the command.
+pub(crate) fn succeed(command: &mut Command) -> Result<()> {
+    let status = command.status().with_context(|| format!("cannot start {}", shown(command)))?;
+    if !status.success() {
+        bail!("{} ended with {status}", shown(command));
+    }
+    Ok(())
+}
+
+/// The same, and what it printed, without the end of its last line.
+pub(crate) fn printed(command: &mut Command) -> Result<String> {
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot start {}", shown(command)))?;
+    if !output.status.success() {
+        bail!("{} ended with {}", shown(command), output.status);
+    }
+    Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
+}
+
+/// A command as one would type it.
+pub(crate) fn shown(command: &Command) -> String {
+    let program = Path::new(command.get_program()).file_name().unwrap_or_default();
+    let words = std::iter::once(program).chain(command.get_args());
+    words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_on_either_side_is_remembered() {
+        let workspace = Workspace::find();
+        let mut steps = Steps::new(&workspace);
+        let failing = |name| move |steps: &mut Steps<'_>| steps.step(name, |_, _| bail!("no"));
+        steps.side_by_side(failing("download"), failing("lints"));
+        assert_eq!(steps.done, 2);
+        assert_eq!(steps.failures, ["lints: no", "download: no"]);
+    }
+}

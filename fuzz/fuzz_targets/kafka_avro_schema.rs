@@ -1,5 +1,0 @@
-//! Feeds the decoder `kafka_avro_schema` of `tests/fuzz/decoders`.
-
-#![no_main]
-
-tollgate_fuzz::fuzz!("kafka_avro_schema");

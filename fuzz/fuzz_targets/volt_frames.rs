@@ -1,5 +1,0 @@
-//! Feeds the decoder `volt_frames` of `tests/fuzz/decoders`.
-
-#![no_main]
-
-tollgate_fuzz::fuzz!("volt_frames");

@@ -1,0 +1,99 @@
+//! Feeds every decoder mutated inputs for a bounded time. No decoder may panic, overflow its stack or use
+//! memory out of proportion to its input. [`driver`] runs the decoders on the output of [`mutate`], under
+//! the allocator in [`memory`]. [`regressions`] contains inputs that failed in the past.
+//!
+//! The driver also bounds the total of all allocations, a deterministic measure of work, and feeds each
+//! decoder inputs with long repetitions. [`amplification`] has hand-made inputs of that kind.
+//!
+//! - `TOLLGATE_FUZZ_SECONDS=n`: seconds for each decoder instead of one.
+//! - `TOLLGATE_SEED=n`: other inputs. The same seed tries the same inputs in the same order.
+//! - `TOLLGATE_FUZZ_TRACE=FILE`: each input is written there before it is tried, for a crash that takes the
+//!   process
+//!   along.
+//! - `TOLLGATE_FUZZ_CORPUS=DIRECTORY`: nothing is tried; the seeds are written there, where libFuzzer looks
+//!   for them.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod amplification;
+mod driver;
+mod memory;
+mod mutate;
+mod regressions;
+
+use tollgate_fuzz as decoders;
+
+/// A test for each decoder, so that each has its time, and a failure its name.
+macro_rules! tests {
+    ($($name:ident),* $(,)?) => {
+        $(#[test]
+        fn $name() {
+            driver::run(decoders::find(stringify!($name)));
+        })*
+
+        #[test]
+        fn every_decoder_has_its_test() {
+            let tested = [$(stringify!($name)),*];
+            let known: Vec<&str> = decoders::DECODERS.iter().map(|decoder| decoder.name).collect();
+            assert_eq!(known, tested);
+        }
+    };
+}
+
+tests![
+    volt_frames,
+    volt_login,
+    volt_call,
+    volt_response,
+    system_call,
+    procedure_call,
+    kafka_records,
+    kafka_request,
+    kafka_group_state,
+    kafka_sasl,
+    kafka_csv_record,
+    kafka_json_record,
+    kafka_avro_record,
+    kafka_avro_schema,
+    postgres_message,
+    postgres_value,
+    value_text,
+    ddl_text,
+    sql_text,
+    store_effects,
+    store_sections,
+    block,
+    round,
+    peer_frame,
+    peer_greeting,
+    log_segments,
+    snapshot_file,
+    raft_message,
+    http_body,
+    oidc_token,
+    s3_answer,
+    traceparent,
+    csv_lines,
+    tfl_lines,
+    config_text,
+    backup_text,
+    rule_text,
+    rule_pack,
+    iso8583_message,
+    iso20022_message,
+];
+
+/// `tests/libfuzzer` has exactly one target for each decoder.
+#[test]
+fn libfuzzer_has_every_decoder() {
+    let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../libfuzzer/fuzz_targets");
+    let mut programs: Vec<String> = std::fs::read_dir(directory)
+        .expect("the programs' directory")
+        .map(|entry| entry.expect("an entry").file_name().into_string().expect("a name in ASCII"))
+        .collect();
+    programs.sort();
+    let mut expected: Vec<String> =
+        decoders::DECODERS.iter().map(|decoder| format!("{}.rs", decoder.name)).collect();
+    expected.sort();
+    assert_eq!(programs, expected);
+}

@@ -1,0 +1,5 @@
+//! Feeds the decoder `oidc_token` of `tests/fuzz`.
+
+#![no_main]
+
+tollgate_libfuzzer::fuzz!("oidc_token");

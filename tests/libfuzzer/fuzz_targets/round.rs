@@ -1,0 +1,5 @@
+//! Feeds the decoder `round` of `tests/fuzz`.
+
+#![no_main]
+
+tollgate_libfuzzer::fuzz!("round");

@@ -1,0 +1,5 @@
+//! Feeds the decoder `traceparent` of `tests/fuzz`.
+
+#![no_main]
+
+tollgate_libfuzzer::fuzz!("traceparent");
