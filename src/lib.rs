@@ -19,7 +19,7 @@
 //! - [`prelude`]: what a crate with procedures of its own needs; [`testing`]: those, without a server.
 
 pub mod backup;
-mod calls;
+pub mod calls;
 pub mod cli;
 pub mod config;
 mod export;

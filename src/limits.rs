@@ -3,6 +3,9 @@
 
 pub use tollgate_engine::limits::*;
 
+/// Maximum size of a VoltDB login request or response.
+pub const VOLT_LOGIN_BYTES_MAX: usize = 4096;
+
 /// Bytes of a frame of the Volt port.
 pub use tollgate_schema::codec::frame::FRAME_BYTES_MAX;
 

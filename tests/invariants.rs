@@ -2,7 +2,7 @@
 //! with the log in the test's own hands, so that "before" and "after" are what the test says.
 
 use std::sync::{Arc, Mutex};
-use tollgate::wire::volt::system::SystemError;
+use tollgate::calls::volt::SystemError;
 use tollgate_cluster::{
     consensus::{LogEvent, Tenure},
     replica::{CommittedEntry, EntryKind, Position},

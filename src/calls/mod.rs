@@ -14,6 +14,7 @@ pub(crate) mod schema_change;
 pub(crate) mod single;
 pub(crate) mod slots;
 pub(crate) mod stream_read;
+pub mod volt;
 
 use router::Refusal;
 use tollgate_engine::failure::{Failure, FailureKind};

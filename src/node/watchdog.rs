@@ -356,7 +356,7 @@ mod tests {
 
     #[test]
     fn what_a_client_sends_in_order_is_not_interrupted_soon() {
-        let registry = crate::product_registry();
+        let registry = tollgate_procedures::transit::registry();
         let after = |name| make_way_after(&registry.get(registry.find(name).expect("it is there")).procedure);
         assert_eq!(after(LogAppend::NAME), BOUNDED_MAKES_WAY_AFTER);
         assert_eq!(after("CARDS.insert"), BOUNDED_MAKES_WAY_AFTER);
@@ -380,7 +380,7 @@ mod tests {
     fn a_limit_for_a_procedure_that_is_not_there_is_refused() {
         let mut config = ProceduresConfig::default();
         config.time_limits_ms.insert("validateentry".to_string(), Milliseconds(5));
-        let registry = Arc::new(SharedRegistry::from(crate::product_registry()));
+        let registry = Arc::new(SharedRegistry::from(tollgate_procedures::transit::registry()));
         let watchdog =
             Watchdog::new(&config, registry.clone(), MemoryPool::new(0)).expect("it is there, in any case");
         let known = registry.get();

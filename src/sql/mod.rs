@@ -9,6 +9,7 @@
 mod access;
 mod read;
 mod refusal;
+pub(crate) mod system_procedures;
 mod watch;
 mod write;
 

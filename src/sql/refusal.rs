@@ -1,10 +1,12 @@
-//! Why a text of SQL has no answer. It never knows how a front end words that.
+//! Errors of SQL requests.
 
 use crate::{
-    calls::{CallError, slots::SlotError},
+    calls::{CallError, slots::SlotError, volt::SystemError},
     security::Denial,
 };
 use std::fmt;
+use tollgate_engine::failure::{Failure, FailureKind};
+use tollgate_schema::codec::status::Status;
 use tollgate_sql::{ErrorKind, SqlError};
 
 /// A statement has failed. It has changed nothing, unless a call says that its outcome is unknown.
@@ -73,5 +75,33 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.reason, self.progress())
+    }
+}
+
+impl From<Refusal> for SystemError {
+    fn from(refusal: Refusal) -> SystemError {
+        let progress = refusal.progress();
+        let SystemError { status, text } = match refusal.reason {
+            Reason::Statement(error)
+                if matches!(error.kind, ErrorKind::Constraint(_)) && error.position.is_none() =>
+            {
+                Failure::new(FailureKind::Constraint, error.message).into()
+            }
+            Reason::Statement(error) => Failure::new(FailureKind::Statement, error.to_string()).into(),
+            Reason::Schema(reason) => {
+                SystemError::graceful(format!("[Ad Hoc DDL Input:1]: DDL Error: \"{reason}\""))
+            }
+            Reason::Unavailable(text) => SystemError { status: Status::ServerUnavailable, text },
+            Reason::Denial(denial) => denial.into(),
+            Reason::Call(error) => error.into(),
+            Reason::Slot(error) => error.into(),
+        };
+        // Clients retry after this status, which is unsafe once a statement has written.
+        let status = if status == Status::ServerUnavailable && refusal.has_written {
+            Status::GracefulFailure
+        } else {
+            status
+        };
+        SystemError { status, text: text + &progress }
     }
 }

@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn rules_are_there_by_name_before_they_hit() {
-        let registry = crate::product_registry();
+        let registry = tollgate_procedures::transit::registry();
         let nothing = Counters::new(registry.procedures().len());
         let found = procedures(&registry, &nothing, &ShortProcedures::new(&registry));
         let [entry] = &found[..] else { panic!("one procedure has rules: {found:?}") };

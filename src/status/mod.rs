@@ -7,6 +7,7 @@
 pub(crate) mod call_stats;
 pub(crate) mod calls;
 pub(crate) mod connections;
+pub(crate) mod consumer_lag;
 pub(crate) mod former_packs;
 pub(crate) mod node;
 pub(crate) mod node_status;

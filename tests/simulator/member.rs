@@ -13,12 +13,12 @@ use std::{
     },
 };
 use tollgate::{
+    calls::volt::SystemError,
     node::{
         recover::Recovery,
         recovery_progress::RecoveryProgress,
         snapshot_files::{SnapshotDirectory, SnapshotFiles},
     },
-    wire::volt::system::SystemError,
 };
 use tollgate_cluster::{
     consensus::{Actions, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, GROUP, LogEvent, MemberConfig, Now},

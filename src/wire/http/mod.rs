@@ -61,8 +61,8 @@ mod tokens;
 mod volt_json;
 
 use crate::{
-    status::node::Shared,
-    wire::{kafka::server::KafkaPort, volt::server::Front},
+    sql::system_procedures::SystemProcedures,
+    status::{consumer_lag::ConsumerLagSource, node::Shared},
 };
 use axum::{
     Router,
@@ -82,20 +82,24 @@ use tollgate_procedures::Procedure;
 pub(crate) async fn serve(
     listener: tokio::net::TcpListener,
     shared: Arc<Shared>,
-    front: Arc<Front>,
-    kafka: Arc<KafkaPort>,
+    system: Arc<dyn SystemProcedures>,
+    kafka: Arc<dyn ConsumerLagSource>,
 ) {
     let relay = |cluster| relay::Relay::new(cluster, shared.clone());
     let service = connection::Service {
         pages: Pages::new(&shared.config),
         memory_pool: shared.memory_pool.clone(),
         relay: shared.cluster.clone().map(relay),
-        handlers: handlers::Handlers::new(shared.clone(), router(&shared, &front, kafka)),
+        handlers: handlers::Handlers::new(shared.clone(), router(&shared, system, kafka)),
     };
     connection::accept(listener, Arc::new(service), shared.ports.http.clone()).await;
 }
 
-fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Router {
+fn router(
+    shared: &Arc<Shared>,
+    system: Arc<dyn SystemProcedures>,
+    kafka: Arc<dyn ConsumerLagSource>,
+) -> Router {
     let calls = Router::new()
         .route("/api/v1/procedures/{name}", post(procedures::call))
         .route("/api/v1/streams", get(streams::list))
@@ -124,7 +128,7 @@ fn router(shared: &Arc<Shared>, front: &Arc<Front>, kafka: Arc<KafkaPort>) -> Ro
     let volt_json = Router::new()
         .route("/api/1.0/", volt_json::routes(volt_json::Form::Arrays))
         .route("/api/2.0/", volt_json::routes(volt_json::Form::Objects))
-        .with_state(front.clone());
+        .with_state(Arc::new(volt_json::VoltJson { shared: shared.clone(), system }));
     let admin = Router::new()
         .route("/api/v1/admin/snapshot", post(admin::snapshot))
         .route("/api/v1/admin/accept-clock", post(admin::accept_clock))

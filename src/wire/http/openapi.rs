@@ -375,7 +375,7 @@ mod tests {
 
     #[test]
     fn each_procedure_has_a_path_with_its_parameters() {
-        let registry = crate::product_registry();
+        let registry = tollgate_procedures::transit::registry();
         let document: Json = serde_json::from_slice(&document(&registry).unwrap()).unwrap();
         check_references(&document, &document);
         let paths = document["paths"].as_object().unwrap();

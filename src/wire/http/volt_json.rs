@@ -12,14 +12,15 @@ use super::{
     sql::cancel_on_disconnect,
 };
 use crate::{
-    calls::{CallError, single::OneCall},
-    security::{Caller, verifier::PasswordHash},
-    sql::Cancellation,
-    wire::volt::{
-        invocation::Invocation,
-        server::{Front, admit, answer_alone, changes_nothing, write_failure},
-        system::SystemError,
+    calls::{
+        CallError,
+        single::OneCall,
+        volt::{SystemError, admit, write_failure},
     },
+    security::{Caller, verifier::PasswordHash},
+    sql::{Cancellation, system_procedures::SystemProcedures},
+    status::node::Shared,
+    wire::volt::invocation::Invocation,
 };
 use axum::{
     body::Body,
@@ -46,10 +47,16 @@ pub(super) enum Form {
     Objects,
 }
 
-pub(super) fn routes(form: Form) -> MethodRouter<Arc<Front>> {
+/// The state of the JSON interface.
+pub(super) struct VoltJson {
+    pub(super) shared: Arc<Shared>,
+    pub(super) system: Arc<dyn SystemProcedures>,
+}
+
+pub(super) fn routes(form: Form) -> MethodRouter<Arc<VoltJson>> {
     let answer = |may_write| {
-        move |State(front): State<Arc<Front>>, Extension(caller), RawQuery(query): RawQuery, body: Body| async move {
-            answer(&front, caller, form, may_write, query.as_deref().unwrap_or(""), body).await
+        move |State(api): State<Arc<VoltJson>>, Extension(caller), RawQuery(query): RawQuery, body: Body| async move {
+            answer(&api, caller, form, may_write, query.as_deref().unwrap_or(""), body).await
         }
     };
     get(answer(false)).post(answer(true))
@@ -72,7 +79,7 @@ struct Fields {
 }
 
 async fn answer(
-    front: &Arc<Front>,
+    api: &Arc<VoltJson>,
     caller: Caller,
     form: Form,
     may_write: bool,
@@ -82,9 +89,9 @@ async fn answer(
     let body = body::read(body).await?;
     let admitted = async {
         let fields = fields(query.as_bytes(), &body)?;
-        let caller = log_in(front, caller, &fields).await.map_err(|error| (error.status, error.message))?;
+        let caller = log_in(api, caller, &fields).await.map_err(|error| (error.status, error.message))?;
         budget::set_authenticated();
-        Ok((caller, check(front, may_write, fields)?))
+        Ok((caller, check(api, may_write, fields)?))
     };
     let (caller, fields) = match admitted.await {
         Ok(admitted) => admitted,
@@ -94,14 +101,14 @@ async fn answer(
         }
     };
     let callback = fields.callback.as_deref();
-    match run(front, &caller, &fields).await {
+    match run(api, &caller, &fields).await {
         Ok(reply) => {
             let json = reply.written(move |reply| json(form, &reply.response()?)).await?;
             // The user may have logged in through the form fields, which the router does not see.
             Ok(super::revocation::guard_response(respond(StatusCode::OK, callback, json)?, &caller))
         }
         Err(SystemError { status, text }) => {
-            let http = match front.shared.router.is_stopping() {
+            let http = match api.shared.router.is_stopping() {
                 true => StatusCode::NOT_FOUND,
                 false => StatusCode::OK,
             };
@@ -111,8 +118,8 @@ async fn answer(
 }
 
 /// The user whom the fields name, or else the request's own.
-async fn log_in(front: &Front, caller: Caller, fields: &Fields) -> Result<Caller, ApiError> {
-    let security = &front.shared.security;
+async fn log_in(api: &VoltJson, caller: Caller, fields: &Fields) -> Result<Caller, ApiError> {
+    let security = &api.shared.security;
     match fields.user.as_deref().zip(fields.password).filter(|_| !security.is_open()) {
         Some((user, password)) => access::log_in(security, user, password, caller.origin).await,
         None if caller.is_admitted() => Ok(caller),
@@ -121,13 +128,13 @@ async fn log_in(front: &Front, caller: Caller, fields: &Fields) -> Result<Caller
 }
 
 /// Refuses what this request must not ask for.
-fn check(front: &Front, may_write: bool, fields: Fields) -> Result<Fields, (StatusCode, String)> {
-    if fields.callback.is_some() && !front.shared.config.http.jsonp {
+fn check(api: &VoltJson, may_write: bool, fields: Fields) -> Result<Fields, (StatusCode, String)> {
+    if fields.callback.is_some() && !api.shared.config.http.jsonp {
         let text = "jsonp is off, for it lets any web page read the data: leave it out, or set jsonp = true in [http] \
                     of the configuration";
         return Err((StatusCode::FORBIDDEN, text.to_string()));
     }
-    if !may_write && !only_reads(front, &fields) {
+    if !may_write && !only_reads(api, &fields) {
         let text =
             format!("{} may change something, which a GET must not: send it by POST", fields.procedure);
         return Err((StatusCode::METHOD_NOT_ALLOWED, text));
@@ -135,18 +142,18 @@ fn check(front: &Front, may_write: bool, fields: Fields) -> Result<Fields, (Stat
     Ok(fields)
 }
 
-fn only_reads(front: &Front, fields: &Fields) -> bool {
-    let registry = front.shared.router.registry();
+fn only_reads(api: &VoltJson, fields: &Fields) -> bool {
+    let registry = api.shared.router.registry();
     if let Some(id) = registry.find(&fields.procedure) {
         return registry.get(id).procedure.read_only;
     }
     // Parameters that can't be read are told as such.
     let values = Given::of_json(&fields.parameters).and_then(|given| given.untyped());
-    values.map_or(true, |values| changes_nothing(&fields.procedure, values.first()))
+    values.map_or(true, |values| api.system.is_read_only(&fields.procedure, values.first()))
 }
 
-async fn run(front: &Arc<Front>, caller: &Caller, fields: &Fields) -> Result<Reply, SystemError> {
-    let (shared, router) = (&front.shared, &front.shared.router);
+async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply, SystemError> {
+    let (shared, router) = (&api.shared, &api.shared.router);
     let refused = |error: ApiError| SystemError {
         status: if error.retry_after_s.is_some() {
             Status::ServerUnavailable
@@ -160,7 +167,7 @@ async fn run(front: &Arc<Front>, caller: &Caller, fields: &Fields) -> Result<Rep
     };
     let is_system = fields.procedure.starts_with('@') && router.registry().find(&fields.procedure).is_none();
     if is_system {
-        return system(front, caller, fields).await.map_err(refused);
+        return system(api, caller, fields).await.map_err(refused);
     }
     let (procedure, declared) = admit(router, caller, &fields.procedure)?;
     let mut parameters = Vec::new();
@@ -181,7 +188,7 @@ async fn run(front: &Arc<Front>, caller: &Caller, fields: &Fields) -> Result<Rep
 }
 
 /// A system procedure, whose parameters are of whatever types they come in.
-async fn system(front: &Arc<Front>, caller: &Caller, fields: &Fields) -> Result<Reply, ApiError> {
+async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply, ApiError> {
     let mut frame = Vec::new();
     let values = Given::of_json(&fields.parameters)?.untyped()?;
     Invocation::new(&fields.procedure, 0, &[]).write_with(&mut frame, |parameters| {
@@ -189,11 +196,11 @@ async fn system(front: &Arc<Front>, caller: &Caller, fields: &Fields) -> Result<
             parameters.put_value(value);
         });
     });
-    let local = front.shared.addresses.get().expect("the ports are bound").http;
+    let local = api.shared.addresses.get().expect("the ports are bound").http;
     // The answer takes the call's body, without the length in front.
     let body = Bytes::from(frame).slice(4..);
     let cancellation = Cancellation::default();
-    let answer = answer_alone(front, caller, local, body, &cancellation);
+    let answer = api.system.clone().call(caller, local, body, &cancellation);
     Ok(Reply::of_frame(cancel_on_disconnect(cancellation.clone(), answer).await))
 }
 

@@ -3,21 +3,17 @@
 use super::exposition::{Exposition, Family};
 use crate::{
     limits,
-    wire::kafka::server::{
-        KafkaPort,
-        consumer_lag::{Committed, ConsumerLag},
-    },
+    status::consumer_lag::{Committed, ConsumerLag, ConsumerLagSource},
 };
 use std::time::Duration;
 
 /// Nothing is told while partitions do not answer: the rest of the metrics must not wait for them.
-pub(super) async fn read(port: &KafkaPort) -> ConsumerLag {
-    let Some(front) = port.front() else { return ConsumerLag::default() };
+pub(super) async fn read(source: &dyn ConsumerLagSource) -> ConsumerLag {
     let most = Duration::from_millis(limits::KAFKA_LAGS_MAX_MS);
-    match tokio::time::timeout(most, front.lags()).await {
+    match tokio::time::timeout(most, source.consumer_lag()).await {
         Ok(Ok(lags)) => lags,
         Ok(Err(error)) => {
-            tracing::debug!(error, "the metrics are without Kafka's groups");
+            tracing::debug!(%error, "the metrics are without Kafka's groups");
             ConsumerLag::default()
         }
         Err(_) => {

@@ -12,11 +12,11 @@ use crate::{
     peers::report::ClusterReport,
     status::{
         calls::CallStatus,
+        consumer_lag::{ConsumerLag, ConsumerLagSource},
         node::Shared,
         node_status::{LogStatus, NodeStatus, PortsStatus, ProcessStatus},
         storage::{StorageStatus, TableStatus},
     },
-    wire::kafka::server::{KafkaPort, consumer_lag::ConsumerLag},
 };
 use axum::{
     extract::State,
@@ -26,7 +26,7 @@ use exposition::{Exposition, Family};
 use std::sync::Arc;
 
 /// What the metrics are made of.
-pub(super) type Facts = (Arc<Shared>, Arc<KafkaPort>);
+pub(super) type Facts = (Arc<Shared>, Arc<dyn ConsumerLagSource>);
 
 pub(super) async fn show(
     State((shared, kafka_port)): State<Facts>,

@@ -4,7 +4,7 @@ use super::{
     front::KafkaFront,
     offsets, removal,
     settings::Settings,
-    topics::{Content, Topic},
+    topics::{Content, Topic, check_name},
 };
 use crate::{
     calls::{CallError, own},
@@ -28,24 +28,11 @@ use crate::{
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_procedures::builtin::topics::{TopicChange, TopicMake};
 
-/// Of a topic's name; Kafka's limit.
-const NAME_BYTES_MAX: usize = 249;
 /// Of a topic that clients make.
 const PARTITIONS_MAX: i32 = 1000;
 
 /// Why something is not done, with a text for people.
 pub(super) type Refused = (ErrorCode, String);
-
-/// Whether a topic may be called that.
-pub(super) fn check_name(name: &str) -> Result<(), Refused> {
-    let legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    let is_legal = (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(legal);
-    if is_legal && name != "." && name != ".." {
-        return Ok(());
-    }
-    let text = "a topic's name has 1 to 249 of the letters a to z, digits, '.', '_' and '-'";
-    Err((ErrorCode::InvalidTopic, text.to_string()))
-}
 
 fn failed(error: &CallError) -> Refused {
     let code = if error.is_temporary() { ErrorCode::RequestTimedOut } else { ErrorCode::UnknownServerError };

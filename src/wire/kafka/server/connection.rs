@@ -4,8 +4,8 @@
 use super::{
     dispatch::{self, Session},
     front::KafkaFront,
-    late,
-    login::{Login, REFUSED_FOR},
+    login::Login,
+    login_delay::REFUSED_FOR,
     metadata::Address,
 };
 use crate::{
@@ -329,4 +329,9 @@ async fn flush(write: &mut (impl AsyncWrite + Unpin), out: Out, most: Duration) 
         write.flush().await
     };
     matches!(tokio::time::timeout(most, written).await, Ok(Ok(())))
+}
+
+/// Returns the error for a client that did not send `what` in time.
+fn late(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("{what} did not come in time"))
 }

@@ -5,52 +5,14 @@ use super::{front::KafkaFront, topics::Topic};
 use crate::{
     calls::{CallError, own::Calls},
     limits,
+    status::consumer_lag::{Committed, ConsumerLag, End, GroupFacts},
 };
 use std::{collections::BTreeSet, sync::Arc};
 use tollgate_procedures::builtin::groups::{GroupOffset, GroupsOffsets};
 
-/// At a moment, by name.
-#[derive(Debug, Default, PartialEq)]
-pub(crate) struct ConsumerLag {
-    pub(crate) groups: Vec<GroupFacts>,
-    pub(crate) committed: Vec<Committed>,
-    pub(crate) ends: Vec<End>,
-    /// Facts beyond [`limits::KAFKA_LAGS_MAX`].
-    pub(crate) left_out: u64,
-}
-
-#[derive(Debug, PartialEq)]
-pub(crate) struct GroupFacts {
-    pub(crate) group: String,
-    pub(crate) members: usize,
-}
-
-/// What a group has read of a topic's partition.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Committed {
-    pub(crate) group: String,
-    pub(crate) topic: String,
-    pub(crate) partition: i32,
-    pub(crate) offset: i64,
-    /// Records that it has not read, if it is known where the partition ends.
-    pub(crate) lag: Option<i64>,
-}
-
-/// Where a topic's partition ends.
-#[derive(Debug, PartialEq)]
-pub(crate) struct End {
-    pub(crate) topic: String,
-    pub(crate) partition: i32,
-    pub(crate) offset: i64,
-}
-
 impl KafkaFront {
-    /// Facts of topics that are there. Why not is text for a log.
-    pub(crate) async fn lags(&self) -> Result<ConsumerLag, String> {
-        self.read_lags().await.map_err(|error| error.to_string())
-    }
-
-    async fn read_lags(&self) -> Result<ConsumerLag, CallError> {
+    /// Returns the consumer lag of all existing topics.
+    pub(super) async fn lags(&self) -> Result<ConsumerLag, CallError> {
         let (mut committed, mut left_out) = self.committed().await?;
         let mut room = limits::KAFKA_LAGS_MAX;
         cut(&mut committed, &mut room, &mut left_out);

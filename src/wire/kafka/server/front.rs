@@ -2,8 +2,8 @@
 
 use super::{
     batch_cache::Encoded,
-    groups::Coordinator,
-    login::Refusals,
+    coordinator::Coordinator,
+    login_delay::Refusals,
     removal::Removals,
     settings::Settings,
     topics::{Content, Topic, Topics},
@@ -83,7 +83,7 @@ impl KafkaFront {
             is_closed: tokio::sync::watch::Sender::default(),
         };
         front.load_topics().await.context("the topics could not be read")?;
-        front.groups.load(&front.shared).await.context("the consumer groups could not be read")?;
+        front.groups.load(&front.shared.router).await.context("the consumer groups could not be read")?;
         let front = Arc::new(front);
         let user: Weak<dyn SchemaUser> = Arc::downgrade(&(front.clone() as Arc<dyn SchemaUser>));
         front.shared.schema_changes.tell(user);

@@ -17,40 +17,10 @@ use crate::{
         sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse},
     },
 };
-use parking_lot::Mutex;
-use rustc_hash::FxHashMap;
-use std::{
-    net::IpAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::sync::Arc;
 
 /// Of a client that has not logged in.
 const FRAME_BYTES_MAX: usize = 64 << 10;
-
-/// Guessing takes time: so long after a refusal its connection stays, and no other login from its address is
-/// looked at.
-pub(super) const REFUSED_FOR: Duration = Duration::from_millis(limits::LOGIN_REFUSAL_MS);
-
-/// Addresses whose logins were refused a moment ago. There are no more of them than connections.
-#[derive(Default)]
-pub(super) struct Refusals {
-    ends: Mutex<FxHashMap<IpAddr, Instant>>,
-}
-
-impl Refusals {
-    /// A login from there was refused.
-    fn note(&self, client: IpAddr, now: Instant) {
-        let mut ends = self.ends.lock();
-        ends.retain(|_, end| *end > now);
-        ends.insert(client, now + REFUSED_FOR);
-    }
-
-    /// When the next login from there is looked at.
-    fn end(&self, client: IpAddr) -> Option<Instant> {
-        self.ends.lock().get(&client).copied()
-    }
-}
 
 /// How far a connection's login has come.
 pub(super) enum Login {

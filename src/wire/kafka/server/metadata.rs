@@ -2,21 +2,24 @@
 //! and the other nodes are named so that clients find its successor.
 
 use super::{
-    access, admin, deduplicate,
+    access,
+    coordinator::Coordinator,
     front::{KafkaFront, LEADER_EPOCH},
-    topics::Topic,
+    topics::{Topic, check_name},
 };
-use crate::security::Caller;
-use crate::wire::kafka::protocol::{
-    ErrorCode,
-    describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
-    find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse},
-    metadata::{
-        MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
-        MetadataResponseTopic,
+use crate::{
+    security::Caller,
+    wire::kafka::protocol::{
+        ErrorCode,
+        describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
+        find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse},
+        metadata::{
+            MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
+            MetadataResponseTopic,
+        },
     },
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// Where this node is reached, as this client was told or reached it.
 #[derive(Clone, Debug)]
@@ -77,7 +80,7 @@ pub(super) async fn answer(
                 None => unknown(
                     asked.name.clone(),
                     asked.topic_id,
-                    match admin::check_name(name) {
+                    match check_name(name) {
                         Ok(()) => ErrorCode::UnknownTopicOrPartition,
                         Err(_) => ErrorCode::InvalidTopic,
                     },
@@ -199,4 +202,11 @@ pub(super) fn find_coordinator(
     };
     let coordinators = request.into_keys(version).into_iter().map(coordinator).collect();
     FindCoordinatorResponse::new(version, coordinators)
+}
+
+/// Removes items with a repeated key. Otherwise, a short request could ask for a large description many
+/// times.
+pub(super) fn deduplicate<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
+    let mut seen = BTreeSet::new();
+    items.retain(|item| seen.insert(key(item)));
 }

@@ -1,11 +1,12 @@
 //! Connections of Kafka clients: one task reads requests, and one writes responses in the same order.
 //!
-//! - `connection`, `dispatch`: from bytes to what a request does; `login`: who sends one;
+//! - `connection`, `dispatch`: from bytes to what a request does; `login`, `login_delay`: authentication;
 //!   `access`: whether he may; `produce_budget`: limits on decompression and decoding;
 //! - `produce`, `inbound`: records in; `fetch`, `batch_cache`, `offsets`: records out; `schemas`: of those in
 //!   Avro; `spans`: traces of those that become calls;
-//! - `groups`, `offset_commits`, `consumer_lag`, `group_retention`: consumer groups; `metadata`, `admin`,
-//!   `removal`, `configs`: topics; `retention`, `compaction`: how long their records stay;
+//! - `coordinator`, `groups`, `offset_commits`, `consumer_lag`, `group_retention`: consumer groups;
+//! - `metadata`, `admin`, `removal`, `configs`: topics;
+//!   `retention`, `compaction`: how long their records stay;
 //! - `front`, `topics`, `settings`: what connections share.
 //!
 //! Runs on: net threads. It never knows: rows' layouts, the log.
@@ -16,7 +17,8 @@ mod batch_cache;
 mod compaction;
 mod configs;
 mod connection;
-pub(crate) mod consumer_lag;
+mod consumer_lag;
+mod coordinator;
 mod dispatch;
 mod fetch;
 mod front;
@@ -24,6 +26,7 @@ mod group_retention;
 mod groups;
 mod inbound;
 mod login;
+mod login_delay;
 mod metadata;
 mod offset_commits;
 mod offsets;
@@ -36,16 +39,19 @@ mod settings;
 mod spans;
 mod topics;
 
-pub(crate) use front::KafkaFront;
-
 use crate::{
+    calls::CallError,
     offload,
     peers::relay::Service,
     ports::{client::Client, port::Farewells},
-    status::node::Shared,
+    status::{
+        consumer_lag::{ConsumerLag, ConsumerLagSource},
+        node::Shared,
+    },
 };
+use front::KafkaFront;
 use parking_lot::Mutex;
-use std::{collections::BTreeSet, io, sync::Arc};
+use std::{io, pin::Pin, sync::Arc};
 use tokio::net::TcpListener;
 
 /// The port. The leader is the broker of every topic and the coordinator of every group; other nodes pass
@@ -69,7 +75,7 @@ impl KafkaPort {
         tokio::spawn(offload::task(async move {
             let duties = async {
                 tokio::join!(
-                    front.groups.run(&front.shared),
+                    front.groups.run(&front.shared.router),
                     retention::run(&front),
                     schemas::register_all(&front)
                 )
@@ -87,7 +93,7 @@ impl KafkaPort {
         self.front.lock().take().iter().for_each(|front| front.close());
     }
 
-    pub(crate) fn front(&self) -> Option<Arc<KafkaFront>> {
+    fn front(&self) -> Option<Arc<KafkaFront>> {
         self.front.lock().clone()
     }
 
@@ -112,14 +118,13 @@ impl KafkaPort {
     }
 }
 
-/// Why a connection ends whose peer did not send something in time.
-fn late(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("{what} did not come in time"))
-}
-
-/// Removes items with a repeated key. Otherwise, a short request could ask for a large description many
-/// times.
-fn deduplicate<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
-    let mut seen = BTreeSet::new();
-    items.retain(|item| seen.insert(key(item)));
+impl ConsumerLagSource for KafkaPort {
+    fn consumer_lag(&self) -> Pin<Box<dyn Future<Output = Result<ConsumerLag, CallError>> + Send + '_>> {
+        Box::pin(async move {
+            match self.front() {
+                Some(front) => front.lags().await,
+                None => Ok(ConsumerLag::default()),
+            }
+        })
+    }
 }

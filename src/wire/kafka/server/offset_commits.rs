@@ -1,9 +1,9 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete: what groups have read.
 
 use super::{
-    deduplicate,
     front::KafkaFront,
     groups::{self, code},
+    metadata::deduplicate,
     topics::Topics,
 };
 use crate::{
@@ -27,7 +27,6 @@ use crate::{
         },
     },
 };
-
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_procedures::builtin::groups::{CommittedOffset, GroupForgetOffset};
 

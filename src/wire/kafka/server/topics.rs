@@ -1,12 +1,15 @@
 //! The topics there are: those that the DDL declares, the dead letters of those that run procedures, and
 //! those that were made while the server ran.
 
-use super::{admin, settings::Settings};
+use super::settings::Settings;
 use crate::{
     config::TopicConfig,
-    format::topic_identity::{TopicId, dead_letters_of, declared_id, export_errors_of, number_of},
-    format::{Decoder, Encoder, FormatError, Options},
+    format::{
+        Decoder, Encoder, FormatError, Options,
+        topic_identity::{TopicId, dead_letters_of, declared_id, export_errors_of, number_of},
+    },
     os::clock,
+    wire::kafka::protocol::ErrorCode,
 };
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
@@ -276,7 +279,7 @@ impl Topics {
         let of_config = configured.iter().map(|config| (def_of(config), Some(config)));
         for (def, config) in of_schema.chain(of_config) {
             let failed = |reason: String| TopicError { topic: def.name.clone(), reason };
-            admin::check_name(&def.name).map_err(|(_, text)| failed(text))?;
+            check_name(&def.name).map_err(|(_, text)| failed(text))?;
             let id = declared_id(&def.name);
             let is_taken = |other: &Topic| is_same(&other.name, &other.id, &def.name, &id);
             let made =
@@ -465,14 +468,28 @@ fn on_error(properties: &[(String, String)]) -> Result<OnError, String> {
     given.map_or(Ok(OnError::DeadLetter), |(_, value)| value.parse())
 }
 
+/// Maximum length of a topic name, as in Kafka.
+const NAME_BYTES_MAX: usize = 249;
+
+/// Checks that `name` is a valid topic name.
+pub(super) fn check_name(name: &str) -> Result<(), (ErrorCode, String)> {
+    let legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    let is_legal = (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(legal);
+    if is_legal && name != "." && name != ".." {
+        return Ok(());
+    }
+    let text = "a topic's name has 1 to 249 of the letters a to z, digits, '.', '_' and '-'";
+    Err((ErrorCode::InvalidTopic, text.to_string()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::product_registry;
 
     #[test]
     fn the_metro_s_topics() {
-        let topics = declared_by(&product_registry(), &[], 4).expect("they can be served");
+        let topics =
+            declared_by(&tollgate_procedures::transit::registry(), &[], 4).expect("they can be served");
         let names: Vec<_> = topics.all().iter().map(|topic| topic.name.clone()).collect();
         assert_eq!(
             names,
@@ -569,7 +586,9 @@ mod tests {
             properties: [("topic.format".to_string(), "json".to_string())].into(),
             ..Default::default()
         };
-        let of = |configured: &[TopicConfig]| declared_by(&product_registry(), configured, 2);
+        let of = |configured: &[TopicConfig]| {
+            declared_by(&tollgate_procedures::transit::registry(), configured, 2)
+        };
         let topics = of(&[plain.clone(), json]).expect("they can be served");
         assert_eq!(topics.named("plain").map(|topic| topic.partitions), Some(7));
         assert!(topics.named("recharges.json.errors").is_some_and(|topic| topic.is_declared()));

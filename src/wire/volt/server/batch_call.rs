@@ -12,17 +12,20 @@
 
 use super::{
     call_sink::CallSink,
-    dispatch, failure,
+    dispatch,
     parameters::{self, Adapted},
 };
 use crate::{
-    calls::forwarded,
+    calls::{
+        forwarded,
+        volt::{self, SystemError},
+    },
     limits,
     memory_pool::Reservation,
     node::mailbox::RunOn,
     os::clock,
     security::Caller,
-    wire::volt::{invocation::Invocation, system::SystemError},
+    wire::volt::invocation::Invocation,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -48,7 +51,7 @@ pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
     let Ok(call) = Invocation::read(body) else { return };
     let refuse = |error: SystemError| {
         let mut frame = Vec::new();
-        failure::write(&mut frame, call.handle, &error);
+        volt::write_failure(&mut frame, call.handle, &error);
         sink.connection.send(frame, &[Arrival::one(received_us)]);
     };
     let router = &sink.shared.router;
@@ -79,7 +82,8 @@ pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
         return gather.finish(Vec::new());
     }
     let channel = sink.connection.channel.as_ref();
-    let request = channel.map(|it| forwarded::Request::new(it, call.handle as u64, Some(failure::write_all)));
+    let request =
+        channel.map(|it| forwarded::Request::new(it, call.handle as u64, Some(volt::write_failures)));
     for (executor, (bytes, calls)) in sort(&gather, id, &call, rows).into_iter().enumerate() {
         if calls.is_empty() {
             continue;

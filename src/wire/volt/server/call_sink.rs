@@ -1,11 +1,11 @@
 //! Where the replies to a connection's calls of procedures go: to its writer, counted on the way for each
 //! procedure. So do the refusals of calls that never reach an executor.
 
-use super::{failure, writer::ConnectionSink};
+use super::writer::ConnectionSink;
 use crate::{
+    calls::volt::{self, SystemError},
     os::clock,
     status::{connections::ConnectionFacts, node::Shared},
-    wire::volt::system::SystemError,
 };
 use std::sync::Arc;
 use tollgate_engine::{
@@ -33,7 +33,7 @@ impl CallSink {
         let forwarded = connection.channel.clone().map(|channel| Forwarded {
             channel,
             identify: Box::new(|handle| (handle as u64, ONLY_STEP)),
-            write_failure: Some(failure::write_all),
+            write_failure: Some(volt::write_failures),
         });
         CallSink { shared, connection, facts, forwarded }
     }
@@ -53,7 +53,7 @@ impl CallSink {
 
 impl ReplySink for CallSink {
     fn send(&self, mut frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]) {
-        failure::write_all(&mut frames, failed);
+        volt::write_failures(&mut frames, failed);
         let now_us = clock::stopwatch_us();
         self.facts.initiated.answered(arrivals, now_us);
         self.connection.send_at(frames, arrivals, now_us);

@@ -8,12 +8,15 @@ use super::{
     writer::ConnectionSink,
 };
 use crate::{
-    calls::router::{CallRouter, Refusal},
+    calls::{
+        router::Refusal,
+        volt::{SystemError, admit},
+    },
     limits,
     node::mailbox::RunOn,
     security::Caller,
     status::{connections::ConnectionFacts, node::Shared},
-    wire::volt::{invocation::Invocation, system::SystemError},
+    wire::volt::invocation::Invocation,
 };
 use bytes::BytesMut;
 use std::{io, ops::Range, sync::Arc};
@@ -206,18 +209,6 @@ impl Dispatcher {
         // An executor refuses only once it has stopped, and connections are cut before that.
         let _ = self.shared.router.submit(executor, batch, by).await;
     }
-}
-
-/// The procedure of that name, if it may run now and the caller may call it.
-pub(crate) fn admit(
-    router: &CallRouter,
-    caller: &Caller,
-    name: &str,
-) -> Result<(ProcedureId, Arc<Procedure>), SystemError> {
-    let id = router.admit(name).map_err(|refusal| SystemError::from(&refusal))?;
-    let registry = router.registry();
-    caller.check_call(&registry, id)?;
-    Ok((id, registry.get(id).procedure.clone()))
 }
 
 /// What one read brought besides calls for executors.

@@ -5,7 +5,6 @@
 mod batch_call;
 mod call_sink;
 mod dispatch;
-mod failure;
 mod parameters;
 mod reader;
 mod relay;
@@ -13,10 +12,7 @@ mod system;
 mod upstream;
 mod writer;
 
-pub(crate) use dispatch::admit;
-pub(crate) use failure::write as write_failure;
 pub(crate) use system::{Front, answer_node};
-pub(crate) use system::{answer_alone, changes_nothing};
 
 use crate::{
     limits,
@@ -44,9 +40,6 @@ use tollgate_schema::codec::{
     response::{self, Tables},
 };
 use writer::ConnectionSink;
-
-/// Of a login, and of its reply.
-const LOGIN_BYTES_MAX: usize = 4096;
 
 /// Accepts connections until the task is ended.
 pub(crate) async fn serve(listener: TcpListener, front: Arc<Front>) {
@@ -188,7 +181,7 @@ async fn read_login(
                 let _ = buffer.split_to(taken);
                 return Ok(login);
             }
-            Ok(Frame::Partial { missing }) if buffer.len() + missing <= LOGIN_BYTES_MAX => {}
+            Ok(Frame::Partial { missing }) if buffer.len() + missing <= limits::VOLT_LOGIN_BYTES_MAX => {}
             _ => return Ok(Err(LoginFailure::Malformed)),
         }
         if stream.read_buf(buffer).await? == 0 {

@@ -8,6 +8,7 @@ use super::{
     writer::ConnectionSink,
 };
 use crate::{
+    calls::volt::SystemError,
     limits,
     memory_pool::Reservation,
     node::mailbox::RunOn,
@@ -17,7 +18,7 @@ use crate::{
     },
     ports::client::Voucher,
     status::node::Shared,
-    wire::volt::{invocation::Invocation, system::SystemError},
+    wire::volt::invocation::Invocation,
 };
 use bytes::{Bytes, BytesMut};
 use std::{io, sync::Arc};

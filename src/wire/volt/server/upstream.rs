@@ -2,8 +2,9 @@
 //! the leader is lost, committed calls get their replies from the log, and the others are resubmitted in
 //! their original order, ahead of any new call.
 
-use super::{failure, writer::ConnectionSink};
+use super::writer::{ConnectionSink, HANDLE_CHANNEL_CLOSED};
 use crate::{
+    calls::volt,
     limits,
     os::clock,
     peers::{
@@ -31,9 +32,6 @@ use tollgate_schema::codec::{
     response::Response,
     status::Status,
 };
-
-/// The handle of the notice that precedes all responses that a leader sends after the channel closed.
-pub(super) const HANDLE_CHANNEL_CLOSED: i64 = i64::MIN;
 
 /// How long new calls wait for earlier ones when the route changes.
 pub(super) const DRAIN_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
@@ -238,7 +236,7 @@ impl Forwarder {
             return false;
         }
         match call.ticket.has_committed() && has_failed() {
-            true => failure::write(out, call.handle, &response_lost().into()),
+            true => volt::write_failure(out, call.handle, &response_lost().into()),
             false => write_reply(out, reply, call.handle),
         }
         true
@@ -255,7 +253,7 @@ impl Forwarder {
         in_flight.retain(|_, call| {
             match (call.ticket.end_attempt(ending), call.ticket.committed_reply()) {
                 (_, Some(reply)) => write_reply(&mut frames, reply, call.handle),
-                (Err(error), None) => failure::write(&mut frames, call.handle, &error.into()),
+                (Err(error), None) => volt::write_failure(&mut frames, call.handle, &error.into()),
                 (Ok(()), None) => return true,
             }
             false
@@ -279,7 +277,7 @@ async fn log_in(stream: &mut Stream) -> io::Result<()> {
     LoginRequest::write(&mut login, "", "");
     stream.write_all(&login).await?;
     stream.flush().await?;
-    let mut reply = vec![0; (stream.read_u32().await? as usize).min(super::LOGIN_BYTES_MAX)];
+    let mut reply = vec![0; (stream.read_u32().await? as usize).min(limits::VOLT_LOGIN_BYTES_MAX)];
     stream.read_exact(&mut reply).await?;
     LoginReply::read(&reply).map(drop).map_err(io::Error::other)
 }

@@ -1,14 +1,13 @@
 //! The writing half of a connection: replies come from executors, leave in as few writes as possible.
 
-use super::{failure, upstream::HANDLE_CHANNEL_CLOSED};
 use crate::{
+    calls::volt::{self, SystemError},
     limits,
     memory_pool::{OutOfMemory, Reservation},
     os::clock,
     sql::Cancellation,
     status::{connections::ConnectionFacts, node::Shared},
     tls::WriteHalf,
-    wire::volt::system::SystemError,
 };
 use crossbeam::queue::ArrayQueue;
 use parking_lot::Mutex;
@@ -29,6 +28,9 @@ use tokio::{
 };
 use tollgate_engine::{call::Arrival, forwarding::Channel};
 use tollgate_schema::codec::response::{self, Tables};
+
+/// The handle of the notice that precedes all responses that a leader sends after the channel closed.
+pub(super) const HANDLE_CHANNEL_CLOSED: i64 = i64::MIN;
 
 /// Where executors put replies. The channel is unbounded because the calls are bounded: a reader takes no
 /// more calls while [`limits::CONNECTION_CALLS_MAX`] wait or [`limits::CONNECTION_REPLY_BYTES_MAX`] are
@@ -171,7 +173,7 @@ impl ConnectionSink {
     pub(super) fn fail(&self, failures: impl IntoIterator<Item = (i64, SystemError)>) {
         let (mut frames, mut calls) = (Vec::new(), 0);
         for (handle, error) in failures {
-            failure::write(&mut frames, handle, &error);
+            volt::write_failure(&mut frames, handle, &error);
             calls += 1;
         }
         self.answer(frames, calls);

@@ -1,11 +1,11 @@
 //! `@SystemInformation([OVERVIEW | DEPLOYMENT | LICENSE])`: keys and values about each node and the cluster.
 
 use super::{
-    SystemError,
     facts::{ClusterFacts, NodeFacts},
     read_params,
     tables::{INTEGER, ResultTables, STRING},
 };
+use crate::calls::volt::SystemError;
 
 /// What is asked for. Without a parameter, as the JDBC driver calls it, the overview.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

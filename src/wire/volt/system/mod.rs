@@ -16,22 +16,8 @@ pub mod tables;
 
 pub use tables::ResultTables;
 
-use tollgate_schema::codec::{ParamReader, RawParam, status::Status};
-
-/// Why a call was refused or failed: what the response says.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text}")]
-pub struct SystemError {
-    pub status: Status,
-    pub text: String,
-}
-
-impl SystemError {
-    /// A refusal the caller can understand and mend.
-    pub fn graceful(text: impl Into<String>) -> SystemError {
-        SystemError { status: Status::GracefulFailure, text: text.into() }
-    }
-}
+use crate::calls::volt::SystemError;
+use tollgate_schema::codec::{ParamReader, RawParam};
 
 /// Most parameters that any system procedure here takes, `@AdHoc` apart.
 const PARAMS_MAX: usize = 4;

@@ -1,12 +1,12 @@
 //! `@GetPartitionKeys(type)`: for each partition a key that belongs to it. Clients use them to call every
 //! partition.
 
-use tollgate_schema::ring::{KeyKind, Ring};
-
 use super::{
-    SystemError, read_params,
+    read_params,
     tables::{BINARY, INTEGER, ResultTables, STRING},
 };
+use crate::calls::volt::SystemError;
+use tollgate_schema::ring::{KeyKind, Ring};
 
 /// `params`: the call's parameter set.
 pub fn answer(params: &[u8], ring: &Ring) -> Result<ResultTables, SystemError> {

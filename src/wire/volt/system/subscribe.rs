@@ -1,7 +1,8 @@
 //! `@Subscribe("TOPOLOGY")`: from then on the server sends topology and the list of procedures unasked,
 //! whenever they change, under the handles of [`crate::wire::volt::invocation`].
 
-use super::{ResultTables, SystemError, read_params};
+use super::{ResultTables, read_params};
+use crate::calls::volt::SystemError;
 
 /// `params`: the call's parameter set. After success the connection is subscribed.
 pub fn answer(params: &[u8]) -> Result<ResultTables, SystemError> {

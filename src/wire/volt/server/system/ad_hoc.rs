@@ -4,17 +4,17 @@
 
 use super::front::Front;
 use crate::{
+    calls::volt::SystemError,
     memory_pool::Reservation,
     offload,
     security::Caller,
-    sql::{self, Answer, Cancellation, Reason, Refusal, Request},
-    wire::volt::system::{ResultTables, SystemError},
+    sql::{self, Answer, Cancellation, Refusal, Request},
+    wire::volt::system::ResultTables,
 };
 use std::time::Duration;
-use tollgate_engine::failure::{Failure, FailureKind};
 use tollgate_procedures::sql::datum_of;
 use tollgate_schema::{
-    codec::{ParamReader, RawParam, TableHeader, frame::FRAME_BYTES_MAX, status::Status},
+    codec::{ParamReader, RawParam, TableHeader, frame::FRAME_BYTES_MAX},
     lexer,
 };
 use tollgate_sql::{
@@ -171,34 +171,6 @@ fn read_params(params: &[u8]) -> Result<Request, SystemError> {
     }
     reader.finish().map_err(malformed)?;
     Ok(Request { values, ..Request::new(text) })
-}
-
-impl From<Refusal> for SystemError {
-    fn from(refusal: Refusal) -> SystemError {
-        let progress = refusal.progress();
-        let SystemError { status, text } = match refusal.reason {
-            Reason::Statement(error)
-                if matches!(error.kind, ErrorKind::Constraint(_)) && error.position.is_none() =>
-            {
-                Failure::new(FailureKind::Constraint, error.message).into()
-            }
-            Reason::Statement(error) => Failure::new(FailureKind::Statement, error.to_string()).into(),
-            Reason::Schema(reason) => {
-                SystemError::graceful(format!("[Ad Hoc DDL Input:1]: DDL Error: \"{reason}\""))
-            }
-            Reason::Unavailable(text) => SystemError { status: Status::ServerUnavailable, text },
-            Reason::Denial(denial) => denial.into(),
-            Reason::Call(error) => error.into(),
-            Reason::Slot(error) => error.into(),
-        };
-        // Clients send a call again that was "not applied", and a part of this one is.
-        let status = if status == Status::ServerUnavailable && refusal.has_written {
-            Status::GracefulFailure
-        } else {
-            status
-        };
-        SystemError { status, text: text + &progress }
-    }
 }
 
 #[cfg(test)]

@@ -18,25 +18,29 @@ mod subscribers;
 pub(crate) use front::Front;
 pub(crate) use stats::answer_node;
 
-use super::{failure, writer::ConnectionSink};
+use super::writer::ConnectionSink;
 use crate::{
-    calls::{forwarded, router::NAME_CHARS_SHOWN},
+    calls::{
+        forwarded,
+        router::NAME_CHARS_SHOWN,
+        volt::{self, SystemError},
+    },
     offload,
     os::clock,
     security::{Caller, Denial},
-    sql::Cancellation,
+    sql::{Cancellation, system_procedures::SystemProcedures},
     status::connections::ConnectionFacts,
     wire::volt::{
         invocation::Invocation,
         system::{
-            ResultTables, SystemError, catalog, information, partition_keys,
+            ResultTables, catalog, information, partition_keys,
             statistics::{self, Selector},
             subscribe,
         },
     },
 };
 use bytes::Bytes;
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, pin::Pin, sync::Arc};
 use subscribers::Subscriber;
 use tollgate_engine::call::Arrival;
 use tollgate_procedures::rights::Permission;
@@ -61,36 +65,36 @@ struct Scope {
     subscriber: Option<Arc<Subscriber>>,
 }
 
-/// Answers one call of a caller without a connection of this port: with a response frame. `frame`: a frame's
-/// body that was read as an invocation before.
-pub(crate) async fn answer_alone(
-    front: &Arc<Front>,
-    caller: &Caller,
-    local: SocketAddr,
-    frame: Bytes,
-    cancellation: &Cancellation,
-) -> Vec<u8> {
-    let Ok(call) = Invocation::read(&frame) else { return Vec::new() };
-    let scope = Scope { front: front.clone(), local, subscriber: None };
-    let outcome = match scope.begin(caller, &call) {
-        Answer::Now(outcome) => outcome,
-        Answer::Later(slow) => slow.run(front, caller, local, &frame, cancellation).await,
-    };
-    written(call.handle, outcome)
-}
+impl SystemProcedures for Front {
+    fn is_read_only(&self, name: &str, first: Option<&Value>) -> bool {
+        let known = NAMES.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+        match known.map(|(_, procedure)| procedure) {
+            Some(Known::Slow(slow)) => match (slow(), first) {
+                (Slow::AdHoc, Some(Value::Varchar(text))) => tollgate_sql::only_reads(text),
+                (Slow::Explain(_), _) => true,
+                _ => false,
+            },
+            Some(Known::Pause(_)) => false,
+            _ => true,
+        }
+    }
 
-/// Whether a call of a system procedure changes nothing, by its name and its first parameter. One that is not
-/// there doesn't.
-pub(crate) fn changes_nothing(name: &str, first: Option<&Value>) -> bool {
-    let known = NAMES.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-    match known.map(|(_, procedure)| procedure) {
-        Some(Known::Slow(slow)) => match (slow(), first) {
-            (Slow::AdHoc, Some(Value::Varchar(text))) => tollgate_sql::only_reads(text),
-            (Slow::Explain(_), _) => true,
-            _ => false,
-        },
-        Some(Known::Pause(_)) => false,
-        _ => true,
+    fn call<'a>(
+        self: Arc<Self>,
+        caller: &'a Caller,
+        local: SocketAddr,
+        invocation: Bytes,
+        cancellation: &'a Cancellation,
+    ) -> Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'a>> {
+        Box::pin(async move {
+            let Ok(call) = Invocation::read(&invocation) else { return Vec::new() };
+            let scope = Scope { front: self, local, subscriber: None };
+            let outcome = match scope.begin(caller, &call) {
+                Answer::Now(outcome) => outcome,
+                Answer::Later(slow) => slow.run(&scope.front, caller, local, &invocation, cancellation).await,
+            };
+            written(call.handle, outcome)
+        })
     }
 }
 
@@ -359,7 +363,7 @@ fn written(handle: i64, outcome: Result<ResultTables, SystemError>) -> Vec<u8> {
     let mut out = Vec::new();
     match &outcome {
         Ok(tables) => response::write_success(&mut out, handle, tables.tables()),
-        Err(error) => failure::write(&mut out, handle, error),
+        Err(error) => volt::write_failure(&mut out, handle, error),
     }
     out
 }

@@ -2,9 +2,10 @@
 
 use super::front::Front;
 use crate::{
+    calls::volt::SystemError,
     limits,
     status::node::Shared,
-    wire::volt::system::{ResultTables, SystemError, snapshot_save},
+    wire::volt::system::{ResultTables, snapshot_save},
 };
 use std::{sync::Arc, time::Duration};
 use tollgate_schema::codec::status::Status;

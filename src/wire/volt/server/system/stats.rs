@@ -3,6 +3,7 @@
 
 use super::{facts, front::Front};
 use crate::{
+    calls::volt::SystemError,
     os::clock,
     peers::{link::Link, relay::Service},
     status::{
@@ -15,7 +16,7 @@ use crate::{
     },
     tls::Stream,
     wire::volt::system::{
-        ResultTables, SystemError,
+        ResultTables,
         facts::{
             ConnectionStats, ExecutorStats, IndexStats, InitiatorStats, LatencyStats, LimitStats, LogStats,
             MemoryStats, NodeStats, ProcedureStats, SizeStats, SnapshotStats, TableStats, TtlStats,

@@ -5,16 +5,15 @@ mod procedures;
 mod tables;
 mod types;
 
-use tollgate_schema::{
-    catalog::{Catalog, TopicSource},
-    ddl,
-};
-
 use super::{
-    SystemError,
     facts::ProcedureInfo,
     read_params,
     tables::{Column, INTEGER, ResultTables, STRING, TINYINT},
+};
+use crate::calls::volt::SystemError;
+use tollgate_schema::{
+    catalog::{Catalog, TopicSource},
+    ddl,
 };
 
 /// What is asked for.

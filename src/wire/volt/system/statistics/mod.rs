@@ -5,15 +5,14 @@ mod procedures;
 mod storage;
 mod topology;
 
-use serde::{Deserialize, Serialize};
-use tollgate_schema::{codec::RowWriter, ring::Ring};
-
 use super::{
-    SystemError,
     facts::{ClusterFacts, NodeStats},
     read_params,
     tables::{BIGINT, Column, INTEGER, ResultTables, STRING},
 };
+use crate::calls::volt::SystemError;
+use serde::{Deserialize, Serialize};
+use tollgate_schema::{codec::RowWriter, ring::Ring};
 
 /// What is asked about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

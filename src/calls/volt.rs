@@ -1,22 +1,51 @@
-//! How a call that was not done is told to VoltDB's clients: a status that all of them know, and a text.
+//! Call admission and errors in VoltDB's terms, shared by its binary protocol and its JSON interface.
 
+use super::router::CallRouter;
 use crate::{
     calls::{CallError, router::Refusal, slots::SlotError},
     memory_pool::OutOfMemory,
-    security::Denial,
-    wire::volt::system::SystemError,
+    security::{Caller, Denial},
 };
+use std::sync::Arc;
 use tollgate_engine::failure::{FailedCall, Failure, FailureKind};
+use tollgate_procedures::{Procedure, registry::ProcedureId};
 use tollgate_schema::codec::{response, status::Status};
 
-/// Appends the response of each as a frame.
+/// A failed call, as a VoltDB status and a message.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct SystemError {
+    pub status: Status,
+    pub text: String,
+}
+
+impl SystemError {
+    /// Creates an error that the caller can correct.
+    pub fn graceful(text: impl Into<String>) -> SystemError {
+        SystemError { status: Status::GracefulFailure, text: text.into() }
+    }
+}
+
+/// Looks up a procedure, and checks that it can run now and that the caller may call it.
+pub(crate) fn admit(
+    router: &CallRouter,
+    caller: &Caller,
+    name: &str,
+) -> Result<(ProcedureId, Arc<Procedure>), SystemError> {
+    let id = router.admit(name).map_err(|refusal| SystemError::from(&refusal))?;
+    let registry = router.registry();
+    caller.check_call(&registry, id)?;
+    Ok((id, registry.get(id).procedure.clone()))
+}
+
+/// Appends a response frame for each failed call.
 #[inline]
-pub(super) fn write_all(out: &mut Vec<u8>, failed: Vec<FailedCall>) {
-    failed.into_iter().for_each(|(handle, failure)| write(out, handle, &failure.into()));
+pub(crate) fn write_failures(out: &mut Vec<u8>, failed: Vec<FailedCall>) {
+    failed.into_iter().for_each(|(handle, failure)| write_failure(out, handle, &failure.into()));
 }
 
 /// Appends the response as a frame.
-pub(crate) fn write(out: &mut Vec<u8>, handle: i64, error: &SystemError) {
+pub(crate) fn write_failure(out: &mut Vec<u8>, handle: i64, error: &SystemError) {
     response::write_failure(out, handle, error.status, &error.text);
 }
 

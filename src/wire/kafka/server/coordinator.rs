@@ -1,0 +1,219 @@
+//! Drives the consumer group state machine, and persists its changes before clients see them.
+
+use crate::{
+    calls::{CallError, own, router::CallRouter},
+    config::KafkaConfig,
+    os::clock,
+    wire::kafka::groups::{Config, Effect, GroupError, Groups, Identity, JoinError, Joined, Left, Synced},
+};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+use tokio::sync::{
+    Notify,
+    mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+    oneshot,
+};
+use tollgate_procedures::builtin::groups::{GroupKeep, GroupList, KeptGroup};
+
+/// The group coordinator and its pending requests. One task persists changes in order. Its channel is
+/// unbounded because each group has a bounded number of changes in flight.
+pub(super) struct Coordinator {
+    groups: Mutex<Groups>,
+    waiting: Mutex<FxHashMap<u64, oneshot::Sender<Answered>>>,
+    last_waiter: AtomicU64,
+    /// Wakes the timer task when the next deadline moves earlier.
+    earlier_deadline: Notify,
+    changes: UnboundedSender<Change>,
+    to_keep: Mutex<Option<UnboundedReceiver<Change>>>,
+    /// Groups with committed offsets, each with the sequence number of its last commit.
+    pub(super) with_offsets: Mutex<BTreeMap<String, u64>>,
+    last_commit: AtomicU64,
+}
+
+struct Change {
+    group: String,
+    number: u64,
+    state: Option<Vec<u8>>,
+    has_members: bool,
+}
+
+pub(super) enum Answered {
+    Joined(Result<Joined, JoinError>),
+    Synced(Result<Synced, GroupError>),
+    Heard(Result<(), GroupError>),
+    Left(Vec<Left>),
+}
+
+/// Returns the monotonic time in milliseconds.
+pub(super) fn now_ms() -> u64 {
+    clock::stopwatch_us() / 1000
+}
+
+impl Coordinator {
+    pub(super) fn new(config: &KafkaConfig) -> Coordinator {
+        let (changes, to_keep) = unbounded_channel();
+        let initial_rebalance_delay_ms = config.group_initial_rebalance_delay_ms;
+        Coordinator {
+            groups: Mutex::new(Groups::new(Config { initial_rebalance_delay_ms, ..Config::default() })),
+            waiting: Mutex::default(),
+            last_waiter: AtomicU64::new(0),
+            earlier_deadline: Notify::new(),
+            changes,
+            to_keep: Mutex::new(Some(to_keep)),
+            with_offsets: Mutex::default(),
+            last_commit: AtomicU64::new(0),
+        }
+    }
+
+    /// Restores the stored groups with their members.
+    pub(super) async fn load(&self, router: &CallRouter) -> Result<(), CallError> {
+        for partition in 0..router.ring().partitions() {
+            let kept = own::call(router, Some(partition), GroupList {}).await?;
+            for KeptGroup { group, state, deserted_us } in kept {
+                let Some(state) = state else {
+                    self.has_offsets(&group);
+                    continue;
+                };
+                if let Err(error) = self.ask(|groups| groups.restore(&group, &state, now_ms())) {
+                    // Its members will find out with their next heartbeat, and join anew.
+                    tracing::error!(group, %error, "a consumer group could not be brought back");
+                    continue;
+                }
+                // Nobody is in it, and it was not written down since when: since now, then.
+                let has_members = self.ask(|groups| groups.has_members(&group));
+                if !has_members && deserted_us.is_none() {
+                    let call = GroupKeep { group: group.clone(), state: Some(state), has_members };
+                    let kept = own::call(router, None, call).await;
+                    // Without it, it is kept for longer.
+                    kept.unwrap_or_else(
+                        |error| tracing::debug!(group, %error, "that nobody is in it is not kept"),
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs an operation on the state machine and applies its effects.
+    pub(super) fn ask<R>(&self, what: impl FnOnce(&mut Groups) -> R) -> R {
+        // The lock is held until the changes are queued, so that they keep their order across threads.
+        let mut groups = self.groups.lock();
+        let before_ms = groups.next_deadline_ms().unwrap_or(u64::MAX);
+        let result = what(&mut groups);
+        if groups.next_deadline_ms().is_some_and(|deadline_ms| deadline_ms < before_ms) {
+            self.earlier_deadline.notify_one();
+        }
+        for effect in groups.drain() {
+            match effect {
+                Effect::Joined { waiter, result } => self.answer(waiter, Answered::Joined(result)),
+                Effect::Synced { waiter, result } => self.answer(waiter, Answered::Synced(result)),
+                Effect::Answer { waiter, result } => self.answer(waiter, Answered::Heard(result)),
+                Effect::Left { waiter, members } => self.answer(waiter, Answered::Left(members)),
+                Effect::Persist { group, change: number, state, has_members } => {
+                    // The task that keeps them ends with the server: then nobody waits.
+                    let _ = self.changes.send(Change { group, number, state, has_members });
+                }
+            }
+        }
+        result
+    }
+
+    fn answer(&self, waiter: u64, answered: Answered) {
+        if let Some(sender) = self.waiting.lock().remove(&waiter) {
+            // Whoever waited may have gone.
+            let _ = sender.send(answered);
+        }
+    }
+
+    /// Runs an operation and waits for its response.
+    pub(super) async fn wait(&self, what: impl FnOnce(&mut Groups, u64)) -> Option<Answered> {
+        let waiter = self.last_waiter.fetch_add(1, Ordering::Relaxed);
+        let (sender, answered) = oneshot::channel();
+        self.waiting.lock().insert(waiter, sender);
+        self.ask(|groups| what(groups, waiter));
+        answered.await.ok()
+    }
+
+    /// Fires timers and persists changes until the future is dropped.
+    pub(super) async fn run(&self, router: &CallRouter) {
+        let Some(mut to_keep) = self.to_keep.lock().take() else { return };
+        let ticks = async {
+            loop {
+                self.ask(|groups| groups.tick(now_ms()));
+                let deadline_ms = self.groups.lock().next_deadline_ms().unwrap_or(u64::MAX);
+                let wait = Duration::from_millis(deadline_ms.saturating_sub(now_ms()));
+                let _ = tokio::time::timeout(wait, self.earlier_deadline.notified()).await;
+            }
+        };
+        let keeping = async {
+            while let Some(Change { group, number, state, has_members }) = to_keep.recv().await {
+                let (name, state) = (group.clone(), state.map(Bytes::from));
+                let kept = own::call(router, None, GroupKeep { group: name, state, has_members }).await;
+                if let Err(error) = &kept {
+                    tracing::warn!(group, %error, "a change of a consumer group could not be kept");
+                }
+                self.ask(|groups| groups.persisted(&group, number, kept.is_ok(), now_ms()));
+            }
+        };
+        tokio::join!(ticks, keeping);
+    }
+
+    /// Whether the member may commit.
+    pub(super) fn check_commit(&self, identity: &Identity) -> Result<(), GroupError> {
+        self.ask(|groups| groups.check_commit(identity, now_ms()))
+    }
+
+    /// All groups by name, each with the number of its members.
+    pub(super) fn members(&self) -> BTreeMap<String, usize> {
+        let only_offsets = self.with_offsets.lock().keys().map(|group| (group.clone(), 0)).collect();
+        let mut all: BTreeMap<String, usize> = only_offsets;
+        all.extend(self.ask(|groups| groups.list()).into_iter().map(|listed| (listed.group, listed.members)));
+        all
+    }
+
+    /// Records that a group committed offsets.
+    pub(super) fn has_offsets(&self, group: &str) {
+        let number = self.last_commit.fetch_add(1, Ordering::Relaxed) + 1;
+        let mut known = self.with_offsets.lock();
+        match known.get_mut(group) {
+            Some(last) => *last = number,
+            None => drop(known.insert(group.to_string(), number)),
+        }
+    }
+
+    /// Returns the sequence number of the last commit. Read it before deleting offsets.
+    pub(super) fn last_commit(&self) -> u64 {
+        self.last_commit.load(Ordering::Relaxed)
+    }
+
+    /// Nothing was left of a group when its offsets were deleted: it is gone, unless somebody came to it or
+    /// committed after that commit.
+    pub(super) fn forgotten(&self, group: &str, last_commit: u64) {
+        self.has_no_offsets(group, last_commit);
+        self.ask(|groups| groups.forgotten(group));
+    }
+
+    /// Records that a group has no offsets, unless it committed after `last_commit`.
+    pub(super) fn has_no_offsets(&self, group: &str, last_commit: u64) {
+        let mut known = self.with_offsets.lock();
+        if known.get(group).is_some_and(|last| *last <= last_commit) {
+            known.remove(group);
+        }
+    }
+
+    /// Whether what a group has read of a topic may be deleted.
+    pub(super) fn check_forget(&self, group: &str, topic: &str) -> Result<(), GroupError> {
+        if !self.with_offsets.lock().contains_key(group)
+            && self.ask(|groups| groups.describe(group)).is_none()
+        {
+            return Err(GroupError::GroupIdNotFound);
+        }
+        self.ask(|groups| groups.check_forget(group, topic))
+    }
+}
