@@ -1,24 +1,20 @@
-//! Every test that needs the built server, or the whole repository, in one program so that it is linked once:
-//! a module for each behaviour. `cargo test --test all MODULE` runs one.
+//! Integration and simulation tests that require no third-party programs. They are one target so that they
+//! are linked once. `cargo test --test all MODULE` runs one module.
 
 #![allow(clippy::unwrap_used, reason = "what a test unwraps says where it failed")]
 
 mod avro;
 mod backup;
-mod backup_to_s3;
 mod cluster;
 mod command_line;
-mod console;
 mod defects;
 mod exactly_once;
 mod examples;
-mod export;
 mod full_node;
 mod golden;
 mod hostile;
+mod http_sql;
 mod invariants;
-mod java_client;
-mod kafka_clients;
 mod kafka_keeping;
 mod kafka_lag;
 mod kafka_port;
@@ -27,9 +23,7 @@ mod lake;
 mod long_calls;
 mod new_project;
 mod online_ddl;
-mod packages;
 mod postgres;
-mod python_client;
 mod readme;
 mod rules;
 mod schema_change;

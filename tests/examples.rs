@@ -1,58 +1,9 @@
-//! What `examples/` shows is run here: the callers in three languages, and the store with a procedure of
-//! one's own.
+//! Runs the example server that has a custom stored procedure.
 
-use crate::support::{
-    Server, Settings, http, line,
-    programs::{self, Java},
-    stream,
-};
+use crate::support::{Server, Settings, http, line, stream};
 use serde_json::json;
-use std::{path::PathBuf, process::Command};
 use tollgate::tools::client::Connection;
 use tollgate_schema::value::Value;
-
-fn example(name: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)
-}
-
-/// A server with the line and card 42, which pays per ride and has 10.00.
-fn metro() -> Server {
-    let server = Server::start();
-    line::load(&server);
-    line::new_card(&mut server.connect(), 42, 1000);
-    server
-}
-
-/// Each caller taps at Harvard, prints what the gate says, recharges 5.00, and prints the balance.
-fn told_the_story(printed: &str) {
-    assert_eq!(printed, "accepted: Remaining Balance: 7.50\nbalance: 12.50\n");
-}
-
-#[test]
-fn python() {
-    let Some(mut python) = programs::python() else { return };
-    let server = metro();
-    told_the_story(&programs::run(python.arg(example("tap.py")).arg(server.volt.port().to_string())));
-}
-
-#[test]
-fn java() {
-    let version = programs::JAVA_CLIENT_VERSIONS[0];
-    let Some(java) = Java::compile(version, &[example("Tap.java")]) else { return };
-    let server = metro();
-    told_the_story(&programs::run(java.start("Tap").arg(server.volt.port().to_string())));
-}
-
-#[test]
-fn curl() {
-    if Command::new("curl").arg("--version").output().is_err() {
-        programs::skip("curl is not installed");
-        return;
-    }
-    let server = metro();
-    let mut bash = Command::new("bash");
-    told_the_story(&programs::run(bash.arg(example("tap.sh")).arg(server.http.to_string())));
-}
 
 #[test]
 fn own_procedure() {

@@ -1,12 +1,12 @@
 //! What README.md and docs/PROCEDURES.md tell a reader to type, typed; and the code they show, found in the
 //! programs it is from.
 
-use crate::support::{Server, Settings, programs};
-use std::{fs, path::Path, process::Command};
-
-fn read(path: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
-}
+use crate::support::{
+    Server, Settings,
+    documents::{blocks, read},
+    programs,
+};
+use std::process::Command;
 
 /// The arguments of each `tollgate` command of the quick start that begins so.
 fn commands(first: &str) -> Vec<Vec<String>> {
@@ -55,14 +55,6 @@ fn commands_that_are_named_are_there() {
     }
 }
 
-/// The blocks of a document that are in this language.
-fn blocks(document: &str, language: &str) -> Vec<String> {
-    let document = read(document);
-    let begins = format!("```{language}\n");
-    let blocks = document.split(&begins).skip(1).map(|rest| rest.split("```").next().unwrap().to_string());
-    blocks.collect()
-}
-
 #[test]
 fn the_code_is_from_programs_that_are_built() {
     let programs = ["examples/own_procedure.rs", "procedures/tests/own_procedures.rs"].map(read);
@@ -73,22 +65,6 @@ fn the_code_is_from_programs_that_are_built() {
             assert!(programs.iter().any(|program| program.contains(&block)), "{document}:\n{block}");
         }
     }
-}
-
-/// In the order of the page: a voucher of 5 is made, 3.50 and 0.50 are taken from it.
-#[test]
-fn the_callers_of_the_page_on_procedures() {
-    if Command::new("curl").arg("--version").output().is_err() {
-        return programs::skip("curl is not installed");
-    }
-    let server = Server::with(&Settings::example("own_procedure"));
-    let page = "docs/PROCEDURES.md";
-    let curl = blocks(page, "sh").concat().replace("127.0.0.1:8080", &server.http.to_string());
-    let printed = programs::run(Command::new("bash").args(["-e", "-c", &curl]));
-    assert!(printed.contains("\"1.500000000000\""), "{printed}");
-    let Some(mut python) = programs::python() else { return };
-    let program = blocks(page, "python").concat().replace("21212", &server.volt.port().to_string());
-    assert_eq!(programs::run(python.args(["-c", &program])), "1.000000000000\n");
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! How long it takes until a pack of many rules is compiled, checked and ready to run, without a server.
-//! `cargo bench -p tollgate-procedures --bench pack_speed`
+//! `cargo bench --profile dist -p bench --bench pack_speed`
 
 use std::{hint::black_box, time::Instant};
 use tollgate_procedures::{Registry, rules, schema_change::SchemaChange};

@@ -8,12 +8,7 @@ use crate::support::{
     kafka_client::KafkaClient,
     line,
     postgres_client::PostgresClient,
-    programs::{self, Java},
     wait,
-};
-use std::{
-    io::{BufRead, BufReader},
-    process::Stdio,
 };
 use tollgate_schema::{codec::status::Status, value::Value};
 
@@ -74,31 +69,6 @@ fn a_call_with_a_key_has_one_answer_and_a_minority_gives_none() {
     assert_eq!(http::get(alone.http, "/api/v1/health").unwrap().status, 503);
     assert_eq!(http::post(alone.http, "/api/v1/admin/backup", "application/json", "{}").unwrap().status, 503);
     ask(alone, &["backup", "copy", "--without-leader"]);
-}
-
-#[test]
-fn java_s_client_finds_the_other_nodes_and_outlives_all_of_them() {
-    let sources = programs::java_sources("tests/java/cluster");
-    let Some(java) = Java::compile(programs::JAVA_CLIENT_VERSIONS[0], &sources) else { return };
-    let mut cluster = Cluster::start(&Settings::default());
-    load(&cluster.nodes[0]);
-    let mut command = java.start("RollingRestart");
-    command.arg(cluster.nodes[1].volt.port().to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut client = command.spawn().unwrap();
-    let mut lines = BufReader::new(client.stdout.take().unwrap()).lines().map(Result::unwrap);
-    for node in 0..3 {
-        assert_eq!(lines.next().as_deref(), Some("connected to all"));
-        assert!(cluster.nodes[node].stop().success());
-        cluster.nodes[node].restart();
-        cluster.leader();
-    }
-    drop(client.stdin.take());
-    let last = lines.last().unwrap();
-    assert!(client.wait().unwrap().success());
-    let Some(Value::BigInt(rows)) = sql(&cluster.nodes[0], "SELECT COUNT(*) FROM card_events") else {
-        panic!()
-    };
-    assert_eq!(last, format!("{rows} done, failures: []"));
 }
 
 #[test]

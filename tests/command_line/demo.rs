@@ -1,20 +1,19 @@
 //! The demo as a process: it counts, stops when asked, and goes on from its directory.
 
 use super::{command, run};
-use crate::support::{KafkaBroker, server::free_address, wait};
-use rdkafka::consumer::Consumer as _;
+use crate::support::{programs, server::free_address, wait};
 use std::{
     io::{BufRead as _, BufReader, Read as _},
     path::Path,
-    process::{Command, Stdio},
+    process::Stdio,
 };
 use tollgate::tools::client::{Credentials, http::request};
 
 const ARGUMENTS: [&str; 9] =
     ["demo", "--volt-port", "0", "--http-port", "0", "--kafka-port", "0", "--cards", "300"];
 
-fn timed(directory: &Path, more: &[&str]) -> serde_json::Value {
-    let arguments = [&ARGUMENTS[..], &["--seconds", "1", "--json"], more].concat();
+fn timed(directory: &Path) -> serde_json::Value {
+    let arguments = [&ARGUMENTS[..], &["--seconds", "1", "--json"]].concat();
     let outcome = run(directory, &arguments);
     assert_eq!(outcome.code, 0, "{outcome:?}");
     outcome.json()
@@ -25,7 +24,7 @@ fn two_runs_on_one_directory() {
     let directory = tempfile::tempdir().unwrap();
     // On a busy machine a second may pass before each simulator has had its turn.
     let run = || {
-        let line = timed(directory.path(), &[]);
+        let line = timed(directory.path());
         assert_eq!(line["fraud_read"], line["fraud"], "what the group read over Kafka: {line}");
         assert_eq!(line["errors"].as_u64(), Some(0), "{line}");
         eprintln!("{line}");
@@ -61,7 +60,7 @@ fn the_first_password_shuts_everybody_out_but_the_simulators() {
         let ann = r#"{"password": "twelve letters or more", "roles": ["admin"]}"#;
         let statuses = [status("POST", "/api/v1/users/ann", ann), status("GET", "/api/v1/status", "")];
         let went_on = runs_on() && runs_on();
-        Command::new("kill").arg(demo.id().to_string()).status().unwrap();
+        programs::signal(demo.id(), libc::SIGTERM);
         let rest: Vec<String> = lines.collect();
         let ended = demo.wait_with_output().unwrap();
         assert!(had_begun && went_on && ended.status.success(), "{kind}: {rest:?}");
@@ -76,39 +75,9 @@ fn the_first_password_shuts_everybody_out_but_the_simulators() {
     }
 }
 
-/// A cluster that answers gets every row of both runs, in topics that the export makes.
-#[test]
-fn streams_leave_for_a_cluster() {
-    let Some(broker) = KafkaBroker::start() else { return };
-    let directory = tempfile::tempdir().unwrap();
-    let address = broker.address.to_string();
-    // On a busy machine a run may end before the broker has answered.
-    let run = || {
-        let line = timed(directory.path(), &["--kafka", &address]);
-        let export = &line["export"];
-        assert_ne!(export["state"], "stopped", "{line}");
-        let has_run = export["state"] == "running" && line["fraud"].as_u64() > Some(0);
-        export["rows"].as_u64().filter(|rows| *rows > 0 && has_run)
-    };
-    let told: u64 = (0..2).map(|_| wait::until(run).expect("rows have left")).sum();
-    let consumer = broker.consumer(&[]);
-    let records_of = |topic: &str| {
-        let metadata = consumer.fetch_metadata(Some(topic), wait::PATIENCE).expect("the topic was made");
-        let partitions = metadata.topics()[0].partitions().iter();
-        let bounds = partitions.map(|partition| {
-            consumer.fetch_watermarks(topic, partition.id(), wait::PATIENCE).expect("its bounds")
-        });
-        bounds.map(|(first, end)| (end - first) as u64).sum::<u64>()
-    };
-    let records = ["FRAUD", "TRIPS", "CARD_ALERT_EXPORT"].map(records_of);
-    assert!(records[0] > 0 && records[2] > 0, "{records:?}");
-    // What was on its way when a run ended has arrived untold, and was sent again by the next.
-    assert!(records.iter().sum::<u64>() >= told, "{records:?}, and {told} were told of");
-}
-
 #[test]
 fn a_signal_ends_it_with_a_summary() {
-    for signal in ["-INT", "-TERM"] {
+    for signal in [libc::SIGINT, libc::SIGTERM] {
         let directory = tempfile::tempdir().unwrap();
         let mut process = command(directory.path(), &ARGUMENTS);
         let mut process = process.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -117,8 +86,7 @@ fn a_signal_ends_it_with_a_summary() {
         assert!(running, "the demo ended before it was asked to");
         // Whatever it still prints must find a reader.
         let rest = std::thread::spawn(move || lines.for_each(drop));
-        let id = process.id().to_string();
-        assert!(Command::new("kill").args([signal, &id]).status().expect("kill is there").success());
+        programs::signal(process.id(), signal);
         let status = wait::until(|| process.try_wait().expect("a child of ours"));
         let status = status.unwrap_or_else(|| {
             process.kill().expect("a child of ours");

@@ -2,7 +2,6 @@
 
 mod demo;
 mod payments;
-mod shell;
 mod tools;
 
 use serde_json::Value;

@@ -1,14 +1,14 @@
 //! The demo of payments as a process: every payment is accounted for, whatever is deployed meanwhile.
 
 use super::{command, run};
-use crate::support::{http, wait};
+use crate::support::{http, programs, wait};
 use serde_json::{Value, json};
 use std::{
     fs,
     io::{BufRead as _, BufReader, Read as _},
     net::SocketAddr,
     path::Path,
-    process::{Command, Stdio},
+    process::Stdio,
 };
 
 const ARGUMENTS: [&str; 11] = [
@@ -110,8 +110,7 @@ fn rules_change_while_payments_come() {
     line_with("MINIMAL REVIEW");
     // Whatever it still prints must find a reader.
     let rest = std::thread::spawn(move || lines.for_each(drop));
-    let id = process.id().to_string();
-    assert!(Command::new("kill").args(["-INT", &id]).status().expect("kill is there").success());
+    programs::signal(process.id(), libc::SIGINT);
     let status = wait::until(|| process.try_wait().expect("a child of ours"));
     let status = status.unwrap_or_else(|| {
         process.kill().expect("a child of ours");

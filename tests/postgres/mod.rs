@@ -1,33 +1,28 @@
-//! PostgreSQL's port: its protocol message by message, and unmodified clients.
+//! The PostgreSQL port: its wire protocol, and the catalog queries of the tools listed in `tools.txt`.
 
-mod clients;
 mod protocol;
 
-use crate::support::{Server, Settings, postgres_client::PostgresClient};
+use crate::support::{
+    Server, Settings,
+    postgres::{assert_like, is_like, start},
+    postgres_client::PostgresClient,
+};
 
-const ROWS: &str = r#"
-    INSERT INTO accounts VALUES (1, 'Ann', 2, -12345.067, 0.5, '2026-03-01 12:30:00.25+00', '\x00ff');
-    INSERT INTO accounts (id, name) VALUES (2, E'B\to,"b"')"#;
-
-/// A server with `schema.sql` and two accounts beside the metro, and a client of it.
-fn start() -> (Server, PostgresClient) {
-    let server = Server::with(&Settings { partitions: 2, ..Settings::default() });
-    let mut client = PostgresClient::connect(server.postgres);
-    let answer = client.ask(include_str!("schema.sql"));
-    assert!(answer.starts_with("C CREATE TABLE; C PARTITION; C CREATE INDEX"), "{answer}");
-    assert_eq!(client.ask(ROWS), "C INSERT 0 1; C INSERT 0 1; Z I");
-    (server, client)
-}
-
-/// Whether the answer has all parts of the pattern in their order, from its start to its end. `…` stands for
-/// anything.
-fn is_like(answer: &str, pattern: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('…') else { return answer == pattern };
-    let Some(answer) = answer.strip_prefix(first) else { return false };
-    (0..=answer.len()).filter_map(|start| answer.get(start..)).any(|tail| is_like(tail, rest))
-}
-
-#[track_caller]
-fn assert_like(answer: &str, pattern: &str) {
-    assert!(is_like(answer, pattern), "expected {pattern}\n   found {answer}");
+#[test]
+fn the_queries_of_tools_are_answered() {
+    let (_server, mut client) = start();
+    let mut wrong = Vec::new();
+    for case in include_str!("tools.txt").split("\n\n") {
+        let (text, pattern) = case.trim_end().split_once("\n=> ").expect("a case has its answer");
+        let answer = client.ask(text);
+        if !is_like(&answer, &format!("{pattern}; Z I")) {
+            wrong.push(format!("{text}\nexpected {pattern}\n   found {answer:.600}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+    // A row that names a column which its table lacks shows only when the table is computed.
+    client.send("Q", "SELECT table_schema || '.' || table_name FROM information_schema.views\0");
+    for name in client.replies().iter().filter_map(|line| line.strip_prefix("D ")) {
+        assert_like(&client.ask(&format!("SELECT * FROM {name}")), "T; …C SELECT …; Z I");
+    }
 }

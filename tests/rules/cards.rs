@@ -7,7 +7,7 @@ use flate2::read::GzDecoder;
 use std::{
     collections::{BTreeMap, VecDeque},
     fs::File,
-    path::{Path, PathBuf},
+    path::Path,
     sync::mpsc,
 };
 use tollgate::tools::client::{Answer, Pipeline, Reply};
@@ -25,22 +25,10 @@ struct Payment {
     is_fraud: bool,
 }
 
-/// The real data is no part of the project: it is read where it lies beside it, or beside a directory around
-/// it.
-fn published() -> Option<PathBuf> {
-    let around = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-    let found =
-        around.map(|directory| directory.join("shared/data/fdh-2018.csv.gz")).find(|path| path.exists());
-    if found.is_none() {
-        eprintln!("skipped: shared/data/fdh-2018.csv.gz is not here");
-    }
-    found
-}
-
 /// The payments of the first days, of some customers and at some terminals: each of those has all of its
 /// payments.
 fn payments(file: &Path, days: i64) -> Vec<Payment> {
-    let file = File::open(file).expect("it was just found");
+    let file = File::open(file).expect("cannot open the dataset");
     let mut reader = csv::Reader::from_reader(GzDecoder::new(file));
     let mut payments: Vec<Payment> = Vec::new();
     for record in reader.records() {
@@ -172,8 +160,10 @@ fn judged(server: &Server, payments: &[Payment]) -> Vec<Vec<String>> {
 }
 
 #[test]
-fn published_payments_are_judged_as_counted() {
-    let Some(file) = published() else { return };
+#[ignore = "requires fdh-2018.csv.gz in $TOLLGATE_DATASETS"]
+fn payment_dataset_matches_the_reference_model() {
+    let file = Path::new(&std::env::var("TOLLGATE_DATASETS").expect("TOLLGATE_DATASETS must be set"))
+        .join("fdh-2018.csv.gz");
     let payments = payments(&file, DAYS);
     let expected = expected(&payments);
     for rule in ["A large", "More than", "known payments"] {

@@ -1,7 +1,7 @@
 //! Whoever is erased is in no file of any node afterwards, and everybody else still is.
 
 use super::{folder, succeed_to_deploy};
-use crate::security::secured;
+use crate::support::security::secured;
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask},

@@ -1,7 +1,6 @@
 //! From an open node to one with users; passwords, lockouts and browsers' sessions.
 
 use super::*;
-use crate::support::{line, programs};
 use std::fs;
 
 #[test]
@@ -218,17 +217,4 @@ fn a_replayed_login_is_refused_and_recorded() {
     assert_eq!(step(&mut honest, &last).0, ErrorCode::None);
     assert_eq!(step(&mut begin().0, &last).0, ErrorCode::SaslAuthenticationFailed);
     assert_recorded(&server, "login_refused||kafka 127.0.0.1|a malformed or replayed message");
-}
-
-#[test]
-fn voltdb_s_python_client_logs_in_over_tls() {
-    let Some(mut python) = programs::python() else { return };
-    let authority = crate::support::certificates::Authority::new();
-    let credentials = Credentials { authorities: Some(authority.file()), ..user("admin") };
-    let server = Server::with(&Settings { made: authority.section(), credentials, ..secured() });
-    line::load(&server);
-    add_user_with(&server, "gate", &["call:STATIONS.select"]);
-    python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/python/secured.py"));
-    let said = programs::run(python.arg(server.volt.port().to_string()).arg(authority.file()).arg(PASSWORD));
-    assert_eq!(said, "done\n");
 }

@@ -1,8 +1,6 @@
-//! PostgreSQL's port under users: SCRAM, TLS, masks, a catalogue of what one may see, and a follower's
-//! clients.
+//! Authentication, masking and catalog visibility on the PostgreSQL port.
 
 use super::*;
-use crate::support::{certificates::Authority, cluster::Cluster, postgres_client::psql};
 
 #[test]
 fn a_user_sees_what_he_may_in_rows_and_in_the_catalogue() {
@@ -40,41 +38,4 @@ fn a_user_sees_what_he_may_in_rows_and_in_the_catalogue() {
     assert_eq!(clerk.ask("DECLARE c CURSOR WITH HOLD FOR SELECT * FROM people"), "C DECLARE CURSOR; Z I");
     administer(&server, "POST", "/api/v1/users/clerk", &json!({ "disabled": true }));
     assert_eq!(clerk.ask("FETCH c"), "E 28000: user clerk is disabled or removed");
-}
-
-#[test]
-fn psql_comes_in_at_a_follower_over_tls_by_password_or_certificate() {
-    let authority = Authority::new();
-    let made = format!(
-        "{}client_ca = {:?}\nclient_certificates = 'optional'\n",
-        authority.section(),
-        authority.file()
-    );
-    let credentials = Credentials { authorities: Some(authority.file()), ..user("admin") };
-    let mut cluster = Cluster::start(&Settings { made, credentials, ..secured() });
-    let follower = (cluster.leader() + 1) % 3;
-    let node = &cluster.nodes[follower];
-    administer(node, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["analyst"] }));
-    let (certificate, key) = authority.issue("gate-7");
-    std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
-    let (address, authority) = (node.postgres, authority.file());
-    let run = |user: &str, more: &str, text: &str| {
-        let url = format!("postgresql://{user}@{address}/any?sslrootcert={}&{more}", authority.display());
-        let mut psql = psql(&url);
-        psql.env("PGPASSWORD", if user == "admin" { PASSWORD } else { "" });
-        psql.args(["--tuples-only", "--command", text]).output().unwrap()
-    };
-    let (verified, who) = ("sslmode=verify-ca", "SELECT current_user, COUNT(*) FROM stations");
-    let certified = format!("{verified}&sslcert={}&sslkey={}", certificate.display(), key.display());
-    assert_eq!(printed(&run("admin", verified, "DELETE FROM stations"), true), "DELETE 0\n");
-    assert_eq!(printed(&run("gate-7", &certified, who), true), "gate-7|0\n");
-    assert!(printed(&run("gate-7", verified, who), false).contains("password"));
-    assert!(printed(&run("admin", "sslmode=disable", who), false).contains("speaks TLS only"));
-    assert_recorded(
-        node,
-        &format!("login_refused||postgres 127.0.0.1 at {follower}|TLS: the client speaks without"),
-    );
-    cluster.fail_over();
-    cluster.leader();
-    assert_eq!(printed(&run("admin", verified, who), true), "admin|0\n");
 }

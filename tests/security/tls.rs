@@ -2,13 +2,7 @@
 
 use super::*;
 use crate::support::{certificates::Authority, http, line, programs};
-use std::{fs, process::Command};
-
-fn start(authority: &Authority, more: &str) -> Server {
-    let certificate = more.contains("required").then(|| authority.issue("anybody"));
-    let credentials = Credentials { authorities: Some(authority.file()), certificate, ..user("admin") };
-    Server::with(&Settings { made: format!("{}{more}", authority.section()), credentials, ..secured() })
-}
+use std::fs;
 
 /// A ClientHello of TLS 1.1, with ciphers of its time.
 fn old_hello() -> Vec<u8> {
@@ -19,7 +13,7 @@ fn old_hello() -> Vec<u8> {
 #[test]
 fn no_port_speaks_without_tls_or_with_an_old_one() {
     let authority = Authority::new();
-    let server = start(&authority, "");
+    let server = start_with_tls(&authority, "");
     assert_eq!(http::get(server.http, "/api/v1/health").unwrap().json()["error"]["code"], "tls_required");
     assert!(
         Connection::open_as(&server.volt.into(), &user("admin"))
@@ -40,18 +34,12 @@ fn no_port_speaks_without_tls_or_with_an_old_one() {
         assert_eq!((answer[0], answer.len()), (0x15, 7), "{name} answers with an alert, and nothing else");
         assert_recorded(&server, &format!("login_refused||{name} 127.0.0.1|TLS: peer is incompatible"));
     }
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--include", "--tls-max", "1.2", "--cacert"]).arg(authority.file());
-    let login = json!({ "user": "admin", "password": PASSWORD }).to_string();
-    let said =
-        programs::run(curl.args(["--json", &login, &format!("https://{}/api/v1/session", server.http)]));
-    assert!(said.contains("; Secure") && said.contains("\"ADMIN\""), "{said}");
 }
 
 #[test]
 fn the_command_line_loads_and_reads_much_over_tls() {
     let authority = Authority::new();
-    let server = start(&authority, "");
+    let server = start_with_tls(&authority, "");
     let file = server.data_directory().with_file_name("cards.csv");
     let rows: String =
         (0..20_000).map(|card| format!("{card},1,0,500,\\N,a name of card {card},\\N,\\N,0\n")).collect();
@@ -66,8 +54,10 @@ fn the_command_line_loads_and_reads_much_over_tls() {
 #[test]
 fn a_certificate_logs_in_the_user_of_its_name() {
     let authority = Authority::new();
-    let server =
-        start(&authority, &format!("client_ca = {:?}\nclient_certificates = 'required'\n", authority.file()));
+    let server = start_with_tls(
+        &authority,
+        &format!("client_ca = {:?}\nclient_certificates = 'required'\n", authority.file()),
+    );
     line::load(&server);
     administer(&server, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"] }));
     let with = |certificate| Credentials {
@@ -88,30 +78,16 @@ fn a_certificate_logs_in_the_user_of_its_name() {
         ]
     };
     let (own, stranger) = (authority.issue("gate-7"), Authority::new());
-    assert_eq!(comes_in(&with(Some(own.clone()))), [true; 2]);
+    assert_eq!(comes_in(&with(Some(own))), [true; 2]);
     assert_eq!(comes_in(&with(Some(authority.issue("gate-8")))), [false; 2]);
     assert_eq!(comes_in(&with(Some(stranger.issue("gate-7")))), [false; 2]);
     assert_eq!(comes_in(&Credentials { certificate: None, ..server.credentials.clone() }), [false; 2]);
-
-    use rdkafka::consumer::{BaseConsumer, Consumer};
-    let mut config = rdkafka::ClientConfig::new();
-    config.set("bootstrap.servers", server.kafka.to_string()).set("security.protocol", "ssl");
-    for (key, file) in [
-        ("ssl.ca.location", authority.file()),
-        ("ssl.certificate.location", own.0),
-        ("ssl.key.location", own.1),
-    ] {
-        config.set(key, file.display().to_string());
-    }
-    let consumer: BaseConsumer = config.create().unwrap();
-    assert_eq!(consumer.fetch_watermarks("FRAUD", 0, wait::PATIENCE).unwrap(), (0, 0));
-    assert_recorded(&server, "login|gate-7|kafka 127.0.0.1|certificate");
 }
 
 #[test]
 fn a_certificate_is_renewed_without_a_restart() {
     let (old, new) = (Authority::new(), Authority::new());
-    let server = start(&old, "");
+    let server = start_with_tls(&old, "");
     let mut before = server.connect();
     let (certificate, key) = new.issue("server");
     let trusts = |authority: &Authority| {

@@ -5,7 +5,6 @@ use ring::{digest, hmac, pbkdf2};
 use std::{
     io::{BufReader, Read, Write},
     net::{SocketAddr, TcpStream},
-    process::Command,
 };
 
 pub(crate) struct PostgresClient {
@@ -13,14 +12,6 @@ pub(crate) struct PostgresClient {
     address: SocketAddr,
     /// What cancels its statement.
     pub(crate) key: Vec<u8>,
-}
-
-/// psql without a user's own settings, for a URL.
-pub(crate) fn psql(url: &str) -> Command {
-    let mut psql = Command::new("psql");
-    psql.args(["--no-psqlrc", "--no-password", "--no-align", "--set", "ON_ERROR_STOP=1", url]);
-    psql.env("LC_ALL", "C.UTF-8");
-    psql
 }
 
 fn texts(bytes: &[u8]) -> Vec<String> {

@@ -1,14 +1,16 @@
 //! The built server as a process of its own, in a directory of its own, on ports of its own: started and
 //! waited for, killed, started again on the same data, stopped. What it printed is shown when a test fails.
 
-use super::{http::Reply, wait};
+use super::{http::Reply, programs, wait};
+use parking_lot::Mutex;
+use socket2::{Domain, Socket, Type};
 use std::{
     fs, io,
     mem::MaybeUninit,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr, UdpSocket},
+    ops::Range,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
-    sync::atomic::{AtomicU16, Ordering},
 };
 use tempfile::TempDir;
 use tollgate::tools::client::{ClientError, Connection, Credentials, http};
@@ -200,7 +202,7 @@ postgres = \"{postgres}\"
 
     /// Asks it to stop, as systemd would, and waits until it has.
     pub(crate) fn stop(&mut self) -> ExitStatus {
-        self.signal("-TERM");
+        programs::signal(self.process_id(), libc::SIGTERM);
         let mut process = self.process.take().expect("the server runs");
         let status = wait::until(|| process.try_wait().expect("a child of ours"));
         status.unwrap_or_else(|| {
@@ -209,16 +211,11 @@ postgres = \"{postgres}\"
         })
     }
 
-    fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.process_id().to_string()]).status();
-        assert!(sent.expect("kill is there").success());
-    }
-
     /// Stops the process, and returns when its last thread stands. A signal alone is not enough: the kernel
     /// gives it to one thread, and the others go on answering until that one has had a processor.
     #[allow(unsafe_code, reason = "std cannot wait for a child that stops")]
     pub(crate) fn pause(&self) {
-        self.signal("-STOP");
+        programs::signal(self.process_id(), libc::SIGSTOP);
         let mut report = MaybeUninit::<libc::siginfo_t>::zeroed();
         let events = libc::WSTOPPED | libc::WEXITED | libc::WNOWAIT;
         // SAFETY: waitid writes only to `report`, which has its size. WNOWAIT leaves the child to `Child`.
@@ -227,7 +224,7 @@ postgres = \"{postgres}\"
     }
 
     pub(crate) fn resume(&self) {
-        self.signal("-CONT");
+        programs::signal(self.process_id(), libc::SIGCONT);
     }
 
     /// The program with these arguments, beside the server's configuration.
@@ -280,20 +277,31 @@ impl Drop for Server {
     }
 }
 
-/// An address that nobody listens on, below the ports that the system gives to outgoing connections, so that
-/// it is still free after a restart. Each process of tests starts its search elsewhere.
+/// Returns an address that no other test uses, in this process or another. The port is below the ephemeral
+/// range, so it stays free while a server restarts.
 pub(crate) fn free_address() -> SocketAddr {
-    const FIRST: u16 = 10_000;
-    const COUNT: u16 = 20_000;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = (std::process::id() % u32::from(COUNT)) as u16;
-    for _ in 0..COUNT {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = FIRST + (start.wrapping_mul(37).wrapping_add(step)) % COUNT;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        if TcpListener::bind(address).is_ok() {
+    static RESERVED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut ports = RESERVED.lock();
+    loop {
+        let mut addresses = ports.by_ref().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        if let Some(address) = addresses.find(|address| can_bind(*address)) {
             return address;
         }
+        *ports = reserve_ports();
     }
-    panic!("no free port");
+}
+
+/// Reserves a block of TCP ports until the process exits. A UDP socket on the first port serves as the lock.
+fn reserve_ports() -> Range<u16> {
+    const BLOCK: u16 = 200;
+    let lock = |first: u16| Some((first, UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?));
+    let (first, socket) = (10_000..30_000).step_by(BLOCK.into()).find_map(lock).expect("no free ports");
+    std::mem::forget(socket);
+    first..first + BLOCK
+}
+
+/// Probes without listening: a child that another thread is spawning would briefly keep a listener open.
+fn can_bind(address: SocketAddr) -> bool {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.set_reuse_address(true).and_then(|()| socket.bind(&address.into())).is_ok()
 }

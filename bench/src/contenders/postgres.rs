@@ -231,6 +231,7 @@ mod tests {
     use crate::verify;
 
     #[test]
+    #[ignore = "requires PostgreSQL; run by `cargo xtask compat`"]
     fn the_function_follows_the_rules() {
         let population = Population { cards: 600 };
         let mut postgres = Postgres::start().unwrap();

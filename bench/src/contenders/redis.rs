@@ -183,11 +183,13 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "requires Redis; run by `cargo xtask compat`"]
     fn the_fastest_form_follows_the_rules() {
         check(Form::Packed, Persistence::Off);
     }
 
     #[test]
+    #[ignore = "requires Redis; run by `cargo xtask compat`"]
     fn the_contracts_form_follows_the_rules() {
         check(Form::Plain, Persistence::EverySecond);
     }

@@ -99,14 +99,11 @@ fn unknown_stations_are_told_most_frequent_first() {
     assert_eq!(unknown_text(&BTreeMap::new()), "");
 }
 
-/// The real sample, which is not part of the project: read where it lies beside it.
 #[test]
-fn the_real_sample_is_understood() {
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/data/tfl-2009");
-    if !data.is_dir() {
-        eprintln!("skipped: {} is not here", data.display());
-        return;
-    }
+#[ignore = "requires tfl-2009 in $TOLLGATE_DATASETS"]
+fn tfl_dataset_is_parsed() {
+    let data = Path::new(&std::env::var("TOLLGATE_DATASETS").expect("TOLLGATE_DATASETS must be set"))
+        .join("tfl-2009");
     let (survey, cut) = survey(&data.join("events-1.csv.gz")).unwrap();
     assert_eq!((survey.lines, cut), (400_000, None));
     assert_eq!((survey.stations.len(), survey.bus_routes.len()), (428, 715));

@@ -105,6 +105,7 @@ mod tests {
     use crate::transit::judge::Judge;
 
     #[test]
+    #[ignore = "requires Java; run by `cargo xtask compat`"]
     fn aeron_follows_the_rules_before_and_after_its_warm_up() {
         let population = Population { cards: 100 };
         let plan = Plan {

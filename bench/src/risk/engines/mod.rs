@@ -122,11 +122,13 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "requires Java; run by `cargo xtask compat`"]
     fn drools_finds_what_the_rules_say() {
         judge_little(&drools::Drools::start().unwrap(), &[Work::Rules(9)]);
     }
 
     #[test]
+    #[ignore = "requires Java; run by `cargo xtask compat`"]
     fn esper_finds_what_the_rules_say() {
         let works = [Work::Windows, Work::Rules(9), Work::Decisions(9)];
         judge_little(&esper::Esper::start().unwrap(), &works);

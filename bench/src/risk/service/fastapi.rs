@@ -109,6 +109,7 @@ mod tests {
     };
 
     #[test]
+    #[ignore = "requires Python, Redis and PostgreSQL; run by `cargo xtask compat`"]
     fn the_service_answers_as_published() {
         let service = FastApi::start().unwrap();
         let mut connections = connect(service.address(), 4).unwrap();

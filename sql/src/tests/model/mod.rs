@@ -180,6 +180,7 @@ fn seeds() -> Range<u64> {
 }
 
 #[test]
+#[ignore = "requires Python with SQLite; run by `cargo xtask compat`"]
 fn random_statements_are_answered_as_sqlite_answers() {
     let (mut sqlite, mut tally) = (Sqlite::start(), Tally::default());
     for seed in seeds() {

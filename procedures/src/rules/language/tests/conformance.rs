@@ -110,12 +110,9 @@ fn file() -> Option<PathBuf> {
 }
 
 #[test]
+#[ignore = "requires the CEL conformance suite; run by `cargo xtask compat`"]
 fn expressions_have_the_values_of_cel_s_conformance_tests() {
-    let Some(file) = file() else {
-        let is_required = std::env::var("TOLLGATE_TEST_TOOLS").is_ok_and(|value| value == "required");
-        assert!(!is_required, "CEL's conformance tests are missing");
-        return eprintln!("SKIPPED: CEL's conformance tests are missing; `cargo xtask tools` installs them");
-    };
+    let file = file().expect("the CEL conformance suite is not installed; run `cargo xtask tools`");
     let cases = std::fs::read(file).expect("the file is readable");
     let cases: Vec<Case> = serde_json::from_slice(&cases).expect("the file has the tests");
     let (mut same, mut different) = (0, String::new());

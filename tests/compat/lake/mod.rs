@@ -5,46 +5,17 @@ mod export;
 mod load;
 mod sql;
 
-use crate::support::{Settings, programs};
+use crate::compat::tools;
+use crate::support::{Settings, lake::*, programs};
 use serde_json::Value as Json;
 use std::{path::Path, process::Command};
-use tollgate::tools::client::Connection;
 use tollgate_schema::value::Value;
 
-/// A stream and a table with every type, and a replicated table.
-const MAKE_SCHEMA: &str = "cat > lake.sql <<'END'
-CREATE STREAM events PARTITION ON COLUMN id (id INTEGER NOT NULL, words VARCHAR(20) PERSONAL);
-CREATE TABLE things (id INTEGER NOT NULL, tiny TINYINT, small SMALLINT, big BIGINT, ratio FLOAT, exact DECIMAL,
-  words VARCHAR(20), octets VARBINARY(4), moment TIMESTAMP, PRIMARY KEY (id));
-PARTITION TABLE things ON COLUMN id;
-CREATE TABLE kinds (id INTEGER NOT NULL, PRIMARY KEY (id));
-END
-:";
-
-const TWO_THINGS: &str = "INSERT INTO things (id) VALUES (2);
-    INSERT INTO things VALUES (1, -127, 300, 9007199254740993, 0.5, -1.25, 'Zürich, \"HB\"', x'00FF', 1000005)";
-
-fn settings(made: String) -> Settings {
-    let keys = "schema = [\"lake.sql\"]\n";
-    Settings { partitions: 2, keys, shell: MAKE_SCHEMA, made, ..Settings::default() }
-}
-
-fn sql(connection: &mut Connection, text: &str) -> Vec<Vec<Value>> {
-    let answer = connection.call("@AdHoc", &[text.into()]).expect("an answer");
-    assert!(answer.is_success(), "{text}: {}", answer.status_text);
-    answer.into_first_table().rows
-}
-
-/// `pyarrow_files.py`, or `None` after [`programs::skip`].
-fn pyarrow() -> Option<Command> {
-    let directory = programs::tools().join("pyarrow");
-    if !directory.join("installed").exists() {
-        programs::skip("pyarrow is not installed");
-        return None;
-    }
-    let mut command = programs::python_of(&directory);
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/lake/pyarrow_files.py"));
-    Some(command)
+/// Returns a command that runs `pyarrow_files.py`.
+fn pyarrow() -> Command {
+    let mut command = tools::python_of(&tools::installed("pyarrow"));
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/lake/pyarrow_files.py"));
+    command
 }
 
 /// The types and rows of each place, in the order of their `id`.

@@ -6,7 +6,7 @@ use tollgate_schema::value::{Decimal, timestamp::parse_timestamp};
 
 #[test]
 fn other_programs_parquet_is_loaded() {
-    let Some(mut pyarrow) = pyarrow() else { return };
+    let mut pyarrow = pyarrow();
     let (server, folder) = (Server::with(&settings(String::new())), tempfile::tempdir().unwrap());
     programs::run(pyarrow.arg("write").arg(folder.path()));
     let load = |name: &str| {

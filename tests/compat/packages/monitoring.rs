@@ -1,6 +1,7 @@
 //! The alerts and the board, by a real Prometheus that scrapes a real node as the sample configuration says.
 
 use super::{load, read, source, tap, write};
+use crate::compat::tools;
 use crate::support::{
     Settings, cluster::Cluster, http, kafka_client::KafkaClient, programs, server::free_address, wait,
 };
@@ -11,14 +12,9 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// One of Prometheus' programs, or `None` after [`programs::skip`].
-fn program(name: &str) -> Option<Command> {
-    let directory = programs::tools().join("prometheus");
-    if !directory.join("installed").exists() {
-        programs::skip("Prometheus is not installed");
-        return None;
-    }
-    Some(Command::new(directory.join("usr/bin").join(name)))
+/// Returns a command for a program of the Prometheus package.
+fn program(name: &str) -> Command {
+    Command::new(tools::installed("prometheus").join("usr/bin").join(name))
 }
 
 struct Prometheus {
@@ -28,8 +24,8 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    fn scraping(node: SocketAddr) -> Option<Prometheus> {
-        let (mut command, directory) = (program("prometheus")?, tempfile::tempdir().unwrap());
+    fn scraping(node: SocketAddr) -> Prometheus {
+        let (mut command, directory) = (program("prometheus"), tempfile::tempdir().unwrap());
         let config = read(source("packaging/monitoring/prometheus.yaml"))
             .replace("/usr/share/tollgate", source("packaging").to_str().unwrap())
             .replace("/etc/prometheus/", "")
@@ -40,7 +36,7 @@ impl Prometheus {
         let address = free_address();
         command.args(["--config.file=prometheus.yaml", "--storage.tsdb.path=data", "--log.level=error"]);
         command.arg(format!("--web.listen-address={address}")).current_dir(&directory).stdin(Stdio::null());
-        Some(Prometheus { process: command.spawn().unwrap(), address, _directory: directory })
+        Prometheus { process: command.spawn().unwrap(), address, _directory: directory }
     }
 
     /// Waits until it has started.
@@ -95,7 +91,7 @@ fn every_expression_of_the_board_and_the_alerts_has_data() {
     let backups = tempfile::tempdir().unwrap();
     let made = format!("{export}[backup]\nto = {:?}\n", backups.path());
     let mut cluster = Cluster::prepare(1, &Settings { made, ..Settings::default() });
-    let Some(prometheus) = Prometheus::scraping(cluster.nodes[0].http) else { return };
+    let prometheus = Prometheus::scraping(cluster.nodes[0].http);
     cluster.found();
     let node = &cluster.nodes[0];
     load(node);
@@ -117,7 +113,7 @@ fn every_expression_of_the_board_and_the_alerts_has_data() {
 #[test]
 fn every_alert_is_silent_while_all_is_well_and_then_fires() {
     for arguments in [["check", "rules", "rules.yaml"], ["test", "rules", "rules.test.yaml"]] {
-        let Some(mut promtool) = program("promtool") else { return };
+        let mut promtool = program("promtool");
         programs::run(promtool.args(arguments).current_dir(source("packaging/monitoring")));
     }
     let cases = read(source("packaging/monitoring/rules.test.yaml"));

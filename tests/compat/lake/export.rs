@@ -1,39 +1,10 @@
 //! Each row of a stream is in the lake once, whatever is killed; a table is there as whole pictures.
 
 use super::*;
-use crate::support::{Server, cluster::Cluster, http, service::Service, wait};
-use std::{fs, ops::Range, path::PathBuf};
+use crate::compat::tools::Service;
+use crate::support::{Server, cluster::Cluster, http, wait};
+use std::fs;
 use tollgate::os::clock;
-
-fn export(name: &str, to: &str, more: &str) -> String {
-    format!("[[export]]\nname = {name:?}\nto = {to:?}\nstreams = [\"events\"]\nevery_ms = 20\n{more}\n")
-}
-
-fn add_events(server: &Server, ids: Range<i32>) {
-    let mut connection = server.connect();
-    for id in ids {
-        let answer = connection.call("EVENTS.insert", &[id.into(), format!("event {id}").into()]).unwrap();
-        assert!(answer.is_success(), "{}", answer.status_text);
-    }
-}
-
-/// Waits until that holds of the lines that an export has for a stream or table.
-fn wait_for(server: &Server, export: &str, source: &str, holds: impl Fn(&[&Json]) -> bool) -> Json {
-    let status = || http::get(server.http, "/api/v1/exports").unwrap().json();
-    let found = wait::until(|| {
-        let status = status();
-        let lines = status["exports"].as_array()?.iter();
-        let lines: Vec<_> =
-            lines.filter(|line| line["export"] == export && line["stream"] == source).collect();
-        holds(&lines).then(|| lines[0].clone())
-    });
-    found.unwrap_or_else(|| panic!("{export} of {source}: {:#}", status()))
-}
-
-fn wait_for_events(server: &Server, export: &str, count: u64) {
-    let acknowledged = |line: &&Json| line["acknowledged"].as_u64().unwrap();
-    wait_for(server, export, "EVENTS", |lines| lines.iter().map(acknowledged).sum::<u64>() == count);
-}
 
 /// The path of a picture of a moment after this call.
 fn next_picture(server: &Server, lake: &Path, table: &str) -> String {
@@ -60,14 +31,9 @@ fn check_events(table: &Json, count: i64) {
     assert_eq!(rows[0]["tollgate_date"], time.to_string()[..10]);
 }
 
-fn files_in(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
-}
-
 #[test]
 fn a_bucket_has_each_row_once_after_kills_between_a_file_and_its_confirmation() {
-    let Some((mut pyarrow, store)) = pyarrow().zip(Service::start("object_store.py")) else { return };
+    let (mut pyarrow, store) = (pyarrow(), Service::start("object_store.py"));
     let (folder, address) = (tempfile::tempdir().unwrap(), store.address);
     let (credentials, [key_id, secret]) =
         (folder.path().join("credentials"), [0, 1].map(|at| &store.words[at]));
@@ -103,7 +69,7 @@ fn a_bucket_has_each_row_once_after_kills_between_a_file_and_its_confirmation() 
 
 #[test]
 fn a_directory_has_each_row_once_and_whole_pictures_over_a_failover() {
-    let Some(pyarrow) = pyarrow() else { return };
+    let pyarrow = pyarrow();
     let lake = tempfile::tempdir().unwrap();
     let (lake, tables) = (lake.path(), "tables = [\"things\", \"kinds\"]\ntables_every_ms = 200");
     let mut cluster = Cluster::start(&settings(export("local", lake.to_str().unwrap(), tables)));
@@ -137,48 +103,4 @@ fn a_directory_has_each_row_once_and_whole_pictures_over_a_failover() {
     assert!(things["rows"][0]["tollgate_time"].as_i64() > Some(began_us));
     let [kind] = &kinds["rows"].as_array().unwrap()[..] else { panic!("one copy of the table: {kinds}") };
     assert_eq!((&kind["id"], &kind["name"]), (&5.into(), &"new".into()));
-}
-
-#[test]
-fn an_export_stops_at_files_of_another_history_and_counts_what_it_loses() {
-    let lake = tempfile::tempdir().unwrap();
-    let made = export("first", lake.path().to_str().unwrap(), "");
-    let mut server = Server::with(&Settings { partitions: 1, ..settings(made) });
-    for count in [5, 10] {
-        add_events(&server, count - 5..count);
-        wait_for_events(&server, "first", count as u64);
-    }
-    let files = files_in(lake.path()).len();
-    let metrics = http::get(server.http, "/metrics").unwrap().body;
-    let line =
-        format!("tollgate_export_files_total{{export=\"first\",stream=\"EVENTS\",partition=\"0\"}} {files}");
-    assert!(metrics.contains(&line), "{metrics}");
-
-    server.kill();
-    server.change_config("\"first\"", "\"second\"");
-    server.restart();
-    let line =
-        wait_for(&server, "second", "EVENTS", |lines| lines.iter().any(|line| line["state"] == "stopped"));
-    assert!(line["last_error"].to_string().contains("reset = true"), "{line}");
-    assert_eq!(files_in(lake.path()).len(), files);
-
-    // No directory can be made below a file, so rows wait until they are too many.
-    server.kill();
-    let blocked = lake.path().join("blocked");
-    fs::write(&blocked, "").unwrap();
-    server.change_config(
-        &format!("to = {:?}", lake.path()),
-        &format!("to = {blocked:?}\nbacklog_rows_max = 4"),
-    );
-    server.change_config("[[export]]", "[limits]\nstream_rows = 1\n[[export]]");
-    server.restart();
-    add_events(&server, 10..30);
-    let first = || {
-        http::get(server.http, "/api/v1/streams/EVENTS?partition=0").unwrap().json()["first_offset"].as_u64()
-    };
-    wait::until(|| (first() == Some(26)).then_some(())).expect("rows are trimmed");
-    fs::remove_file(&blocked).unwrap();
-    wait_for_events(&server, "second", 30);
-    let line = wait_for(&server, "second", "EVENTS", |_| true);
-    assert_eq!((&line["lost_rows"], &line["rows"]), (&26.into(), &4.into()), "{line}");
 }

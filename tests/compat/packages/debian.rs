@@ -22,7 +22,7 @@ impl System {
         let system = System(tempfile::tempdir().unwrap());
         let package = released(".deb");
         programs::run(
-            Command::new(source("tests/packages/clean-root.sh")).arg(system.path("")).arg(&package),
+            Command::new(source("tests/compat/packages/clean-root.sh")).arg(system.path("")).arg(&package),
         );
         fs::copy(package, system.path("tollgate.deb")).unwrap();
         fs::create_dir_all(system.path("run/systemd/system")).unwrap();
@@ -115,9 +115,6 @@ fn it_is_installed_upgraded_and_purged_and_the_data_stays() {
 
 #[test]
 fn systemd_finds_the_unit_sound_and_confined() {
-    if Command::new("systemd-analyze").arg("--version").output().is_err() {
-        return programs::skip("systemd is not installed");
-    }
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("tollgate.service");
     let unit = read(source("packaging/debian/tollgate.service"));

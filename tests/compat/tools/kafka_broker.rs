@@ -1,7 +1,7 @@
 //! A real Apache Kafka broker as a process of its own, in a directory of its own, on ports of its own:
 //! started and waited for, killed, started again on the same data. `cargo xtask tools` installs its jars.
 
-use super::{programs, server::free_address, wait};
+use crate::support::{programs, server::free_address, wait};
 use rdkafka::{
     ClientConfig,
     admin::{AdminClient, AdminOptions, NewTopic, TopicReplication},
@@ -28,13 +28,9 @@ pub(crate) struct KafkaBroker {
 }
 
 impl KafkaBroker {
-    /// A broker that answers, or `None` after [`programs::skip`].
-    pub(crate) fn start() -> Option<KafkaBroker> {
-        let jars = programs::tools().join("kafka-broker");
-        if !jars.join("installed").exists() {
-            programs::skip("Apache Kafka is not installed");
-            return None;
-        }
+    /// Starts a broker and waits until it responds.
+    pub(crate) fn start() -> KafkaBroker {
+        let jars = super::installed("kafka-broker");
         let directory = tempfile::tempdir().expect("a directory for the broker");
         let (address, controller) = (free_address(), free_address());
         let data = directory.path().join("data");
@@ -56,13 +52,13 @@ impl KafkaBroker {
         format.args(["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"]);
         programs::run(format.arg(broker.directory.path().join("server.properties")));
         broker.restart();
-        Some(broker)
+        broker
     }
 
     fn java(&self) -> Command {
         let mut command = Command::new("java");
         command
-            .args(programs::SHORT_LIVED_JVM)
+            .args(super::SHORT_LIVED_JVM)
             .args(["-Xmx512m", "-cp"])
             .arg(format!("{}/*", self.jars.display()));
         command.current_dir(self.directory.path()).stdin(Stdio::null());

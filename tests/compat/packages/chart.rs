@@ -2,6 +2,7 @@
 //! does what the kubelet, the Service and the StatefulSet's controller would, by what the objects say.
 
 use super::{read, released, source, write};
+use crate::compat::tools::{self, Service};
 use crate::support::{Server, Settings, line, programs, server::free_address, wait};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use parking_lot::RwLock;
@@ -23,33 +24,30 @@ struct Release {
     notes: String,
 }
 
-/// Helm 4, or `None` after saying so: it can't be installed on every machine.
-fn helm() -> Option<Command> {
+/// Returns a Helm command that renders the packaged chart.
+fn helm() -> Command {
     let works = |program: &PathBuf| {
         let version = Command::new(program).args(["version", "--short"]).output();
         version.is_ok_and(|version| version.stdout.starts_with(b"v4"))
     };
-    let found = [programs::tools().join("helm/environment/bin/helm"), "helm".into()].into_iter().find(works);
-    if found.is_none() {
-        eprintln!("SKIPPED: Helm 4 is not installed");
-    }
-    let mut helm = Command::new(found?);
+    let found = [tools::directory().join("helm/environment/bin/helm"), "helm".into()].into_iter().find(works);
+    let mut helm = Command::new(found.expect("Helm 4 is not installed; run `cargo xtask tools`"));
     helm.args(["install", "risk", "--namespace=bank", "--dry-run=client", "--output=json"])
         .arg(released(".tgz"));
-    Some(helm)
+    helm
 }
 
 impl Release {
     /// Renders the released chart with these values, and decodes it strictly.
-    fn render(values: &[&str]) -> Option<Release> {
-        let (mut helm, mut python) = (helm()?, programs::python()?);
+    fn render(values: &[&str]) -> Release {
+        let (mut helm, mut python) = (helm(), tools::python());
         let rendered = programs::run(helm.args(values.iter().map(|value| format!("--set={value}"))));
         let rendered: Value = serde_json::from_str(&rendered).unwrap();
         let manifest = tempfile::NamedTempFile::new().unwrap();
         write(&manifest, text(&rendered["manifest"]));
-        python.arg(source("tests/packages/decode.py")).arg(programs::tools().join("kubernetes"));
+        python.arg(source("tests/compat/packages/decode.py")).arg(tools::directory().join("kubernetes"));
         let objects = serde_json::from_str(&programs::run(python.arg(manifest.path()))).unwrap();
-        Some(Release { objects, notes: text(&rendered["info"]["notes"]).to_string() })
+        Release { objects, notes: text(&rendered["info"]["notes"]).to_string() }
     }
 
     fn object(&self, kind: &str, name: &str) -> &Value {
@@ -255,8 +253,8 @@ fn replace(pod: &mut Pod, service: &Service, old: &Release, new: &Release) {
 
 #[test]
 fn its_pods_found_a_cluster_and_are_upgraded_under_load_without_a_lost_call() {
-    let Some(old) = Release::render(&["drainSeconds=1"]) else { return };
-    let new = Release::render(&["extraConfig=limits.connections = 77"]).unwrap();
+    let old = Release::render(&["drainSeconds=1"]);
+    let new = Release::render(&["extraConfig=limits.connections = 77"]);
     assert_ne!(old.pod()["metadata"], new.pod()["metadata"], "a new configuration replaces the pods");
     let peers = [(); PODS].map(|()| free_address());
     let mut pods: Vec<Pod> = (0..PODS).map(|number| Pod::new(&old, number, &peers)).collect();
@@ -310,7 +308,7 @@ fn its_options_render_and_a_mistyped_one_is_refused() {
         "extraVolumes[0].name=x,extraVolumes[0].configMap.name=x,extraVolumeMounts[0].name=x",
         "extraVolumeMounts[0].mountPath=/x,service.names[0]=risk.example,priorityClassName=high",
     ];
-    let Some(release) = Release::render(&values) else { return };
+    let release = Release::render(&values);
     assert!(release.objects.iter().all(|item| item["kind"] != "Secret"));
     assert_eq!(release.object("PodDisruptionBudget", "risk-tollgate")["spec"]["maxUnavailable"], 1);
     let endpoint = &release.object("ServiceMonitor", "risk-tollgate")["spec"]["endpoints"][0];
@@ -320,12 +318,12 @@ fn its_options_render_and_a_mistyped_one_is_refused() {
     let board = &release.object("ConfigMap", "risk-tollgate-board")["data"]["tollgate.json"];
     assert_eq!(text(board), read(source("packaging/monitoring/board.json")));
 
-    let alone = Release::render(&["replicas=1,insecure=true"]).unwrap();
+    let alone = Release::render(&["replicas=1,insecure=true"]);
     let mut pod = Pod::new(&alone, 0, &[free_address()]);
     pod.exec(alone.founding_command());
     pod.start(&alone);
     pod.wait_until_ready(&alone);
 
-    let refusal = helm().unwrap().arg("--set=replica=5").output().unwrap();
+    let refusal = helm().arg("--set=replica=5").output().unwrap();
     assert!(!refusal.status.success() && String::from_utf8_lossy(&refusal.stderr).contains("'replica'"));
 }

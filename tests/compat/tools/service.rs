@@ -1,6 +1,5 @@
 //! Services that a node talks to, as the Python programs of `tests/services` play them.
 
-use super::programs;
 use std::{
     io::{BufRead, BufReader},
     net::{Ipv4Addr, SocketAddr},
@@ -17,14 +16,9 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// Starts a program and waits until it serves, or `None` after [`programs::skip`].
-    pub(crate) fn start(program: &str) -> Option<Service> {
-        let directory = programs::tools().join("services");
-        if !directory.join("installed").exists() {
-            programs::skip("moto and opentelemetry-proto are not installed");
-            return None;
-        }
-        let mut command = programs::python_of(&directory);
+    /// Starts a program and waits until it serves.
+    pub(crate) fn start(program: &str) -> Service {
+        let mut command = super::python_of(&super::installed("services"));
         command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/services").join(program));
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Python starts");
@@ -32,7 +26,7 @@ impl Service {
         BufReader::new(process.stdout.take().expect("it is piped")).read_line(&mut line).expect("a line");
         let mut words = line.split_whitespace().map(str::to_string);
         let port: u16 = words.next().and_then(|port| port.parse().ok()).expect("it prints its port");
-        Some(Service { address: (Ipv4Addr::LOCALHOST, port).into(), words: words.collect(), process })
+        Service { address: (Ipv4Addr::LOCALHOST, port).into(), words: words.collect(), process }
     }
 }
 

@@ -1,6 +1,7 @@
 //! VoltDB's own Python client, newest on PyPI and unmodified, as a user's programs use it: both of its
 //! modules. The programs are in tests/python; each checks its results itself.
 
+use crate::compat::tools;
 use crate::support::{Server, Settings, programs};
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -9,31 +10,31 @@ use std::{
 };
 
 /// Python with VoltDB's client and a program of tests/python.
-fn program(name: &str) -> Option<Command> {
+fn program(name: &str) -> Command {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python").join(name);
-    let mut command = programs::python()?;
+    let mut command = tools::python();
     // The client reads timestamps in the machine's time zone.
     command.arg(path).env("TZ", "UTC");
-    Some(command)
+    command
 }
 
 #[test]
 fn one_call_at_a_time() {
-    let Some(mut python) = program("one_call_at_a_time.py") else { return };
+    let mut python = program("one_call_at_a_time.py");
     let server = Server::start();
     programs::run(python.arg(server.volt.port().to_string()));
 }
 
 #[test]
 fn every_type() {
-    let Some(mut python) = program("every_type.py") else { return };
+    let mut python = program("every_type.py");
     let server = Server::with(&Settings::example("every_type"));
     programs::run(python.arg(server.volt.port().to_string()));
 }
 
 #[test]
 fn topology_aware() {
-    let Some(mut python) = program("topology_aware.py") else { return };
+    let mut python = program("topology_aware.py");
     let settings = Settings { partitions: 8, ..Settings::example("every_type") };
     let server = Server::with(&settings);
     programs::run(python.arg(server.volt.port().to_string()).arg(settings.partitions.to_string()));
@@ -41,7 +42,7 @@ fn topology_aware() {
 
 #[test]
 fn across_a_restart() {
-    let Some(mut python) = program("across_a_restart.py") else { return };
+    let mut python = program("across_a_restart.py");
     let mut server = Server::start();
     python.arg(server.volt.port().to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut python = python.spawn().expect("Python starts");

@@ -1,8 +1,12 @@
-//! `POST /api/v1/sql` in each of its formats and for dashboards, and `POST /mcp`.
+//! `POST /api/v1/sql` in JSON and CSV and for dashboards, and `POST /mcp`.
 
-use super::*;
-use crate::support::{Server, http, line};
-use serde_json::json;
+use crate::support::{
+    Server, Settings, http,
+    lake::{TWO_THINGS, settings, sql},
+    line,
+};
+use serde_json::{Value as Json, json};
+use tollgate_schema::value::Value;
 
 fn post(server: &Server, path: &str, accept: &str, body: &Json) -> http::Reply {
     let headers = format!("Content-Type: application/json\r\nAccept: {accept}");
@@ -20,7 +24,6 @@ fn sql_is_answered_over_http_and_to_assistants() {
     assert_eq!(changes["results"], json!([{ "changed_rows": 1 }, { "changed_rows": 1 }]));
     json_and_csv(&server);
     refusals(&server);
-    arrow_and_parquet(&server);
     mcp(&server);
     assert_eq!(sql(&mut server.connect(), "SELECT COUNT(*) FROM things"), [[Value::BigInt(2)]]);
 }
@@ -54,35 +57,6 @@ fn refusals(server: &Server) {
     assert_eq!(ask(server, &json!({ "sql": "INSERT INTO things (id) VALUES (1)" })).status, 409);
     let reply = ask(server, &json!({ "sql": "SELECT ?", "parameters": [{}] }));
     assert_eq!(reply.json()["error"]["parameter"], "parameters[0]");
-}
-
-fn arrow_and_parquet(server: &Server) {
-    let Some(pyarrow) = pyarrow() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let download = |name: &str, text: &str| {
-        let path = format!("/api/v1/sql?format={}", name.rsplit('.').next().unwrap());
-        let body = json!({ "sql": text }).to_string();
-        let (address, credentials) = (server.http.into(), &server.credentials);
-        let answer =
-            tollgate::tools::client::http::request(&address, credentials, "POST", &path, body.as_bytes());
-        let answer = answer.unwrap();
-        assert_eq!(answer.status, 200, "{}", String::from_utf8_lossy(&answer.body));
-        std::fs::write(folder.path().join(name), answer.body).unwrap();
-        folder.path().join(name).display().to_string()
-    };
-    let things = "SELECT *, id = 1 AS is_first, CAST(moment AS DATE) AS on_day FROM things";
-    let files = [
-        download("things.arrow", things),
-        download("things.parquet", things),
-        download("none.arrow", "SELECT id FROM things WHERE id = 9"),
-    ];
-    let [arrow, parquet, none] = read(pyarrow, files);
-    check_things(&arrow);
-    assert_eq!(arrow, parquet);
-    let [first, second] =
-        [0, 1].map(|row| json!([arrow["rows"][row]["is_first"], arrow["rows"][row]["on_day"]]));
-    assert_eq!([first, second], [json!([true, "1970-01-01"]), json!([false, null])]);
-    assert_eq!(none, json!({ "types": { "id": "int32" }, "rows": [] }));
 }
 
 fn mcp(server: &Server) {

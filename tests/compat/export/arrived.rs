@@ -1,6 +1,7 @@
 //! What a consumer finds in a topic, to its end.
 
-use crate::support::{KafkaBroker, wait};
+use crate::compat::tools::KafkaBroker;
+use crate::support::wait;
 use rdkafka::{
     Message as _, Offset, TopicPartitionList, consumer::Consumer as _, error::KafkaError,
     message::Headers as _,

@@ -2,11 +2,12 @@
 //! and its memory. There is a script for each group of pages; tests/console/support.js says more. Screenshots
 //! are in the target directory, under `tmp/console`.
 
+use crate::compat::tools;
 use crate::support::programs;
 use std::path::Path;
 
 fn browse(script: &str) {
-    let Some(mut browser) = programs::browser(script) else { return };
+    let mut browser = tools::browser(script);
     browser.arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join("console")).arg(env!("CARGO_BIN_EXE_tollgate"));
     let printed = programs::run(&mut browser);
     assert!(printed.ends_with("done\n"), "it came to its end: {printed}");

@@ -1,7 +1,8 @@
 //! Backups in an S3 server that checks signatures: by the command, and continuously by a node that is killed
 //! at each step, loses its store, and loses its leadership. Each is proven by restoring it.
 
-use crate::support::{Server, Settings, cluster::Cluster, http, line, programs, service::Service, wait};
+use crate::compat::tools::Service;
+use crate::support::{Server, Settings, cluster::Cluster, http, line, programs, wait};
 use serde_json::Value as Json;
 use std::{
     fs,
@@ -141,7 +142,7 @@ fn refusal(command: &mut Command) -> String {
 /// The server takes seconds to start, so all stories share one.
 #[test]
 fn backups_in_an_object_store_are_restored() {
-    let Some(service) = Service::start("object_store.py") else { return };
+    let service = Service::start("object_store.py");
     let store = Store { service, directory: tempfile::tempdir().unwrap() };
     store.write_credentials(&store.service.words[1]);
     the_command_is_killed_at_each_step(&store);

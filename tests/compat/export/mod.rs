@@ -5,8 +5,9 @@
 mod arrived;
 mod load;
 
+use crate::compat::tools::KafkaBroker;
 use crate::support::{
-    KafkaBroker, Server, Settings,
+    Server, Settings,
     cluster::{Cluster, failovers},
     http, line, stream, wait,
 };
@@ -80,8 +81,8 @@ fn wait_until_rows_leave(server: &Server) {
 }
 
 /// Kills one or the other under load, while rows leave, and waits until all is even.
-fn under_fire(mode: &str, rounds: u64) -> Option<(KafkaBroker, Server)> {
-    let mut broker = KafkaBroker::start()?;
+fn under_fire(mode: &str, rounds: u64) -> (KafkaBroker, Server) {
+    let mut broker = KafkaBroker::start();
     let mut server = start(&broker, mode);
     let mut random = SmallRng::seed_from_u64(rounds);
     for round in 0..rounds {
@@ -112,7 +113,7 @@ fn under_fire(mode: &str, rounds: u64) -> Option<(KafkaBroker, Server)> {
     let rows = stream::rows(&server, STREAM).len() as u64;
     assert!(rows > rounds * 20, "there was load: {rows} rows");
     wait_until_even(&server, rows);
-    Some((broker, server))
+    (broker, server)
 }
 
 fn check_committed(server: &Server, broker: &KafkaBroker) {
@@ -141,7 +142,7 @@ fn check(server: &Server, arrived: &[Arrived]) {
 
 #[test]
 fn exactly_once_is_once_whoever_is_killed() {
-    let Some((broker, mut server)) = under_fire("exactly_once", ROUNDS) else { return };
+    let (broker, mut server) = under_fire("exactly_once", ROUNDS);
     check_committed(&server, &broker);
     let progress = broker.consumer(&[]);
     let metadata = rdkafka::consumer::Consumer::fetch_metadata(
@@ -155,7 +156,7 @@ fn exactly_once_is_once_whoever_is_killed() {
 
 #[test]
 fn at_least_once_has_no_gap_whoever_is_killed() {
-    let Some((broker, mut server)) = under_fire("at_least_once", ROUNDS) else { return };
+    let (broker, mut server) = under_fire("at_least_once", ROUNDS);
     let arrived = arrived(&broker, TOPIC, "read_uncommitted");
     let mut next = vec![0; usize::from(PARTITIONS)];
     let all = arrived.len();
@@ -176,7 +177,7 @@ fn at_least_once_has_no_gap_whoever_is_killed() {
 
 #[test]
 fn a_target_that_forgot_is_refused_until_it_is_said_to_be_meant() {
-    let Some(broker) = KafkaBroker::start() else { return };
+    let broker = KafkaBroker::start();
     let mut server = start(&broker, "at_least_once");
     let load = Load::start(&server, CARDS);
     load.wait_for(50);
@@ -208,7 +209,7 @@ fn a_target_that_forgot_is_refused_until_it_is_said_to_be_meant() {
 
 /// Two of the rows are more than the topic takes, though not more than the library sends.
 fn what_is_refused(mode: &str) {
-    let Some(broker) = KafkaBroker::start() else { return };
+    let broker = KafkaBroker::start();
     broker.make_topic("fraud", i32::from(PARTITIONS), &[("max.message.bytes", "1500")]);
     let export = format!(
         "[[export]]\nname = \"test\"\nbrokers = \"{}\"\nstreams = [\"fraud\"]\nmode = \"{mode}\"\n\
@@ -256,7 +257,7 @@ fn rows_that_the_cluster_refuses_hold_no_transaction_up() {
 
 #[test]
 fn whoever_is_fenced_stops() {
-    let Some(broker) = KafkaBroker::start() else { return };
+    let broker = KafkaBroker::start();
     let server = start(&broker, "exactly_once");
     let mut connection = server.connect();
     let mut recharge = |card| {
@@ -282,7 +283,7 @@ fn whoever_is_fenced_stops() {
 
 #[test]
 fn exactly_once_is_once_whichever_node_leads() {
-    let Some(broker) = KafkaBroker::start() else { return };
+    let broker = KafkaBroker::start();
     let mut cluster = Cluster::start(&settings(&broker, "exactly_once"));
     load_cards(&cluster.nodes[0]);
     for round in 0..failovers() {

@@ -2,13 +2,8 @@
 //! every compression, a group whose members come and go, times and offsets, administration, logins over TLS,
 //! and the metro's own topics. The programs are in tests/kafka; each checks its results itself.
 
-use crate::support::{
-    Server, Settings,
-    certificates::Authority,
-    line,
-    programs::{self, java_sources},
-    programs_kafka,
-};
+use crate::compat::tools;
+use crate::support::{Server, Settings, certificates::Authority, line, programs};
 use std::process::Command;
 use tollgate::tools::client::Connection;
 use tollgate::tools::client::Credentials;
@@ -17,23 +12,23 @@ use tollgate_schema::value::Value;
 /// What a client that can everything is asked.
 const ALL: &str = "compressions,group,seek,admin,idempotent";
 
-/// Starts a client's program anew each time it is called; `None` where it is not installed.
-type Start<'a> = &'a dyn Fn() -> Option<Command>;
+/// Starts a client's program anew each time it is called.
+type Start<'a> = &'a dyn Fn() -> Command;
 
-fn python(client: &'static str) -> impl Fn() -> Option<Command> {
-    let program = programs_kafka::PYTHON_CLIENTS.iter().find(|(name, _)| *name == client);
+fn python(client: &'static str) -> impl Fn() -> Command {
+    let program = tools::kafka::PYTHON_CLIENTS.iter().find(|(name, _)| *name == client);
     let (_, program) = *program.expect("a client of the list");
-    move || programs_kafka::python(client, program)
+    move || tools::kafka::python(client, program)
 }
 
 /// kcat makes no topics: the one it names is made. Others could not delete theirs for good then, for they ask
 /// for them again.
 const MAKES_TOPICS: &str = "[kafka]\nauto_create_topics = true\n";
 
-fn run(start: Start<'_>, server: &Server, words: &[&str]) -> Option<String> {
-    let mut command = start()?;
+fn run(start: Start<'_>, server: &Server, words: &[&str]) -> String {
+    let mut command = start();
     command.arg(server.kafka.to_string()).args(words);
-    Some(programs::run(&mut command))
+    programs::run(&mut command)
 }
 
 /// One client on a server of its own: the scenarios, then the metro's topics, then logins.
@@ -42,7 +37,7 @@ fn check(start: Start<'_>, scenarios: &str, more: &[&str]) {
         more: if more.contains(&"--topic") { MAKES_TOPICS } else { "" },
         ..Settings::default()
     });
-    let Some(said) = run(start, &server, &[&[scenarios][..], more].concat()) else { return };
+    let said = run(start, &server, &[&[scenarios][..], more].concat());
     assert!(said.ends_with("done\n"), "it came to its end: {said}");
     metro(start, &server, more);
     logins(start, more);
@@ -57,11 +52,11 @@ fn metro(start: Start<'_>, server: &Server, more: &[&str]) {
     }
     let lines = ["1,500,3", "2,700,4", "1,20,5", "9,100,3", "3,1000,17", "2,5,1960-13-01 00:00:00"];
     let words = [&["recharge"][..], &lines, &["4,7,1,2018-05-14 10:11:12.123456"], more].concat();
-    run(start, server, &words).expect("it was there before");
+    run(start, server, &words);
     assert_eq!([1, 2, 3].map(|card| balance(&mut connection, card)), [520, 700, 1000]);
     assert_eq!(one(&mut connection, "SELECT COUNT(*) FROM train_events WHERE train_id = 4"), 1);
     let words = [&["read", "CARD_ALERT_EXPORT", "5", "metro"][..], more].concat();
-    let said = run(start, server, &words).expect("it was there before");
+    let said = run(start, server, &words);
     let alerts = said.lines().filter(|line| line.starts_with('{'));
     let mut cards: Vec<String> = alerts
         .map(|line| {
@@ -109,7 +104,7 @@ fn logins(start: Start<'_>, more: &[&str]) {
     let login = |scenario: &[&str], mechanism: &str, password: &str| {
         let of_login = ["--sasl", mechanism, "--user", "alice", "--password", password, "--ca", &authority];
         let words = [scenario, &of_login, more].concat();
-        run(start, &server, &words).expect("it was there before");
+        run(start, &server, &words);
     };
     for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
         login(&["recharge", "1,500,3"], mechanism, "alice-secret");
@@ -120,7 +115,7 @@ fn logins(start: Start<'_>, more: &[&str]) {
 
 #[test]
 fn kcat() {
-    check(&programs_kafka::kcat, ALL, &["--topic", "kcat"]);
+    check(&tools::kafka::kcat, ALL, &["--topic", "kcat"]);
 }
 
 #[test]
@@ -156,40 +151,40 @@ fn faust_streaming() {
 
 #[test]
 fn kafkajs() {
-    check(&programs_kafka::javascript, ALL, &[]);
+    check(&tools::kafka::javascript, ALL, &[]);
 }
 
 fn java(version: &str) {
-    let Some(java) = programs_kafka::java(version, &java_sources("tests/kafka/java/src")) else { return };
-    check(&|| Some(java.start("KafkaCaller")), ALL, &[]);
+    let java = tools::kafka::java(version, &tools::java_sources("tests/kafka/java/src"));
+    check(&|| java.start("KafkaCaller"), ALL, &[]);
 }
 
 #[test]
 fn java_2_3() {
-    java(programs_kafka::JAVA_VERSIONS[0]);
+    java(tools::kafka::JAVA_VERSIONS[0]);
 }
 
 #[test]
 fn java_3_9() {
-    java(programs_kafka::JAVA_VERSIONS[1]);
+    java(tools::kafka::JAVA_VERSIONS[1]);
 }
 
 #[test]
 fn java_4() {
-    java(programs_kafka::JAVA_VERSIONS[2]);
+    java(tools::kafka::JAVA_VERSIONS[2]);
 }
 
 #[test]
 fn franz_go() {
-    check(&|| programs_kafka::go("franz"), ALL, &[]);
+    check(&|| tools::kafka::go("franz"), ALL, &[]);
 }
 
 #[test]
 fn sarama() {
-    check(&|| programs_kafka::go("sarama"), ALL, &[]);
+    check(&|| tools::kafka::go("sarama"), ALL, &[]);
 }
 
 #[test]
 fn sarama_with_the_newest_versions() {
-    check(&|| programs_kafka::go("sarama"), ALL, &["--newest"]);
+    check(&|| tools::kafka::go("sarama"), ALL, &["--newest"]);
 }

@@ -1,0 +1,27 @@
+//! Compatibility tests: third-party clients and services, the browser, and packaging.
+//! `cargo xtask compat [FILTER]` installs what they require and runs them with `--features full`.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+#[allow(dead_code, reason = "the target `all` uses the remaining fixtures")]
+mod support;
+
+mod compat {
+    mod avro;
+    mod backup_to_s3;
+    mod console;
+    mod demo;
+    mod examples;
+    mod export;
+    mod java_client;
+    mod kafka_clients;
+    mod lake;
+    mod oidc;
+    mod packages;
+    mod postgres;
+    mod python_client;
+    mod shell;
+    mod tls;
+    mod tools;
+    mod traces;
+}

@@ -1,0 +1,37 @@
+//! SQL results over HTTP in the Arrow and Parquet formats.
+
+use super::*;
+use crate::support::Server;
+use serde_json::json;
+
+#[test]
+fn pyarrow_reads_query_results() {
+    let server = Server::with(&settings(String::new()));
+    sql(&mut server.connect(), TWO_THINGS);
+    let pyarrow = pyarrow();
+    let folder = tempfile::tempdir().unwrap();
+    let download = |name: &str, text: &str| {
+        let path = format!("/api/v1/sql?format={}", name.rsplit('.').next().unwrap());
+        let body = json!({ "sql": text }).to_string();
+        let (address, credentials) = (server.http.into(), &server.credentials);
+        let answer =
+            tollgate::tools::client::http::request(&address, credentials, "POST", &path, body.as_bytes());
+        let answer = answer.unwrap();
+        assert_eq!(answer.status, 200, "{}", String::from_utf8_lossy(&answer.body));
+        std::fs::write(folder.path().join(name), answer.body).unwrap();
+        folder.path().join(name).display().to_string()
+    };
+    let things = "SELECT *, id = 1 AS is_first, CAST(moment AS DATE) AS on_day FROM things";
+    let files = [
+        download("things.arrow", things),
+        download("things.parquet", things),
+        download("none.arrow", "SELECT id FROM things WHERE id = 9"),
+    ];
+    let [arrow, parquet, none] = read(pyarrow, files);
+    check_things(&arrow);
+    assert_eq!(arrow, parquet);
+    let [first, second] =
+        [0, 1].map(|row| json!([arrow["rows"][row]["is_first"], arrow["rows"][row]["on_day"]]));
+    assert_eq!([first, second], [json!([true, "1970-01-01"]), json!([false, null])]);
+    assert_eq!(none, json!({ "types": { "id": "int32" }, "rows": [] }));
+}

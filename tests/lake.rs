@@ -1,0 +1,48 @@
+//! Failure handling in exports to a data lake. `compat/lake` verifies the file contents with pyarrow.
+
+use crate::support::{Server, Settings, http, lake::*, wait};
+use std::fs;
+
+#[test]
+fn an_export_stops_at_files_of_another_history_and_counts_what_it_loses() {
+    let lake = tempfile::tempdir().unwrap();
+    let made = export("first", lake.path().to_str().unwrap(), "");
+    let mut server = Server::with(&Settings { partitions: 1, ..settings(made) });
+    for count in [5, 10] {
+        add_events(&server, count - 5..count);
+        wait_for_events(&server, "first", count as u64);
+    }
+    let files = files_in(lake.path()).len();
+    let metrics = http::get(server.http, "/metrics").unwrap().body;
+    let line =
+        format!("tollgate_export_files_total{{export=\"first\",stream=\"EVENTS\",partition=\"0\"}} {files}");
+    assert!(metrics.contains(&line), "{metrics}");
+
+    server.kill();
+    server.change_config("\"first\"", "\"second\"");
+    server.restart();
+    let line =
+        wait_for(&server, "second", "EVENTS", |lines| lines.iter().any(|line| line["state"] == "stopped"));
+    assert!(line["last_error"].to_string().contains("reset = true"), "{line}");
+    assert_eq!(files_in(lake.path()).len(), files);
+
+    // No directory can be made below a file, so rows wait until they are too many.
+    server.kill();
+    let blocked = lake.path().join("blocked");
+    fs::write(&blocked, "").unwrap();
+    server.change_config(
+        &format!("to = {:?}", lake.path()),
+        &format!("to = {blocked:?}\nbacklog_rows_max = 4"),
+    );
+    server.change_config("[[export]]", "[limits]\nstream_rows = 1\n[[export]]");
+    server.restart();
+    add_events(&server, 10..30);
+    let first = || {
+        http::get(server.http, "/api/v1/streams/EVENTS?partition=0").unwrap().json()["first_offset"].as_u64()
+    };
+    wait::until(|| (first() == Some(26)).then_some(())).expect("rows are trimmed");
+    fs::remove_file(&blocked).unwrap();
+    wait_for_events(&server, "second", 30);
+    let line = wait_for(&server, "second", "EVENTS", |_| true);
+    assert_eq!((&line["lost_rows"], &line["rows"]), (&26.into(), &4.into()), "{line}");
+}
