@@ -45,8 +45,8 @@ pub mod traces;
 pub mod wire;
 
 use std::process::ExitCode;
+use tollgate_procedures::Registry;
 pub use tollgate_procedures::{self as procedures, results, schema, testing};
-use tollgate_procedures::{Registry, transit};
 
 /// What a crate with procedures of its own needs, its `main` too: `use tollgate::prelude::*;`.
 pub mod prelude {
@@ -61,17 +61,18 @@ compile_error!(
 
 /// Runs the command line with these schemas and procedures: what a crate with its own calls from its `main`.
 pub fn main(registry: Registry) -> ExitCode {
-    cli::main(registry)
+    cli::main(cli::Program::Custom(Box::new(registry)))
 }
 
-/// What the shipped binary serves: the metro.
-///
-/// # Panics
-/// If a schema of the product is wrong; a test builds them all.
+/// Returns the schemas compiled into the `tollgate` binary: the metro example, with the `demo` feature.
 pub fn product_registry() -> Registry {
-    transit::registry()
+    #[cfg(feature = "demo")]
+    return tollgate_procedures::transit::registry();
+    #[cfg(not(feature = "demo"))]
+    Registry::new()
 }
 
+#[cfg(feature = "demo")]
 #[cfg(test)]
 mod tests {
     #[test]

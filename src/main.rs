@@ -8,5 +8,5 @@ use tollgate::prelude::Allocator;
 static ALLOCATOR: Allocator = Allocator::new();
 
 fn main() -> ExitCode {
-    tollgate::main(tollgate::product_registry())
+    tollgate::cli::main(tollgate::cli::Program::Standard)
 }

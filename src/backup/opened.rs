@@ -8,6 +8,7 @@ use crate::node::{
 use anyhow::Result;
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 use tollgate_cluster::{DatabaseId, disk::RealDisk, log::LogConfig};
+use tollgate_procedures::schema_change::SchemaChange;
 use tollgate_schema::{catalog::TableId, fingerprint::LegacyCatalogs};
 
 /// What a directory has.
@@ -20,6 +21,7 @@ pub struct Contents {
 }
 
 /// Recovers the directory of a node alone, all of whose log is committed. One of layout 1 is upgraded.
+/// Also rebuilds the marker for `compiled_schemas = "auto"`, which backups do not contain.
 pub fn look(data_dir: &Path, partitions: u16) -> Result<Contents> {
     let legacy = Arc::new(LegacyCatalogs::new(directory::legacy_schema(data_dir)));
     let snapshots = SnapshotDirectory {
@@ -34,6 +36,12 @@ pub fn look(data_dir: &Path, partitions: u16) -> Result<Contents> {
     let (_, log) = upgrade::open_log(&data_dir.join("log"), &config, &recovery)?;
     let mut rows: BTreeMap<TableId, u64> = BTreeMap::new();
     for partition in recovery.run(&log, log.last_index())?.partitions {
+        if partition.id == 0 {
+            directory::record_compiled_schemas(
+                data_dir,
+                SchemaChange::used_compiled_schemas(partition.store()),
+            )?;
+        }
         for memory in partition.store().memory() {
             let def = partition.store().catalog().table(memory.table);
             let is_counted = def.partition_column.is_some() || def.is_stream() || partition.id == 0;

@@ -10,7 +10,7 @@ use super::{
     target::{ROOT_ENTRY, ensure_apart, make_directory},
     timeline::{Plan, Refusal, Timeline},
 };
-use crate::node::directory::RESTORED;
+use crate::node::directory::{NO_COMPILED_SCHEMAS, RESTORED};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     fs::{self, File, OpenOptions, Permissions},
@@ -75,6 +75,7 @@ impl<'a> Restorable<'a> {
             let _ = fs::remove_file(data_dir.join("schema.sql"));
             let _ = fs::remove_file(data_dir.join("identity.toml"));
             let _ = fs::remove_file(data_dir.join(RESTORED));
+            let _ = fs::remove_file(data_dir.join(NO_COMPILED_SCHEMAS));
             if is_new {
                 let _ = fs::remove_dir(data_dir);
             }

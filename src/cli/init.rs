@@ -3,6 +3,7 @@
 use super::{
     options,
     output::{print_line, program},
+    program::{Example, Program},
 };
 use crate::{
     config::{Config, SAMPLE},
@@ -27,15 +28,19 @@ pub(super) struct Init {
     /// Write no configuration, make the data directory that this one names
     #[arg(long, short, value_name = "FILE", value_parser = options::path())]
     config: Option<PathBuf>,
+    /// Enable the tables, procedures and rules of an example application
+    #[arg(long, value_name = "NAME", conflicts_with = "config")]
+    example: Option<Example>,
 }
 
 impl Init {
-    pub(super) fn run(self) -> Result<ExitCode> {
+    pub(super) fn run(self, binary: &Program) -> Result<ExitCode> {
         let (path, data_dir) = match &self.config {
             Some(path) => (path.clone(), Config::read(path)?.data_dir),
             None => {
                 let path = self.dir.join("tollgate.toml");
-                let data_dir = write_sample(&self.dir, &path)?;
+                let data_dir =
+                    write_sample(&self.dir, &path, binary.enables_compiled_schemas(self.example)?)?;
                 print_line(&format!("{} written", path.display()))?;
                 (path, data_dir)
             }
@@ -51,10 +56,12 @@ impl Init {
     }
 }
 
-/// For its owner only: it may get passwords. Answers the data directory that it names.
-fn write_sample(directory: &Path, path: &Path) -> Result<PathBuf> {
+/// Writes the configuration and returns its data directory. The file is private: it may contain passwords.
+fn write_sample(directory: &Path, path: &Path, compiled_schemas: bool) -> Result<PathBuf> {
     fs::create_dir_all(directory).with_context(|| format!("{} could not be made", directory.display()))?;
     let (sample, data_dir) = sample_for(directory)?;
+    let sample =
+        sample.replacen("compiled_schemas = false", &format!("compiled_schemas = {compiled_schemas}"), 1);
     let shown = path.display();
     let mut file = match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
         Ok(file) => file,
@@ -87,17 +94,33 @@ fn sample_for(directory: &Path) -> Result<(String, PathBuf)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::CompiledSchemas::{Disabled, Enabled};
+    use tollgate_procedures::Registry;
+
+    #[test]
+    fn the_example_is_opt_in_and_custom_schemas_are_enabled() {
+        let setting = |program: &Program, example| {
+            let temporary = tempfile::tempdir().unwrap();
+            Init { dir: temporary.path().into(), config: None, example }.run(program).ok()?;
+            Some(Config::read(&temporary.path().join("tollgate.toml")).unwrap().compiled_schemas)
+        };
+        let (custom, metro) = (Program::Custom(Box::new(Registry::new())), Some(Example::Metro));
+        assert_eq!(setting(&Program::Standard, None), Some(Disabled));
+        assert_eq!(setting(&Program::Standard, metro), cfg!(feature = "demo").then_some(Enabled));
+        assert_eq!(setting(&custom, None), Some(Enabled));
+        assert_eq!(setting(&custom, metro), None);
+    }
 
     #[test]
     fn a_sample_is_written_once() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path().join("new");
         let path = dir.join("tollgate.toml");
-        let data_dir = write_sample(&dir, &path).unwrap();
+        let data_dir = write_sample(&dir, &path, false).unwrap();
         assert_eq!(data_dir, dir.canonicalize().unwrap().join("tollgate-data"));
         assert_eq!(Config::read(&path).unwrap().data_dir, data_dir, "wherever a server is started");
         fs::write(&path, "mine").unwrap();
-        let error = write_sample(&dir, &path).unwrap_err();
+        let error = write_sample(&dir, &path, false).unwrap_err();
         assert!(error.to_string().contains("left as it is"), "{error}");
         assert_eq!(fs::read_to_string(&path).unwrap(), "mine");
     }
@@ -112,7 +135,8 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let (path, data) = (temporary.path().join("some.toml"), temporary.path().join("disk/data"));
         fs::write(&path, format!("data_dir = {data:?}")).unwrap();
-        let init = || Init { dir: ".".into(), config: Some(path.clone()) }.run();
+        let init =
+            || Init { dir: ".".into(), config: Some(path.clone()), example: None }.run(&Program::Standard);
         init().unwrap();
         init().unwrap();
         fs::rename(data.join("new"), data.join("something")).unwrap();

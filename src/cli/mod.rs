@@ -7,6 +7,7 @@ mod audit;
 mod backup;
 mod call;
 mod cluster;
+#[cfg(feature = "demo")]
 mod demo;
 mod explain;
 mod export;
@@ -17,29 +18,27 @@ mod moment;
 mod new;
 mod options;
 mod output;
-mod replay;
-mod report;
+mod program;
 mod restore;
 mod rules;
 mod schema;
 mod serve;
-mod simulate;
 mod source;
 mod sql;
 mod status;
 mod stream;
-mod terminal;
 
 #[doc(hidden)]
 pub use load::rows_of_csv;
 
+pub use program::Program;
+
 use anyhow::Result;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
-use std::{ffi::OsString, io, process::ExitCode};
-use tollgate_procedures::Registry;
+use clap::{Parser, Subcommand};
+use std::{io, process::ExitCode};
 
 #[derive(Parser)]
-#[command(name = "tollgate", version, about = ABOUT, after_help = EXAMPLES, max_term_width = 110)]
+#[command(name = "tollgate", version, about = ABOUT, after_help = examples(), max_term_width = 110)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -47,23 +46,29 @@ struct Cli {
 
 const ABOUT: &str = "An in-memory, transactional risk store: procedures next to the data they judge.";
 
-const EXAMPLES: &str = "\
-Examples:
-  tollgate demo                                 a whole metro in one process
-  tollgate demo payments                        payments, by rules that you change meanwhile
-  tollgate demo --nodes 3                       a cluster, whose nodes you kill meanwhile
+fn examples() -> String {
+    format!("Examples:{}{EXAMPLES}", if cfg!(feature = "demo") { DEMO_EXAMPLES } else { "" })
+}
+
+const DEMO_EXAMPLES: &str = "
+  tollgate demo                                 run the metro example in one process
+  tollgate demo payments                        evaluate payments while you edit the rules
+  tollgate demo --nodes 3                       run a cluster and inject failures
+  tollgate init --example metro                 configure a server with the metro example
+  tollgate simulate riders --rate 5000          send that server 5,000 taps per second";
+
+const EXAMPLES: &str = "
   tollgate init                                 write a commented tollgate.toml
   tollgate serve --config tollgate.toml         start a server
-  tollgate new my-store                         a project with procedures of your own
-  tollgate load STATIONS stations.csv           fill a table
-  tollgate call ValidateEntry 1 1700000000000 5 1 0
-  tollgate sql \"SELECT COUNT(*) FROM cards\"     SQL, DDL too
+  tollgate new my-store                         create a project for your own stored procedures
+  tollgate load ORDERS orders.csv               load a file into a table
+  tollgate call ORDERS.select 42                call a stored procedure
+  tollgate sql \"SELECT COUNT(*) FROM orders\"    run SQL, including DDL
   tollgate rules check packs/payments           what is wrong with rules of your own
   tollgate explain tx1001                       why a payment was refused
   tollgate status                               how the server is
   tollgate cluster status                       who leads, and who keeps up
   tollgate user add ann --roles admin           the first user: every port asks for a login
-  tollgate simulate riders --rate 5000          taps, five thousand a second
   tollgate backup /backups/gate                 copy the state of a running node
 
 Where a node asks for a login, set TOLLGATE_USER and TOLLGATE_PASSWORD (or TOLLGATE_PASSWORD_FILE); where it
@@ -71,7 +76,9 @@ speaks TLS, TOLLGATE_CA_FILE. `tollgate COMMAND --help` has more of each.";
 
 #[derive(Subcommand)]
 enum Command {
-    Demo(demo::Demo),
+    #[cfg(feature = "demo")]
+    #[command(flatten)]
+    Demo(demo::DemoCommand),
     Init(init::Init),
     New(new::New),
     Serve(serve::Serve),
@@ -88,51 +95,14 @@ enum Command {
     Audit(audit::Audit),
     Stream(stream::Stream),
     Export(export::Export),
-    Simulate(simulate::Simulate),
-    Replay(replay::Replay),
     Log(log::Log),
     Backup(backup::Backup),
     Restore(restore::Restore),
 }
 
-/// Commands that drive the metro's procedures.
-const OF_THE_METRO: [&str; 3] = ["demo", "simulate", "replay"];
-
-fn has_the_metro(registry: &Registry) -> bool {
-    ["ValidateEntry", "ProcessExit", "RechargeCard"].iter().all(|name| registry.find(name).is_some())
-}
-
-/// The command line of a program with these procedures: the metro's commands are offered only with the
-/// metro's.
-fn command_line(registry: &Registry) -> clap::Command {
-    if has_the_metro(registry) {
-        return Cli::command();
-    }
-    let is_of_the_metro = |line: &&str| {
-        let names = OF_THE_METRO.into_iter().chain(["ValidateEntry", "STATIONS"]);
-        names.into_iter().any(|name| line.split(' ').any(|word| word == name))
-    };
-    let examples: Vec<&str> = EXAMPLES.lines().filter(|line| !is_of_the_metro(line)).collect();
-    let hide = |command: clap::Command, name| command.mut_subcommand(name, |metro| metro.hide(true));
-    OF_THE_METRO.into_iter().fold(Cli::command(), hide).after_help(examples.join("\n"))
-}
-
-/// What was asked for, if this program has it.
-fn parse(registry: &Registry, words: impl Iterator<Item = OsString>) -> Result<Cli, clap::Error> {
-    let mut command_line = command_line(registry);
-    let matches = command_line.try_get_matches_from_mut(words)?;
-    let name = matches.subcommand_name().filter(|name| OF_THE_METRO.contains(name));
-    if let Some(name) = name.filter(|_| !has_the_metro(registry)) {
-        let reason =
-            format!("`{name}` is for the metro, whose schema and procedures this program does not have");
-        return Err(command_line.error(ErrorKind::InvalidSubcommand, reason));
-    }
-    Cli::from_arg_matches(&matches)
-}
-
-/// Runs the command line of this process with these schemas and procedures.
-pub fn main(registry: Registry) -> ExitCode {
-    let cli = match parse(&registry, std::env::args_os()) {
+/// Runs the command given in the process arguments.
+pub fn main(program: Program) -> ExitCode {
+    let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are such errors too, to stdout and with code 0.
@@ -142,7 +112,7 @@ pub fn main(registry: Registry) -> ExitCode {
         }
     };
     let _flush = crate::os::logging::FlushOnDrop;
-    match run(cli.command, registry) {
+    match run(cli.command, program) {
         Ok(code) => code,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
@@ -152,17 +122,18 @@ pub fn main(registry: Registry) -> ExitCode {
     }
 }
 
-fn run(command: Command, registry: Registry) -> Result<ExitCode> {
+fn run(command: Command, program: Program) -> Result<ExitCode> {
     match command {
-        Command::Demo(demo) => demo.run(registry),
-        Command::Init(init) => init.run(),
+        #[cfg(feature = "demo")]
+        Command::Demo(demo) => demo.run(),
+        Command::Init(init) => init.run(&program),
         Command::New(new) => new.run(),
-        Command::Serve(serve) => serve.run(registry),
+        Command::Serve(serve) => serve.run(program),
         Command::Load(load) => load.run(),
         Command::Call(call) => call.run(),
         Command::Sql(sql) => sql.run(),
         Command::Schema(schema) => schema.run(),
-        Command::Rules(rules) => rules.run(&registry),
+        Command::Rules(rules) => rules.run(program),
         Command::Explain(explain) => explain.run(),
         Command::Status(status) => status.run(),
         Command::Cluster(cluster) => cluster.run(),
@@ -171,8 +142,6 @@ fn run(command: Command, registry: Registry) -> Result<ExitCode> {
         Command::Audit(audit) => audit.run(),
         Command::Stream(stream) => stream.run(),
         Command::Export(export) => export.run(),
-        Command::Simulate(simulate) => simulate.run(),
-        Command::Replay(replay) => replay.run(),
         Command::Log(log) => log.run(),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
@@ -189,6 +158,7 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_is_sound() {
@@ -206,20 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn the_metro_s_commands_are_offered_only_with_the_metro_s_procedures() {
-        let (metro, own) = (crate::product_registry(), Registry::new());
-        let help = |registry| command_line(registry).render_help().to_string();
-        for name in OF_THE_METRO {
-            assert!(help(&metro).contains(&format!("\n  {name}")), "{name}");
-            assert!(!help(&own).contains(name), "{}", help(&own));
+    fn demo_commands_require_the_demo_feature() {
+        let help = Cli::command().render_help().to_string();
+        for name in ["demo", "simulate", "replay"] {
+            assert_eq!(help.contains(&format!("\n  {name}")), cfg!(feature = "demo"), "{help}");
+            assert_eq!(help.contains(name), cfg!(feature = "demo"), "{help}");
         }
-        let simulate = |registry| {
-            let words = ["tollgate", "simulate", "riders"].map(OsString::from);
-            parse(registry, words.into_iter()).map(|_| ()).map_err(|error| error.to_string())
-        };
-        assert_eq!(simulate(&metro), Ok(()));
-        assert!(simulate(&own).unwrap_err().contains("`simulate` is for the metro"));
-        assert!(help(&own).contains("tollgate serve --config"), "the other examples stay");
+        assert_eq!(Cli::try_parse_from(["tollgate", "simulate", "riders"]).is_ok(), cfg!(feature = "demo"));
+        assert!(help.contains("tollgate serve --config"), "{help}");
     }
 
     #[test]

@@ -1,18 +1,11 @@
 //! Options that several commands take.
 
-use crate::{
-    config::units,
-    os::clock,
-    tools::{client::ServerAddress, simulate::drive::Rate},
-};
+use crate::{config::units, tools::client::ServerAddress};
 use clap::{
     Args,
     builder::{PathBufValueParser, TypedValueParser},
 };
-use std::{
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::path::PathBuf;
 
 /// Where the server is, over the Volt port.
 #[derive(Args, Clone)]
@@ -28,21 +21,6 @@ pub(super) struct Http {
     /// The server's HTTP port, as host or host:port
     #[arg(long, value_name = "HOST[:PORT]", default_value = "127.0.0.1:8080")]
     pub(super) http: ServerAddress,
-}
-
-/// How long to go on.
-#[derive(Args, Clone, Copy)]
-pub(super) struct Seconds {
-    /// End after this many seconds, or a time such as 5m; without it, go on until Ctrl-C
-    #[arg(long, value_name = "N", value_parser = seconds)]
-    pub(super) seconds: Option<f64>,
-}
-
-impl Seconds {
-    /// When to end, if begun now.
-    pub(super) fn end(self) -> Option<Instant> {
-        self.seconds.map(|seconds| clock::now() + Duration::from_secs_f64(seconds))
-    }
 }
 
 /// Most that a number on the command line may say: beyond it, moments would overflow.
@@ -70,20 +48,12 @@ pub(super) fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(units::at_home)
 }
 
-/// A number a second, or `max`.
-pub(super) fn rate(text: &str) -> Result<Rate, String> {
-    if text.eq_ignore_ascii_case("max") {
-        return Ok(Rate::Max);
-    }
-    positive(text).map(Rate::PerSecond).map_err(|reason| format!("{reason}, nor `max`"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_rates() {
+    fn numbers_and_durations() {
         assert_eq!(positive("0.5"), Ok(0.5));
         for wrong in ["0", "-1", "nan", "inf", "1e10", "x", ""] {
             assert!(positive(wrong).is_err(), "{wrong}");
@@ -92,8 +62,5 @@ mod tests {
         for wrong in ["0s", "-1", "soon", "", "1e10", "99999d"] {
             assert!(seconds(wrong).is_err(), "{wrong}");
         }
-        assert_eq!(rate("MAX"), Ok(Rate::Max));
-        assert_eq!(rate("5000"), Ok(Rate::PerSecond(5_000.0)));
-        assert!(rate("fast").unwrap_err().contains("max"));
     }
 }

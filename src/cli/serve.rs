@@ -1,8 +1,9 @@
 //! `tollgate serve`: a server until SIGINT or SIGTERM.
 
-use super::{options, output::log_fields};
+use super::{options, output::log_fields, program::Program};
 use crate::{
-    config::Config,
+    config::{CompiledSchemas, Config},
+    node::directory,
     os::{logging, stop::Stop},
     packs,
     peers::joining,
@@ -56,16 +57,15 @@ pub(super) struct Serve {
 const CONFIG_HERE: &str = "tollgate.toml";
 
 impl Serve {
-    pub(super) fn run(self, registry: Registry) -> Result<ExitCode> {
+    pub(super) fn run(self, program: Program) -> Result<ExitCode> {
         start_logging("info")?;
         let config = self.config()?;
         let stop = Stop::on_signals()?;
-        let registry = if config.compiled_schemas { registry } else { Registry::without_compiled_schemas() };
-        let registry = with_packs(with_schemas(registry, &config.schema)?, &config.packs)?;
-        if !joining::wait_for_cluster(&config, &registry, &stop)? {
+        let mut candidates = candidate_registries(program, &config)?;
+        let Some(index) = joining::wait_for_cluster(&config, &candidates, &stop)? else {
             return Ok(ExitCode::SUCCESS);
-        }
-        let node = Node::start(config, Arc::new(registry))?;
+        };
+        let node = Node::start(config, Arc::new(candidates.swap_remove(index)))?;
         stop.wait();
         tracing::info!("stopping; a second signal ends the process at once");
         node.stop();
@@ -75,7 +75,10 @@ impl Serve {
     pub(super) fn config(&self) -> Result<Config> {
         let here = PathBuf::from(CONFIG_HERE);
         let file = self.config.as_ref().or_else(|| here.exists().then_some(&here));
-        let mut config = file.map_or_else(|| Ok(Config::default()), |path| Config::read(path))?;
+        let mut config = match file {
+            Some(path) => Config::read(path)?,
+            None => Config { compiled_schemas: CompiledSchemas::Auto, ..Config::default() },
+        };
         if let Some(data_dir) = &self.data_dir {
             config.data_dir.clone_from(data_dir);
         }
@@ -97,6 +100,29 @@ impl Serve {
         config.cluster.host = self.host.clone().unwrap_or(config.cluster.host);
         Ok(config)
     }
+}
+
+/// Returns the registries that the node can serve, preferred one first. There are two only for a new cluster
+/// node with `compiled_schemas = "auto"`, because the cluster that it joins may have the metro example.
+fn candidate_registries(program: Program, config: &Config) -> Result<Vec<Registry>> {
+    let load = |compiled| with_packs(with_schemas(compiled, &config.schema)?, &config.packs);
+    let setting = match config.compiled_schemas {
+        CompiledSchemas::Enabled => Some(true),
+        CompiledSchemas::Disabled => Some(false),
+        CompiledSchemas::Auto => directory::uses_compiled_schemas(&config.data_dir)?,
+    };
+    if setting.unwrap_or(program.enables_compiled_schemas(None)?) {
+        return Ok(vec![load(program.into_registry())?]);
+    }
+    let without_example = load(Registry::without_compiled_schemas());
+    if setting.is_none()
+        && config.cluster.is_on()
+        && let Ok(with_example) = load(program.into_registry())
+    {
+        // The configured files may depend on the example, and then load only with it.
+        return Ok(without_example.into_iter().chain([with_example]).collect());
+    }
+    Ok(vec![without_example?])
 }
 
 /// Adds the schemas of the configuration behind those that are compiled in.

@@ -44,6 +44,30 @@ pub enum Durability {
     Async,
 }
 
+/// Whether a node serves the schemas, procedures and packs that are compiled into its binary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "toml::Value")]
+pub enum CompiledSchemas {
+    /// Also the value for a file without the key, because older configurations rely on it.
+    Enabled,
+    Disabled,
+    /// An existing database or cluster keeps its setting. A new one does not get the metro example.
+    Auto,
+}
+
+impl TryFrom<toml::Value> for CompiledSchemas {
+    type Error = String;
+
+    fn try_from(value: toml::Value) -> Result<CompiledSchemas, String> {
+        match value {
+            toml::Value::Boolean(true) => Ok(CompiledSchemas::Enabled),
+            toml::Value::Boolean(false) => Ok(CompiledSchemas::Disabled),
+            toml::Value::String(text) if text == "auto" => Ok(CompiledSchemas::Auto),
+            other => Err(format!("expected true, false or \"auto\", found {other}")),
+        }
+    }
+}
+
 /// Everything that can be set.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -54,8 +78,7 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Makes the directory if there is none, or an empty one.
     pub create_data_dir: bool,
-    /// Whether the node has the schemas, procedures and packs that are compiled in.
-    pub compiled_schemas: bool,
+    pub compiled_schemas: CompiledSchemas,
     /// Files of DDL with tables of the node's own, behind those that are compiled in.
     #[serde(deserialize_with = "units::paths")]
     pub schema: Vec<PathBuf>,
@@ -219,7 +242,7 @@ impl Default for Config {
             insecure: false,
             data_dir: PathBuf::from("tollgate-data"),
             create_data_dir: false,
-            compiled_schemas: true,
+            compiled_schemas: CompiledSchemas::Enabled,
             schema: Vec::new(),
             packs: Vec::new(),
             four_eyes: false,
@@ -398,7 +421,8 @@ mod tests {
     #[test]
     fn the_sample_is_the_default() {
         let sample: Config = toml::from_str(SAMPLE).expect("the sample parses");
-        assert_eq!(format!("{sample:?}"), format!("{:?}", Config::default()));
+        let expected = Config { compiled_schemas: CompiledSchemas::Disabled, ..Config::default() };
+        assert_eq!(format!("{sample:?}"), format!("{expected:?}"));
     }
 
     #[test]

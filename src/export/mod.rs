@@ -54,6 +54,8 @@ use tollgate_engine::high_watermarks::HighWatermarks;
 use tollgate_procedures::Registry;
 use tollgate_schema::catalog::{Catalog, TableDef, TableKind};
 
+pub(crate) use target::check_features;
+
 /// Checks the exports against the schema and the library; the error names the key.
 pub(crate) fn check(exports: &[ExportConfig], catalog: &Catalog) -> Result<()> {
     for export in exports {

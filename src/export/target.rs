@@ -110,8 +110,35 @@ pub(super) fn transactional_config(export: &ExportConfig, rows: usize, id: &str)
     config
 }
 
+/// Returns whether librdkafka was built with OpenSSL, which it needs for TLS, SCRAM and OAUTHBEARER.
+fn has_openssl() -> bool {
+    let features =
+        ClientConfig::new().create_native_config().and_then(|config| config.get("builtin.features"));
+    features.is_ok_and(|features| features.split(',').any(|feature| feature == "ssl"))
+}
+
+/// Rejects properties that require a Cargo feature that this build lacks.
+pub(crate) fn check_features(export: &ExportConfig) -> anyhow::Result<()> {
+    for (property, value) in &export.properties {
+        let value = value.to_ascii_uppercase();
+        let needs_openssl = match property.as_str() {
+            "security.protocol" => value.ends_with("SSL"),
+            "sasl.mechanism" | "sasl.mechanisms" => value.starts_with("SCRAM") || value == "OAUTHBEARER",
+            other => other.split('.').any(|part| part == "ssl" || part == "oauthbearer"),
+        };
+        anyhow::ensure!(
+            !needs_openssl || has_openssl(),
+            "export {}: properties: {property}: the Kafka client in this build does not support TLS, SCRAM or \
+             OAUTHBEARER; rebuild with `--features kafka-tls` or install a release package",
+            export.name
+        );
+    }
+    Ok(())
+}
+
 /// Looks at the properties as the library does; the error names the property.
 pub(super) fn check(export: &ExportConfig) -> anyhow::Result<()> {
+    check_features(export)?;
     producer_config(export, 1).create_native_config().map(drop).map_err(|error| match error {
         KafkaError::ClientConfig(_, reason, property, _) => {
             anyhow::anyhow!("export {}: properties: {property}: {reason}", export.name)
@@ -195,7 +222,17 @@ mod tests {
         };
         assert_eq!(check_one("\"linger.ms\" = \"50\""), Ok(()));
         assert_eq!(check_one("\"compression.type\" = \"zstd\""), Ok(()));
-        assert_eq!(check_one("\"security.protocol\" = \"sasl_ssl\""), Ok(()));
+        assert_eq!(check_one("'security.protocol' = 'sasl_plaintext'\n'sasl.mechanism' = 'PLAIN'"), Ok(()));
+        for property in [
+            "'security.protocol' = 'sasl_ssl'",
+            "'sasl.mechanism' = 'SCRAM-SHA-512'",
+            "'ssl.ca.location' = 'ca.pem'",
+        ] {
+            match check_one(property) {
+                Ok(()) => assert!(has_openssl(), "{property}"),
+                Err(error) => assert!(!has_openssl() && error.contains("--features kafka-tls"), "{error}"),
+            }
+        }
         let error = check_one("\"linger.msec\" = \"50\"").unwrap_err();
         assert!(error.starts_with("export e: properties: linger.msec: "), "{error}");
         let error = check_one("\"linger.ms\" = \"long\"").unwrap_err();

@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File, TryLockError},
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::Arc,
     time::UNIX_EPOCH,
 };
 use tollgate_cluster::DatabaseId;
+use tollgate_procedures::Registry;
 use tollgate_schema::{catalog::Catalog, ddl};
 
 /// Written once, when the directory is made.
@@ -82,6 +83,28 @@ pub(crate) const AWAITS_INIT: &str = "this data directory was restored from a ba
 pub(crate) fn awaits_init(config: &Config) -> bool {
     let has = |name| config.data_dir.join(name).exists();
     config.cluster.is_on() && has(RESTORED) && !has(MEMBER_IDENTITY)
+}
+
+/// Marks a database that runs without compiled schemas. The data records this too, but
+/// `compiled_schemas = "auto"` must be resolved before recovery.
+pub(crate) const NO_COMPILED_SCHEMAS: &str = "no-compiled-schemas";
+
+/// Returns whether the database uses the compiled schemas, or `None` if the node has neither started nor
+/// joined a cluster.
+pub(crate) fn uses_compiled_schemas(directory: &Path) -> Result<Option<bool>> {
+    let has_joined = MemberIdentity::read(directory)?.is_some_and(|member| member.cluster_start_ms.is_some());
+    Ok((has_joined || has_served(directory)).then(|| !directory.join(NO_COMPILED_SCHEMAS).exists()))
+}
+
+/// Durably records whether the database uses the compiled schemas.
+pub(crate) fn record_compiled_schemas(directory: &Path, are_enabled: bool) -> Result<()> {
+    let path = directory.join(NO_COMPILED_SCHEMAS);
+    let changed = match (are_enabled, path.exists()) {
+        (true, true) => fs::remove_file(&path),
+        (false, false) => File::options().write(true).create_new(true).mode(0o600).open(&path).map(drop),
+        _ => return Ok(()),
+    };
+    changed.and_then(|()| File::open(directory)?.sync_all()).with_context(|| path.display().to_string())
 }
 
 /// Marks the directory of a member whose cluster was replaced, and contains the later epoch.
@@ -282,6 +305,11 @@ impl DataDirectory {
     /// What its log and its snapshots name.
     pub(crate) fn database(&self) -> DatabaseId {
         DatabaseId(crc32c::crc32c(&self.cluster_start_ms.to_le_bytes()).max(1))
+    }
+
+    /// Records whether `registry` includes the compiled schemas.
+    pub(crate) fn record_compiled_schemas(&self, registry: &Registry) -> Result<()> {
+        record_compiled_schemas(&self.path, !registry.lacks_compiled_schemas())
     }
 
     /// Whether it never served.

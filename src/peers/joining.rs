@@ -94,9 +94,15 @@ fn check_seeds_if_alone(config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Returns when the node can start: at once, unless it is to be one of a cluster and its directory is empty
-/// or restored. False: it was told to stop before that.
-pub(crate) fn wait_for_cluster(config: &Config, registry: &Registry, stop: &Stop) -> Result<bool> {
+/// Waits until the node can start. Only a cluster node with an empty or restored directory has to wait.
+///
+/// Returns the index of the registry to serve, or `None` if the node was stopped first. A joining node uses
+/// the candidate that matches the cluster; any other node uses the first. `candidates` must not be empty.
+pub(crate) fn wait_for_cluster(
+    config: &Config,
+    candidates: &[Registry],
+    stop: &Stop,
+) -> Result<Option<usize>> {
     config.check_cluster()?;
     let (directory, mut told, mut name_attempts) = (&config.data_dir, None, 0);
     if directory::awaits_init(config) {
@@ -104,7 +110,7 @@ pub(crate) fn wait_for_cluster(config: &Config, registry: &Registry, stop: &Stop
     }
     while directory::awaits_init(config) {
         if stop.wait_until(clock::now() + ASK_EVERY) {
-            return Ok(false);
+            return Ok(None);
         }
     }
     check_seeds_if_alone(config)?;
@@ -123,7 +129,12 @@ pub(crate) fn wait_for_cluster(config: &Config, registry: &Registry, stop: &Stop
                     config.cluster.name
                 );
             }
-            Some(seed) => return join(config, registry, seed).map(|()| true),
+            Some(seed) => {
+                let matches =
+                    |registry| DataSettings::new(config, registry).has_schemas_of(&seed.profile.settings);
+                let index = candidates.iter().position(matches).unwrap_or(0);
+                return join(config, &candidates[index], seed).map(|()| Some(index));
+            }
             None if told.as_ref() == Some(&answers) => {}
             None => {
                 let advice = match has_several_clusters {
@@ -135,10 +146,10 @@ pub(crate) fn wait_for_cluster(config: &Config, registry: &Registry, stop: &Stop
             }
         }
         if stop.wait_until(clock::now() + ASK_EVERY) {
-            return Ok(false);
+            return Ok(None);
         }
     }
-    Ok(true)
+    Ok(Some(0))
 }
 
 fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()> {
@@ -152,6 +163,10 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
     // It is also Kafka's broker id and VoltDB's host id, which have 31 bits.
     let member = FOUNDER + 1 + clock::entropy() % (i32::MAX as u64 - FOUNDER);
     tracing::info!(member, "joining the cluster of {}", seed.profile.name);
+    if !directory::is_database(&config.data_dir) {
+        directory::create(&config.data_dir)?;
+    }
+    directory::record_compiled_schemas(&config.data_dir, !registry.lacks_compiled_schemas())?;
     let (name, cluster_start_ms) = (config.cluster.name.clone(), Some(seed.cluster_start_ms));
     MemberIdentity { cluster: seed.cluster, member, name, cluster_start_ms, epoch: seed.epoch }
         .write(&config.data_dir)

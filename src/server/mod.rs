@@ -112,11 +112,15 @@ impl Node {
         let started = clock::now();
         registry.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         config.check_cluster()?;
+        config.export.iter().try_for_each(crate::export::check_features)?;
         let token_key = config.token_key()?;
         tokens::check(&registry, token_key.as_ref()).map_err(anyhow::Error::msg)?;
         open_files::allow_all(&config);
         open_files::keep_private();
         let directory = DataDirectory::open(&config)?;
+        if directory.is_new() {
+            directory.record_compiled_schemas(&registry)?;
+        }
         directory.hold_to_token_key(token_key.map(|key| key.fingerprint()).as_deref())?;
         // Data may have users, which is known only when it is read.
         reach::check(&config, config.names_users() || !directory.is_new() || directory.member.is_some())?;
@@ -167,6 +171,8 @@ impl Node {
             );
         }
         shared.executors.refresh(LEADING_MAX);
+        // A failed start must not change the setting of an existing database.
+        directory.record_compiled_schemas(&registry)?;
         // Startup warnings are visible by the time the node reports that it is healthy.
         logging::flush();
         let net = start_net(listeners, shared.clone(), &threads, duties.clone(), relays)?;

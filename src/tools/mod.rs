@@ -3,7 +3,10 @@
 //!
 //! It never knows: the inside of a server.
 
+#[cfg(feature = "demo")]
 pub mod audit;
 pub mod client;
+#[cfg(feature = "demo")]
 pub mod replay;
+#[cfg(feature = "demo")]
 pub mod simulate;

@@ -26,6 +26,11 @@ const NO_COMPILED_SCHEMAS: &str = "no compiled schemas";
 const FILES_SINCE: &str = "files since ";
 
 impl SchemaChange {
+    /// Returns whether the data was last served with compiled schemas. `store` is the first partition's.
+    pub fn used_compiled_schemas(store: &Store) -> bool {
+        !declared_last(store).contains_key(NO_COMPILED_SCHEMAS)
+    }
+
     /// What the registry's schemas declare and the data does not have yet; `None` if there is nothing.
     /// `store`: the first partition's.
     ///

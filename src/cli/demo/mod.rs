@@ -1,6 +1,6 @@
 //! `tollgate demo`: a server in this process and the metro's simulators against its Volt and Kafka ports,
 //! with a live table. [`payments`] has payments and rules that can be changed in place of the metro,
-//! [`cluster`] several nodes.
+//! [`cluster`] several nodes. [`simulate`] and [`replay`] send load to a server that is already running.
 
 mod cluster;
 mod exported;
@@ -8,15 +8,18 @@ mod facts;
 mod node_facts;
 mod payments;
 mod ports;
+mod replay;
+mod report;
+mod simulate;
 mod simulators;
 mod topic_reader;
 mod view;
+mod workload;
 
 use super::{
-    options::{self, Seconds},
+    options,
     output::{grouped, print_json, print_line},
     serve::start_logging,
-    simulate::create_cards,
 };
 use crate::{
     config::{Config, Listen},
@@ -36,6 +39,7 @@ use facts::Facts;
 use node_facts::NodeFacts;
 use ports::Ports;
 use serde_json::{Value as Json, json};
+use simulate::create_cards;
 use simulators::Simulators;
 use std::{
     path::{Path, PathBuf},
@@ -43,9 +47,28 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tollgate_procedures::Registry;
+use tollgate_procedures::transit;
 use topic_reader::TopicReader;
 use view::View;
+use workload::Seconds;
+
+// The commands of the Cargo feature `demo`.
+#[derive(Subcommand)]
+pub(super) enum DemoCommand {
+    Demo(Demo),
+    Simulate(simulate::Simulate),
+    Replay(replay::Replay),
+}
+
+impl DemoCommand {
+    pub(super) fn run(self) -> Result<ExitCode> {
+        match self {
+            DemoCommand::Demo(demo) => demo.run(),
+            DemoCommand::Simulate(simulate) => simulate.run(),
+            DemoCommand::Replay(replay) => replay.run(),
+        }
+    }
+}
 
 /// Start a server on ./tollgate-demo and run a metro against it, with a live table
 #[derive(Args)]
@@ -61,7 +84,7 @@ pub(super) struct Demo {
     #[arg(long, requires = "nodes")]
     chaos: bool,
     /// Entries a second, or max
-    #[arg(long, value_name = "N", default_value = "5000", value_parser = options::rate)]
+    #[arg(long, value_name = "N", default_value = "5000", value_parser = workload::rate)]
     rate: Rate,
     /// How many cards there are
     #[arg(long, value_name = "N", default_value_t = CARDS, value_parser = clap::value_parser!(i32).range(1..))]
@@ -104,13 +127,14 @@ Examples:
 const DRAW_EVERY: Duration = Duration::from_secs(1);
 
 impl Demo {
-    pub(super) fn run(self, registry: Registry) -> Result<ExitCode> {
-        if let Some(OtherDemo::Payments(payments)) = self.other {
-            return payments.run(registry);
-        }
+    fn run(self) -> Result<ExitCode> {
         if let Some(nodes) = self.nodes {
             let Demo { rate, cards, data_dir, seconds, ports, chaos, json, .. } = self;
             return cluster::ClusterDemo { nodes, rate, cards, data_dir, seconds, ports, chaos, json }.run();
+        }
+        drive::kafka::credentials()?;
+        if let Some(OtherDemo::Payments(payments)) = self.other {
+            return payments.run(transit::registry());
         }
         // The table shows that an export waits.
         start_logging("warn,tollgate::export::facts=error")?;
@@ -118,7 +142,7 @@ impl Demo {
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
         replaced.iter().for_each(|line| eprintln!("{line}"));
-        let node = Node::start(self.config(listen), Arc::new(registry))?;
+        let node = Node::start(self.config(listen), Arc::new(transit::registry()))?;
         announce(&node, &self.data_dir, is_new);
         let outcome = self.simulate(&node, &stop);
         // Whatever happened, what was acknowledged is kept in order.

@@ -1,6 +1,5 @@
 //! A consumer group that reads a topic over the Kafka port while a demo runs. Never knows: the tables.
 
-use crate::tools::client::Credentials;
 use crate::{
     os::{clock, stop::Stop},
     tools::simulate::drive::kafka,
@@ -62,7 +61,7 @@ impl TopicReader {
         each: impl Fn(&[u8]) + Send + 'static,
     ) -> Result<TopicReader> {
         let failed = || format!("{topic} cannot be read");
-        let mut config = Credentials::of_environment()?.kafka(kafka);
+        let mut config = kafka::client_config(kafka)?;
         config.set("client.id", "tollgate-demo").set("group.id", group);
         // The group's positions are kept: another run goes on behind them.
         config.set("auto.offset.reset", "earliest").set("session.timeout.ms", "10000");

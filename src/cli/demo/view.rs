@@ -3,8 +3,8 @@
 use super::{facts::Facts, simulators::Tallies, topic_reader::TopicRead};
 use crate::{
     cli::{
+        demo::report::Report,
         output::{Grid, bytes_text, grouped, shown},
-        report::Report,
     },
     os::clock,
     tools::{

@@ -14,12 +14,10 @@ use super::{
 };
 use crate::{
     os::{clock, stop::Stop},
-    tools::{
-        client::{
-            Connection, Pipeline, Reply,
-            declared::{self, Declared, DeclaredTable},
-        },
-        simulate::tally::{LOST, reason_of},
+    tools::client::{
+        Connection, Pipeline, Reply,
+        answer::{LOST, reason_of},
+        declared::{self, Declared, DeclaredTable},
     },
 };
 use anyhow::{Context, Result, ensure};

@@ -96,7 +96,7 @@ impl Sources {
             Sources::Directory(path) => ("path", path.to_string_lossy().into_owned()),
             Sources::Git(address) => ("git", address.clone()),
         };
-        format!("{{ {key} = {} }}", toml::Value::String(place))
+        format!("{{ {key} = {}, default-features = false }}", toml::Value::String(place))
     }
 }
 
@@ -133,16 +133,24 @@ version = "0.1.0"
 edition = "2024"
 
 [dependencies]
+# Add features = ["kafka-tls"] to export to Kafka over TLS or with SCRAM.
 tollgate = {dependency}
 
-# What is not this project's own code is built to be quick, so that tests are.
 [profile.dev.package."*"]
-opt-level = 1
 debug = false
 
+# Without optimization, the SQL parser needs too much stack.
+[profile.dev.package.sqlparser]
+opt-level = 1
+
 [profile.release]
-# A wrapped balance is worse than a refused call: arithmetic that overflows aborts its transaction.
+# Arithmetic overflow aborts the transaction instead of wrapping around.
 overflow-checks = true
+
+# The fastest binary, at the cost of a longer build: cargo build --profile dist
+[profile.dist]
+inherits = "release"
+debug = "line-tables-only"
 lto = "thin"
 codegen-units = 4
 
@@ -194,7 +202,9 @@ mod tests {
         new("https://github.com/someone/tollgate").run().unwrap();
         let manifest = fs::read_to_string(dir.join("Cargo.toml")).unwrap();
         assert!(
-            manifest.contains("tollgate = { git = \"https://github.com/someone/tollgate\" }"),
+            manifest.contains(
+                "tollgate = { git = \"https://github.com/someone/tollgate\", default-features = false }"
+            ),
             "{manifest}"
         );
     }

@@ -9,7 +9,11 @@ mod figures;
 mod pull;
 mod uploads;
 
-use super::{options, output::print_line};
+use super::{
+    options,
+    output::print_line,
+    program::{Example, Program},
+};
 use crate::packs;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
@@ -49,13 +53,24 @@ struct Folders {
     /// The folders of the packs that one server is to have
     #[arg(value_name = "DIR", required = true, value_parser = options::path())]
     folders: Vec<PathBuf>,
+    /// Include the tables, procedures and rules of an example application
+    #[arg(long, value_name = "NAME")]
+    example: Option<Example>,
+}
+
+impl Folders {
+    /// Returns the registry of a new database, to which the packs are added.
+    fn registry(&self, program: Program) -> Result<Registry> {
+        let is_enabled = program.enables_compiled_schemas(self.example)?;
+        Ok(if is_enabled { program.into_registry() } else { Registry::new() })
+    }
 }
 
 impl Rules {
-    pub(super) fn run(self, registry: &Registry) -> Result<ExitCode> {
+    pub(super) fn run(self, program: Program) -> Result<ExitCode> {
         match self.command {
-            Command::Check(Folders { folders }) => check_together(registry, &folders),
-            Command::Test(Folders { folders }) => test(registry, &folders),
+            Command::Check(packs) => check_together(&packs.registry(program)?, &packs.folders),
+            Command::Test(packs) => test(&packs.registry(program)?, &packs.folders),
             Command::Change(change) => change.run(),
             Command::Upload(upload) => upload.run(),
             Command::Casework(casework) => casework.run(),

@@ -69,6 +69,18 @@ impl ResultTable {
     }
 }
 
+/// The failure reason for a call that received no response.
+pub(crate) const LOST: &str = "the connection was lost before the answer came";
+
+/// Returns the reason for a failed call as a single line.
+pub(crate) fn reason_of(response: &Response<'_>) -> String {
+    let text = response.status_text.unwrap_or("no reason given");
+    // VoltDB's abort prefix only repeats the status.
+    let text = text.strip_prefix("VOLTDB ERROR: USER ABORT").unwrap_or(text);
+    let words: Vec<&str> = text.split_whitespace().collect();
+    format!("{}: {}", response.status.name(), words.join(" "))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

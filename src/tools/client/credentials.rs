@@ -4,7 +4,6 @@
 use super::ClientError;
 use crate::{config::Password, tls};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use rdkafka::ClientConfig;
 use std::{env, path::PathBuf, sync::Arc};
 
 /// By default nobody, and no TLS.
@@ -57,25 +56,5 @@ impl Credentials {
         let Credentials { user, password, .. } = self;
         let header = || format!("Authorization: Basic {}\r\n", STANDARD.encode(format!("{user}:{password}")));
         if user.is_empty() { String::new() } else { header() }
-    }
-
-    /// What librdkafka needs to come in at the Kafka port at `host:port`.
-    pub(crate) fn kafka(&self, address: &str) -> ClientConfig {
-        let mut config = ClientConfig::new();
-        let sasl = if self.user.is_empty() { "" } else { "sasl_" };
-        let transport = if self.authorities.is_some() { "ssl" } else { "plaintext" };
-        config.set("bootstrap.servers", address).set("security.protocol", format!("{sasl}{transport}"));
-        if !self.user.is_empty() {
-            config.set("sasl.mechanism", "SCRAM-SHA-256");
-            config.set("sasl.username", &self.user).set("sasl.password", &self.password);
-        }
-        if let Some(authorities) = &self.authorities {
-            config.set("ssl.ca.location", authorities.to_string_lossy());
-        }
-        if let Some((certificate, key)) = &self.certificate {
-            config.set("ssl.certificate.location", certificate.to_string_lossy());
-            config.set("ssl.key.location", key.to_string_lossy());
-        }
-        config
     }
 }

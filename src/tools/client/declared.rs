@@ -85,7 +85,8 @@ pub fn procedure(connection: &mut Connection, name: &str) -> Result<DeclaredProc
     Ok(DeclaredProcedure { name: spelt.to_string(), parameters })
 }
 
-fn catalog(connection: &mut Connection, selector: &str) -> Result<ResultTable> {
+/// Returns the result of `@SystemCatalog` for a selector such as `PROCEDURES`.
+pub fn catalog(connection: &mut Connection, selector: &str) -> Result<ResultTable> {
     let answer = connection.call("@SystemCatalog", &[Value::Varchar(selector.to_string())])?;
     ensure!(answer.is_success(), "@SystemCatalog {selector}: {}", answer.status_text);
     Ok(answer.into_first_table())

@@ -1,6 +1,10 @@
 //! What calls came to, counted. Pure.
 
-use crate::tools::client::{Reply, latency::Latency};
+use crate::tools::client::{
+    Reply,
+    answer::{LOST, reason_of},
+    latency::Latency,
+};
 use std::collections::BTreeMap;
 use tollgate_schema::codec::{RawParam, response::Response, status::Status};
 
@@ -69,15 +73,6 @@ impl Outcome {
     }
 }
 
-/// Why a call failed, in one line.
-pub(crate) fn reason_of(response: &Response<'_>) -> String {
-    let text = response.status_text.unwrap_or("no reason given");
-    // What VoltDB's servers put in front of an abort says no more than the status.
-    let text = text.strip_prefix("VOLTDB ERROR: USER ABORT").unwrap_or(text);
-    let words: Vec<&str> = text.split_whitespace().collect();
-    format!("{}: {}", response.status.name(), words.join(" "))
-}
-
 /// Calls that failed, by reason.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Failures {
@@ -112,9 +107,6 @@ pub(crate) struct CallTally {
     pub failures: Failures,
     pub latency: Latency,
 }
-
-/// Why a call has no answer.
-pub(crate) const LOST: &str = "the connection was lost before the answer came";
 
 impl CallTally {
     /// Counts a call; true: it was done.

@@ -1,6 +1,6 @@
 //! Keys as they are pressed, without Enter.
 
-use crate::cli::terminal::KeyMode;
+use super::terminal::KeyMode;
 use crossbeam::channel::{Receiver, bounded};
 use std::io::{self, Read};
 

@@ -3,14 +3,14 @@
 
 mod keys;
 mod nodes;
+mod terminal;
 
 use super::ports::Ports;
 use crate::{
     cli::{
         cluster::{report, status_text},
-        options::Seconds,
+        demo::{simulate::create_cards, workload::Seconds},
         output::{grouped, print_json, print_line},
-        simulate::create_cards,
     },
     config::Listen,
     os::{

@@ -3,8 +3,8 @@
 use crate::{
     cli::{
         demo::node_facts::NodeFacts,
+        demo::report::{failures_text, latency_text, rounded},
         output::{Grid, grouped},
-        report::{failures_text, latency_text, rounded},
     },
     tools::simulate::{assessments::AssessmentTally, tally::CallTally},
 };

@@ -10,7 +10,8 @@ mod view;
 use super::{announce, ports::Ports, topic_reader::TopicReader};
 use crate::{
     cli::{
-        options::{self, Seconds},
+        demo::workload::{self, Seconds},
+        options,
         output::{print_json, print_line, program},
         serve::{start_logging, with_packs},
     },
@@ -44,7 +45,7 @@ use view::View;
 #[command(after_help = EXAMPLES)]
 pub(super) struct PaymentsDemo {
     /// Payments a second over HTTP, or max
-    #[arg(long, value_name = "N", default_value = "1000", value_parser = options::rate)]
+    #[arg(long, value_name = "N", default_value = "1000", value_parser = workload::rate)]
     rate: Rate,
     /// Payments a second over Kafka
     #[arg(long, value_name = "N", default_value_t = 100.0, value_parser = options::positive)]

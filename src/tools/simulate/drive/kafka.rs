@@ -2,19 +2,18 @@
 //! idempotent producer. Never knows: what the server does with a record, only whether it was taken.
 
 use super::{Drive, LAST_REPLIES_MAX, Stopwatch, cards::RechargesDue, trains::Timetable};
-use crate::tools::client::Credentials;
 use crate::{
     os::clock,
     tools::{
-        client::pacer::Pacer,
+        client::{Credentials, pacer::Pacer},
         simulate::{cards::Recharge, payments::Payments, tally::CallTally, trains::TrainEvent},
     },
 };
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rdkafka::{
-    ClientContext,
+    ClientConfig, ClientContext,
     config::{FromClientConfigAndContext, RDKafkaLogLevel},
     error::KafkaError,
     message::DeliveryResult,
@@ -33,6 +32,44 @@ const DELIVERY_MAX_MS: &str = "10000";
 /// What a client's library says of itself is for whoever looks for it.
 pub(crate) fn log(level: RDKafkaLogLevel, facility: &str, message: &str) {
     tracing::debug!(target: "librdkafka", ?level, facility, "{message}");
+}
+
+/// Reads the credentials from the environment.
+///
+/// # Errors
+/// If they require TLS or SCRAM and librdkafka was built without OpenSSL.
+pub(crate) fn credentials() -> Result<Credentials> {
+    let credentials = Credentials::of_environment()?;
+    if !credentials.user.is_empty() || credentials.authorities.is_some() {
+        let features = ClientConfig::new().create_native_config()?.get("builtin.features")?;
+        ensure!(
+            features.split(',').any(|feature| feature == "ssl"),
+            "the Kafka client in this build does not support SCRAM or TLS; rebuild with `--features kafka-tls`, \
+             or unset TOLLGATE_USER and TOLLGATE_CA_FILE"
+        );
+    }
+    Ok(credentials)
+}
+
+/// Returns the librdkafka configuration for the Kafka port at `address` (`host:port`).
+pub(crate) fn client_config(address: &str) -> Result<ClientConfig> {
+    let credentials = credentials()?;
+    let mut config = ClientConfig::new();
+    let sasl = if credentials.user.is_empty() { "" } else { "sasl_" };
+    let transport = if credentials.authorities.is_some() { "ssl" } else { "plaintext" };
+    config.set("bootstrap.servers", address).set("security.protocol", format!("{sasl}{transport}"));
+    if !credentials.user.is_empty() {
+        config.set("sasl.mechanism", "SCRAM-SHA-256");
+        config.set("sasl.username", &credentials.user).set("sasl.password", &credentials.password);
+    }
+    if let Some(authorities) = &credentials.authorities {
+        config.set("ssl.ca.location", authorities.to_string_lossy());
+    }
+    if let Some((certificate, key)) = &credentials.certificate {
+        config.set("ssl.certificate.location", certificate.to_string_lossy());
+        config.set("ssl.key.location", key.to_string_lossy());
+    }
+    Ok(config)
 }
 
 /// Counts what became of the records.
@@ -71,7 +108,7 @@ struct Sender {
 
 impl Sender {
     fn open(kafka: &str, window: u32, topic: &'static str, tally: &Arc<Mutex<CallTally>>) -> Result<Sender> {
-        let mut config = Credentials::of_environment()?.kafka(kafka);
+        let mut config = client_config(kafka)?;
         config.set("client.id", "tollgate-simulator");
         config.set("acks", "all").set("enable.idempotence", "true").set("linger.ms", "5");
         config.set("message.timeout.ms", DELIVERY_MAX_MS);

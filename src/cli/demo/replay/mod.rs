@@ -4,12 +4,12 @@ mod file;
 mod prepare;
 mod taps;
 
-use super::{
-    options::{self, Server},
-    output::{grouped, print_json, print_line},
-    report::Report,
-};
+use super::{report::Report, workload};
 use crate::{
+    cli::{
+        options::{self, Server},
+        output::{grouped, print_json, print_line},
+    },
     os::{clock, stop::Stop},
     tools::{
         replay::{places::Places, survey::Survey, tap::LineError},
@@ -29,7 +29,7 @@ use tollgate_schema::value::timestamp::parse_timestamp;
 
 /// Replay real taps from a file
 #[derive(Args)]
-pub(super) struct Replay {
+pub(crate) struct Replay {
     #[command(subcommand)]
     which: Which,
 }
@@ -51,7 +51,7 @@ struct Tfl {
     #[arg(long, value_name = "FILE", value_parser = options::path())]
     stations: Option<PathBuf>,
     /// How many times as fast as it happened, or max
-    #[arg(long, value_name = "N", default_value = "max", value_parser = options::rate)]
+    #[arg(long, value_name = "N", default_value = "max", value_parser = workload::rate)]
     speed: Rate,
     /// The Sunday that the file begins with
     #[arg(long, value_name = "YYYY-MM-DD", default_value = "2009-11-01")]
@@ -67,6 +67,7 @@ struct Tfl {
 }
 
 const EXAMPLES: &str = "\
+The server must run the metro example (`tollgate init --example metro`).
 Stations, bus routes and cards are created first, those that are missing: season tickets as unlimited cards, the others
 with a balance of 100.00. The moment of each tap is the one in the file.
 Examples:
@@ -77,6 +78,7 @@ impl Replay {
     pub(super) fn run(self) -> Result<ExitCode> {
         let Which::Tfl(tfl) = self.which;
         let stop = Stop::on_signals()?;
+        workload::require_metro(&tfl.server.server)?;
         tfl.run(&stop)
     }
 }

@@ -1,11 +1,14 @@
 //! `tollgate simulate`: the metro's trains, recharges and riders against a server.
 
 use super::{
-    options::{self, Seconds, Server},
-    output::{grouped, print_json, print_line},
     report::{Report, failures_text, latency_text},
+    workload::{self, Seconds},
 };
 use crate::{
+    cli::{
+        options::{self, Server},
+        output::{grouped, print_json, print_line},
+    },
     os::{clock, stop::Stop},
     tools::simulate::{
         cards::{CARDS, RECHARGE_EVERY_MS},
@@ -25,12 +28,13 @@ use std::{process::ExitCode, sync::Arc, time::Instant};
 /// Drive the metro's simulators against a server
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
-pub(super) struct Simulate {
+pub(crate) struct Simulate {
     #[command(subcommand)]
     which: Which,
 }
 
 const EXAMPLES: &str = "\
+The server must run the metro example (`tollgate init --example metro`).
 Stations and trains are created first if they are missing. Examples:
   tollgate simulate cards --seconds 10          create the cards, then recharge some
   tollgate simulate trains --rate 10            trains, ten times as fast as real ones
@@ -80,7 +84,7 @@ struct RidersCommand {
     #[command(flatten)]
     common: Common,
     /// Entries a second, or max
-    #[arg(long, value_name = "N", default_value = "5000", value_parser = options::rate)]
+    #[arg(long, value_name = "N", default_value = "5000", value_parser = workload::rate)]
     rate: Rate,
     #[command(flatten)]
     cards: CardCount,
@@ -120,6 +124,12 @@ struct CardCount {
 impl Simulate {
     pub(super) fn run(self) -> Result<ExitCode> {
         let stop = Stop::on_signals()?;
+        if let Which::Trains(Trains { kafka, .. }) | Which::Cards(Cards { kafka, .. }) = &self.which
+            && kafka.kafka.is_some()
+        {
+            drive::kafka::credentials()?;
+        }
+        workload::require_metro(&self.which.common().server.server)?;
         drive::line::create(&self.which.common().server.server)?;
         let started = clock::now();
         match self.which {

@@ -1,6 +1,6 @@
 //! What a run came to: for people, and as one line of JSON.
 
-use super::output::{Grid, grouped};
+use crate::cli::output::{Grid, grouped};
 use crate::tools::{
     client::latency::LatencySummary,
     simulate::tally::{CallTally, Failures, Outcome, TapTally},
