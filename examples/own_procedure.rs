@@ -2,7 +2,7 @@
 
 use tollgate::prelude::*;
 
-/// Quicker than the system's for a server's many small allocations.
+/// mimalloc, with the heap accounting that `limits.memory_bytes` relies on.
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator::new();
 

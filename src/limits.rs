@@ -1,6 +1,14 @@
 //! Every bound of the server, with its reason. Overload is refused at the door, never inside the state
 //! machine.
 
+pub use crate::{
+    memory_pool::{
+        GUARANTEED_REQUEST_BYTES, REQUEST_MEMORY_BYTES_MIN, REQUEST_MEMORY_WAIT_MAX_MS,
+        SMALL_REQUEST_BYTES_MAX, SMALL_REQUESTS_RESERVE_BYTES, UNAUTHENTICATED_MEMORY_BYTES,
+    },
+    offload::{NETWORK_THREAD_BYTES_MAX, REQUEST_WORKERS},
+    os::logging::LOG_OUTPUT_BYTES_MAX,
+};
 pub use tollgate_engine::limits::*;
 
 /// Maximum size of a VoltDB login request or response.
@@ -9,33 +17,8 @@ pub const VOLT_LOGIN_BYTES_MAX: usize = 4096;
 /// Bytes of a frame of the Volt port.
 pub use tollgate_schema::codec::frame::FRAME_BYTES_MAX;
 
-/// Minimum capacity of the request memory pool, so that a full node still runs statements that free space.
-pub const REQUEST_MEMORY_BYTES_MIN: usize = 64 << 20;
-
-/// Largest reservation that may use [`SMALL_REQUESTS_RESERVE_BYTES`].
-pub const SMALL_REQUEST_BYTES_MAX: usize = 1 << 20;
-
-/// Request memory set aside for small requests, so that large ones cannot starve them.
-pub const SMALL_REQUESTS_RESERVE_BYTES: usize = 16 << 20;
-
-/// Largest reservation that always succeeds: enough for a login, a health check or a payment. The limits on
-/// connections bound the total.
-pub const GUARANTEED_REQUEST_BYTES: usize = 16 << 10;
-
-/// Request memory shared by all clients that have not authenticated.
-pub const UNAUTHENTICATED_MEMORY_BYTES: usize = 16 << 20;
-
-/// Time that a request waits for memory before it is rejected. Its socket is not read meanwhile.
-pub const REQUEST_MEMORY_WAIT_MAX_MS: u64 = 10_000;
-
 /// Time limit for a large frame to arrive once memory is reserved for it.
 pub const LARGE_FRAME_MAX_MS: u64 = 30_000;
-
-/// Largest input that the network thread decodes or encodes in one step; about a millisecond of work.
-pub const NETWORK_THREAD_BYTES_MAX: usize = 128 << 10;
-
-/// Threads that decode and encode larger inputs. They share the processors with the executors.
-pub const REQUEST_WORKERS: usize = 2;
 
 /// Read from a socket in one go; what one read holds becomes one batch for the executor.
 pub const READ_BYTES: usize = 64 << 10;
@@ -72,6 +55,9 @@ pub const OPERATOR_CONNECTIONS: usize = 16;
 
 /// Connections that are being told that there is no place for them; beyond these, nobody is told.
 pub const FAREWELLS_MAX: usize = 64;
+
+/// Connections that a port may have open beyond `limits.connections`.
+pub const EXTRA_CONNECTIONS: usize = OPERATOR_CONNECTIONS + FAREWELLS_MAX;
 
 /// How long that may take.
 pub const FAREWELL_MAX_MS: u64 = 1_000;
@@ -111,9 +97,6 @@ pub const FOLLOWER_BACKLOG_BYTES_MAX: usize = 1 << 30;
 
 /// A follower's executors are woken for so many bytes of entries; less waits for their next tick.
 pub const FOLLOWER_BYTES_WORTH_A_WAKE: usize = 256 << 10;
-
-/// Diagnostic output that waits for a slow reader of stderr. Further lines are dropped and counted.
-pub const LOG_OUTPUT_BYTES_MAX: usize = 4 << 20;
 
 /// Calls wait so long for a cluster to have a leader again; then they are refused until it has one.
 pub const LEADER_WAIT_MAX_MS: u64 = 3_000;
@@ -384,4 +367,5 @@ const _: () = assert!(FRAME_BYTES_MAX < 22 << 24 && KAFKA_FRAME_BYTES_MAX <= FRA
 const _: () = assert!(HTTP_BODY_BYTES_MAX <= FRAME_BYTES_MAX);
 const _: () = assert!(CONNECTION_REPLY_BYTES_MAX < FRAME_BYTES_MAX);
 const _: () = assert!(FRAME_BYTES_MAX <= REQUEST_MEMORY_BYTES_MIN, "or the largest never fits");
+const _: () = assert!(PEER_CONNECTIONS_MAX <= crate::os::crash::SOCKETS_MAX);
 const _: () = assert!(ROUNDS_IN_FLIGHT_MAX >= 2, "or the executor idles while the disk syncs");

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use tollgate::prelude::Allocator;
 
-/// Quicker than the system's for many small allocations on several threads; and memory is asked for ahead.
+/// mimalloc, with the heap accounting that `limits.memory_bytes` relies on.
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator::new();
 

@@ -9,10 +9,6 @@
 //! - Large reservations cannot use the part set aside for small ones, and the smallest always succeed.
 //! - Unauthenticated clients share a separate allowance, so they take nothing from authenticated ones.
 
-use crate::limits::{
-    GUARANTEED_REQUEST_BYTES, REQUEST_MEMORY_BYTES_MIN, REQUEST_MEMORY_WAIT_MAX_MS, SMALL_REQUEST_BYTES_MAX,
-    SMALL_REQUESTS_RESERVE_BYTES, UNAUTHENTICATED_MEMORY_BYTES,
-};
 use bytes::Bytes;
 use std::{
     sync::{
@@ -22,6 +18,25 @@ use std::{
     time::Duration,
 };
 use tokio::sync::Notify;
+
+/// Minimum capacity of the request memory pool, so that a full node still runs statements that free space.
+pub const REQUEST_MEMORY_BYTES_MIN: usize = 64 << 20;
+
+/// Largest reservation that may use [`SMALL_REQUESTS_RESERVE_BYTES`].
+pub const SMALL_REQUEST_BYTES_MAX: usize = 1 << 20;
+
+/// Request memory set aside for small requests, so that large ones cannot starve them.
+pub const SMALL_REQUESTS_RESERVE_BYTES: usize = 16 << 20;
+
+/// Largest reservation that always succeeds: enough for a login, a health check or a payment. The limits on
+/// connections bound the total.
+pub const GUARANTEED_REQUEST_BYTES: usize = 16 << 10;
+
+/// Request memory shared by all clients that have not authenticated.
+pub const UNAUTHENTICATED_MEMORY_BYTES: usize = 16 << 20;
+
+/// Time that a request waits for memory before it is rejected. Its socket is not read meanwhile.
+pub const REQUEST_MEMORY_WAIT_MAX_MS: u64 = 10_000;
 
 /// A handle to the node's request memory. Clones share the same pool.
 #[derive(Clone, Debug)]

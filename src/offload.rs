@@ -5,7 +5,6 @@
 //! borrow and await. It occupies a worker only while it computes, takes turns with other requests at every
 //! await that suspends it, and stops there when it is dropped.
 
-use crate::limits;
 use std::{
     cell::Cell,
     future::poll_fn,
@@ -15,7 +14,13 @@ use std::{
 };
 use tokio::sync::{Notify, Semaphore};
 
-static WORKERS: Semaphore = Semaphore::const_new(limits::REQUEST_WORKERS);
+/// Largest input that the network thread decodes or encodes in one step; about a millisecond of work.
+pub const NETWORK_THREAD_BYTES_MAX: usize = 128 << 10;
+
+/// Threads that decode and encode larger inputs. They share the processors with the executors.
+pub const REQUEST_WORKERS: usize = 2;
+
+static WORKERS: Semaphore = Semaphore::const_new(REQUEST_WORKERS);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -96,7 +101,7 @@ pub(crate) fn run<F: Future>(work: F) -> impl Future<Output = F::Output> {
 
 /// Runs `work`, whose cost is proportional to `bytes`, on a worker thread unless it is small.
 pub(crate) fn if_large<F: Future>(bytes: usize, work: F) -> impl Future<Output = F::Output> {
-    when(bytes > limits::NETWORK_THREAD_BYTES_MAX, work)
+    when(bytes > NETWORK_THREAD_BYTES_MAX, work)
 }
 
 /// Runs `work` on a worker thread if `is_expensive`, and on the current thread otherwise.
@@ -147,7 +152,7 @@ mod tests {
     #[tokio::test]
     async fn endless_work_shares_the_workers_and_stops_when_aborted() {
         let mut running = Vec::new();
-        for _ in 0..=limits::REQUEST_WORKERS {
+        for _ in 0..=REQUEST_WORKERS {
             let ((start, started), (alive, dropped)) = (oneshot::channel(), oneshot::channel::<()>());
             let handle = tokio::spawn(task(run(async move {
                 start.send(()).unwrap();

@@ -84,11 +84,9 @@ fn it_raises_its_limit_of_open_files() {
 /// What it is told to have ready is there when it serves: memory, and segments that the log goes on in.
 #[test]
 fn it_has_ready_what_it_is_told_to() {
-    // What a node asks for while it grows depends on when it is looked at.
-    let plain = "[memory]\nahead_bytes = 0\n";
-    let more = "[memory]\nahead_bytes = 0\nready_bytes = 268435456\n[log]\nsegment_bytes = 1048576\n\
+    let more = "[memory]\nready_bytes = 268435456\n[log]\nsegment_bytes = 1048576\n\
                 ready_segments = 6\n";
-    let [plain, ready] = [plain, more].map(|more| Server::with(&Settings { more, ..Settings::default() }));
+    let [plain, ready] = ["", more].map(|more| Server::with(&Settings { more, ..Settings::default() }));
     let resident = |server: &Server| {
         let text = http::get(server.http, "/metrics").unwrap().body;
         let line = text.lines().find(|line| line.starts_with("process_resident_memory_bytes ")).unwrap();
@@ -135,14 +133,8 @@ fn its_net_thread_may_have_a_core_for_itself() {
     }
 }
 
-/// Few machines let a test do that, and on the others the node has to serve all the same.
 #[test]
-fn with_idle_poll_it_keeps_the_processors_awake_or_says_why_not() {
-    let polls = |server: &Server| {
-        let files = fs::read_dir(format!("/proc/{}/fd", server.process_id())).unwrap().flatten();
-        files.flat_map(|file| fs::read_link(file.path())).any(|path| path.ends_with("cpu_dma_latency"))
-    };
-    assert!(!polls(&Server::start()));
+fn a_removed_configuration_key_logs_a_warning() {
     let server = Server::with(&Settings { keys: "idle_poll = true", ..Settings::default() });
-    assert_ne!(polls(&server), server.log().contains("idle_poll has no effect"), "{}", server.log());
+    assert!(server.log().contains("`idle_poll` was removed and is ignored"), "{}", server.log());
 }

@@ -71,9 +71,6 @@ pub(crate) enum Command {
         /// Calls that are timed, after as many that fill the windows
         #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
         calls: u32,
-        /// Time also how a virtual machine's host finds new memory; a server has a thread for that
-        #[arg(long)]
-        count_host: bool,
     },
     /// The check whether a user may make a call, in process
     Permissions,
@@ -187,7 +184,6 @@ impl TollgateArgs {
             tollgate_binary: self.binary.clone().unwrap_or_else(beside),
             partitions: self.partitions,
             executors: self.executors,
-            is_tuned: false,
             directory: std::env::temp_dir(),
         }
     }

@@ -24,11 +24,9 @@ pub(crate) struct Figure {
     pub(crate) decisions_per_s: f64,
     /// How many rules hit an event on average: each has a reason to be written.
     pub(crate) hits: f64,
-    /// See [`take_turns`].
-    pub(crate) counts_host: bool,
 }
 
-pub(crate) fn run(calls: u32, counts_host: bool) -> anyhow::Result<Vec<Figure>> {
+pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
     let files = packs::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     let payments = PackDef { name: "payments".to_string(), files: files.collect() };
     let titles = [
@@ -42,13 +40,13 @@ pub(crate) fn run(calls: u32, counts_host: bool) -> anyhow::Result<Vec<Figure>> 
         trial(&payments, "AssessPayment", assessment)?,
     ];
     trials.iter_mut().for_each(|trial| _ = trial.decide(calls));
-    let times_ns = take_turns(&mut trials, calls, counts_host)?;
+    let times_ns = take_turns(&mut trials, calls);
     let figure = |((title, trial), decision_ns): ((&str, &Trial), f64)| {
         let counters = &trial.policy()?.counters;
         let decided = counters.decisions();
         ensure!(decided == 2 * u64::from(calls), "{title}: only {decided} events were decided");
         let hits = counters.hits().sum::<u64>() as f64 / decided as f64;
-        Ok(Figure { policy: title.to_owned(), decisions_per_s: 1e9 / decision_ns, hits, counts_host })
+        Ok(Figure { policy: title.to_owned(), decisions_per_s: 1e9 / decision_ns, hits })
     };
     titles.into_iter().zip(&trials).zip(times_ns).map(figure).collect()
 }

@@ -5,14 +5,12 @@ use std::{
     convert::Infallible,
     fs::File,
     os::unix::fs::FileExt as _,
-    path::Path,
     process::Command,
     sync::mpsc::{self, TryRecvError},
     time::Duration,
 };
 
 use memmap2::{Advice, MmapMut};
-use tollgate_cluster::disk::{Disk as _, RealDisk};
 
 use crate::clock;
 
@@ -40,21 +38,6 @@ pub(crate) fn compiler() -> String {
 pub(crate) fn load_average() -> f64 {
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split_whitespace().next().and_then(|word| word.parse().ok()).unwrap_or(0.0)
-}
-
-/// Takes the files below a path out of the system's cache, as if they had been written long ago. A virtual
-/// machine may do that by itself some minutes later, and its disk then stalls in whatever is being measured.
-pub(crate) fn uncache(path: &Path) -> std::io::Result<()> {
-    if path.is_dir() {
-        return path.read_dir()?.try_for_each(|entry| uncache(&entry?.path()));
-    }
-    match RealDisk.open(path) {
-        Ok(file) => file.uncache(file.len()?),
-        // The node has renamed it meanwhile.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
-    }
-    Ok(())
 }
 
 /// So much memory, each page written to. It is in huge pages where the system has them, as a node's is.

@@ -3,9 +3,6 @@
 //! bench knows the server from the outside only: it starts the binary and speaks the VoltDB protocol to it
 //! through an encoder of its own. Only rules and whole decisions are measured in process, too.
 
-#[allow(unreachable_pub, reason = "the server exports it")]
-#[path = "../../src/os/allocator.rs"]
-mod allocator;
 mod cards;
 mod cli;
 mod clock;
@@ -43,9 +40,11 @@ use serde::Serialize;
 use crate::cli::{Cli, ClusterArgs, Command, Output, RESULTS_PATH, SchemaArgs, SnapshotArgs, TapsArgs};
 use crate::transit::stream::TapStream;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> anyhow::Result<()> {
     load::poll::fine_timer();
-    load::poll::short_slices();
     let Cli { command, output } = Cli::parse();
     match command {
         Command::Taps(args) => run_taps(&args, &output),
@@ -92,8 +91,8 @@ fn main() -> anyhow::Result<()> {
             publish(&output, "upgrade", &Vec::from_iter(&figures), &cluster::upgrade::text(&figures))
         }
         Command::Risk(args) => run_risk(&args.plan(), &output),
-        Command::Decisions { calls, count_host } => {
-            let figures = decisions::run(calls, count_host)?;
+        Command::Decisions { calls } => {
+            let figures = decisions::run(calls)?;
             publish(&output, "decisions", &Vec::from_iter(&figures), &report::decisions(&figures))
         }
         Command::Deployment(tollgate) => {

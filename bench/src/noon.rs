@@ -101,7 +101,6 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     load.fill(events)?;
     let some = events / 10;
     std::fs::write(ids, (0..some).map(|id| format!("{}\n", id * 10)).collect::<String>())?;
-    machine::uncache(&node.data_dir())?;
     machine::settle()?;
     let quiet = |seconds| {
         clock::pause(Duration::from_secs_f64(seconds));

@@ -61,8 +61,7 @@ const SERVICE_NOTES: &str = "\
 `POST /api/v1/risk/assess`, one request at a time from each caller, over a connection that is kept. Answers a second are
 saturated; the other latencies are of an open loop at half that rate, from each request's intended time. Before that, so
 many random requests got the score, the level, the decision and the number of reasons of the published logic. `null` is the
-least that a durable service does, at Tollgate's half rate: its latencies are those of the machine. `tollgate-tuned` has
-`log.cached = false` and `idle_poll = true`, which keeps the processors from sleeping; they may sleep for all others.
+least that a durable service does, at Tollgate's half rate: its latencies are those of the machine.
 ";
 const ENGINE_NOTES: &str = "\
 In process, one thread each, the fastest pass over all payments. Windows slide: count and sum of what the payment's user
@@ -269,13 +268,8 @@ pub(crate) fn decisions(figures: &[decisions::Figure]) -> String {
         ]);
     }
     format!(
-        "{}\nOne partition on one core, without sockets and disk: each call is read and judged, its event and its decision are\nstored, its entry for the log and its answer are written. The system's work on new memory is timed.\n{}.\n",
+        "{}\nOne partition on one core, without sockets and disk: each call is read and judged, its event and its decision are\nstored, its entry for the log and its answer are written. The system's work on new memory is timed.\n",
         table.text(),
-        match figures.iter().any(|figure| figure.counts_host) {
-            true => "So is the time that a virtual machine's host takes to find that memory",
-            false =>
-                "To leave out a virtual machine's host, memory is touched and freed before each turn; `--count-host` does without",
-        }
     )
 }
 

@@ -11,7 +11,7 @@ use tollgate_engine::failure::FailedCall;
 use tollgate_procedures::{Registry, registry::ProcedureId, rules::Policy};
 use tollgate_schema::codec::ParamWriter;
 
-use crate::{clock, machine};
+use crate::clock;
 use tollgate_testkit::engine::ManualLog;
 
 /// 2026-03-02 10:00:00 UTC.
@@ -20,8 +20,6 @@ pub(crate) const START_US: i64 = 1_772_445_600_000_000;
 const BATCH_CALLS: u32 = 128;
 /// A machine changes its speed from second to second, so trials take turns of so many calls.
 pub(crate) const TURN_CALLS: u32 = 200 * BATCH_CALLS;
-/// More than a turn of the largest policy stores.
-const TURN_BYTES: u64 = 64 << 20;
 
 /// Writes the parameters of the event with that number.
 type Events = Box<dyn Fn(u32, &mut ParamWriter<'_>)>;
@@ -85,23 +83,15 @@ impl Trial {
     }
 }
 
-/// The nanoseconds of a decision in each trial, over so many more calls.
-///
-/// `counts_host`: whether it is timed how a virtual machine's host finds the memory that decisions take. In
-/// a server another thread waits for that, as long as it stays ahead of the executors.
-pub(crate) fn take_turns(trials: &mut [Trial], calls: u32, counts_host: bool) -> anyhow::Result<Vec<f64>> {
+/// Runs `calls` more calls in each trial, interleaved, and returns the nanoseconds per decision of each.
+pub(crate) fn take_turns(trials: &mut [Trial], calls: u32) -> Vec<f64> {
     let mut timed_ns = vec![0; trials.len()];
     for turn in pieces(0..calls, TURN_CALLS) {
         for (trial, timed_ns) in trials.iter_mut().zip(&mut timed_ns) {
-            if !counts_host {
-                // A host takes away only what has been free for some seconds, and the system hands out first
-                // what it got back last. It still has to map and zero those pages.
-                machine::used_memory(TURN_BYTES)?;
-            }
             *timed_ns += trial.decide(turn.end - turn.start);
         }
     }
-    Ok(timed_ns.into_iter().map(|ns| ns as f64 / f64::from(calls)).collect())
+    timed_ns.into_iter().map(|ns| ns as f64 / f64::from(calls)).collect()
 }
 
 fn pieces(numbers: Range<u32>, length: u32) -> impl Iterator<Item = Range<u32>> {

@@ -274,11 +274,6 @@ impl SchemaChange {
         PreparationStep { preparation, after: (*self.after).clone(), step }
     }
 
-    /// Whether the preparation takes in the rows of that table.
-    pub fn reads(&self, table: TableId) -> bool {
-        self.prepared.first().is_some_and(|prepared| lock(prepared).reads(table))
-    }
-
     /// The catalogue after it, for the registry that runs over it.
     pub fn after(&self) -> &CompiledCatalog {
         &self.after

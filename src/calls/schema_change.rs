@@ -11,13 +11,12 @@ use crate::{
     node::{
         executors::{Executors, FREEZE_MAX},
         mailbox::RunOn,
-        memory_provider::MemoryProvider,
         replication::Replication,
+        status_board::StatusBoard,
     },
     os::{
         clock,
         threads::{leave_inherited_processor, lower_priority},
-        throttle::Throttle,
     },
 };
 use parking_lot::Mutex;
@@ -65,7 +64,7 @@ pub struct SchemaChanges {
     router: Arc<CallRouter>,
     executors: Executors,
     replication: Replication,
-    memory: MemoryProvider,
+    board: Arc<StatusBoard>,
     users: Mutex<Vec<Weak<dyn SchemaUser>>>,
     one_at_a_time: tokio::sync::Mutex<()>,
     changed: Notify,
@@ -104,14 +103,14 @@ impl SchemaChanges {
         router: Arc<CallRouter>,
         executors: Executors,
         replication: Replication,
-        memory: MemoryProvider,
+        board: Arc<StatusBoard>,
     ) -> SchemaChanges {
         let user: Weak<CallRouter> = Arc::downgrade(&router);
         SchemaChanges {
             router,
             executors,
             replication,
-            memory,
+            board,
             users: Mutex::new(vec![user]),
             one_at_a_time: tokio::sync::Mutex::default(),
             changed: Notify::new(),
@@ -184,7 +183,7 @@ impl SchemaChanges {
             router: self.router.clone(),
             users: users.clone(),
             executors: self.executors.clone(),
-            memory: self.memory.clone(),
+            board: self.board.clone(),
             partitions: self.router.ring().partitions(),
         };
         let plan = move || planner.plan(wanted).map(|plan| (plan, planner));
@@ -234,10 +233,8 @@ impl SchemaChanges {
         mut change: SchemaChange,
         hold: &LongestHold,
     ) -> Result<(usize, SchemaChange), SchemaRefusal> {
-        let rounds = move || {
-            let mut throttle = Throttle::without_rests();
-            planner.take_in_rounds(&mut change, 1, &mut || throttle.step()).map(|_| (planner, change))
-        };
+        // Not throttled, because the backlog would grow during each pause.
+        let rounds = move || planner.take_in_rounds(&mut change, 1, &mut || ()).map(|_| (planner, change));
         let (planner, mut change) = beside(rounds).await??;
         let follows = self.run_steps(hold, |partition| change.follow(partition)).await?;
         let follows_all = follows.iter().all(|answer| answer[0] == 1);
@@ -255,7 +252,7 @@ impl SchemaChanges {
         let mut backlogs = vec![Backlog::default(); usize::from(self.router.ring().partitions())];
         let mut unlisted_steps = vec![0; backlogs.len()];
         let (mut fewest, mut futile_steps) = (usize::MAX, 0);
-        let mut has_calls = self.memory.board.watch_calls();
+        let mut has_calls = self.board.watch_calls();
         loop {
             let began = clock::now();
             let step = |partition| {
@@ -417,7 +414,7 @@ struct Planner {
     registry: Arc<Registry>,
     users: Vec<Arc<dyn SchemaUser>>,
     executors: Executors,
-    memory: MemoryProvider,
+    board: Arc<StatusBoard>,
     partitions: u16,
 }
 
@@ -439,9 +436,8 @@ impl Planner {
     /// Does what takes long while the partitions go on: all rows, then what has changed since, until as much
     /// changes as in the time that it takes to take that in.
     fn prepare(&self, change: &mut SchemaChange) -> Result<(), SchemaRefusal> {
-        let mut throttle = Throttle::new();
+        let mut throttle = self.board.throttle();
         for partition in 0..self.partitions {
-            self.provide_memory(partition, change);
             self.take_in(partition, change, &mut || throttle.step())?;
         }
         self.take_in_rounds(change, 2, &mut || throttle.step()).map(drop)
@@ -485,14 +481,6 @@ impl Planner {
             CallError::Failed(Failure::new(FailureKind::Unavailable, format!("{error}; please try again")))
         })?;
         change.prepare(partition, view.rows, pause).map_err(SchemaRefusal::User)
-    }
-
-    /// The rows are written anew, and the executor copies the pages that it changes meanwhile.
-    fn provide_memory(&self, partition: PartitionId, change: &SchemaChange) {
-        self.memory.provide(partition, |table| match change.reads(table.table) {
-            true => 2 * table.copied_bytes() + table.index_bytes,
-            false => 0,
-        });
     }
 }
 

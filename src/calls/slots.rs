@@ -69,7 +69,6 @@ pub(crate) fn beside_calls<R: Send>(work: impl FnOnce() -> R + Send) -> Result<R
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("query".to_string()).spawn_scoped(scope, || {
             threads::leave_inherited_processor();
-            threads::short_slices();
             threads::lower_priority();
             work()
         });

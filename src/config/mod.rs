@@ -97,8 +97,6 @@ pub struct Config {
     /// The net thread has the first core for itself: the log thread and all executors but the first keep off
     /// it.
     pub net_core: bool,
-    /// While the node runs, idle processors poll for work instead of sleeping, if the machine allows it.
-    pub idle_poll: bool,
     pub durability: Durability,
     #[serde(deserialize_with = "units::milliseconds")]
     pub sync_interval_ms: u64,
@@ -119,6 +117,9 @@ pub struct Config {
     pub users: Vec<UserConfig>,
     pub schema_registry: SchemaRegistryConfig,
     pub export: Vec<ExportConfig>,
+    /// Warnings from parsing the file, which the server logs at startup.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
 }
 
 /// Where the front ends listen.
@@ -207,22 +208,12 @@ pub struct SnapshotConfig {
     pub bytes_per_second: u64,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MemoryConfig {
-    /// Asked of the system before the node serves, beyond what recovery used; 0: nothing.
+    /// Heap memory to prefault at startup, in addition to the recovered data.
     #[serde(deserialize_with = "units::bytes")]
     pub ready_bytes: u64,
-    /// A growing node asks the system for so much more than it uses, so that no executor waits for a page; 0:
-    /// nothing.
-    #[serde(deserialize_with = "units::bytes")]
-    pub ahead_bytes: u64,
-}
-
-impl Default for MemoryConfig {
-    fn default() -> MemoryConfig {
-        MemoryConfig { ready_bytes: 0, ahead_bytes: 256 << 20 }
-    }
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -232,8 +223,9 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// Empty segments that are there before the node serves; more are made while it does.
     pub ready_segments: usize,
-    /// The system may keep the log in its cache of files after it is synced.
-    pub cached: bool,
+    /// Time to wait for more transactions before each write to the log.
+    #[serde(deserialize_with = "units::microseconds")]
+    pub commit_delay: Duration,
 }
 
 impl Default for Config {
@@ -250,7 +242,6 @@ impl Default for Config {
             partitions: 4,
             executors: 0,
             net_core: false,
-            idle_poll: false,
             durability: Durability::Sync,
             sync_interval_ms: 200,
             listen: Listen::default(),
@@ -270,6 +261,7 @@ impl Default for Config {
             users: Vec::new(),
             schema_registry: SchemaRegistryConfig::default(),
             export: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 }
@@ -324,7 +316,7 @@ impl Default for SnapshotConfig {
 
 impl Default for LogConfig {
     fn default() -> LogConfig {
-        LogConfig { segment_bytes: 64 << 20, ready_segments: 1, cached: true }
+        LogConfig { segment_bytes: 64 << 20, ready_segments: 1, commit_delay: Duration::ZERO }
     }
 }
 
@@ -341,7 +333,7 @@ impl Config {
 
     /// Reads a file's text; the error names the place.
     pub fn parse(text: &str) -> anyhow::Result<Config> {
-        let config: Config = parse::parse(text).map_err(|error| anyhow::anyhow!(error))?;
+        let config = parse::parse(text).map_err(|error| anyhow::anyhow!(error))?;
         config.check()?;
         Ok(config)
     }
@@ -357,7 +349,11 @@ impl Config {
                 "listen.names: {name:?} must be the name of a host alone, as in \"risk-1.example\""
             );
         }
-        let LogConfig { segment_bytes, ready_segments, cached: _ } = log;
+        let LogConfig { segment_bytes, ready_segments, commit_delay } = log;
+        anyhow::ensure!(
+            *commit_delay <= Duration::from_millis(100),
+            "log.commit_delay must be at most \"100ms\", not {commit_delay:?}"
+        );
         anyhow::ensure!(
             *ready_segments <= 1024,
             "log.ready_segments must be at most 1024, not {ready_segments}"

@@ -1,18 +1,44 @@
 //! From a configuration's text to its values. An error names the line, the key, the value and an example. It
 //! never shows the text around them, as toml's own errors do: there may be a password in it.
 
-use super::SAMPLE;
-use serde::de::DeserializeOwned;
+use super::{Config, SAMPLE};
 use tollgate_schema::nearest::nearest;
-use toml::{Table, Value};
+use toml::{
+    Table, Value,
+    de::{DeTable, DeValue},
+};
 
-pub(super) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    let deserializer = toml::Deserializer::parse(text)
+/// Keys that earlier versions accepted, each with advice. They are ignored with a warning.
+const REMOVED_KEYS: [(&str, &str); 3] = [
+    ("idle_poll", "see \"Host tuning\" in docs/OPERATIONS.md"),
+    ("log.cached", "the log always uses the page cache"),
+    ("memory.ahead_bytes", "use `memory.ready_bytes` to prefault memory at startup"),
+];
+
+pub(super) fn parse(text: &str) -> Result<Config, String> {
+    let mut root = DeTable::parse(text)
         .map_err(|error| format!("line {}: {}", line_of(text, &error), error.message()))?;
-    serde_path_to_error::deserialize(deserializer).map_err(|error| {
-        let (path, error) = (error.path().to_string(), error.inner());
-        format!("line {}: {}", line_of(text, error), reason(&path, error.message()))
-    })
+    let mut warnings = Vec::new();
+    for (key, advice) in REMOVED_KEYS {
+        if remove(root.get_mut(), key).is_some() {
+            warnings.push(format!("configuration key `{key}` was removed and is ignored; {advice}"));
+        }
+    }
+    let config: Config =
+        serde_path_to_error::deserialize(toml::Deserializer::from(root)).map_err(|error| {
+            let (path, error) = (error.path().to_string(), error.inner());
+            format!("line {}: {}", line_of(text, error), reason(&path, error.message()))
+        })?;
+    Ok(Config { warnings, ..config })
+}
+
+/// Removes and returns the value at a dotted path.
+fn remove<'a>(table: &mut DeTable<'a>, path: &str) -> Option<DeValue<'a>> {
+    let Some((section, rest)) = path.split_once('.') else { return Some(table.remove(path)?.into_inner()) };
+    match table.get_mut(section)?.get_mut() {
+        DeValue::Table(inner) => remove(inner, rest),
+        _ => None,
+    }
 }
 
 fn line_of(text: &str, error: &toml::de::Error) -> usize {
@@ -81,6 +107,24 @@ mod tests {
 
     fn error(text: &str) -> String {
         Config::parse(text).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn removed_keys_are_ignored_with_a_warning() {
+        let text = "idle_poll = true\nlog.cached = false\n[memory]\nahead_bytes = '8MiB'\nready_bytes = 7";
+        let config = Config::parse(text).unwrap();
+        let keys: Vec<_> = config.warnings.iter().filter_map(|warning| warning.split('`').nth(1)).collect();
+        assert_eq!(keys, ["idle_poll", "log.cached", "memory.ahead_bytes"]);
+        assert_eq!(config.memory.ready_bytes, 7);
+        assert!(Config::parse(super::SAMPLE).unwrap().warnings.is_empty());
+        assert!(error("idle_poll = true\ncached = true").starts_with("line 2: unknown field `cached`"));
+    }
+
+    #[test]
+    fn commit_delay_has_microsecond_resolution_and_an_upper_bound() {
+        let parse = |value| Config::parse(&format!("log.commit_delay = {value}")).unwrap().log.commit_delay;
+        assert_eq!(["250", "'500us'", "'1.5ms'"].map(|value| parse(value).as_micros()), [250, 500, 1_500]);
+        assert_eq!(error("log.commit_delay = '1s'"), "log.commit_delay must be at most \"100ms\", not 1s");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::{
     fmt,
     net::SocketAddr,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 /// A kind of quantity: the units that may stand behind its number, and what an error says of it.
@@ -39,6 +40,7 @@ const MS_PER_HOUR: f64 = 3_600_000.0;
 
 const TIME: Quantity = Quantity {
     units: &[
+        ("us", 1e-3),
         ("ms", 1.0),
         ("s", 1e3),
         ("m", 60e3),
@@ -121,6 +123,11 @@ where
     N: TryFrom<u64>,
 {
     TIME.deserialize(deserializer, 1.0)
+}
+
+/// Deserializes a duration. A number without a unit is in microseconds.
+pub(crate) fn microseconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+    TIME.deserialize(deserializer, 1e-3).map(Duration::from_micros)
 }
 
 /// For a key whose unit is the hour.

@@ -8,19 +8,12 @@ use super::{
     backlog::EventBatch,
     executors::Executors,
     mailbox::{Done, Mailbox, RunOn, Worker},
-    pacing::Pacing,
     status_board::StatusBoard,
     stream_slice::SliceRequest,
     thread::spawn,
     watchdog::Watchdog,
 };
-use crate::{
-    limits,
-    os::{
-        clock,
-        threads::{Affinity, Processors},
-    },
-};
+use crate::{limits, os::clock};
 use crossbeam::channel::Sender;
 use parking_lot::{MutexGuard, RwLock};
 use std::{
@@ -122,7 +115,6 @@ pub(crate) type ExecutorMailbox = Mailbox<Executor>;
 pub struct ExecutorContext {
     pub executors: Executors,
     pub board: Arc<StatusBoard>,
-    pub pacing: Arc<Pacing>,
     /// How far each stream reaches.
     pub high_watermarks: Arc<HighWatermarks>,
     /// Looks after calls that take long.
@@ -159,8 +151,6 @@ pub struct Executor {
     /// For how many of them the log has not grown and nothing has waited.
     quiet_ticks: u64,
     stopping: bool,
-    /// Of its own thread.
-    affinity: Affinity,
 }
 
 /// Memory is measured this often: it walks the tables.
@@ -209,8 +199,6 @@ impl Worker for Executor {
         self.looks_again = !self.postponed.is_empty();
         if self.number == 0 {
             self.note_wait(if self.waits_for_all() { self.waited_ticks + 1 } else { 0 });
-        } else {
-            self.affinity.keep_if(self.context.pacing.wants_net_core(clock::stopwatch_us()));
         }
         self.engine.tick();
         self.engine.expire(clock::wall_us(), clock::is_trusted(), &self.context.retention.read());
@@ -253,7 +241,6 @@ impl Executor {
             waited_ticks: 0,
             quiet_ticks: 0,
             stopping: false,
-            affinity: Affinity::new(Processors::Others),
         }
     }
 
@@ -362,7 +349,7 @@ impl Executor {
         mailbox.room.add_permits(std::mem::take(&mut self.taken));
         let now_us = clock::wall_us();
         if !Engine::wants_all(&batches) {
-            self.context.pacing.run_calls(|| self.engine.run(&batches, now_us));
+            self.engine.run(&batches, now_us);
         } else if self.has_postponed_calls() || !self.with_all(|engine, _| engine.run(&batches, now_us)) {
             let over_all = batches.iter_mut().filter_map(take_calls_over_all);
             self.postponed.extend(over_all.map(Input::Calls));
@@ -456,7 +443,6 @@ impl Executor {
         context.watchdog.watch(departure.engine.running());
         let (hand_over, handed_over) = crossbeam::channel::bounded(1);
         let thread = spawn("long call", move || {
-            Affinity::disinherit();
             if let Ok(departure) = handed_over.recv() {
                 run_long_call(&context, number, departure);
             }

@@ -1,17 +1,8 @@
-//! The log thread: takes every batch that waits, writes them, syncs once, answers. The only thread that waits
-//! for the disk while replies wait for it. On a machine that stalls for its [budget](super::budget) it lets
-//! batches gather first, by a [linger](super::linger) or by [pacing].
+//! The log thread, which implements group commit: it writes all queued batches to the write-ahead log as
+//! one record, syncs once and reports the result. Batches that arrive during a sync form the next group.
 
-use super::{
-    budget::HostBudget,
-    linger::Linger,
-    pacing::{self, Pacing},
-    status_board::StatusBoard,
-};
-use crate::os::{
-    clock, process,
-    threads::{Affinity, Processors},
-};
+use super::status_board::StatusBoard;
+use crate::os::clock;
 use crossbeam::channel::{Receiver, RecvError, RecvTimeoutError, Select, Sender};
 use std::{
     sync::Arc,
@@ -42,12 +33,10 @@ pub(crate) fn run(
     requests: Receiver<Request>,
     persisted: impl Fn(u64),
     board: Arc<StatusBoard>,
-    pacing: &Pacing,
+    commit_delay: Duration,
     sync_every: Option<Duration>,
 ) -> Result<(), LogError> {
     let mut due = SyncDue { interval: sync_every, deadline: None };
-    let (mut linger, mut affinity) = (Linger::default(), Affinity::new(Processors::Others));
-    let mut budget = HostBudget::default();
     loop {
         let first = match due.deadline {
             None => sleep_for_next(&requests).map_err(|_| RecvTimeoutError::Disconnected),
@@ -56,23 +45,9 @@ pub(crate) fn run(
         let mut waiting = Vec::new();
         match first {
             Ok(Request::Append(mut batch)) => {
-                waiting = fill_batch(&mut batch, &requests, pacing);
-                let began = clock::now();
-                write_batch(&mut writer, &batch, &persisted, &board, pacing)?;
-                let (ended, now_us) = (clock::now(), clock::stopwatch_us());
-                due.appended(ended);
-                affinity.keep_if(pacing.wants_net_core(now_us));
-                let gains =
-                    || pacing.gains_by_fewer_syncs(|| budget.is_likely(ended, process::machine_ticks()));
-                if sync_every.is_none() && linger.note_sync(began, ended, gains) {
-                    pacing.note_stalls(now_us);
-                }
-                // Paced calls have been gathered by the net thread.
-                if !pacing.is_on(now_us)
-                    && let Some(linger) = linger.at(ended)
-                {
-                    gather(&requests, began + linger);
-                }
+                waiting = fill_batch(&mut batch, &requests, commit_delay);
+                write_batch(&mut writer, &batch, &persisted, &board)?;
+                due.appended(clock::now());
             }
             Ok(request) => waiting.push(request),
             Err(RecvTimeoutError::Timeout) => {}
@@ -109,30 +84,18 @@ fn sleep_for_next(requests: &Receiver<Request>) -> Result<Request, RecvError> {
     select.select().recv(requests)
 }
 
-/// Lets requests pile up until then, as long as more keep coming: callers who wait for their replies before
-/// they call again would wait in vain.
-fn gather(requests: &Receiver<Request>, until: Instant) {
-    const LOOK_EVERY: Duration = Duration::from_micros(400);
-    let mut before = 0;
-    while let Some(left) = until.checked_duration_since(clock::now())
-        && requests.len() > before
-    {
-        before = requests.len();
-        std::thread::park_timeout(left.min(LOOK_EVERY));
-    }
-}
-
-/// Adds everything that waits to a batch, and the rest of its round; returns what asks for a sync.
-fn fill_batch(batch: &mut LogBatch, requests: &Receiver<Request>, pacing: &Pacing) -> Vec<Request> {
-    let (deadline, now_us) = (clock::now() + pacing::ROUND_WAIT, clock::stopwatch_us());
-    let receive = || match pacing.is_round_open(now_us) {
+/// Extends `batch` with the appends that are queued or arrive within `commit_delay`. Returns the other
+/// requests, which all need a sync and therefore end the delay.
+fn fill_batch(batch: &mut LogBatch, requests: &Receiver<Request>, commit_delay: Duration) -> Vec<Request> {
+    let deadline = clock::now() + commit_delay;
+    let receive = |may_wait: bool| match may_wait && !commit_delay.is_zero() {
         true => requests.recv_deadline(deadline).ok(),
         false => requests.try_recv().ok(),
     };
     let mut waiting = Vec::new();
     let mut bytes = batch.data_bytes();
     while bytes < RECORD_BYTES
-        && let Some(next) = receive()
+        && let Some(next) = receive(waiting.is_empty())
     {
         match next {
             Request::Append(next) => {
@@ -151,7 +114,6 @@ fn write_batch(
     batch: &LogBatch,
     persisted: &dyn Fn(u64),
     board: &StatusBoard,
-    pacing: &Pacing,
 ) -> Result<(), LogError> {
     let started = clock::now();
     writer.append(batch)?;
@@ -160,7 +122,6 @@ fn write_batch(
     let mut facts = board.log.lock();
     facts.stats = writer.stats();
     facts.syncs += 1;
-    facts.paced_syncs += u64::from(pacing.is_on(clock::stopwatch_us()));
     facts.sync_us += took_us;
     Ok(())
 }
@@ -213,7 +174,7 @@ mod tests {
         let persisted = move |number| answer.send(number).expect("somebody waits");
         let hour = Duration::from_secs(3600);
         let thread = std::thread::spawn(move || {
-            run(opened.writer, queue, persisted, Arc::default(), &Pacing::default(), Some(hour))
+            run(opened.writer, queue, persisted, Arc::default(), Duration::ZERO, Some(hour))
         });
         let append = |first_index| {
             let batch = LogBatch {
@@ -241,29 +202,20 @@ mod tests {
     }
 
     #[test]
-    fn paced_syncs_are_counted_among_all() {
-        let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
-        let opened = log::open(Arc::new(FaultyDisk::new(1)), Path::new("/log"), config);
-        let (mut writer, board) = (opened.expect("an empty log").writer, StatusBoard::default());
-        for (index, pacing) in
-            (1..).zip([Pacing::default(), Pacing::always_on(false), Pacing::always_on(false)])
-        {
-            let groups = vec![GroupAppend::of_blocks(0, 1, index, vec![Bytes::from_static(b"block")])];
-            write_batch(&mut writer, &LogBatch { groups }, &|_| (), &board, &pacing).expect("a sound disk");
-        }
-        let facts = board.log.lock();
-        assert_eq!((facts.syncs, facts.paced_syncs), (3, 2));
-    }
-
-    #[test]
-    fn a_paced_round_is_written_although_an_executor_never_ends_its_part() {
-        let ((requests, queue), pacing) = (unbounded(), Pacing::always_on(false));
+    fn group_commit_takes_queued_batches_and_waits_for_the_commit_delay() {
+        let (requests, queue) = unbounded();
         let part = |index| LogBatch { groups: vec![GroupAppend::of_blocks(0, 1, index, vec![Bytes::new()])] };
-        requests.send(Request::Append(part(2))).expect("the queue is here");
-        requests.send(Request::Stop).expect("the queue is here");
         let mut batch = part(1);
-        pacing.run_calls(|| assert!(matches!(fill_batch(&mut batch, &queue, &pacing)[..], [Request::Stop])));
-        assert_eq!(batch.groups.len(), 2);
+        for (index, delay) in [(2, Duration::ZERO), (3, Duration::from_millis(5))] {
+            requests.send(Request::Append(part(index))).expect("the queue is open");
+            let started = clock::now();
+            assert!(fill_batch(&mut batch, &queue, delay).is_empty());
+            assert!(started.elapsed() >= delay);
+            assert_eq!(batch.groups.len() as u64, index);
+        }
+        requests.send(Request::Stop).expect("the queue is open");
+        let others = fill_batch(&mut batch, &queue, Duration::from_secs(3600));
+        assert!(matches!(others[..], [Request::Stop]), "a stop request ends the delay");
     }
 
     #[test]

@@ -3,21 +3,12 @@
 //! thread does that itself once it has read what there is: a lone call wakes no other thread then but the
 //! log's. Where more waits than a wake-up is worth, the owners of all executors but the first do theirs
 //! meanwhile. When more has come than gets done so, the executors' own threads take over, and the net thread
-//! only brings. Under [`Pacing`] the net thread pauses between its rounds.
+//! only brings.
 //!
 //! Runs on: the net thread, the log thread, executor threads. It never knows: what the work is.
 
-use super::{
-    pacing::{Intake, Pacing, Pause, RoundSize},
-    thread,
-};
-use crate::{
-    limits,
-    os::{
-        clock,
-        threads::{Affinity, Processors},
-    },
-};
+use super::thread;
+use crate::{limits, os::clock};
 use crossbeam::queue::SegQueue;
 use parking_lot::{Mutex, MutexGuard};
 use std::{
@@ -25,7 +16,6 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering, fence},
     },
-    task::Poll,
     thread::Thread,
     time::Duration,
 };
@@ -275,8 +265,6 @@ impl<W: Worker> Mailbox<W> {
 #[derive(Default)]
 pub struct Helper {
     called: Notify,
-    /// Its thread, during a pause in which it wants to be woken.
-    sleeper: Mutex<Option<Thread>>,
     present: AtomicBool,
 }
 
@@ -286,64 +274,26 @@ impl Helper {
         let present = self.present.load(Ordering::Acquire);
         if present {
             self.called.notify_one();
-            let sleeper = self.sleeper.lock().take();
-            sleeper.iter().for_each(Thread::unpark);
         }
         present
     }
 
     /// Helps these executors for as long as it is polled. What is put down in the moment that it ends waits
     /// for the next tick. `gather` runs a round so that its parts share one sync.
-    pub async fn help<W: Worker>(
-        &self,
-        mailboxes: &[Arc<Mailbox<W>>],
-        pacing: &Pacing,
-        gather: impl Fn(&dyn Fn()),
-    ) {
+    pub async fn help<W: Worker>(&self, mailboxes: &[Arc<Mailbox<W>>], gather: impl Fn(&dyn Fn())) {
         self.present.store(true, Ordering::Release);
         let _present = Present(&self.present);
-        let (mut intake, mut affinity) = (Intake::default(), Affinity::new(Processors::First));
         loop {
             self.called.notified().await;
-            let began_us = clock::stopwatch_us();
-            affinity.keep_if(pacing.wants_net_core(began_us));
-            let size = run_round(mailboxes, &gather);
-            if let Some(pause) = intake.after_round(pacing, size, began_us, clock::stopwatch_us()) {
-                self.pause(pause, mailboxes).await;
-            }
+            run_round(mailboxes, &gather);
         }
-    }
-
-    /// The whole thread pauses, or each packet would wake it. Replies leave before that, and those that were
-    /// committed meanwhile before the next calls are read.
-    async fn pause<W: Worker>(&self, pause: Pause, mailboxes: &[Arc<Mailbox<W>>]) {
-        let began = clock::now();
-        yield_to_ready_tasks().await;
-        match pause {
-            Pause::Sleep(length) => std::thread::park_timeout(length),
-            Pause::RepliesOnly(length) => {
-                while let Some(left) = length.checked_sub(began.elapsed()) {
-                    *self.sleeper.lock() = Some(std::thread::current());
-                    if !mailboxes.iter().any(|mailbox| mailbox.has_work() && !mailbox.worker.is_locked()) {
-                        std::thread::park_timeout(left);
-                    }
-                    *self.sleeper.lock() = None;
-                    mailboxes.iter().for_each(|mailbox| mailbox.help());
-                    yield_to_ready_tasks().await;
-                }
-            }
-        }
-        mailboxes.iter().for_each(|mailbox| mailbox.help());
-        // Sockets have their turn between any two pauses.
-        tokio::task::yield_now().await;
     }
 }
 
-/// Helps each executor once, and answers what was waiting.
-fn run_round<W: Worker>(mailboxes: &[Arc<Mailbox<W>>], gather: impl Fn(&dyn Fn())) -> RoundSize {
+/// Runs the queued work of each executor once.
+fn run_round<W: Worker>(mailboxes: &[Arc<Mailbox<W>>], gather: impl Fn(&dyn Fn())) {
     let weights = mailboxes.iter().map(|mailbox| mailbox.weight.load(Ordering::Relaxed));
     let (calls, most) = weights.fold((0, 0), |(sum, most), weight| (sum + weight, weight.max(most)));
-    let requests = mailboxes.iter().map(|mailbox| mailbox.waiting()).sum();
     // While the helper has the first executor.
     mailboxes.iter().skip(1).for_each(|mailbox| mailbox.share());
     let help_all = || mailboxes.iter().for_each(|mailbox| mailbox.help());
@@ -352,20 +302,6 @@ fn run_round<W: Worker>(mailboxes: &[Arc<Mailbox<W>>], gather: impl Fn(&dyn Fn()
         true => gather(&help_all),
         false => help_all(),
     }
-    RoundSize { calls, requests }
-}
-
-/// Unlike tokio's `yield_now`, it does not have the runtime ask its sockets for more.
-async fn yield_to_ready_tasks() {
-    let mut has_yielded = false;
-    let poll = std::future::poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    });
-    poll.await;
 }
 
 struct Present<'a>(&'a AtomicBool);
@@ -466,9 +402,8 @@ mod tests {
             let (helped, all) = (&helper, mailboxes.clone());
             let helping = scope.spawn(move || {
                 runtime.block_on(async {
-                    let pacing = Pacing::default();
                     tokio::select! {
-                        () = helped.help(&all, &pacing, |round| round()) => {}
+                        () = helped.help(&all, |round| round()) => {}
                         _ = stopped => {}
                     }
                 })
@@ -543,12 +478,6 @@ mod tests {
     /// done, once, although no tick ever finds what nobody was woken for.
     #[test]
     fn whatever_is_put_down_is_done_without_a_tick() {
-        check_all_is_done(&Pacing::default());
-        check_all_is_done(&Pacing::always_on(false));
-        check_all_is_done(&Pacing::always_on(true));
-    }
-
-    fn check_all_is_done(pacing: &Pacing) {
         const ROUNDS: u64 = 1000;
         const EACH: u64 = 24;
         let helper = Arc::new(Helper::default());
@@ -564,7 +493,7 @@ mod tests {
             let helping = scope.spawn(move || {
                 runtime.block_on(async {
                     tokio::select! {
-                        () = helped.help(&mailboxes, pacing, |round| round()) => {}
+                        () = helped.help(&mailboxes, |round| round()) => {}
                         _ = stopped => {}
                     }
                 })

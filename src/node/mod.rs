@@ -6,19 +6,14 @@
 //! It never knows: a protocol.
 
 mod backlog;
-mod budget;
 pub(crate) mod clock_monitor;
 pub(crate) mod directory;
 pub(crate) mod executor;
 pub(crate) mod executors;
-mod linger;
 pub(crate) mod log_end;
 pub mod log_repair;
 pub(crate) mod log_thread;
 pub(crate) mod mailbox;
-pub(crate) mod memory_provider;
-pub mod pacing;
-mod pacing_trial;
 pub(crate) mod progress_monitor;
 pub(crate) mod receipts;
 pub mod recover;

@@ -12,7 +12,6 @@ use super::{
     executors::{Executors, FREEZE_MAX},
     log_thread,
     mailbox::RunOn,
-    memory_provider::MemoryProvider,
     replication::Replication,
     snapshot_files::SnapshotFiles,
     status_board::StatusBoard,
@@ -35,7 +34,6 @@ use std::{
 use tokio::sync::oneshot;
 use tollgate_cluster::{consensus::Consensus, log::SpareMaker, snapshot};
 use tollgate_engine::{call::PartitionId, engine::Freshness, partition::FrozenAt};
-use tollgate_schema::store::TableMemory;
 
 /// What the snapshot thread is asked: a closed list.
 pub enum Request {
@@ -240,12 +238,8 @@ impl Snapshots {
     /// freeze, and with all partitions at once they would hold up every call. Each has a position in the log
     /// of its own, so no two need be of one moment.
     fn write_all(&mut self) -> Result<u64> {
-        let SnapshotSource { config, board, .. } = &self.source;
-        let memory = MemoryProvider { config: config.clone(), board: board.clone() };
         let mut bytes = 0;
-        for partition in 0..config.partitions {
-            // From the freeze on, the executor copies each page it writes to that the snapshot still has.
-            memory.provide(partition, TableMemory::copied_bytes);
+        for partition in 0..self.source.config.partitions {
             let view = self.source.executors.freeze(partition, Freshness::Local, FREEZE_MAX)?;
             bytes += self.write_one(view)?;
         }

@@ -1,8 +1,10 @@
 //! Where the node's threads publish how they are, each in a place of its own: whoever reads it takes no lock
 //! that a call waits for. It never knows: who reads it.
 
+use crate::os::throttle::Throttle;
 use parking_lot::Mutex;
 use serde::Serialize;
+use std::sync::Arc;
 use tollgate_cluster::log::LogStats;
 use tollgate_engine::{counters::Counters, engine::Engine, expiry::Expired};
 use tollgate_schema::store::TableMemory;
@@ -50,8 +52,6 @@ pub struct PartitionRole {
 pub struct LogFacts {
     pub stats: LogStats,
     pub syncs: u64,
-    /// Those of them that were made while the node paced its calls.
-    pub paced_syncs: u64,
     /// Time in write and sync.
     pub sync_us: u64,
 }
@@ -83,6 +83,12 @@ impl StatusBoard {
         move || std::mem::replace(&mut known, syncs()) != known
     }
 
+    /// Returns a throttle for background work on the calling thread.
+    pub(crate) fn throttle(self: &Arc<Self>) -> Throttle {
+        let board = self.clone();
+        Throttle::new(move || board.log.lock().syncs)
+    }
+
     pub fn new(executors: usize) -> StatusBoard {
         StatusBoard { executors: (0..executors).map(|_| Mutex::default()).collect(), ..Default::default() }
     }
@@ -110,13 +116,6 @@ impl StatusBoard {
                 shown.streams = partition.streams();
             }
         }
-    }
-
-    /// How many calls of procedures there have been, up to the last tick.
-    pub(crate) fn calls(&self) -> u64 {
-        let calls =
-            |facts: &ExecutorFacts| facts.counters.procedures.iter().map(|it| it.invocations).sum::<u64>();
-        self.executors.iter().map(|facts| calls(&facts.lock())).sum()
     }
 
     /// Each executor's counters.

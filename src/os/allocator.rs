@@ -1,21 +1,20 @@
-//! The server's allocator. Never knows: the rest of the server, for benchmarks compile this file too.
+//! The global allocator: mimalloc, plus an estimate of the live heap size.
+//!
+//! A full node needs that estimate to accept writes again after rows are deleted. Resident memory does not
+//! shrink while pages are partly used, and mimalloc's release builds do not count live blocks.
+
+#![allow(unsafe_code, reason = "`GlobalAlloc` and mimalloc's options have no safe interface")]
 
 use std::{
     alloc::{GlobalAlloc, Layout},
+    ffi::c_long,
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-/// mimalloc, with an eye on how far into its memory it has come.
+/// The mimalloc allocator with heap accounting. Declare it as the `#[global_allocator]` of a server binary.
 pub struct Allocator(mimalloc::MiMalloc);
 
-/// The end of the highest allocation so far; 0: another allocator is in use.
-pub(super) static HIGHEST: AtomicUsize = AtomicUsize::new(0);
-
-/// Smaller allocations lie on pages that a larger one will stand next to soon enough.
-const NOTED_BYTES_MIN: usize = 1024;
-
-/// Every block of mimalloc is aligned so. If asked for an alignment all the same, it takes a slower way,
-/// and often a block of the next size.
+/// The alignment of every mimalloc block. Requesting it explicitly is slower and often wastes a size class.
 const NATURAL_ALIGN: usize = align_of::<usize>();
 
 impl Allocator {
@@ -30,7 +29,7 @@ impl Allocator {
 /// block subtracts exactly what allocating it added. A prime avoids the allocator's own alignments.
 const SAMPLE_BYTES: usize = 40_507;
 
-/// Separate cache lines keep updates away from the readers of [`HIGHEST`].
+/// Estimated heap size, aligned to avoid false sharing.
 #[repr(align(128))]
 pub(super) struct HeapBytes {
     pub(super) live: AtomicUsize,
@@ -46,70 +45,95 @@ fn sampled_bytes(start: *mut u8, bytes: usize) -> Option<usize> {
 }
 
 #[inline]
-fn note_freed(start: *mut u8, bytes: usize) {
+fn record_free(start: *mut u8, bytes: usize) {
     if let Some(sampled) = sampled_bytes(start, bytes) {
         HEAP.live.fetch_sub(sampled, Ordering::Relaxed);
     }
 }
 
 #[inline]
-fn note(start: *mut u8, bytes: usize) {
+fn record_allocation(start: *mut u8, bytes: usize) {
     if let Some(sampled) = sampled_bytes(start, bytes) {
         let live = HEAP.live.fetch_add(sampled, Ordering::Relaxed).wrapping_add(sampled);
         HEAP.peak.fetch_max(live, Ordering::Relaxed);
     }
-    if bytes >= NOTED_BYTES_MIN {
-        let end = start as usize + bytes;
-        // Rarely true, so the line stays shared among the processors.
-        if end > HIGHEST.load(Ordering::Relaxed) {
-            HIGHEST.fetch_max(end, Ordering::Relaxed);
-        }
-    }
 }
 
-#[allow(unsafe_code, reason = "an allocator is unsafe by its trait")]
-// SAFETY: every method hands its arguments to mimalloc's own implementation of the same method and its result
-// back, unchanged; `note` looks at addresses as numbers only. An alignment is left out only where
-// every block has it.
+// SAFETY: every method forwards to mimalloc and returns its result unchanged. The accounting never
+// dereferences a pointer, and an alignment is omitted only if every block has it.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise is the one that is asked for.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         let start = unsafe {
             match layout.align() <= NATURAL_ALIGN {
                 true => libmimalloc_sys::mi_malloc(layout.size()).cast(),
                 false => self.0.alloc(layout),
             }
         };
-        note(start, layout.size());
+        record_allocation(start, layout.size());
         start
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise is the one that is asked for.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         let start = unsafe { self.0.alloc_zeroed(layout) };
-        note(start, layout.size());
+        record_allocation(start, layout.size());
         start
     }
 
     #[inline]
     unsafe fn realloc(&self, old: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        // SAFETY: the caller's promise is the one that is asked for.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         let start = unsafe { self.0.realloc(old, layout, bytes) };
         if !start.is_null() {
-            note_freed(old, layout.size());
+            record_free(old, layout.size());
         }
-        note(start, bytes);
+        record_allocation(start, bytes);
         start
     }
 
     #[inline]
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
-        note_freed(start, layout.size());
-        // SAFETY: the caller's promise is the one that is asked for.
+        record_free(start, layout.size());
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { self.0.dealloc(start, layout) }
     }
+}
+
+/// Makes mimalloc retain freed memory for ten minutes, unless `MIMALLOC_PURGE_DELAY` overrides the default.
+/// Purging splits transparent huge pages, and every snapshot would fault its page copies in again.
+pub(crate) fn retain_freed_memory() {
+    /// `mi_option_purge_delay` in mimalloc 3; the bindings have no constant for it.
+    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+    const DEFAULT_MS: c_long = 1_000;
+    const RETAIN_MS: c_long = 600_000;
+    // SAFETY: both functions check the option number and access one integer in mimalloc's option table.
+    unsafe {
+        if libmimalloc_sys::mi_option_get(PURGE_DELAY) == DEFAULT_MS {
+            libmimalloc_sys::mi_option_set(PURGE_DELAY, RETAIN_MS);
+        }
+    }
+}
+
+/// Returns freed memory to the operating system without waiting for the purge delay.
+pub(crate) fn purge() {
+    // SAFETY: any thread may call these at any time; they release only memory that holds no live block.
+    unsafe {
+        libmimalloc_sys::mi_thread_init();
+        libmimalloc_sys::mi_collect(true);
+    }
+}
+
+/// Writes to `bytes` of heap memory and frees it, so that allocations reuse it without page faults until
+/// the purge delay expires.
+pub(crate) fn prefault(bytes: u64) {
+    const BLOCK_BYTES: usize = 1 << 20;
+    // A purge that is already scheduled would release these pages early.
+    purge();
+    let blocks: Vec<_> = (0..bytes).step_by(BLOCK_BYTES).map(|_| vec![1_u8; BLOCK_BYTES]).collect();
+    std::hint::black_box(blocks);
 }
 
 #[cfg(test)]
@@ -117,7 +141,6 @@ mod tests {
     use super::*;
 
     #[test]
-    #[allow(unsafe_code, reason = "an allocator is unsafe by its trait")]
     fn blocks_are_aligned_and_no_larger_than_their_class() {
         let allocator = Allocator::new();
         for (bytes, align) in [(48, 8), (320, 8), (3, 8), (8, 16), (48, 64)] {

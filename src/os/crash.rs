@@ -3,7 +3,6 @@
 
 #![allow(unsafe_code, reason = "the standard library has no signal handlers")]
 
-use crate::limits::PEER_CONNECTIONS_MAX;
 use libc::{c_int, c_void};
 use std::{
     os::fd::{AsRawFd, BorrowedFd},
@@ -13,13 +12,16 @@ use std::{
     },
 };
 
+/// Maximum number of registered sockets.
+pub(crate) const SOCKETS_MAX: usize = 256;
+
 /// No TLS record starts with this byte.
 const NOTICE: u8 = b'!';
 const UNUSED: c_int = -1;
 const SIGNALS: [c_int; 6] =
     [libc::SIGSEGV, libc::SIGBUS, libc::SIGILL, libc::SIGFPE, libc::SIGTRAP, libc::SIGABRT];
 
-static SOCKETS: [AtomicI32; PEER_CONNECTIONS_MAX] = [const { AtomicI32::new(UNUSED) }; PEER_CONNECTIONS_MAX];
+static SOCKETS: [AtomicI32; SOCKETS_MAX] = [const { AtomicI32::new(UNUSED) }; SOCKETS_MAX];
 static PREVIOUS_ACTIONS: OnceLock<[(c_int, libc::sigaction); SIGNALS.len()]> = OnceLock::new();
 
 /// A socket that is notified of a crash until this value is dropped.

@@ -4,7 +4,6 @@
 //! `tracing-appender` is not used because it bounds lines rather than bytes, and its shutdown prints to
 //! stdout when the queue is full, which blocks if both streams share the stalled pipe.
 
-use crate::limits;
 use parking_lot::{Condvar, Mutex};
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
@@ -13,6 +12,9 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
+
+/// Diagnostic output that waits for a slow reader of stderr. Further lines are dropped and counted.
+pub const LOG_OUTPUT_BYTES_MAX: usize = 4 << 20;
 
 /// The longest that an exiting process waits for queued lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,7 +42,7 @@ impl Queue {
 
     fn push(&self, line: &[u8]) {
         let mut state = self.state.lock();
-        if state.bytes + line.len() > limits::LOG_OUTPUT_BYTES_MAX {
+        if state.bytes + line.len() > LOG_OUTPUT_BYTES_MAX {
             state.dropped += 1;
             return;
         }
@@ -141,7 +143,7 @@ mod tests {
     #[test]
     fn overflow_and_write_errors_drop_and_count_whole_lines() {
         let (queue, mut output) = (Queue::new(), Vec::new());
-        let lines = [b'a', b'b', b'c'].map(|byte| vec![byte; limits::LOG_OUTPUT_BYTES_MAX / 2]);
+        let lines = [b'a', b'b', b'c'].map(|byte| vec![byte; LOG_OUTPUT_BYTES_MAX / 2]);
         lines.iter().for_each(|line| queue.push(line));
         assert_eq!(queue.state.lock().dropped, 1);
         assert_eq!([(); 2].map(|()| queue.write_next(&mut output)), [false, true]);

@@ -1,28 +1,26 @@
 //! What the process may do with files. Many systems start a process with 1,024 open files, fewer than the
 //! connections that the configuration lets in; and let everybody read what it writes.
 
-use crate::{config::Config, limits};
 use std::io;
 
 /// The ports that connections come in by.
 const PORTS: u64 = 4;
 
-/// What the server opens besides client connections: the log, snapshots, its own sockets; and connections of
-/// operators, and those that are told that there are too many.
-const RESERVED: u64 = 256 + PORTS * (limits::OPERATOR_CONNECTIONS + limits::FAREWELLS_MAX) as u64;
+/// File descriptors reserved for the log, snapshots and the server's own sockets.
+const RESERVED: u64 = 256;
 
-/// Raises the soft limit to the hard one, and says so if that is not enough for the connections over all
-/// ports.
-pub(crate) fn allow_all(config: &Config) {
+/// Raises the soft limit to the hard limit. Warns if it does not allow `requested` client connections and
+/// `extra` other connections on each port.
+pub(crate) fn allow_all(requested: usize, extra: usize) {
     match raise_limit() {
         Ok(limit) => {
-            let (asked, most) = (config.limits.connections, connections_max());
-            if most < asked {
-                let wanted = PORTS * asked as u64 + RESERVED;
+            let most = connections_max(extra);
+            if most < requested {
+                let wanted = PORTS * (requested + extra) as u64 + RESERVED;
                 tracing::warn!(
                     limit,
-                    "each port takes {most} connections, not {asked} (limits.connections), for which {wanted} files \
-                     may have to be open. Raise the hard limit of open files (LimitNOFILE, ulimit -Hn), or lower \
+                    "each port takes {most} connections, not {requested} (limits.connections), for which {wanted} \
+                     files may have to be open. Raise the hard limit of open files (LimitNOFILE, ulimit -Hn), or lower \
                      limits.connections"
                 );
             }
@@ -31,11 +29,11 @@ pub(crate) fn allow_all(config: &Config) {
     }
 }
 
-/// Connections that each port can take, so that whoever comes in by one of them leaves files to the others,
-/// and to the log.
-pub(crate) fn connections_max() -> usize {
+/// Returns the number of client connections that each port can accept, besides `extra` other connections,
+/// without using file descriptors that the other ports or the log need.
+pub(crate) fn connections_max(extra: usize) -> usize {
     let limit = read_limit().map_or(0, |limit| limit.rlim_cur);
-    usize::try_from(limit.saturating_sub(RESERVED) / PORTS).unwrap_or(usize::MAX).max(1)
+    usize::try_from(limit.saturating_sub(RESERVED) / PORTS).unwrap_or(usize::MAX).saturating_sub(extra).max(1)
 }
 
 fn read_limit() -> io::Result<libc::rlimit> {

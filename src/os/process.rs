@@ -25,41 +25,6 @@ pub(crate) fn cpu_ms() -> Option<u64> {
     Some((ticks()? + ticks()?) * MS_PER_TICK)
 }
 
-/// Time of all the machine's processors since it began, in hundredths of a second.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct MachineTicks {
-    pub(crate) all: u64,
-    /// The host of a virtual machine did not let them run.
-    pub(crate) stolen: u64,
-}
-
-pub(crate) fn machine_ticks() -> Option<MachineTicks> {
-    ticks_in(&fs::read_to_string("/proc/stat").ok()?)
-}
-
-/// Of the eight kinds of time that `proc_stat(5)` names first, the last is the stolen one.
-fn ticks_in(text: &str) -> Option<MachineTicks> {
-    let fields = text.lines().next()?.strip_prefix("cpu ")?.split_ascii_whitespace();
-    let kinds: Vec<u64> = fields.take(8).map_while(|field| field.parse().ok()).collect();
-    Some(MachineTicks { all: kinds.iter().sum(), stolen: *kinds.get(7)? })
-}
-
-/// The ids and the names of the process's threads.
-pub(super) fn threads() -> Vec<(i32, String)> {
-    let thread = |entry: fs::DirEntry| {
-        let name = fs::read_to_string(entry.path().join("comm")).ok()?;
-        Some((entry.file_name().to_str()?.parse().ok()?, name.trim_end().to_string()))
-    };
-    fs::read_dir("/proc/self/task").into_iter().flatten().flatten().filter_map(thread).collect()
-}
-
-/// How often a processor has taken the answers of disks since the machine began.
-pub(super) fn disk_interrupts(processor: usize) -> u64 {
-    let text = fs::read_to_string("/proc/softirqs").unwrap_or_default();
-    let counts = text.lines().find_map(|line| line.trim_start().strip_prefix("BLOCK:"));
-    counts.and_then(|counts| counts.split_ascii_whitespace().nth(processor)?.parse().ok()).unwrap_or(0)
-}
-
 /// How busy the process keeps processors, interval after interval.
 pub(crate) struct CpuLoad {
     /// When the interval that runs began, and the processor time used until then.
@@ -142,13 +107,6 @@ pub(crate) fn open_files() -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn stolen_time_is_the_eighth_kind_and_that_of_guests_is_not_counted_twice() {
-        let ticks = ticks_in("cpu  1 2 3 4 5 6 7 80 900 900\ncpu0 1 1 1 1 1 1 1 1 0 0");
-        assert_eq!((ticks, ticks_in("cpu  1 2 3 4")), (Some(MachineTicks { all: 108, stolen: 80 }), None));
-        assert!(machine_ticks().is_some());
-    }
 
     #[test]
     fn the_operating_system_answers() {

@@ -2,10 +2,11 @@
 
 use super::{allocator::HEAP, process};
 use std::{
+    ffi::CString,
+    os::unix::ffi::OsStrExt,
     path::Path,
     sync::{LazyLock, atomic::Ordering::Relaxed},
 };
-use tollgate_cluster::disk::{Disk, RealDisk};
 
 /// What the process and the disk say.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,9 +48,15 @@ pub(crate) fn usage(data_dir: &Path) -> Usage {
     Usage { own_bytes, machine_bytes, disk_free_bytes, live_bytes, peak_bytes, fatal_bytes }
 }
 
-/// Free space in the file system of a directory.
+/// Returns the free space in the file system that contains `path`, or `u64::MAX` if it is unknown.
+#[allow(unsafe_code, reason = "the standard library has no call for free space")]
 pub(crate) fn disk_free_bytes(path: &Path) -> u64 {
-    RealDisk.free_bytes(path).unwrap_or(u64::MAX)
+    let Ok(path) = CString::new(path.as_os_str().as_bytes()) else { return u64::MAX };
+    // SAFETY: all zeros is a valid `statvfs`.
+    let mut stats: libc::statvfs = unsafe { std::mem::zeroed() };
+    // SAFETY: `path` is NUL-terminated, and the call writes only to `stats`.
+    let result = unsafe { libc::statvfs(path.as_ptr(), &raw mut stats) };
+    if result == 0 { stats.f_bavail.saturating_mul(stats.f_frsize) } else { u64::MAX }
 }
 
 /// The most that the process may have of its own: as configured, or four fifths of the machine's.
@@ -57,9 +64,8 @@ pub(crate) fn memory_max(usage: Usage, configured: u64) -> u64 {
     if configured == 0 { usage.machine_bytes / 5 * 4 } else { configured }
 }
 
-/// How much more may be asked for before it is needed: up to three quarters of the most, the rest is for what
-/// cannot wait.
-pub(crate) fn room_bytes(usage: Usage, configured: u64) -> u64 {
+/// Returns how much memory may be prefaulted without exceeding three quarters of the limit.
+pub(crate) fn prefault_bytes_max(usage: Usage, configured: u64) -> u64 {
     (memory_max(usage, configured) / 4 * 3).saturating_sub(usage.own_bytes)
 }
 
@@ -151,6 +157,7 @@ mod tests {
     fn the_operating_system_answers() {
         let usage = usage(Path::new("/"));
         assert!(usage.own_bytes > 0 && usage.machine_bytes > usage.own_bytes && usage.disk_free_bytes > 0);
+        assert!(usage.disk_free_bytes < u64::MAX);
     }
 
     #[test]

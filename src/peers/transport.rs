@@ -21,7 +21,7 @@ use crate::{
         snapshot_thread,
         thread::{guarded, join, spawn},
     },
-    os::{clock, threads},
+    os::clock,
     ports::listeners,
 };
 use anyhow::{Context, Result};
@@ -120,7 +120,6 @@ impl PeersThread {
         let admission = Admission::start()?;
         let (stop, stopped) = oneshot::channel();
         let thread = spawn("peers", move || {
-            threads::short_slices();
             runtime.block_on(async {
                 transport.follow_roster();
                 tokio::spawn(transport.clone().listen(listener, admission));

@@ -39,10 +39,9 @@ impl Listeners {
     pub(crate) fn bind(listen: &Listen, net_core: bool) -> Result<Listeners> {
         let mut builder = Builder::new_current_thread();
         // Queries run on threads that the net thread starts.
-        builder.on_thread_start(move || match net_core {
-            true => threads::keep_to(Processors::Others),
-            false => threads::leave_inherited_processor(),
-        });
+        if net_core {
+            builder.on_thread_start(|| threads::keep_to(Processors::Others));
+        }
         let runtime = builder.enable_all().build()?;
         let (volt, http, kafka, postgres) = {
             let _context = runtime.enter();

@@ -60,7 +60,7 @@ pub(crate) struct Farewells {
 
 impl Ports {
     pub(crate) fn new(config: &Config, tls: Option<Arc<ServerTls>>, witness: &Witness) -> Ports {
-        let places = config.limits.connections.min(open_files::connections_max());
+        let places = config.limits.connections.min(open_files::connections_max(limits::EXTRA_CONNECTIONS));
         let per_address = match config.limits.connections_per_address {
             0 => places.div_ceil(2),
             most => most,

@@ -10,7 +10,7 @@ use crate::{
     node::executors::FREEZE_MAX,
     os::{
         clock,
-        threads::{Processors, keep_to, lower_priority},
+        threads::{leave_inherited_processor, lower_priority},
         throttle::Throttle,
         usage,
     },
@@ -97,15 +97,15 @@ impl Job {
         let (shared, runtime, (news, receiver)) =
             (shared.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
-            // Calls have the first processor to themselves, unless a placement moves them.
-            keep_to(Processors::Others);
+            leave_inherited_processor();
             lower_priority();
+            let throttle = shared.board.throttle();
             let mut job = Job {
                 shared,
                 caller,
                 runtime,
                 news,
-                throttle: Throttle::for_long_work(),
+                throttle,
                 what: "",
                 done: 0,
                 of: None,
@@ -113,8 +113,6 @@ impl Job {
                 frees_space: false,
             };
             let result = work(&mut job);
-            // Calls get both processors back before a slow reader is waited for.
-            drop(job.throttle);
             // Whoever asked may have gone.
             let _ = job.news.blocking_send(News::End(result));
         })?;
@@ -175,18 +173,9 @@ impl Job {
         Ok(answer.blocking_recv()??)
     }
 
-    /// For work that only computes from now on. With `net_core` the operator has placed the threads.
-    fn place_beside_calls(&mut self) {
-        if !self.shared.config.net_core {
-            let board = self.shared.board.clone();
-            self.throttle.place_beside_calls(Box::new(move || board.calls()));
-        }
-    }
-
     /// A candidate without files stands for the rules of each event's time.
     pub(crate) fn backtest(&mut self, candidate: &PackDef, reinstates: bool, period: Period) -> Result<Json> {
         let (views, registry) = self.freeze()?;
-        self.place_beside_calls();
         let change = (!candidate.files.is_empty())
             .then(|| SchemaChange::by_pack(&registry, candidate, 0))
             .transpose()?;
@@ -197,7 +186,6 @@ impl Job {
 
     pub(crate) fn report(&mut self, pack: &str, period: &Period) -> Result<Json> {
         let (views, registry) = self.freeze()?;
-        self.place_beside_calls();
         Ok(report::run(&Past::new(&views), registry.policies(), pack, period, self)?)
     }
 

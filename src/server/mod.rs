@@ -17,7 +17,6 @@ use crate::{
         executors::Executors,
         log_end, log_thread,
         mailbox::{Helper, RunOn},
-        pacing::Pacing,
         progress_monitor::ProgressMonitor,
         recover::{NodeState, Recovery},
         recovery_progress::RecoveryProgress,
@@ -30,12 +29,7 @@ use crate::{
         watchdog::WatchdogThread,
     },
     os::{
-        clock,
-        idle_poll::IdlePoll,
-        logging,
-        memory::{self, MemoryThread},
-        open_files,
-        placement::{LOG_THREAD, NET_THREAD},
+        allocator, clock, logging, open_files,
         threads::{self, Processors},
         usage,
     },
@@ -93,7 +87,6 @@ pub struct Node {
     net: NetThread,
     duties: Arc<LeaderDuties>,
     _exported: Arc<ExportedStreams>,
-    _idle_poll: Option<IdlePoll>,
     // Held as long as the server runs: one server per directory.
     _directory: DataDirectory,
 }
@@ -110,12 +103,13 @@ impl Node {
     /// a cluster may not have a leader for them yet.
     pub fn start(config: Config, registry: Arc<Registry>) -> Result<Node> {
         let started = clock::now();
+        config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         registry.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         config.check_cluster()?;
         config.export.iter().try_for_each(crate::export::check_features)?;
         let token_key = config.token_key()?;
         tokens::check(&registry, token_key.as_ref()).map_err(anyhow::Error::msg)?;
-        open_files::allow_all(&config);
+        open_files::allow_all(config.limits.connections, limits::EXTRA_CONNECTIONS);
         open_files::keep_private();
         let directory = DataDirectory::open(&config)?;
         if directory.is_new() {
@@ -125,7 +119,6 @@ impl Node {
         // Data may have users, which is known only when it is read.
         reach::check(&config, config.names_users() || !directory.is_new() || directory.member.is_some())?;
         BackupThread::check(&config)?;
-        let idle_poll = config.idle_poll.then(IdlePoll::start).flatten();
         let listeners = Listeners::bind(&config.listen, config.net_core)?;
         let addresses = listeners.addresses()?;
         let peers = config
@@ -140,11 +133,10 @@ impl Node {
             tracing::info!("recovering what is in {}", config.data_dir.display());
         }
         let data = recover(&config, &registry, &directory, &progress)?;
+        prepare_memory(&config);
         let (to_net, relays) = mpsc::channel(limits::PEER_HANDSHAKES_MAX);
         let peers = peers.map(|socket| (socket, to_net));
-        let pacing = Arc::new(pacing(&config, idle_poll.is_some()));
-        let (shared, threads) =
-            Threads::start(config, &registry, &directory, data, addresses, peers, pacing)?;
+        let (shared, threads) = Threads::start(config, &registry, &directory, data, addresses, peers)?;
         let duties = LeaderDuties::new(shared.clone());
         let exported = Arc::new(ExportedStreams(shared.data_config.clone()));
         let user: Weak<ExportedStreams> = Arc::downgrade(&exported);
@@ -195,7 +187,6 @@ impl Node {
             net,
             duties,
             _exported: exported,
-            _idle_poll: idle_poll,
             _directory: directory,
         })
     }
@@ -229,7 +220,6 @@ impl Node {
         let _ = net.stop.send(());
         join(net.thread, deadline);
         threads.snapshots.stop(deadline);
-        threads.memory.into_iter().for_each(MemoryThread::stop);
         for mailbox in shared.executors.mailboxes() {
             mailbox.put(Input::Stop, RunOn::Owner);
         }
@@ -326,16 +316,26 @@ fn recover(
     Ok(NodeData { state, member, consensus, writer, clock: ClockMonitor::start(&config.data_dir, data_us) })
 }
 
+/// Configures the allocator and prefaults `memory.ready_bytes`, as far as the memory limit allows.
+fn prepare_memory(config: &Config) {
+    allocator::retain_freed_memory();
+    let available = usage::prefault_bytes_max(usage::usage(&config.data_dir), config.limits.memory_bytes);
+    let bytes = config.memory.ready_bytes.min(available);
+    if bytes > 0 {
+        let started = clock::now();
+        allocator::prefault(bytes);
+        tracing::info!(bytes, ms = started.elapsed().as_millis() as u64, "memory is ready");
+    }
+}
+
 /// Every thread but the front ends'.
 struct Threads {
     helper: Arc<Helper>,
-    pacing: Arc<Pacing>,
     executors: Vec<JoinHandle<()>>,
     log: JoinHandle<()>,
     snapshots: SnapshotThread,
     backup: Option<BackupThread>,
     watchdog: WatchdogThread,
-    memory: Option<MemoryThread>,
     peers: Option<PeersThread>,
 }
 
@@ -348,7 +348,6 @@ impl Threads {
         data: NodeData,
         addresses: Addresses,
         peers: Option<(TcpSocket, mpsc::Sender<Arrival>)>,
-        pacing: Arc<Pacing>,
     ) -> Result<(Arc<Shared>, Threads)> {
         let NodeData { state, member, consensus, writer, clock } = data;
         let NodeState { partitions, snapshots: files, report } = state;
@@ -406,23 +405,15 @@ impl Threads {
             retention: retention.clone(),
         });
         let spares = writer.spare_maker();
-        let source =
-            SnapshotSource { config: config.clone(), executors, board: board.clone(), replication, spares };
-        let (growth, syncs) = (Growth::new(report.log_bytes), move || board.log.lock().syncs);
+        let source = SnapshotSource { config: config.clone(), executors, board, replication, spares };
+        let growth = Growth::new(report.log_bytes);
         let threads = Threads {
             helper,
-            log: start_log(&shared, writer, log_requests, pacing.clone())?,
-            executors: start_executors(&shared, partitions, retention, pacing.clone())?,
-            pacing,
+            log: start_log(&shared, writer, log_requests)?,
+            executors: start_executors(&shared, partitions, retention)?,
             snapshots: SnapshotThread::start(source, files, growth, (to_snapshots, snapshot_requests))?,
             backup: start_backup(&shared)?,
             watchdog: shared.watchdog.start()?,
-            memory: MemoryThread::start(
-                &config.memory,
-                config.limits.memory_bytes,
-                config.data_dir.clone(),
-                syncs,
-            )?,
             peers: transport.map(PeersThread::start).transpose()?,
         };
         Ok((Arc::new(shared), threads))
@@ -433,31 +424,20 @@ fn start_log(
     shared: &Shared,
     writer: LogWriter,
     requests: Receiver<log_thread::Request>,
-    pacing: Arc<Pacing>,
 ) -> Result<JoinHandle<()>> {
     let (replication, board, config) =
         (shared.replication.clone(), shared.board.clone(), shared.config.clone());
     board.log.lock().stats = writer.stats();
-    spawn(LOG_THREAD, move || {
-        threads::short_slices();
+    spawn("log", move || {
         if config.net_core {
             threads::keep_to(Processors::Others);
         }
         let persisted = |number| replication.change(|consensus| consensus.persisted(number));
-        log_thread::run(writer, requests, persisted, board, &pacing, config.sync_every())?;
+        log_thread::run(writer, requests, persisted, board, config.log.commit_delay, config.sync_every())?;
         // The whole log is synced now. A failure only weakens the check at the next start.
         let _ = log_end::note(&config.data_dir, log_end::committed_index(&replication));
         Ok(())
     })
-}
-
-fn pacing(config: &Config, is_polling: bool) -> Pacing {
-    match config.cluster.is_on() {
-        true => Pacing::of_cluster(threads::processors()),
-        false if is_polling => Pacing::of_polling_node(),
-        // With more than two processors, woken threads find one of their own.
-        false => Pacing::of_single_node(!config.net_core && threads::processors() == 2),
-    }
 }
 
 fn start_backup(shared: &Shared) -> Result<Option<BackupThread>> {
@@ -473,7 +453,6 @@ fn start_executors(
     shared: &Shared,
     mut partitions: Vec<Partition>,
     retention: Arc<RwLock<Retention>>,
-    pacing: Arc<Pacing>,
 ) -> Result<Vec<JoinHandle<()>>> {
     let Shared { config, executors, replication, router, .. } = shared;
     let compare_every = Duration::from_millis(config.cluster.compare_every_ms);
@@ -491,7 +470,6 @@ fn start_executors(
         watchdog: shared.watchdog.clone(),
         short_procedures: shared.short_procedures.clone(),
         retention,
-        pacing,
         is_in_cluster: config.cluster.is_on(),
         holds_long_calls: false.into(),
     });
@@ -538,7 +516,6 @@ fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
         durability,
         spares_kept: defaults.spares_kept.max(config.log.ready_segments),
         spares_at_open: config.log.ready_segments,
-        is_cached: config.log.cached,
         replicated_group: config.cluster.is_on().then_some(GROUP),
         database: directory.database(),
     }
@@ -560,7 +537,7 @@ fn start_net(
     duties: Arc<LeaderDuties>,
     relays: mpsc::Receiver<Arrival>,
 ) -> Result<NetThread> {
-    let (net_core, helper, pacing) = (shared.config.net_core, threads.helper.clone(), threads.pacing.clone());
+    let (net_core, helper) = (shared.config.net_core, threads.helper.clone());
     let addresses = listeners.addresses()?;
     let Listeners { runtime, volt, http, kafka, postgres } = listeners;
     let (volt, kafka) = {
@@ -576,8 +553,7 @@ fn start_net(
     let monitor =
         ProgressMonitor::start(handle.clone(), executors.clone(), watchdog.clone(), replication.clone())?;
     let (stop, stopped) = tokio::sync::oneshot::channel();
-    let thread = spawn(NET_THREAD, move || {
-        threads::short_slices();
+    let thread = spawn("net", move || {
         if net_core {
             threads::keep_to(Processors::First);
         }
@@ -585,7 +561,7 @@ fn start_net(
             let front = Front::new(shared.clone());
             let (executors, replication) = (shared.executors.clone(), shared.replication.clone());
             let help = tokio::spawn(async move {
-                helper.help(executors.mailboxes(), &pacing, |round| replication.gather(round)).await
+                helper.help(executors.mailboxes(), |round| replication.gather(round)).await
             });
             let front_watch = tokio::spawn(front.clone().watch());
             let volt = tokio::spawn(wire::volt::server::serve(volt, front.clone()));
@@ -665,7 +641,7 @@ fn check_usage(shared: &Arc<Shared>, buffers: &mut usage::WriteBuffers) {
     let limit = usage::memory_max(usage, limits.memory_bytes);
     shared.memory_pool.update_capacity(usage.used_bytes(limit));
     if usage.own_bytes > limit / 10 * 9 {
-        tokio::task::spawn_blocking(memory::purge);
+        tokio::task::spawn_blocking(allocator::purge);
     }
     let now = usage::verdict(usage, limits.memory_bytes, limits.disk_free_bytes, before.is_some());
     let would_refill =

@@ -11,7 +11,7 @@ use crate::{
     limits,
     memory_pool::Reservation,
     node::executors::LocalCopy,
-    os::{clock, throttle::Throttle},
+    os::clock,
     status::shared_views::Views,
 };
 use anyhow::Context as _;
@@ -88,10 +88,10 @@ async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<O
 fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result<Vec<Answer>, Reason> {
     let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
     let answer = |partitions: Partitions<'_>| {
-        let (mut throttle, mut has_calls) = (Throttle::new(), job.shared.board.watch_calls());
+        let mut throttle = job.shared.board.throttle();
         let mut monitor = job.monitor();
         let watch = &mut |usage| {
-            job.watch.excuse(throttle.long_step(&mut has_calls));
+            job.watch.excuse(throttle.pause_if_busy());
             monitor(usage)
         };
         answer_all(

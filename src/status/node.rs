@@ -14,8 +14,8 @@ use crate::{
     export::{SourceNode, facts::ExportFacts},
     memory_pool::MemoryPool,
     node::{
-        clock_monitor::ClockMonitor, executors::Executors, memory_provider::MemoryProvider,
-        replication::Replication, snapshot_thread, status_board::StatusBoard, watchdog::Watchdog,
+        clock_monitor::ClockMonitor, executors::Executors, replication::Replication, snapshot_thread,
+        status_board::StatusBoard, watchdog::Watchdog,
     },
     os::{clock, process::CpuLoad, usage},
     peers::cluster::Cluster,
@@ -123,7 +123,6 @@ impl Shared {
             Arc::new(Watchdog::new(&config.procedures, router.shared_registry(), memory_pool.clone())?);
         let schemas = Arc::new(Schemas::new(&config.schema_registry, router.clone())?);
         let (config, board) = (Arc::new(config), Arc::new(StatusBoard::new(executors.count())));
-        let memory = MemoryProvider { config: config.clone(), board: board.clone() };
         let data_config = Arc::new(ReplicatedConfig::new(&config));
         let security = Security::new(
             config.clone(),
@@ -148,7 +147,7 @@ impl Shared {
                 router.clone(),
                 executors.clone(),
                 replication.clone(),
-                memory,
+                board.clone(),
             )),
             router,
             board,

@@ -53,8 +53,6 @@ pub struct LogStatus {
     /// Appended since the log began.
     pub records: u64,
     pub syncs: u64,
-    /// Those of them that were made while the node paced its calls.
-    pub paced_syncs: u64,
     /// Time in write and sync.
     pub sync_us: u64,
     /// 0: each append is synced.
@@ -164,7 +162,6 @@ impl LogStatus {
             spare_segments: facts.stats.spares,
             records: facts.stats.records,
             syncs: facts.syncs,
-            paced_syncs: facts.paced_syncs,
             sync_us: facts.sync_us,
             sync_interval_ms: shared.config.sync_every().map_or(0, |every| every.as_millis() as u64),
         }

@@ -17,7 +17,7 @@ use tollgate::{
 };
 use tollgate_schema::value::Value;
 
-const SMALL: &str = "[log]\nsegment_bytes = \"1MiB\"\n[memory]\nahead_bytes = 0\n";
+const SMALL: &str = "[log]\nsegment_bytes = \"1MiB\"\n";
 
 /// The S3 server, and a directory for credentials and for what is restored.
 struct Store {

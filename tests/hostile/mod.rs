@@ -45,12 +45,7 @@ fn under_attack(attack: impl FnOnce(&Server)) {
 /// Like [`under_attack`], with more sections in the configuration.
 fn under_attack_with(sections: &str, attack: impl FnOnce(&Server)) {
     let _turn = Turn::take();
-    // What the node asks for ahead of its growth would be taken for the attack's.
-    let server = Server::with(&Settings {
-        more: "[memory]\nahead_bytes = 0\n",
-        made: sections.to_string(),
-        ..Settings::default()
-    });
+    let server = Server::with(&Settings { made: sections.to_string(), ..Settings::default() });
     crate::support::line::load(&server);
     let honest = Honest::start(&server);
     attack(&server);

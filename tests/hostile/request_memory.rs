@@ -26,7 +26,7 @@ use tollgate::{
 use tollgate_engine::records::Compression;
 
 /// Leaves between 64 and 150 MiB for requests.
-const SMALL_NODE: &str = "[limits]\nmemory_bytes = '300MiB'\n[memory]\nahead_bytes = 0\n";
+const SMALL_NODE: &str = "[limits]\nmemory_bytes = '300MiB'\n";
 const OUT_OF_MEMORY: &str = "request memory";
 const ENDLESS: &str = "SELECT COUNT(*) FROM generate_series(1, 99999) a, generate_series(1, 99999) b";
 

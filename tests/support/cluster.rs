@@ -23,7 +23,7 @@ impl Cluster {
         let own_host = if host == cables::HOST { format!("host = {host:?}\n") } else { String::new() };
         let node = |(name, listen): (usize, &SocketAddr)| {
             let made = format!(
-                "[log]\nsegment_bytes = \"1MiB\"\n[memory]\nahead_bytes = 0\n[cluster]\nname = \"{name}\"\n\
+                "[log]\nsegment_bytes = \"1MiB\"\n[cluster]\nname = \"{name}\"\n\
                  listen = \"{listen}\"\n{own_host}seeds = {seeds:?}\ncompare_every_ms = \"1s\"\n{}",
                 settings.made
             );

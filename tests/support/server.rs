@@ -15,10 +15,8 @@ use std::{
 use tempfile::TempDir;
 use tollgate::tools::client::{ClientError, Connection, Credentials, http};
 
-/// Tables of the configuration for tests that have none of their own. To fill the usual reserves takes most
-/// of the time of a start.
-const SMALL_RESERVES: [(&str, &str); 2] =
-    [("[log]", "segment_bytes = '4MiB'"), ("[memory]", "ahead_bytes = '8MiB'")];
+/// The default log configuration in tests. Preallocating a full-size segment would dominate startup time.
+const SMALL_LOG: &str = "[log]\nsegment_bytes = '4MiB'\n";
 
 /// How a server is started.
 #[derive(Clone)]
@@ -99,8 +97,7 @@ impl Server {
         let [volt, http, kafka, postgres] = [(); 4].map(|()| free_address());
         let data = directory.path().join("data");
         let more = format!("{}{}", settings.more, settings.made);
-        let small = SMALL_RESERVES.iter().filter(|(table, _)| !more.contains(table));
-        let small: String = small.map(|(table, key)| format!("{table}\n{key}\n")).collect();
+        let small = if more.contains("[log]") { "" } else { SMALL_LOG };
         let config = format!(
             "data_dir = {data:?}
 partitions = {}

@@ -110,8 +110,6 @@ pub(crate) struct Options {
     pub(crate) partitions: Option<u32>,
     /// Tollgate's number of executors; its own default if unset.
     pub(crate) executors: Option<u32>,
-    /// Tollgate gets the settings that docs/OPERATIONS.md advises for a short tail on a virtual machine.
-    pub(crate) is_tuned: bool,
     /// Where Tollgate's directories are made.
     pub(crate) directory: std::path::PathBuf,
 }

@@ -82,9 +82,6 @@ impl Tollgate {
         if let Some(executors) = options.executors {
             writeln!(config, "executors = {executors}")?;
         }
-        if options.is_tuned {
-            writeln!(config, "idle_poll = true\nlog.cached = false")?;
-        }
         writeln!(config, "durability = {durability:?}\n\n[listen]\nvolt = \"{volt}\"\nhttp = \"{http}\"")?;
         writeln!(config, "kafka = \"{kafka}\"")?;
         writeln!(config, "\n[kafka]\nauto_create_topics = true\ntopic_partitions = 8")?;
@@ -93,9 +90,6 @@ impl Tollgate {
         }
         std::fs::write(directory.path().join("tollgate.toml"), config)?;
         let server = launch(&binary, directory.path(), volt, &[])?;
-        if let Some(warning) = server.output().lines().find(|line| line.contains("idle_poll has no effect")) {
-            bail!("{warning}");
-        }
         Ok(Self {
             server,
             directory,

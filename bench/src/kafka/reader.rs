@@ -1,7 +1,7 @@
 //! A consumer of librdkafka that waits in long polls at every partition of a topic, on a thread of its own,
 //! and notes when each record came.
 
-use crate::{clock::now_ns, load::poll};
+use crate::clock::now_ns;
 use anyhow::{Context as _, anyhow, ensure};
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,
@@ -83,7 +83,6 @@ fn partitions(consumer: &BaseConsumer, topic: &str) -> anyhow::Result<Vec<i32>> 
 }
 
 fn read(consumer: &BaseConsumer, topic: &str, records: u64) -> anyhow::Result<Vec<Receipt>> {
-    poll::short_slices();
     let mut receipts = Vec::with_capacity(records as usize);
     while (receipts.len() as u64) < records {
         let message = match consumer.poll(SILENCE_LIMIT) {

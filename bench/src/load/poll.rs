@@ -1,5 +1,4 @@
-//! Waiting on several sockets at once, with a deadline in nanoseconds: ppoll(2); and what the system is asked
-//! so that whoever waits runs soon after.
+//! Waits on several sockets with a nanosecond deadline, using ppoll(2).
 
 use std::os::fd::RawFd;
 
@@ -9,32 +8,6 @@ pub(crate) fn fine_timer() {
     // SAFETY: PR_SET_TIMERSLACK takes one integer by value and touches no memory of ours.
     let result = unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1_000 as libc::c_ulong) };
     debug_assert_eq!(result, 0);
-}
-
-/// Slices of the calling thread in ns, instead of the usual three milliseconds.
-const SLICE_NS: u64 = 200_000;
-
-/// Asks the scheduler to run the calling thread soon after it wakes, and not for long: its share is the same.
-/// Its waits for a processor count as the contender's latency. Processes that it starts are treated as usual.
-#[allow(unsafe_code, reason = "sched_setattr has no safe wrapper among our dependencies")]
-pub(crate) fn short_slices() {
-    let attributes = libc::sched_attr {
-        size: size_of::<libc::sched_attr>() as u32,
-        sched_policy: libc::SCHED_OTHER as u32,
-        sched_flags: libc::SCHED_FLAG_RESET_ON_FORK as u64,
-        sched_nice: 0,
-        sched_priority: 0,
-        // Of an ordinary thread, the slice; Linux reads it so since 6.12, and ignores it before.
-        sched_runtime: SLICE_NS,
-        sched_deadline: 0,
-        sched_period: 0,
-    };
-    // SAFETY: sched_setattr reads `attributes`, which says its own size and outlives the call. Thread 0 is
-    // the calling one.
-    let result = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
-    if result != 0 {
-        eprintln!("the system's usual time slices are kept");
-    }
 }
 
 #[repr(transparent)]

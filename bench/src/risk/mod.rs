@@ -23,9 +23,6 @@ use self::{
 pub(crate) enum Kind {
     /// Tollgate's service over HTTP, one that only syncs at the same rate, and its rules in process.
     Tollgate,
-    /// Tollgate's service with `idle_poll = true` and `log.cached = false`. It needs the right to write to
-    /// /dev/cpu_dma_latency.
-    TollgateTuned,
     /// The published service: FastAPI over Redis and PostgreSQL.
     Fastapi,
     /// Drools in process.
@@ -55,7 +52,6 @@ impl Kind {
     fn name(self) -> &'static str {
         match self {
             Kind::Tollgate => "tollgate",
-            Kind::TollgateTuned => "tollgate-tuned",
             Kind::Fastapi => "fastapi",
             Kind::Drools => "drools",
             Kind::Esper => "esper",
@@ -73,11 +69,6 @@ impl Kind {
                 figures.services.push(service::null::run(&own, &plan.service, &plan.options.directory)?);
                 let engine = engines::tollgate::Tollgate::start()?;
                 engines::run(name, &engine, &plan.engines, &mut figures.engines)?;
-            }
-            Kind::TollgateTuned => {
-                let options = Options { is_tuned: true, ..plan.options.clone() };
-                let node = service::tollgate::Tollgate::start(&options)?;
-                figures.services.push(service::run(name, &node, &plan.service)?);
             }
             Kind::Fastapi => figures.services.push(service::run(name, &FastApi::start()?, &plan.service)?),
             Kind::Drools => engines::run(name, &Drools::start()?, &plan.engines, &mut figures.engines)?,

@@ -127,13 +127,6 @@ impl FaultyDisk {
         Self::of_image(image, random.next())
     }
 
-    /// How much of all files a system would have in its cache: the sectors that were written, and not
-    /// [taken out](DiskFile::uncache) since their sync.
-    #[must_use]
-    pub fn cached_bytes(&self) -> u64 {
-        self.state().image.cached_bytes()
-    }
-
     /// Turns one bit of a file over, durably.
     pub fn flip_bit(&self, path: &Path, offset: u64, bit: u32) {
         self.state().image.flip_bit(path, offset, bit);
@@ -250,11 +243,6 @@ impl Disk for FaultyDisk {
             Fate::Failed => Err(io::Error::other("the device failed")),
         }
     }
-
-    fn free_bytes(&self, _directory: &Path) -> io::Result<u64> {
-        let state = self.state();
-        Ok(state.capacity_bytes.saturating_sub(state.image.used_bytes()))
-    }
 }
 
 impl DiskFile for FaultyFile {
@@ -335,9 +323,5 @@ impl DiskFile for FaultyFile {
             }
             Fate::Failed => Err(io::Error::other("the device failed")),
         }
-    }
-
-    fn uncache(&self, len_bytes: u64) {
-        self.disk.state().image.uncache(self.inode, len_bytes);
     }
 }

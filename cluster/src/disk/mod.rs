@@ -40,8 +40,6 @@ pub trait Disk: Send + Sync + 'static {
     fn create_dir(&self, directory: &Path) -> io::Result<()>;
     /// Makes creations, renames and removals in a directory durable.
     fn sync_dir(&self, directory: &Path) -> io::Result<()>;
-    /// Bytes that can still be written in the file system of a directory.
-    fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
 }
 
 /// An open file. All offsets are in bytes from the start.
@@ -58,9 +56,6 @@ pub trait DiskFile: Send + Sync {
     fn len(&self) -> io::Result<u64>;
     /// Cuts or extends (with zeros) the file to a length in bytes.
     fn set_len(&self, len_bytes: u64) -> io::Result<()>;
-    /// Tells the system that nobody will soon read the first so many bytes, which are synced, so that it can
-    /// use their room in its cache again. They read as before, whether it does or not.
-    fn uncache(&self, len_bytes: u64);
 }
 
 /// How much [`write_zeros`] hands to the disk at once.

@@ -1,10 +1,7 @@
 //! The operating system's file system behind the [`Disk`] seam.
 
-use std::ffi::CString;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -107,23 +104,6 @@ impl Disk for RealDisk {
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         File::open(directory)?.sync_all()
     }
-
-    fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
-        let path = CString::new(directory.as_os_str().as_bytes())?;
-        let mut stats = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
-        // SAFETY: `path` is a nul-terminated string that outlives the call, `stats` is a writable statvfs,
-        // and an all-zero statvfs is a valid value of that plain C struct, so `assume_init` is sound whether
-        // or not the call filled it.
-        #[allow(unsafe_code, reason = "the standard library has no call for free space")]
-        let (outcome, stats) = unsafe {
-            let outcome = libc::statvfs(path.as_ptr(), stats.as_mut_ptr());
-            (outcome, stats.assume_init())
-        };
-        if outcome != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
-    }
 }
 
 impl DiskFile for RealFile {
@@ -145,15 +125,6 @@ impl DiskFile for RealFile {
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
         self.0.set_len(len_bytes)
-    }
-
-    #[allow(unsafe_code, reason = "the standard library has no call for it")]
-    fn uncache(&self, len_bytes: u64) {
-        // To the system, a length of 0 means all of the file.
-        if let Ok(len_bytes @ 1..) = libc::off_t::try_from(len_bytes) {
-            // SAFETY: the call takes integers by value, and the descriptor is open while `self` lives.
-            unsafe { libc::posix_fadvise(self.0.as_raw_fd(), 0, len_bytes, libc::POSIX_FADV_DONTNEED) };
-        }
     }
 }
 
@@ -179,7 +150,6 @@ mod tests {
         let file = RealDisk.create(&nested.join("x.tmp")).unwrap();
         file.write_at(3, b"hello").unwrap();
         file.sync().unwrap();
-        file.uncache(4096);
         RealDisk.rename(&nested.join("x.tmp"), &nested.join("x")).unwrap();
         RealDisk.sync_dir(&nested).unwrap();
         assert_eq!(RealDisk.list(&nested).unwrap(), ["x"]);
@@ -187,6 +157,5 @@ mod tests {
         assert_eq!(&mapped[..], b"\0\0\0hello");
         RealDisk.remove(&nested.join("x")).unwrap();
         assert_eq!(&mapped[3..], b"hello", "a mapping outlives the name of its file");
-        assert!(RealDisk.free_bytes(&nested).unwrap() > 0);
     }
 }

@@ -81,11 +81,11 @@ impl SparePool {
         self.disk.remove(&path).map_err(LogError::io("remove", &path))
     }
 
-    pub(super) fn begin(self: &Arc<Self>, segment_bytes: u64, is_cached: bool) -> Result<NewSpare, LogError> {
+    pub(super) fn begin(self: &Arc<Self>, segment_bytes: u64) -> Result<NewSpare, LogError> {
         let number = self.new_number();
         let path = self.path(number);
         let file = self.disk.create(&path).map_err(LogError::io("create", &path))?;
-        Ok(NewSpare { spares: self.clone(), number, file, unwritten: 0..segment_bytes, is_cached })
+        Ok(NewSpare { spares: self.clone(), number, file, unwritten: 0..segment_bytes })
     }
 
     /// Turns a spare, or a new empty file if there is none, into the named segment. Durable on return.
@@ -160,7 +160,6 @@ pub struct NewSpare {
     number: u64,
     file: Arc<dyn DiskFile>,
     unwritten: Range<u64>,
-    is_cached: bool,
 }
 
 impl NewSpare {
@@ -187,9 +186,6 @@ impl NewSpare {
         let to = end.min(start + Self::STEP_BYTES);
         write_zeros(&*self.file, start, to).map_err(LogError::io("fill", &path))?;
         self.file.sync().map_err(LogError::io("sync", &path))?;
-        if !self.is_cached {
-            self.file.uncache(to);
-        }
         if to == end {
             self.spares.sync_directory()?;
             self.spares.pool().ready.push(self.number);

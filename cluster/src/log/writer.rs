@@ -44,9 +44,6 @@ pub struct LogConfig {
     pub spares_kept: usize,
     /// Spare segments made before `open` returns (0.1 s each); the rest is for a [`SpareMaker`].
     pub spares_at_open: usize,
-    /// Whether segments and spares may stay in the system's cache of files, for those who read them. If not,
-    /// the log is written through the same few pages of memory.
-    pub is_cached: bool,
     /// New segments name it, and a log with a segment of another one is refused.
     pub database: DatabaseId,
     /// The group that has members on other nodes, if any. The log keeps a receipt for it.
@@ -60,7 +57,6 @@ impl Default for LogConfig {
             durability: Durability::Sync,
             spares_kept: 4,
             spares_at_open: 1,
-            is_cached: true,
             database: DatabaseId::UNKNOWN,
             replicated_group: None,
         }
@@ -91,15 +87,10 @@ struct OpenSegment {
     offset: u64,
     /// How long the file was when it became this segment.
     spare_bytes: u64,
-    /// So much of its beginning was taken out of the system's cache.
-    uncached_bytes: u64,
 }
 
 /// The unit of the system's cache of files, on most machines.
 const PAGE_BYTES: u64 = 4096;
-
-/// So much of a segment is taken out of that cache at once.
-const UNCACHE_STEP_BYTES: u64 = 512 << 10;
 
 impl OpenSegment {
     /// Writes a record behind the last. The system reads a page from the disk before it changes a part of it,
@@ -114,16 +105,6 @@ impl OpenSegment {
         record.truncate(record_bytes);
         self.offset = end;
         Ok(())
-    }
-
-    /// Follows the synced records at the distance of a step. Linux may still have the newest pages in a list
-    /// of another processor, and would wait for that one to give them up.
-    fn uncache_behind(&mut self) {
-        let len_bytes = (self.offset / UNCACHE_STEP_BYTES).saturating_sub(1) * UNCACHE_STEP_BYTES;
-        if len_bytes > self.uncached_bytes {
-            self.file.uncache(len_bytes);
-            self.uncached_bytes = len_bytes;
-        }
     }
 }
 
@@ -319,9 +300,6 @@ impl LogWriter {
         let path = self.open_path();
         let open = self.open.as_mut().expect("records since the last sync are in the open segment");
         open.file.sync().map_err(LogError::io("sync", &path))?;
-        if !self.config.is_cached {
-            open.uncache_behind();
-        }
         self.synced_sequence = self.ledger.last_sequence;
         if let Some(receipt) = &mut self.receipt {
             receipt.write(self.synced_sequence)?;
@@ -331,10 +309,6 @@ impl LogWriter {
 
     fn rotate(&mut self) -> Result<(), LogError> {
         self.sync_open()?;
-        // Once for each segment the newest pages go, too, though that may wait for another processor.
-        if let Some(full) = self.open.as_ref().filter(|_| !self.config.is_cached) {
-            full.file.uncache(full.offset.next_multiple_of(PAGE_BYTES));
-        }
         let number = self.ledger.segments.last_key_value().map_or(1, |(last, _)| last + 1);
         let first_sequence = self.ledger.last_sequence + 1;
         let header =
@@ -344,8 +318,7 @@ impl LogWriter {
         self.ledger.add_segment(number, false);
         let path = self.spares.directory().join(segment_name(number));
         let spare_bytes = file.len().map_err(LogError::io("measure", &path))?;
-        self.open =
-            Some(OpenSegment { number, file, offset: SEGMENT_HEADER_BYTES, spare_bytes, uncached_bytes: 0 });
+        self.open = Some(OpenSegment { number, file, offset: SEGMENT_HEADER_BYTES, spare_bytes });
         Ok(())
     }
 
@@ -408,7 +381,7 @@ impl SpareMaker {
     /// Begins a spare segment. Unlike other errors of the log, one of a spare is no reason to end: the writer
     /// makes a segment itself when it finds none.
     pub fn begin(&self) -> Result<NewSpare, LogError> {
-        self.spares.begin(self.config.segment_bytes, self.config.is_cached)
+        self.spares.begin(self.config.segment_bytes)
     }
 }
 
@@ -419,35 +392,10 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn a_log_that_is_not_cached_leaves_little_in_the_cache_however_long_it_gets() {
-        let cached_bytes = |is_cached| {
-            let disk = FaultyDisk::new(1);
-            let config =
-                LogConfig { segment_bytes: 3 << 20, spares_at_open: 2, is_cached, ..LogConfig::default() };
-            let mut writer =
-                crate::log::open(Arc::new(disk.clone()), Path::new("log"), config).unwrap().writer;
-            let after_append = |index| {
-                let part = GroupAppend::of_blocks(0, 1, index, vec![vec![7; 100_000].into()]);
-                writer.append(&LogBatch { groups: vec![part] }).unwrap();
-                disk.cached_bytes()
-            };
-            (1..=100).map(after_append).max().unwrap()
-        };
-        assert!(cached_bytes(true) > 10_000_000);
-        assert!((UNCACHE_STEP_BYTES..=2 * UNCACHE_STEP_BYTES).contains(&cached_bytes(false)));
-    }
-
-    #[test]
     fn the_first_write_to_a_page_of_a_spare_fills_it() {
         let (disk, path, spare_bytes) = (FaultyDisk::new(1), Path::new("spare"), 3 * PAGE_BYTES);
         disk.overwrite(path, &vec![9; spare_bytes as usize]);
-        let mut open = OpenSegment {
-            number: 1,
-            file: disk.open(path).unwrap(),
-            offset: 64,
-            spare_bytes,
-            uncached_bytes: 0,
-        };
+        let mut open = OpenSegment { number: 1, file: disk.open(path).unwrap(), offset: 64, spare_bytes };
         // How many bytes of the file are zeros, of records and old.
         let mut after = |record_bytes: usize| {
             open.append(&mut vec![1; record_bytes]).unwrap();

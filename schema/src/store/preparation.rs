@@ -250,11 +250,6 @@ impl Preparation {
         taken_in.inspect_err(|error| self.refusal = Some(*error))
     }
 
-    /// Whether rows of that table are taken in.
-    pub fn reads(&self, table: TableId) -> bool {
-        self.tables.iter().any(|prepared| prepared.id == table)
-    }
-
     /// Calls wait for the answer, so whole catalogues are compared only if they are two.
     fn begins_from(&self, catalog: &Arc<Catalog>) -> bool {
         Arc::ptr_eq(&self.before, catalog) || self.before == *catalog

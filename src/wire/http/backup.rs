@@ -8,7 +8,7 @@ use super::{admin::OneAtATime, body, error::ApiError};
 use crate::{
     backup::{continuous::BackupStatus, protocol::Request, source::Source},
     limits,
-    os::threads::{Affinity, lower_priority},
+    os::threads::lower_priority,
     status::node::Shared,
 };
 use axum::{
@@ -67,7 +67,6 @@ pub(super) async fn send(
     let work = move || {
         let _permit = permit;
         lower_priority();
-        Affinity::disinherit();
         source.send(bytes_per_second, &mut |chunk| sender.blocking_send(Bytes::from(chunk)).is_ok());
     };
     let thread = std::thread::Builder::new().name("backup".to_string()).spawn(work);

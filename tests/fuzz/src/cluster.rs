@@ -134,7 +134,6 @@ const LOG_CONFIG: LogConfig = LogConfig {
     durability: log::Durability::Sync,
     spares_kept: 0,
     spares_at_open: 0,
-    is_cached: true,
     replicated_group: None,
     database: DatabaseId::UNKNOWN,
 };

@@ -21,11 +21,7 @@ use super::{
     rules::Rule,
     work::Work,
 };
-use crate::{allocator::Allocator, clock};
-
-/// The server's allocator: its rules run here as they do there.
-#[global_allocator]
-static ALLOCATOR: Allocator = Allocator::new();
+use crate::clock;
 
 const WORKS: [Work; 5] =
     [Work::Windows, Work::Rules(100), Work::Rules(1_000), Work::Decisions(100), Work::Decisions(1_000)];

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::Keep;
@@ -17,8 +16,6 @@ struct Inode {
     durable: Vec<u8>,
     /// Sectors that differ, or may.
     dirty: BTreeSet<usize>,
-    /// The sectors that a system would have in its cache, first to last.
-    cached: Range<usize>,
     /// The shortest the file was cut to since it was synced.
     cut_to: Option<usize>,
 }
@@ -116,20 +113,6 @@ impl Image {
         file.written[from..to].copy_from_slice(bytes);
         let first = from.min(old_len) / SECTOR_BYTES;
         file.dirty.extend(first..=(to - 1) / SECTOR_BYTES);
-        let (start, end) = (from / SECTOR_BYTES, to.div_ceil(SECTOR_BYTES));
-        let before = if file.cached.is_empty() { start..end } else { file.cached.clone() };
-        file.cached = before.start.min(start)..before.end.max(end);
-    }
-
-    /// What is not synced stays in the cache.
-    pub(super) fn uncache(&mut self, inode: usize, len_bytes: u64) {
-        let file = &mut self.inodes[inode];
-        let first_dirty = file.dirty.first().copied().unwrap_or(usize::MAX);
-        file.cached.start = file.cached.start.max(first_dirty.min(len_bytes as usize / SECTOR_BYTES));
-    }
-
-    pub(super) fn cached_bytes(&self) -> u64 {
-        self.names.values().map(|&inode| (self.inodes[inode].cached.len() * SECTOR_BYTES) as u64).sum()
     }
 
     pub(super) fn set_len(&mut self, inode: usize, len_bytes: u64) {

@@ -44,9 +44,8 @@ const LAST_REPLIES_MAX: Duration = Duration::from_secs(30);
 /// Microseconds since a driver began.
 struct Stopwatch(Instant);
 
-/// The first tick after a moment. All simulators wake at the same ticks, and send what has become due;
-/// its latency counts from when it was. To wake for each call would keep every processor from resting
-/// (docs/DESIGN.md, "Where does the tail come from?").
+/// Returns the first tick after `moment`. All simulators wake at the same ticks and send the calls that are
+/// due, which avoids a wakeup per call. Latency is measured from the time that a call was due.
 fn at_tick(moment: Instant) -> Instant {
     const TICK_US: u64 = 1_000;
     static FIRST: LazyLock<Instant> = LazyLock::new(clock::now);

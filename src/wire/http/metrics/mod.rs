@@ -244,8 +244,6 @@ fn log(out: &mut Exposition, log: &LogStatus) {
     out.gauge("tollgate_log_segments", "Segments of the log that hold records.").value(log.segments);
     out.counter("tollgate_log_records_total", "Records appended since the log began.").value(log.records);
     out.counter("tollgate_log_syncs_total", "Writes of the log that were synced.").value(log.syncs);
-    out.counter("tollgate_log_paced_syncs_total", "Syncs while the node paced a dense stream of calls.")
-        .value(log.paced_syncs);
     out.counter("tollgate_log_sync_seconds_total", "Time in write and sync of the log.")
         .value(log.sync_us as f64 / 1e6);
 }

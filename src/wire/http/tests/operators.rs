@@ -122,7 +122,6 @@ fn metrics_tell_what_happened() {
     check("tollgate_call_duration_seconds_count", 4.0);
     check("tollgate_partition_leader{partition=\"1\"}", 1.0);
     check("tollgate_writes_refused", 0.0);
-    check("tollgate_log_paced_syncs_total", 0.0);
     check("tollgate_connections{protocol=\"http\"}", 1.0);
     let positive = [
         "process_resident_memory_bytes",
