@@ -75,9 +75,11 @@ function view(page, state) {
   const { trials, trial } = state;
   const tab = (one) => [one.label, address(["start"], { try: one.name }), one === trial];
   const none = [
-    "This node has no policy yet. ",
+    "Deploy a rule pack with ",
     h("code", "tollgate rules deploy FOLDER"),
-    " puts one in force.",
+    ", then reload this page to send it an event. To try an example on a separate node, run ",
+    h("code", "tollgate demo"),
+    ".",
   ];
   return [
     h("h1", sentence(state)),
@@ -88,9 +90,10 @@ function view(page, state) {
   ];
 }
 
-function sentence({ status, decided }) {
+function sentence({ status, decided, trial }) {
   const refused = status?.service.writes_refused;
   if (refused) return `This node refuses writes: ${refused}.`;
+  if (!trial && decided === 0) return "This node is running. It has no policies for you to try yet.";
   if (decided === 0) return "This node works. Have it make its first decision.";
   const { calls, sum_us } = status?.calls.latency ?? {};
   const speed = calls > 100 ? `, in ${number(sum_us / calls / 1000)} ms a call` : "";

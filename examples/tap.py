@@ -1,5 +1,7 @@
 """A tap and a recharge through VoltDB's Python client.
 
+Requires a server created with `tollgate init --example metro`.
+
     pip install voltdbclient
     python examples/tap.py 21212
 """

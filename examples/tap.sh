@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # A tap and a recharge over HTTP with curl. usage: examples/tap.sh 127.0.0.1:8080
+# Requires a server created with `tollgate init --example metro`.
 set -euo pipefail
 server=${1:-127.0.0.1:8080}
 

@@ -49,6 +49,7 @@ clusterDomain: cluster.local
 drainSeconds: 5
 
 # More of tollgate.toml: plain keys, dotted keys (limits.connections = 8192), then tables such as [[export]].
+# compiled_schemas = true enables the metro example.
 extraConfig: ""
 extraEnv: []
 extraVolumes: []

@@ -1,7 +1,7 @@
 //! The registry that a node keeps, over a node in this process.
 
 use super::{core::Change, *};
-use crate::{calls::own, config::Config, product_registry, server::Node};
+use crate::{calls::own, config::Config, server::Node};
 use tollgate_procedures::builtin::registry::SchemaKeep;
 
 fn node(directory: &std::path::Path) -> Node {
@@ -16,7 +16,7 @@ fn node(directory: &std::path::Path) -> Node {
     }
     config.log.segment_bytes = 1 << 20;
     config.limits.disk_free_bytes = 0;
-    Node::start(config, Arc::new(product_registry())).expect("the node starts")
+    Node::start(config, Arc::new(tollgate_procedures::transit::registry())).expect("the node starts")
 }
 
 fn runtime() -> tokio::runtime::Runtime {

@@ -1,6 +1,7 @@
 //! The command line as a user runs it: what it prints, where, and with which exit code.
 
 mod demo;
+mod features;
 mod payments;
 mod tools;
 

@@ -48,6 +48,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $seeds = append $seeds (print $host ":3021") -}}
 {{- end -}}
 data_dir = "/var/lib/tollgate/data"
+{{- if not (regexMatch `(?m)^\s*compiled_schemas\s*=` (default "" .Values.extraConfig)) }}
+compiled_schemas = "auto"
+{{- end }}
 partitions = {{ int .Values.partitions }}
 limits.memory_bytes = "{{ div (mul .Values.memoryMiB 4) 5 }}MiB"
 listen.volt = "0.0.0.0:21212"

@@ -253,7 +253,7 @@ fn replace(pod: &mut Pod, service: &Service, old: &Release, new: &Release) {
 
 #[test]
 fn its_pods_found_a_cluster_and_are_upgraded_under_load_without_a_lost_call() {
-    let old = Release::render(&["drainSeconds=1"]);
+    let old = Release::render(&["drainSeconds=1", "extraConfig=compiled_schemas = true"]);
     let new = Release::render(&["extraConfig=limits.connections = 77"]);
     assert_ne!(old.pod()["metadata"], new.pod()["metadata"], "a new configuration replaces the pods");
     let peers = [(); PODS].map(|()| free_address());

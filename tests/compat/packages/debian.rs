@@ -1,7 +1,7 @@
 //! The Debian package through its life, by the real dpkg in a root that has only what it depends on; and its
 //! unit, by systemd's own checks. No systemd runs there: a script notes what it would be asked.
 
-use super::{load, may_change_root, read, released, server_in, source, tap, write};
+use super::{enable_metro, load, may_change_root, read, released, server_in, source, tap, write};
 use crate::support::{Server, programs};
 use std::{
     fs,
@@ -82,6 +82,7 @@ fn it_is_installed_upgraded_and_purged_and_the_data_stays() {
         [config.listen.volt, config.listen.http, config.listen.kafka].iter().all(|a| a.ip().is_loopback())
     );
     let mut server = system.start();
+    enable_metro(&mut server, &system.path(CONFIG));
     load(&server);
     assert!(tap(&server, 0).contains("Remaining Balance: 7.50"));
 

@@ -1,6 +1,6 @@
 //! The image, unpacked and started as a container engine would: by what its own index and configuration say.
 
-use super::{load, may_change_root, read, released, server_in, tap, unpack, write};
+use super::{enable_metro, load, may_change_root, read, released, server_in, tap, unpack, write};
 use crate::support::{programs, wait};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -58,6 +58,7 @@ fn it_has_no_program_but_the_server_which_decides_as_a_plain_user() {
 
     let mut server = server_in(&root, user, &[command[0], "serve", "--config", "/etc/tollgate/trial.toml"]);
     server.restart();
+    enable_metro(&mut server, &root.join("etc/tollgate/trial.toml"));
     load(&server);
     assert!(tap(&server, 0).contains("Remaining Balance: 7.50"));
     assert!(server.stop().success());

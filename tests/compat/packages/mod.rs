@@ -76,6 +76,14 @@ fn server_in(root: &Path, user: &str, command: &[&str]) -> Server {
     server
 }
 
+/// Checks that a new installation has no metro example, then restarts the server with it.
+fn enable_metro(server: &mut Server, config: &Path) {
+    assert!(!server.connect().call("@AdHoc", &["SELECT * FROM cards".into()]).unwrap().is_success());
+    assert!(server.stop().success());
+    write(config, read(config).replace("compiled_schemas = \"auto\"", "compiled_schemas = true"));
+    server.restart();
+}
+
 /// Gives a new server the line and card 1.
 fn load(server: &Server) {
     line::load(server);
