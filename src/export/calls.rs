@@ -1,7 +1,7 @@
 //! Calls of the server's own procedures from a thread that may wait, each in a partition that is named.
 //! Never knows: what they are for.
 
-use super::SourceNode;
+use super::source::SourceNode;
 use crate::{
     calls::{
         self,

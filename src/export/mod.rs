@@ -19,6 +19,7 @@ mod lake;
 mod memory;
 pub(crate) mod partition_export;
 mod progress;
+mod source;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -26,22 +27,23 @@ mod topics;
 mod trouble;
 mod verdict;
 
+pub(crate) use source::SourceNode;
+
 use crate::{
-    calls::{router::CallRouter, schema_change::SchemaUser},
+    calls::schema_change::SchemaUser,
     config::{
         export::{ExportConfig, ExportMode},
         replicated::ReplicatedConfig,
     },
     format::{Encoder, Options},
-    node::{executors::Executors, thread::join},
+    node::thread::join,
     os::stop::Stop,
-    schema_registry::Schemas,
 };
 use anyhow::{Context, Result};
 use at_least_once::AtLeastOnce;
 use calls::Caller;
 use exactly_once::ExactlyOnce;
-use facts::{ExportFacts, PartitionExportFacts};
+use facts::PartitionExportFacts;
 use lake::{PictureExport, StreamExport};
 use partition_export::PartitionExport;
 use std::{
@@ -50,7 +52,6 @@ use std::{
     thread::JoinHandle,
     time::Instant,
 };
-use tollgate_engine::high_watermarks::HighWatermarks;
 use tollgate_procedures::Registry;
 use tollgate_schema::catalog::{Catalog, TableDef, TableKind};
 
@@ -79,20 +80,6 @@ fn encoder(export: &ExportConfig, def: &TableDef) -> Result<Encoder> {
         _ => &[],
     };
     Encoder::new(def, key, &options).with_context(|| format!("export {}: streams: {}", export.name, def.name))
-}
-
-/// The node whose rows leave, as far as exports use it.
-#[derive(Clone)]
-pub struct SourceNode {
-    /// Milliseconds since 1970; tells its rows from those of another cluster.
-    pub cluster_start_ms: i64,
-    /// Another node may have exported a moment ago.
-    pub is_in_cluster: bool,
-    pub router: Arc<CallRouter>,
-    pub executors: Executors,
-    pub high_watermarks: Arc<HighWatermarks>,
-    pub schemas: Arc<Schemas>,
-    pub facts: Arc<ExportFacts>,
 }
 
 /// The streams and tables that the configuration exports stay while the server runs.
