@@ -16,9 +16,7 @@ pub(crate) mod units;
 pub use backup::{BackupConfig, BackupPlace, S3Config};
 pub use cluster::{ClusterConfig, PeerTlsConfig};
 pub use kafka::{KafkaConfig, Mechanism, TopicConfig};
-pub use security::{
-    ClientCertificateRule, OidcConfig, Password, ProxyConfig, SecurityConfig, TlsConfig, UserConfig,
-};
+pub use security::{ClientCertificateRule, OidcConfig, ProxyConfig, SecurityConfig, TlsConfig, UserConfig};
 pub use traces::TracesConfig;
 
 use export::{self as export_config, ExportConfig};

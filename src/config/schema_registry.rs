@@ -1,9 +1,6 @@
 //! `[schema_registry]` of the configuration: which registry has the schemas of messages in Avro.
 
-use crate::{
-    config::{Password, units},
-    outgoing::Url,
-};
+use crate::{config::units, os::password::Password, outgoing::Url};
 use serde::Deserialize;
 use std::path::PathBuf;
 

@@ -2,13 +2,12 @@
 //! (docs/SECURITY.md). A password is in no text that is made here.
 
 use super::{Config, units};
-use crate::outgoing::Url;
-use anyhow::{Context, Result, anyhow, ensure};
+use crate::{os::password::Password, outgoing::Url};
+use anyhow::{Result, anyhow, ensure};
 use hyper::header::HeaderName;
-use serde::{Deserialize, Deserializer, de};
+use serde::Deserialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt, fs,
     net::IpAddr,
     path::{Path, PathBuf},
 };
@@ -144,39 +143,6 @@ impl Default for OidcConfig {
             groups_claim: "groups".to_string(),
             ca: PathBuf::new(),
         }
-    }
-}
-
-/// Shows nothing of itself.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Password(String);
-
-impl Password {
-    /// What a file has, without the end of its line. `None`: no file is named.
-    pub(crate) fn read(file: &Path) -> Result<Option<Password>> {
-        let read =
-            || fs::read_to_string(file).with_context(|| format!("{} could not be read", file.display()));
-        let text = is_set(file).then(read).transpose()?;
-        Ok(text.map(|text| Password(text.trim_end_matches(['\r', '\n']).to_string())))
-    }
-
-    pub fn reveal(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Password {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("\"***\"")
-    }
-}
-
-impl<'de> Deserialize<'de> for Password {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Password, D::Error> {
-        // serde's own error would show the value that is no string.
-        String::deserialize(deserializer)
-            .map(Password)
-            .map_err(|_| de::Error::custom("a string in quotes is expected"))
     }
 }
 

@@ -1,7 +1,7 @@
 //! `[traces]`: where the spans of sampled calls go ("Traces" in docs/OPERATIONS.md).
 
-use super::{Password, units};
-use crate::outgoing::Url;
+use super::units;
+use crate::{os::password::Password, outgoing::Url};
 use anyhow::{Result, anyhow, ensure};
 use hyper::header::{HeaderName, HeaderValue};
 use serde::Deserialize;

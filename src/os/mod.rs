@@ -9,6 +9,7 @@ pub(crate) mod crash;
 pub(crate) mod logging;
 pub(crate) mod open_files;
 pub(crate) mod own_socket;
+pub mod password;
 pub(crate) mod process;
 pub(crate) mod stop;
 pub(crate) mod threads;

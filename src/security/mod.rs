@@ -31,7 +31,7 @@ use crate::{
         router::{CallRouter, Refusal},
     },
     config::{
-        Config, Password, UserConfig,
+        Config, UserConfig,
         replicated::{ReplicatedConfig, UserRoles},
     },
     node::{
@@ -39,6 +39,7 @@ use crate::{
         replication::Replication,
     },
     os::clock,
+    os::password::Password,
     peers::cluster::Cluster,
     ports::reach,
 };

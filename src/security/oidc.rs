@@ -7,8 +7,8 @@ use super::{
     verifier::Hash,
 };
 use crate::{
-    config::{OidcConfig, Password},
-    os::clock,
+    config::OidcConfig,
+    os::{clock, password::Password},
     outgoing::{Client, Request, Url},
 };
 use anyhow::{Context, Result, anyhow, ensure};

@@ -1,6 +1,7 @@
 //! What is kept of a password: keys by which it can be checked, and from which it can't be had. They are
 //! SCRAM's (RFC 5802, section 3). Pure; it never knows messages or users.
 
+pub use crate::wire::volt::login::PasswordHash;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use ring::{digest, hmac, pbkdf2};
 use serde::{Deserialize, Serialize};
@@ -125,20 +126,6 @@ impl TryFrom<String> for ScramKeys {
 
 fn salt(hash: Hash, seed: &[u8], purpose: &str) -> Vec<u8> {
     hash.hmac(seed, &[b"salt of ", purpose.as_bytes()])[..SALT_BYTES].to_vec()
-}
-
-/// A password as VoltDB's clients send it. Whoever sends the password itself is checked by this, too.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PasswordHash {
-    /// The only one that older clients and the Node client send.
-    Sha1([u8; 20]),
-    Sha256([u8; 32]),
-}
-
-impl PasswordHash {
-    pub(crate) fn of(password: &str) -> PasswordHash {
-        PasswordHash::Sha256(<sha2::Sha256 as sha2::Digest>::digest(password).into())
-    }
 }
 
 /// The keys of one password for every port. VoltDB's hashes are as good as the password, so they are kept no

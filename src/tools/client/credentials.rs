@@ -2,7 +2,7 @@
 //! can read a command line.
 
 use super::ClientError;
-use crate::{config::Password, tls};
+use crate::{os::password::Password, tls};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{env, path::PathBuf, sync::Arc};
 

@@ -1,6 +1,5 @@
 //! The first exchange on a connection: who calls, and which node answers.
 
-use crate::security::verifier::PasswordHash;
 use sha2::{Digest as _, Sha256};
 use tollgate_schema::codec::{Cursor, frame, value};
 
@@ -8,6 +7,20 @@ use tollgate_schema::codec::{Cursor, frame, value};
 const SERVICE_DATABASE: &str = "database";
 /// What the Java client asks for when it means to speak Kerberos.
 const SERVICE_KERBEROS: &str = "kerberos";
+
+/// A password hash as sent by VoltDB clients. Plaintext passwords are also verified in this form.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PasswordHash {
+    /// The only scheme that older clients and the Node client support.
+    Sha1([u8; 20]),
+    Sha256([u8; 32]),
+}
+
+impl PasswordHash {
+    pub(crate) fn of(password: &str) -> PasswordHash {
+        PasswordHash::Sha256(Sha256::digest(password).into())
+    }
+}
 
 /// The first frame of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
