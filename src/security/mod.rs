@@ -38,8 +38,7 @@ use crate::{
         executors::{ExecutorStopped, Executors, LocalCopy},
         replication::Replication,
     },
-    os::clock,
-    os::password::Password,
+    os::{clock, password::Password},
     peers::cluster::Cluster,
     ports::reach,
 };

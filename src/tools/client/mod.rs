@@ -24,8 +24,7 @@ pub mod pacer;
 pub mod pipeline;
 mod slots;
 mod socket;
-#[cfg(test)]
-pub(crate) mod testing;
+pub mod testing;
 
 pub use address::ServerAddress;
 pub use answer::{Answer, ResultTable};

@@ -1,4 +1,4 @@
-//! A server for tests: logs clients in and answers each call as a function says.
+//! Mock servers for testing code that uses the client. They panic on protocol violations.
 
 use super::{ServerAddress, socket::FrameBuffer};
 use crate::wire::volt::{
@@ -13,23 +13,21 @@ use std::{
 };
 use tollgate_schema::codec::frame::FRAME_BYTES_MAX;
 
-/// Serves one connection. `answer` appends whatever it likes to say; `false` closes the connection.
-pub(crate) fn serve(
-    answer: impl FnMut(&Invocation<'_>, &mut Vec<u8>) -> bool + Send + 'static,
-) -> ServerAddress {
+/// Serves one VoltDB connection. `answer` appends the response, and returns `false` to disconnect.
+pub fn serve(answer: impl FnMut(&Invocation<'_>, &mut Vec<u8>) -> bool + Send + 'static) -> ServerAddress {
     serve_many(1, answer)
 }
 
-/// Serves so many connections, each on a thread of its own.
-pub(crate) fn serve_many(
+/// Like [`serve`], for several connections with one thread each.
+pub fn serve_many(
     connections: usize,
     answer: impl FnMut(&Invocation<'_>, &mut Vec<u8>) -> bool + Send + 'static,
 ) -> ServerAddress {
     let answer = Arc::new(Mutex::new(answer));
     listen_many(connections, move |mut stream| {
         let mut frames = FrameBuffer::new(FRAME_BYTES_MAX);
-        let login = frames.next_frame(&mut stream).unwrap().unwrap();
-        LoginRequest::read(login).unwrap();
+        let login = frames.next_frame(&mut stream).expect("the client sends a login").expect("a valid frame");
+        LoginRequest::read(login).expect("a valid login");
         let mut out = Vec::new();
         let reply = LoginReply {
             host_id: 0,
@@ -39,10 +37,11 @@ pub(crate) fn serve_many(
             build: "test",
         };
         reply.write(&mut out);
-        stream.write_all(&out).unwrap();
+        stream.write_all(&out).expect("the client is connected");
         while let Ok(frame) = frames.next_frame(&mut stream) {
             out.clear();
-            let goes_on = answer.lock()(&Invocation::read(frame.unwrap()).unwrap(), &mut out);
+            let invocation = Invocation::read(frame.expect("a valid frame")).expect("a valid invocation");
+            let goes_on = answer.lock()(&invocation, &mut out);
             if stream.write_all(&out).is_err() || !goes_on {
                 break;
             }
@@ -50,22 +49,19 @@ pub(crate) fn serve_many(
     })
 }
 
-/// Gives one connection to `with`, on a thread of its own.
-pub(crate) fn listen(with: impl Fn(TcpStream) + Send + Sync + 'static) -> ServerAddress {
+/// Accepts one TCP connection and passes it to `with` on a new thread.
+pub fn listen(with: impl Fn(TcpStream) + Send + Sync + 'static) -> ServerAddress {
     listen_many(1, with)
 }
 
-/// The same for so many connections.
-pub(crate) fn listen_many(
-    connections: usize,
-    with: impl Fn(TcpStream) + Send + Sync + 'static,
-) -> ServerAddress {
+/// Like [`listen`], for several connections.
+pub fn listen_many(connections: usize, with: impl Fn(TcpStream) + Send + Sync + 'static) -> ServerAddress {
     let with = Arc::new(with);
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("a bound socket");
     std::thread::spawn(move || {
         for _ in 0..connections {
-            let (stream, with) = (listener.accept().unwrap().0, with.clone());
+            let (stream, with) = (listener.accept().expect("a connection").0, with.clone());
             std::thread::spawn(move || with(stream));
         }
     });

@@ -1,6 +1,6 @@
 //! What Kafka's clients send.
 
-use super::{ACCEPTED, Decoder, kafka_seeds, said, sealed};
+use super::{ACCEPTED, Decoder, said, sealed};
 use bytes::Bytes;
 use std::sync::OnceLock;
 use tollgate::{
@@ -8,7 +8,7 @@ use tollgate::{
     security::sasl::{Exchange, Mechanism, NONCE_BYTES, Step, testing::OneUser},
     wire::kafka::{
         groups::{Config, Effect, Groups, Identity, JoinGroup, SyncGroup},
-        protocol::{Out, Request, read_any, read_head},
+        protocol::{Out, Request, read_any, read_head, seeds},
     },
 };
 use tollgate_engine::records::{BatchWriter, Batches, Compression, NewRecord, RecordsError};
@@ -71,7 +71,7 @@ fn seed(compression: Compression, batches: usize) -> Vec<u8> {
 pub(super) const REQUEST: Decoder = Decoder {
     name: "kafka_request",
     target: request,
-    seeds: || kafka_seeds::seeds().into_iter().map(|(_, frame)| frame).collect(),
+    seeds: || seeds::seeds().into_iter().map(|(_, frame)| frame).collect(),
     words: &[&[0xff; 4], &[0xff, 0xff], &[0x7f, 0xff, 0xff, 0xff], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[0, 1]],
     held_fixed: 64 << 10,
     held_times: 128,

@@ -3,8 +3,6 @@
 
 mod cluster;
 mod kafka;
-#[path = "../../../src/wire/kafka/protocol/tests/seeds.rs"]
-mod kafka_seeds;
 mod messages;
 mod postgres;
 mod rules;

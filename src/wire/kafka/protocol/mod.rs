@@ -18,6 +18,7 @@ pub mod head;
 mod message;
 pub mod out;
 pub mod reader;
+pub mod seeds;
 pub mod writer;
 
 pub mod alter_configs;

@@ -2,10 +2,9 @@
 
 mod bounds;
 mod golden;
-mod seeds;
 mod versions;
 
-use super::{ApiKey, Out, Request, read_any, write_request};
+use super::{ApiKey, Out, Request, read_any, seeds, write_request};
 use bytes::Bytes;
 
 /// A frame of every version of every API, without its length. Lower versions say less.

@@ -1,8 +1,9 @@
-//! One request of each API in its highest version, written by an independent implementation. A start for what
-//! mutates bytes.
+//! Seed inputs for tests and fuzzers: one request per API at its highest version, encoded by an independent
+//! implementation.
 
-/// Name of the API, and the frame without its length. Correlation id 258, client id "client".
-pub(crate) fn seeds() -> Vec<(&'static str, Vec<u8>)> {
+/// Returns each API's name and request frame, without the length prefix. The correlation ID is 258 and the
+/// client ID is "client".
+pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     SEEDS.iter().map(|(name, hex)| (*name, bytes_of(hex))).collect()
 }
 
