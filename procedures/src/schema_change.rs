@@ -22,7 +22,7 @@ use crate::{
 };
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tollgate_schema::{
-    catalog::{Catalog, PackDef, TableId},
+    catalog::{Catalog, PackDef},
     ddl::{self, DdlError, DdlWarning, Declarations},
     dynamic,
     expression::check_row_cost,
