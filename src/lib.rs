@@ -12,7 +12,7 @@
 //! - [`format`]: rows as messages, messages as parameters; `schema_registry`: their schemas;
 //!   `export`: streams that leave for a Kafka cluster; [`backup`]: a running node's files
 //!   copied elsewhere, and back;
-//! - `status`: the node as front ends hold it, and how it is; `sql`: statements, for any front end;
+//! - `status`: monitoring; `sql`: statements, for any front end;
 //!   `rules`: deployments, timers and back-tests; [`wire`]: the front ends;
 //! - [`tools`]: the other end of the ports: a client, simulators, the replay of real taps; [`cli`]: the
 //!   command line;
@@ -22,7 +22,7 @@ pub mod backup;
 pub mod calls;
 pub mod cli;
 pub mod config;
-mod export;
+pub mod export;
 pub mod format;
 pub mod limits;
 pub mod memory_pool;
@@ -34,7 +34,7 @@ mod packs;
 pub mod peers;
 mod ports;
 mod rules;
-mod schema_registry;
+pub mod schema_registry;
 pub mod security;
 pub mod server;
 mod sql;

@@ -14,6 +14,7 @@ mod full_node;
 mod golden;
 mod hostile;
 mod http_sql;
+mod in_process;
 mod invariants;
 mod kafka_keeping;
 mod kafka_lag;

@@ -6,9 +6,10 @@
 //!
 //! It never knows: a protocol's bytes.
 
+pub(crate) mod change_control;
 pub(crate) mod forwarded;
 pub(crate) mod latency;
-pub(crate) mod own;
+pub mod own;
 pub(crate) mod router;
 pub(crate) mod schema_change;
 pub(crate) mod single;

@@ -170,7 +170,7 @@ impl<'a> Calls<'a> {
 }
 
 /// Makes one call and waits for its answer. `partition`: see [`Calls::add`].
-pub(crate) async fn call<C: OwnCall>(
+pub async fn call<C: OwnCall>(
     router: &CallRouter,
     partition: Option<PartitionId>,
     call: C,

@@ -2,7 +2,7 @@
 
 use super::output::{Grid, bytes_text, duration_text, grouped, print_json, print_line, table_json};
 use crate::{
-    status::node::host_id,
+    status::identity::host_id,
     tools::client::{Connection, ResultTable, ServerAddress, http},
 };
 use anyhow::{Context, Result, ensure};

@@ -14,15 +14,13 @@ mod at_least_once;
 mod calls;
 mod dead_letters;
 mod exactly_once;
-pub(crate) mod facts;
+pub mod facts;
 mod lake;
 mod memory;
 pub(crate) mod partition_export;
 mod progress;
 mod source;
 mod target;
-#[cfg(test)]
-mod tests;
 mod topics;
 mod trouble;
 mod verdict;

@@ -27,7 +27,7 @@ pub(crate) mod options;
 mod parameter;
 pub(crate) mod result_text;
 mod text;
-pub(crate) mod topic_identity;
+pub mod topic_identity;
 pub(crate) mod url;
 
 #[doc(hidden)]

@@ -4,16 +4,16 @@
 use sha2::{Digest, Sha256};
 
 /// Stable as long as the topic lives.
-pub(crate) type TopicId = [u8; 16];
+pub type TopicId = [u8; 16];
 
 /// The id of a topic that nobody made while the server ran, the same in every cluster.
-pub(crate) fn declared_id(name: &str) -> TopicId {
+pub fn declared_id(name: &str) -> TopicId {
     let digest = Sha256::digest([b"tollgate topic ", name.as_bytes()].concat());
     *digest.first_chunk().expect("a digest has 32 bytes")
 }
 
 /// The number under which a topic's logs are kept.
-pub(crate) fn number_of(id: &TopicId) -> i64 {
+pub fn number_of(id: &TopicId) -> i64 {
     let first = id.first_chunk().expect("sixteen bytes have eight");
     i64::from_be_bytes(*first) & i64::MAX
 }

@@ -321,6 +321,19 @@ impl<'a> Pace<'a> {
     }
 }
 
+/// A handle for requesting snapshots.
+#[derive(Clone)]
+pub(crate) struct SnapshotTrigger(pub(crate) Sender<Request>);
+
+impl SnapshotTrigger {
+    /// Takes a snapshot of every partition and waits for it. The outer error means that the node is stopping.
+    pub(crate) fn take(&self) -> Result<Result<SnapshotReport, String>> {
+        let (reply, taken) = crossbeam::channel::bounded(1);
+        self.0.send(Request::Take(reply)).ok().context("the snapshot thread is gone")?;
+        taken.recv().context("the snapshot thread is gone")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,10 +1,7 @@
 //! Detects deployments that would overwrite changes made on the server since the client last synchronized.
 
-use super::deployment::version;
-use crate::{
-    calls::schema_change::{SchemaRefusal, beside},
-    status::node::Shared,
-};
+use super::{RulesService, deployment::version};
+use crate::calls::schema_change::{SchemaRefusal, beside};
 use tollgate_procedures::rules::{
     answer::iso,
     deployments::{self, Deployment},
@@ -32,7 +29,7 @@ impl WorkingCopy {
     /// Returns [`SchemaRefusal::Conflict`] if it may not.
     pub(super) async fn check(
         self,
-        shared: &Shared,
+        service: &RulesService,
         history: &[Deployment],
         (ruleset, active): (Ruleset, PackDef),
         candidate: PackDef,
@@ -40,7 +37,7 @@ impl WorkingCopy {
         let base = deployments::common_base(history, ruleset, &self.bases);
         let base_pack = match base {
             Some(base) if base == ruleset => return Ok(None),
-            Some(base) => Some(version(shared, &active, base).await?),
+            Some(base) => Some(version(service, &active, base).await?),
             None => None,
         };
         let name = active.name.clone();

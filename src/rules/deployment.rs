@@ -1,14 +1,13 @@
 //! The ways in which a pack changes: it is deployed, rolled back, gets a shadow, or has a rule demoted. Each
 //! is one change of the schema, planned over the pack that is in force when its turn has come.
 
-use super::conflict::WorkingCopy;
+use super::{RulesService, conflict::WorkingCopy};
 use crate::{
     calls::{
         own,
         schema_change::{SchemaRefusal, beside},
     },
     security::{Caller, subject},
-    status::node::Shared,
 };
 use tollgate_procedures::{
     Registry,
@@ -75,7 +74,7 @@ pub(crate) fn in_force<'r>(registry: &'r Registry, name: &str) -> Result<&'r Pac
 
 /// A version of a pack: the one in its shadow, one that is or was in force, or one that was proposed.
 pub(crate) async fn version(
-    shared: &Shared,
+    service: &RulesService,
     pack: &PackDef,
     ruleset: Ruleset,
 ) -> Result<PackDef, SchemaRefusal> {
@@ -84,7 +83,7 @@ pub(crate) async fn version(
     }
     for keeper in [pack.name.clone(), deployments::PROPOSALS.to_string()] {
         let kept =
-            own::call(&shared.router, Some(0), RulesetFind { pack: keeper, ruleset: ruleset.0 }).await?;
+            own::call(&service.router, Some(0), RulesetFind { pack: keeper, ruleset: ruleset.0 }).await?;
         if let Some(found) = kept.and_then(|kept| kept.pack(&pack.name)) {
             return Ok(found);
         }
@@ -139,43 +138,51 @@ impl Order {
     }
 
     /// What is concluded from the history holds only until the next deployment.
-    async fn history(&mut self, shared: &Shared, pack: &str) -> Result<Vec<Deployment>, SchemaRefusal> {
-        self.only_over.get_or_insert_with(|| ruleset_of(&shared.router.registry(), pack));
-        Ok(own::call(&shared.router, Some(0), DeploymentsRead { pack: pack.to_string() }).await?)
+    async fn history(
+        &mut self,
+        service: &RulesService,
+        pack: &str,
+    ) -> Result<Vec<Deployment>, SchemaRefusal> {
+        self.only_over.get_or_insert_with(|| ruleset_of(&service.router.registry(), pack));
+        Ok(own::call(&service.router, Some(0), DeploymentsRead { pack: pack.to_string() }).await?)
     }
 
     /// Puts a pack in force, which ends its shadow.
-    pub(crate) async fn deploy(self, shared: &Shared, pack: PackDef) -> Result<Receipt, SchemaRefusal> {
-        shared.admit_new_text()?;
-        self.put_in_force(shared, pack, ByRule::new()).await
+    pub(crate) async fn deploy(
+        self,
+        service: &RulesService,
+        pack: PackDef,
+    ) -> Result<Receipt, SchemaRefusal> {
+        service.change_control.admit_new_text()?;
+        self.put_in_force(service, pack, ByRule::new()).await
     }
 
     /// Goes back to a ruleset that was in force: without `to`, the one before.
     pub(crate) async fn roll_back(
         mut self,
-        shared: &Shared,
+        service: &RulesService,
         pack: &str,
         to: Option<Ruleset>,
     ) -> Result<Receipt, SchemaRefusal> {
-        let history = self.history(shared, pack).await?;
+        let history = self.history(service, pack).await?;
         let before = deployments::ruleset_before(&history);
         let to = to
             .or(before)
             .ok_or_else(|| SchemaRefusal::Unknown(format!("{pack} has no earlier rules to go back to")))?;
-        let kept =
-            own::call(&shared.router, Some(0), RulesetFind { pack: pack.to_string(), ruleset: to.0 }).await?;
+        let kept = own::call(&service.router, Some(0), RulesetFind { pack: pack.to_string(), ruleset: to.0 })
+            .await?;
         let former = kept.and_then(|kept| kept.pack(pack));
         let former = former
             .ok_or_else(|| SchemaRefusal::Unknown(format!("ruleset {to} of {pack} was never in force")))?;
         self.terms.is_rollback = true;
         // A rule that was demoted then does not come back unnoticed.
-        self.put_in_force(shared, former, deployments::last_guards(&history, to)).await
+        self.put_in_force(service, former, deployments::last_guards(&history, to)).await
     }
 
     /// `guards`: those that the pack had when it was last in force.
     async fn put_in_force(
         mut self,
-        shared: &Shared,
+        service: &RulesService,
         pack: PackDef,
         mut guards: ByRule<Guard>,
     ) -> Result<Receipt, SchemaRefusal> {
@@ -183,16 +190,16 @@ impl Order {
         let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
         let mut overwritten = None;
         // An approval cannot conflict: its proposal was checked, and any later deployment voids a proposal.
-        if !shared.wants_four_eyes() {
-            overwritten = self.check_conflicts(shared, &pack).await?;
-        } else if let Approval::Missing { mut warnings } = self.seek_approval(shared, &pack).await? {
-            warnings.extend(self.check_conflicts(shared, &pack).await?);
-            self.propose(shared, pack).await?;
+        if !service.change_control.wants_four_eyes() {
+            overwritten = self.check_conflicts(service, &pack).await?;
+        } else if let Approval::Missing { mut warnings } = self.seek_approval(service, &pack).await? {
+            warnings.extend(self.check_conflicts(service, &pack).await?);
+            self.propose(service, pack).await?;
             return Ok(Receipt { ruleset, is_proposal: true, warnings });
         }
         let other_keys =
-            shared.cluster.as_ref().map(|cluster| cluster.with_other_token_key()).unwrap_or_default();
-        let has_older_files = shared.has_older_files();
+            service.cluster.as_ref().map(|cluster| cluster.with_other_token_key()).unwrap_or_default();
+        let has_older_files = service.change_control.has_older_files();
         let record = self.caller.as_ref().map(|caller| caller.begin_change(format!("deploy {}", pack.name)));
         let planned = record.clone();
         let plan = move |registry: &Registry, now_us| {
@@ -235,7 +242,7 @@ impl Order {
             }
             Ok((change, warnings))
         };
-        let outcome = shared.schema_changes.by_plan(plan).await;
+        let outcome = service.schema_changes.by_plan(plan).await;
         if let Some(record) = record {
             record.finish(outcome.is_ok()).await;
         }
@@ -246,21 +253,21 @@ impl Order {
     /// the deployment fails if another one commits after this check.
     async fn check_conflicts(
         &mut self,
-        shared: &Shared,
+        service: &RulesService,
         pack: &PackDef,
     ) -> Result<Option<String>, SchemaRefusal> {
         let Some(copy) = self.working_copy.take() else { return Ok(None) };
-        let history = self.history(shared, &pack.name).await?;
-        let registry = shared.router.registry();
+        let history = self.history(service, &pack.name).await?;
+        let registry = service.router.registry();
         self.check(&registry, &pack.name)?;
         let Ok(active) = in_force(&registry, &pack.name) else { return Ok(None) };
         let active = (ruleset_in_force(&registry, active), active.clone());
-        copy.check(shared, &history, active, pack.clone()).await
+        copy.check(service, &history, active, pack.clone()).await
     }
 
     /// Validates a pack and stores it for a second person to approve.
-    async fn propose(self, shared: &Shared, pack: PackDef) -> Result<(), SchemaRefusal> {
-        let registry = shared.router.registry();
+    async fn propose(self, service: &RulesService, pack: PackDef) -> Result<(), SchemaRefusal> {
+        let registry = service.router.registry();
         let validate = move || {
             self.check(&registry, &pack.name)?;
             let change_by =
@@ -271,7 +278,7 @@ impl Order {
             Ok::<_, SchemaRefusal>(Propose::new(line, &self.terms, &pack, proposer))
         };
         let proposal = beside(validate).await??;
-        Ok(own::call(&shared.router, Some(0), proposal).await?)
+        Ok(own::call(&service.router, Some(0), proposal).await?)
     }
 
     /// Adds the guards that are asked for, and those that go on. Answers what the author should know; the
@@ -302,18 +309,22 @@ impl Order {
     }
 
     /// With an approval, the order gets the terms that the two agree on.
-    async fn seek_approval(&mut self, shared: &Shared, pack: &PackDef) -> Result<Approval, SchemaRefusal> {
+    async fn seek_approval(
+        &mut self,
+        service: &RulesService,
+        pack: &PackDef,
+    ) -> Result<Approval, SchemaRefusal> {
         let refusal = || {
             SchemaRefusal::User(
                 "this server wants four eyes on a change of rules: name its author".to_string(),
             )
         };
         let author = self.author.clone().ok_or_else(refusal)?;
-        let history = self.history(shared, &pack.name).await?;
+        let history = self.history(service, &pack.name).await?;
         let pack = pack.clone();
         let sha256 = beside(move || rules::sha256(&pack)).await?;
         let proposals = deployments::proposals_of_others(&history, &sha256, &author, |proposer| {
-            shared.security.permits(serde_json::from_value(proposer).ok().as_ref(), Permission::Rules)
+            service.security.permits(serde_json::from_value(proposer).ok().as_ref(), Permission::Rules)
         });
         if let Some(terms) = proposals.iter().find_map(|(_, terms)| self.terms.agreement(terms)) {
             self.terms = terms;
@@ -329,11 +340,15 @@ impl Order {
     }
 
     /// Puts a pack in the shadow of the one in force. One without files ends the shadow.
-    pub(crate) async fn shadow(self, shared: &Shared, candidate: PackDef) -> Result<Receipt, SchemaRefusal> {
+    pub(crate) async fn shadow(
+        self,
+        service: &RulesService,
+        candidate: PackDef,
+    ) -> Result<Receipt, SchemaRefusal> {
         if !candidate.files.is_empty() {
-            shared.admit_new_text()?;
+            service.change_control.admit_new_text()?;
         }
-        let ((ruleset, candidate), before) = (with_ruleset(candidate).await?, shared.router.registry());
+        let ((ruleset, candidate), before) = (with_ruleset(candidate).await?, service.router.registry());
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &candidate.name)?;
             let pack = in_force(registry, &candidate.name)?;
@@ -346,8 +361,8 @@ impl Order {
             change.describe(&line);
             Ok((change, Vec::new()))
         };
-        shared.schema_changes.by_plan(plan).await?;
-        let after = shared.router.registry();
+        service.schema_changes.by_plan(plan).await?;
+        let after = service.router.registry();
         let warnings = before.policies().slower_in(after.policies());
         Ok(Receipt { ruleset, is_proposal: false, warnings: warnings.collect() })
     }
@@ -355,7 +370,7 @@ impl Order {
 
 /// Has a rule no longer count, unless other rules were deployed meanwhile.
 pub(super) async fn demote(
-    shared: &Shared,
+    service: &RulesService,
     policy: &Policy,
     Breach { rule, reason }: Breach,
 ) -> Result<(), SchemaRefusal> {
@@ -371,5 +386,5 @@ pub(super) async fn demote(
         change.describe(&order.line(pack, DeploymentKind::Demotion));
         Ok((change, Vec::new()))
     };
-    shared.schema_changes.by_plan(plan).await.map(drop)
+    service.schema_changes.by_plan(plan).await.map(drop)
 }

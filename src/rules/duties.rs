@@ -1,11 +1,10 @@
 //! What the leader does for rules although nobody asks: it fires timers, runs schedules and watches guards.
 //! What is still to be done is rows, so a successor goes on where this one was killed.
 
-use super::{deployment, jobs::Job};
+use super::{RulesService, deployment, jobs::Job};
 use crate::{
     calls::{CallError, own},
     os::clock,
-    status::node::Shared,
 };
 use rustc_hash::FxHashMap;
 use std::{sync::Arc, time::Duration};
@@ -23,27 +22,27 @@ const SCHEDULE_TICK: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(10);
 
 /// Works whenever this node leads, until the task is ended.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(service: Arc<RulesService>) {
     loop {
-        let tenure = shared.replication.wait_for(|now| now.is_serving).await.tenure;
+        let tenure = service.replication.wait_for(|now| now.is_serving).await.tenure;
         tokio::select! {
-            _ = shared.replication.wait_for(|now| !now.is_serving || now.tenure != tenure) => {}
-            () = fire_timers(&shared) => {}
-            () = watch_guards(&shared) => {}
-            () = run_schedules(&shared) => {}
+            _ = service.replication.wait_for(|now| !now.is_serving || now.tenure != tenure) => {}
+            () = fire_timers(&service) => {}
+            () = watch_guards(&service) => {}
+            () = run_schedules(&service) => {}
         }
     }
 }
 
-fn policies_now(shared: &Shared, is_so: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
-    shared.router.registry().policies().iter().filter(|policy| is_so(policy)).cloned().collect()
+fn policies_now(service: &RulesService, is_so: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
+    service.router.registry().policies().iter().filter(|policy| is_so(policy)).cloned().collect()
 }
 
 /// Waits until some policies are so, and returns them: a server without any is never woken.
-async fn policies_with(shared: &Shared, is_so: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
+async fn policies_with(service: &RulesService, is_so: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
     loop {
-        let next_change = shared.schema_changes.next();
-        let found = policies_now(shared, &is_so);
+        let next_change = service.schema_changes.next();
+        let found = policies_now(service, &is_so);
         if !found.is_empty() {
             return found;
         }
@@ -51,15 +50,15 @@ async fn policies_with(shared: &Shared, is_so: impl Fn(&Policy) -> bool) -> Vec<
     }
 }
 
-async fn fire_timers(shared: &Shared) {
+async fn fire_timers(service: &RulesService) {
     // Timers may outlive their rules, and are deleted all the same; an earlier leader may have left some.
     let (mut next_us, mut seen) = (Some(0), Vec::<(u64, Arc<Policy>)>::new());
     let mut pace = TimerPace::default();
     loop {
         let is_due = |next_us: Option<i64>| next_us.is_some_and(|next_us| next_us <= clock::wall_us());
         let setting = match next_us {
-            None if seen.is_empty() => policies_with(shared, Policy::has_follow_ups).await,
-            _ => policies_now(shared, Policy::has_follow_ups),
+            None if seen.is_empty() => policies_with(service, Policy::has_follow_ups).await,
+            _ => policies_now(service, Policy::has_follow_ups),
         };
         // Only decisions set timers, so the partitions are left alone while there are none.
         let count = |policy: Arc<Policy>| (policy.counters.decisions(), policy);
@@ -67,7 +66,7 @@ async fn fire_timers(shared: &Shared) {
         let is_same =
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
         if is_due(next_us) || counts.len() != seen.len() || !is_same {
-            match own::call(&shared.router, None, pace.next_call()).await {
+            match own::call(&service.router, None, pace.next_call()).await {
                 Ok(report) => {
                     pace.note_answer();
                     report
@@ -94,15 +93,15 @@ async fn fire_timers(shared: &Shared) {
     }
 }
 
-async fn watch_guards(shared: &Shared) {
+async fn watch_guards(service: &RulesService) {
     let mut watches: FxHashMap<String, Watch> = FxHashMap::default();
     loop {
-        for policy in policies_with(shared, |policy| policy.is_guarded(clock::wall_us())).await {
+        for policy in policies_with(service, |policy| policy.is_guarded(clock::wall_us())).await {
             let watch = watches.entry(policy.full_name.clone()).or_insert_with(|| Watch::new(policy.clone()));
             watch.follow(policy.clone());
             if let Some(breach) = watch.look(clock::wall_us()) {
                 tracing::warn!(pack = policy.pack, "a guard demotes a rule: {}", breach.reason);
-                if let Err(error) = deployment::demote(shared, &policy, breach).await {
+                if let Err(error) = deployment::demote(service, &policy, breach).await {
                     tracing::warn!(%error, "the rule was not demoted this time");
                     sleep(SCHEDULE_TICK).await;
                 }
@@ -112,19 +111,19 @@ async fn watch_guards(shared: &Shared) {
     }
 }
 
-async fn run_schedules(shared: &Arc<Shared>) {
+async fn run_schedules(service: &Arc<RulesService>) {
     let mut done = FxHashMap::default();
     loop {
         let mut pause = SCHEDULE_TICK;
-        for policy in policies_with(shared, |policy| policy.schedule.is_some()).await {
+        for policy in policies_with(service, |policy| policy.schedule.is_some()).await {
             let schedule = policy.schedule.as_ref().expect("it was chosen for that");
             let period_us = schedule.period_us(clock::wall_us());
             // New times have to be recorded at once, also if their period is that of the former ones.
             let run = (schedule.times.clone(), period_us);
-            if done.get(&policy.full_name) == Some(&run) || shared.router.is_refusing() {
+            if done.get(&policy.full_name) == Some(&run) || service.router.is_refusing() {
                 continue;
             }
-            match run_if_due(shared, PolicyName::from(&*policy), period_us).await {
+            match run_if_due(service, PolicyName::from(&*policy), period_us).await {
                 Ok(()) => _ = done.insert(policy.full_name.clone(), run),
                 Err(error) => {
                     tracing::warn!(policy = policy.full_name, "a scheduled run will begin again: {error}");
@@ -136,12 +135,12 @@ async fn run_schedules(shared: &Arc<Shared>) {
     }
 }
 
-async fn run_if_due(shared: &Arc<Shared>, policy: PolicyName, period_us: i64) -> anyhow::Result<()> {
+async fn run_if_due(service: &Arc<RulesService>, policy: PolicyName, period_us: i64) -> anyhow::Result<()> {
     let record = ScheduleRecord { policy: policy.clone(), period_us, is_done: false };
-    if own::call(&shared.router, None, record.clone()).await? {
-        let result = Job::finish(shared, move |job| job.run_schedule(&policy, period_us, true)).await?;
+    if own::call(&service.router, None, record.clone()).await? {
+        let result = Job::finish(service, move |job| job.run_schedule(&policy, period_us, true)).await?;
         tracing::debug!(%result, "a scheduled policy has run");
-        own::call(&shared.router, None, ScheduleRecord { is_done: true, ..record }).await?;
+        own::call(&service.router, None, ScheduleRecord { is_done: true, ..record }).await?;
     }
     Ok(())
 }

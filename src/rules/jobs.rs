@@ -5,6 +5,7 @@ mod erasure;
 
 pub(crate) use erasure::Erasure;
 
+use super::RulesService;
 use crate::{
     calls::own,
     node::executors::FREEZE_MAX,
@@ -15,7 +16,6 @@ use crate::{
         usage,
     },
     security::Caller,
-    status::node::Shared,
 };
 use anyhow::{Result, bail, ensure};
 use serde_json::{Value as Json, json};
@@ -48,7 +48,7 @@ pub(crate) enum News {
 }
 
 pub(crate) struct Job {
-    shared: Arc<Shared>,
+    service: Arc<RulesService>,
     /// The user who started the job. Revoking their permissions stops it.
     caller: Option<Caller>,
     runtime: tokio::runtime::Handle,
@@ -74,7 +74,7 @@ impl Progress for Job {
             return Ok(());
         }
         self.tell()?;
-        let (usage, limit) = (self.shared.usage(), self.shared.config.limits.memory_bytes);
+        let (usage, limit) = (self.service.process.usage(), self.service.config.limits.memory_bytes);
         if !self.frees_space && usage.used_bytes(limit) > usage::memory_max(usage, limit) / 10 * 7 {
             return Err(Abort::user(
                 "memory is getting short, and decisions come first: raise limits.memory_bytes",
@@ -90,18 +90,18 @@ impl Progress for Job {
 
 impl Job {
     pub(crate) fn start(
-        shared: &Arc<Shared>,
+        service: &Arc<RulesService>,
         caller: Option<Caller>,
         work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
     ) -> std::io::Result<mpsc::Receiver<News>> {
-        let (shared, runtime, (news, receiver)) =
-            (shared.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
+        let (service, runtime, (news, receiver)) =
+            (service.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
             leave_inherited_processor();
             lower_priority();
-            let throttle = shared.board.throttle();
+            let throttle = service.board.throttle();
             let mut job = Job {
-                shared,
+                service,
                 caller,
                 runtime,
                 news,
@@ -121,10 +121,10 @@ impl Job {
 
     /// Starts it and waits for its end.
     pub(super) async fn finish(
-        shared: &Arc<Shared>,
+        service: &Arc<RulesService>,
         work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
     ) -> Result<Json> {
-        let mut news = Job::start(shared, None, work)?;
+        let mut news = Job::start(service, None, work)?;
         loop {
             match news.recv().await {
                 Some(News::Progress { .. }) => {}
@@ -156,8 +156,8 @@ impl Job {
     /// All partitions at one moment, and the rules of that moment.
     fn freeze(&self) -> Result<(Vec<Frozen>, Arc<Registry>)> {
         let views: Vec<Frozen> =
-            self.shared.executors.freeze_all(FREEZE_MAX)?.into_iter().map(|view| view.rows).collect();
-        let registry = self.shared.router.registry();
+            self.service.executors.freeze_all(FREEZE_MAX)?.into_iter().map(|view| view.rows).collect();
+        let registry = self.service.router.registry();
         ensure!(
             views.iter().all(|view| view.catalog() == registry.catalog()),
             "the schema was changed meanwhile; please try again"
@@ -168,7 +168,7 @@ impl Job {
     /// The call is made from the net thread: this one must not hold an executor at its low priority.
     fn call<C: OwnCall<Answer: Send> + Send>(&self, call: C) -> Result<C::Answer> {
         self.check_revoked()?;
-        let (router, (reply, answer)) = (self.shared.router.clone(), oneshot::channel());
+        let (router, (reply, answer)) = (self.service.router.clone(), oneshot::channel());
         self.runtime.spawn(async move { drop(reply.send(own::call(&router, None, call).await)) });
         Ok(answer.blocking_recv()??)
     }

@@ -7,8 +7,6 @@
 pub(crate) mod core;
 mod external;
 pub(crate) mod local;
-#[cfg(test)]
-mod tests;
 
 use crate::{
     calls::{CallError, router::CallRouter},
@@ -46,7 +44,7 @@ pub(crate) struct Answer {
 
 /// Why there is no schema, or no number for one.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub(crate) enum SchemasError {
+pub enum SchemasError {
     #[error("the schema registry could not keep it: {0}")]
     Call(#[from] CallError),
     #[error("the schema registry at {url}: {reason}")]
@@ -61,7 +59,7 @@ pub(crate) enum SchemasError {
 
 impl Schemas {
     /// `router`: to the partition where this node keeps them.
-    pub(crate) fn new(config: &SchemaRegistryConfig, router: Arc<CallRouter>) -> anyhow::Result<Schemas> {
+    pub fn new(config: &SchemaRegistryConfig, router: Arc<CallRouter>) -> anyhow::Result<Schemas> {
         Ok(Schemas(match External::new(config)? {
             Some(external) => Source::External(external),
             None => Source::LocalRegistry(LocalRegistry::new(router)),
@@ -92,7 +90,7 @@ impl Schemas {
     }
 
     /// The text of the schema with that number; `None`: there is none.
-    pub(crate) async fn text(&self, id: u32) -> Result<Option<String>, SchemasError> {
+    pub async fn text(&self, id: u32) -> Result<Option<String>, SchemasError> {
         #[derive(Deserialize)]
         struct Found {
             schema: String,
@@ -108,7 +106,7 @@ impl Schemas {
     }
 
     /// The number of a schema as a version of a subject, which it becomes unless it is one.
-    async fn register(&self, subject: &str, text: &str) -> Result<u32, SchemasError> {
+    pub async fn register(&self, subject: &str, text: &str) -> Result<u32, SchemasError> {
         #[derive(Deserialize)]
         struct Registered {
             id: u32,

@@ -2,11 +2,16 @@
 //! All that these know is rows, so each tenure begins by reading them, as a node alone does at its start.
 //! What it does for rules is in [`crate::rules::duties`], what it does for tasks in [`super::tasks`].
 
+use super::{
+    components::{Core, Services},
+    contexts,
+};
 use crate::{
-    export::{self, Exports},
+    export::{self, Exports, SourceNode},
     node::{executor::Input, replication::Leadership, thread::guarded},
     os::clock,
-    status::node::Shared,
+    schema_registry::Schemas,
+    security::Security,
     wire::kafka::server::KafkaPort,
 };
 use anyhow::{Context, Result, anyhow};
@@ -30,7 +35,10 @@ const LEADER_CHANGED: &str = "nothing was done: the leader has changed";
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 pub(super) struct LeaderDuties {
-    shared: Arc<Shared>,
+    core: Arc<Core>,
+    security: Arc<Security>,
+    schemas: Arc<Schemas>,
+    export_source: SourceNode,
     pub(super) kafka: Arc<KafkaPort>,
     exports: Mutex<Option<Exports>>,
     /// The files' configuration could not be stored in this tenure, and another would do no better.
@@ -40,14 +48,14 @@ pub(super) struct LeaderDuties {
 }
 
 /// Finds out at a follower's start what would else show only when it has to take over.
-pub(super) fn check(shared: &Shared, store: &Store) -> Result<()> {
-    let Some(given_us) = schemas_given_us(shared).filter(|_| !store.catalog().tables.is_empty()) else {
+pub(super) fn check(core: &Core, store: &Store) -> Result<()> {
+    let Some(given_us) = schemas_given_us(core).filter(|_| !store.catalog().tables.is_empty()) else {
         return Ok(());
     };
-    let change = SchemaChange::by_schemas(&shared.router.registry(), store, given_us, clock::wall_us());
+    let change = SchemaChange::by_schemas(&core.router.registry(), store, given_us, clock::wall_us());
     let checked = match change.context(UNFIT_SCHEMAS)? {
-        Some(change) => export::check(&shared.config.export, change.after()),
-        None => export::check(&shared.config.export, store.catalog()),
+        Some(change) => export::check(&core.config.export, change.after()),
+        None => export::check(&core.config.export, store.catalog()),
     };
     checked.map_err(|error| {
         anyhow!("{error:#}; if the schema was changed while this node was down, let it catch up with its former file")
@@ -55,22 +63,33 @@ pub(super) fn check(shared: &Shared, store: &Store) -> Result<()> {
 }
 
 /// Has the router go by what this node has heard of an operator's pause.
-pub(super) fn follow_pause(shared: &Shared) {
-    if shared.cluster.is_some() {
-        shared.router.pause(shared.replication.read(Consensus::is_paused));
+pub(super) fn follow_pause(core: &Core) {
+    if core.cluster.is_some() {
+        core.router.pause(core.replication.read(Consensus::is_paused));
     }
 }
 
 /// `None`: another node was given newer ones.
-fn schemas_given_us(shared: &Shared) -> Option<i64> {
-    shared.cluster.as_ref().map_or(Some(GIVEN_AT_START), |cluster| cluster.schemas_given_us())
+fn schemas_given_us(core: &Core) -> Option<i64> {
+    core.cluster.as_ref().map_or(Some(GIVEN_AT_START), |cluster| cluster.schemas_given_us())
 }
 
 impl LeaderDuties {
-    pub(super) fn new(shared: Arc<Shared>) -> Arc<LeaderDuties> {
+    pub(super) fn new(core: Arc<Core>, services: &Services) -> Arc<LeaderDuties> {
         Arc::new(LeaderDuties {
-            kafka: Arc::new(KafkaPort::new(shared.clone())),
-            shared,
+            kafka: Arc::new(KafkaPort::new(contexts::kafka(&core, services))),
+            security: services.security.clone(),
+            schemas: services.schemas.clone(),
+            export_source: SourceNode {
+                cluster_start_ms: core.identity.cluster_start_ms,
+                is_in_cluster: core.cluster.is_some(),
+                router: core.router.clone(),
+                executors: core.executors.clone(),
+                high_watermarks: core.high_watermarks.clone(),
+                schemas: services.schemas.clone(),
+                facts: services.status.exports.clone(),
+            },
+            core,
             exports: Mutex::default(),
             is_config_refused: AtomicBool::new(false),
             had_older_files: AtomicBool::new(false),
@@ -80,15 +99,15 @@ impl LeaderDuties {
     /// Waits for a tenure other than that one, and takes up the duties. Returns it when clients are served,
     /// or when it has ended before that. An error is one of the configuration.
     pub(super) async fn begin(&self, last: Option<Tenure>) -> Result<Tenure> {
-        let replication = &self.shared.replication;
+        let replication = &self.core.replication;
         let tenure = replication.wait_for(|now| now.tenure > last).await.tenure.expect("it was waited for");
         let outcome = tokio::select! {
             outcome = self.take_over(tenure) => outcome,
             _ = replication.wait_for(|now| now.tenure != Some(tenure)) => return Ok(tenure),
         };
-        if replication.read(Consensus::tenure) == Some(tenure) && !self.shared.router.is_stopping() {
+        if replication.read(Consensus::tenure) == Some(tenure) && !self.core.router.is_stopping() {
             outcome?;
-            follow_pause(&self.shared);
+            follow_pause(&self.core);
             replication.change(Consensus::note_serving);
             replication.set_serving(tenure, true);
         }
@@ -96,20 +115,20 @@ impl LeaderDuties {
     }
 
     async fn take_over(&self, tenure: Tenure) -> Result<()> {
-        let shared = &self.shared;
+        let core = &self.core;
         self.wait_for_partitions().await?;
-        let given_us = schemas_given_us(shared);
+        let given_us = schemas_given_us(core);
         self.had_older_files.store(given_us.is_none(), Relaxed);
-        let brought_in = shared.schema_changes.by_schemas(given_us).await;
-        let brought_in = brought_in.map(|before| shared.security.record_file_changes(&before));
+        let brought_in = core.schema_changes.by_schemas(given_us).await;
+        let brought_in = brought_in.map(|before| self.security.record_file_changes(&before));
         if !self.tolerate(tenure, "the schema stays as it was", brought_in.context(UNFIT_SCHEMAS))? {
-            let before = shared.schema_changes.by_schemas(None).await.context(UNFIT_SCHEMAS)?;
-            shared.security.record_file_changes(&before);
+            let before = core.schema_changes.by_schemas(None).await.context(UNFIT_SCHEMAS)?;
+            self.security.record_file_changes(&before);
         }
-        let registry = shared.router.registry();
+        let registry = core.router.registry();
         let warnings = registry.path_warnings().chain(registry.pack_warnings().iter().cloned());
         warnings.for_each(|warning| tracing::warn!("{warning}"));
-        shared.schemas.forget();
+        self.schemas.forget();
         self.take_config(tenure).await?;
         self.tolerate(tenure, "the Kafka port is closed while it leads", self.kafka.open().await)?;
         self.tolerate(tenure, "nothing is exported while it leads", self.start_exports()).map(drop)
@@ -118,7 +137,7 @@ impl LeaderDuties {
     /// A long call of an earlier tenure may still have a partition, and none serves before all are back. It
     /// would be undone anyway, so it is ended. If it cannot be, the progress monitor reports a stall.
     async fn wait_for_partitions(&self) -> Result<()> {
-        let Shared { executors, watchdog, cluster, .. } = &*self.shared;
+        let Core { executors, watchdog, cluster, .. } = &*self.core;
         let mut served = pin!(executors.wait_for(Engine::serves));
         loop {
             if let Ok(outcome) = tokio::time::timeout(LOOK_EVERY, &mut served).await {
@@ -132,10 +151,10 @@ impl LeaderDuties {
 
     /// Settles which configuration this tenure goes by.
     async fn take_config(&self, tenure: Tenure) -> Result<()> {
-        let Shared { security, data_config, cluster, executors, .. } = &*self.shared;
-        security.refresh().await;
+        let Core { data_config, cluster, executors, .. } = &*self.core;
+        self.security.refresh().await;
         let stored = match cluster.as_ref().and_then(|cluster| cluster.agreed_config()) {
-            Some(json) => security.store_config(json).await,
+            Some(json) => self.security.store_config(json).await,
             None => Ok(()),
         };
         let is_stored = self.tolerate(tenure, "the configuration stays as it was", stored)?;
@@ -156,9 +175,8 @@ impl LeaderDuties {
     /// Has another tenure begin if the nodes' files have come to agree on a new configuration, or
     /// this node's schemas and packs have become the newest.
     pub(super) async fn follow_files(&self) {
-        if let Leadership { tenure: Some(tenure), is_serving: true, .. } =
-            self.shared.replication.leadership()
-            && let Some(cluster) = &self.shared.cluster
+        if let Leadership { tenure: Some(tenure), is_serving: true, .. } = self.core.replication.leadership()
+            && let Some(cluster) = &self.core.cluster
             && (!self.is_config_refused.load(Relaxed) && cluster.agreed_config().is_some()
                 || self.had_older_files.load(Relaxed) && cluster.schemas_given_us().is_some())
         {
@@ -169,8 +187,8 @@ impl LeaderDuties {
     /// What keeps a node alone from starting must not end a leader: its successors have the same files, and
     /// would end one after the other. Whether the step has succeeded.
     fn tolerate(&self, tenure: Tenure, consequence: &'static str, outcome: Result<()>) -> Result<bool> {
-        let still_leads = self.shared.replication.read(Consensus::tenure) == Some(tenure);
-        let Some(cluster) = self.shared.cluster.as_ref().filter(|_| still_leads) else {
+        let still_leads = self.core.replication.read(Consensus::tenure) == Some(tenure);
+        let Some(cluster) = self.core.cluster.as_ref().filter(|_| still_leads) else {
             return outcome.map(|()| true);
         };
         let warning = outcome.err().map(|error| format!("{consequence}: {error:#}"));
@@ -179,10 +197,10 @@ impl LeaderDuties {
     }
 
     fn start_exports(&self) -> Result<()> {
-        let (exports, registry) = (self.shared.data_config.exports(), self.shared.router.registry());
+        let (exports, registry) = (self.core.data_config.exports(), self.core.router.registry());
         export::check(&exports, registry.catalog())?;
-        self.shared.exports.begin(&exports, registry.catalog(), self.shared.config.partitions);
-        *self.exports.lock() = Some(Exports::start(&exports, &self.shared.source())?);
+        self.export_source.facts.begin(&exports, registry.catalog(), self.core.config.partitions);
+        *self.exports.lock() = Some(Exports::start(&exports, &self.export_source)?);
         Ok(())
     }
 
@@ -193,11 +211,11 @@ impl LeaderDuties {
             let begun = self.begin(last).await;
             last = Some(guarded("net", || begun));
             tracing::info!("this node leads");
-            self.shared.replication.wait_for(|now| !now.is_serving).await;
+            self.core.replication.wait_for(|now| !now.is_serving).await;
             tracing::info!("this node no longer leads");
             self.kafka.close();
             // It would be undone anyway, and the calls behind it are owed an answer.
-            self.shared.watchdog.end_all(LEADER_CHANGED);
+            self.core.watchdog.end_all(LEADER_CHANGED);
             if let Some(exports) = self.exports.lock().take() {
                 // They may be waiting for their target, and the next tenure does not wait for them.
                 tokio::task::spawn_blocking(move || exports.stop(clock::now() + Duration::from_secs(60)));

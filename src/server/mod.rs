@@ -1,12 +1,15 @@
 //! The threads of a server process around the state machines: recovery, executors, the log thread, snapshots,
 //! front ends, shutdown. IO lives here and in `wire`; decisions don't.
 
+mod components;
+mod contexts;
 mod leader;
 mod security;
 mod tasks;
 
 use crate::{
-    backup::continuous::{BackupParts, BackupThread},
+    backup::continuous::{BackupParts, BackupStatus, BackupThread},
+    calls::router::CallRouter,
     config::{Config, Durability},
     export::ExportedStreams,
     limits,
@@ -22,7 +25,7 @@ use crate::{
         recovery_progress::RecoveryProgress,
         replication::Replication,
         snapshot_files::SnapshotDirectory,
-        snapshot_thread::{Growth, SnapshotReport, SnapshotSource, SnapshotThread},
+        snapshot_thread::{Growth, SnapshotReport, SnapshotSource, SnapshotThread, SnapshotTrigger},
         status_board::RecoveryFacts,
         thread::{join, spawn},
         upgrade,
@@ -44,15 +47,21 @@ use crate::{
     ports::{
         client::ServerTls,
         listeners::{self, Addresses, Listeners},
+        port::Ports,
         reach,
     },
-    status::{node::Shared, node_status::NodeStatus},
+    schema_registry::Schemas,
+    status::{
+        identity::NodeIdentity,
+        node_status::{NodeStatus, ProcessMonitor},
+    },
     wire::{self, volt::server::Front},
 };
 use anyhow::{Context, Result};
+use components::{Core, Services};
 use crossbeam::channel::{Receiver, unbounded};
 use leader::LeaderDuties;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::{
     net::SocketAddr,
     sync::{Arc, Weak},
@@ -78,7 +87,8 @@ const LEADING_MAX: Duration = Duration::from_secs(60);
 
 /// A running server.
 pub struct Node {
-    pub(crate) shared: Arc<Shared>,
+    core: Arc<Core>,
+    services: Arc<Services>,
     pub volt_address: SocketAddr,
     pub http_address: SocketAddr,
     pub kafka_address: SocketAddr,
@@ -136,38 +146,36 @@ impl Node {
         prepare_memory(&config);
         let (to_net, relays) = mpsc::channel(limits::PEER_HANDSHAKES_MAX);
         let peers = peers.map(|socket| (socket, to_net));
-        let (shared, threads) = Threads::start(config, &registry, &directory, data, addresses, peers)?;
-        let duties = LeaderDuties::new(shared.clone());
-        let exported = Arc::new(ExportedStreams(shared.data_config.clone()));
+        let (core, services, threads) =
+            Threads::start(config, &registry, &directory, data, addresses, peers)?;
+        let duties = LeaderDuties::new(core.clone(), &services);
+        let exported = Arc::new(ExportedStreams(core.data_config.clone()));
         let user: Weak<ExportedStreams> = Arc::downgrade(&exported);
-        shared.schema_changes.tell(user);
+        core.schema_changes.tell(user);
         let listeners = listeners.recovered();
-        if shared.cluster.is_none() {
+        if core.cluster.is_none() {
             // Rows are read through the executors' own threads: nobody helps them yet.
             listeners.runtime.block_on(async {
-                let leading = tokio::time::timeout(
-                    LEADING_MAX,
-                    shared.replication.wait_for(|now| now.tenure.is_some()),
-                );
+                let leading =
+                    tokio::time::timeout(LEADING_MAX, core.replication.wait_for(|now| now.tenure.is_some()));
                 leading.await.context(
                     "the log's disk does not answer, or the data is a cluster's and its cluster.toml is lost",
                 )?;
                 duties.begin(None).await
             })?;
             // The data may have packs that the configuration does not name.
-            tokens::check(&shared.router.registry(), shared.router.token_key())
-                .map_err(anyhow::Error::msg)?;
+            tokens::check(&core.router.registry(), core.router.token_key()).map_err(anyhow::Error::msg)?;
         } else if directory.member.is_none() {
             tracing::warn!(
                 "this node has data of its own and serves alone: `tollgate cluster init` lets others join it"
             );
         }
-        shared.executors.refresh(LEADING_MAX);
+        core.executors.refresh(LEADING_MAX);
         // A failed start must not change the setting of an existing database.
         directory.record_compiled_schemas(&registry)?;
         // Startup warnings are visible by the time the node reports that it is healthy.
         logging::flush();
-        let net = start_net(listeners, shared.clone(), &threads, duties.clone(), relays)?;
+        let net = start_net(listeners, core.clone(), services.clone(), &threads, duties.clone(), relays)?;
         let Addresses {
             volt: volt_address,
             http: http_address,
@@ -175,10 +183,11 @@ impl Node {
             postgres: postgres_address,
         } = addresses;
         let recovery_ms = started.elapsed().as_millis() as u64;
-        shared.board.recovery.lock().ms = recovery_ms;
+        core.board.recovery.lock().ms = recovery_ms;
         tracing::info!(%volt_address, %http_address, %kafka_address, %postgres_address, recovery_ms, "serving");
         Ok(Node {
-            shared,
+            core,
+            services,
             volt_address,
             http_address,
             kafka_address,
@@ -193,34 +202,49 @@ impl Node {
 
     /// Has a snapshot of every partition taken and waits for it. An error means that nobody could be asked.
     pub fn take_snapshot(&self) -> Result<Result<SnapshotReport, String>> {
-        self.shared.take_snapshot()
+        self.core.snapshots.take()
     }
 
     pub fn status(&self) -> NodeStatus {
-        NodeStatus::gather(&self.shared)
+        NodeStatus::gather(&self.services.status)
+    }
+
+    /// Returns the router, for calling procedures from within this process.
+    pub fn router(&self) -> &Arc<CallRouter> {
+        &self.core.router
+    }
+
+    /// Returns the executors that run the partitions.
+    pub fn executors(&self) -> &Executors {
+        &self.core.executors
+    }
+
+    /// Returns the Avro schema registry.
+    pub fn schemas(&self) -> &Arc<Schemas> {
+        &self.services.schemas
     }
 
     /// Takes no more calls, finishes and makes durable what was taken, and ends every thread. What takes
     /// longer than [`STOPPING_MAX`] is left behind: whatever it was at, nobody was told that it is done.
     /// A node of a cluster is drained first.
     pub fn stop(self) {
-        let Node { shared, threads, net, duties, .. } = self;
-        net.runtime.block_on(shared.security.stop());
-        if let Some(cluster) = &shared.cluster {
-            net.runtime.block_on(drain(cluster, &shared));
+        let Node { core, services, threads, net, duties, .. } = self;
+        net.runtime.block_on(services.security.stop());
+        if let Some(cluster) = &core.cluster {
+            net.runtime.block_on(drain(cluster, &core.replication, &services.ports));
         }
         threads.snapshots.ask_to_stop();
         threads.watchdog.ask_to_stop();
         duties.stop_exports(clock::now() + STOPPING_MAX);
         // An export whose target does not answer must not take the time of the last sync.
         let deadline = clock::now() + STOPPING_MAX;
-        shared.router.stop();
-        shared.cluster.iter().for_each(|cluster| cluster.stop());
+        core.router.stop();
+        core.cluster.iter().for_each(|cluster| cluster.stop());
         drop(net.monitor);
         let _ = net.stop.send(());
         join(net.thread, deadline);
         threads.snapshots.stop(deadline);
-        for mailbox in shared.executors.mailboxes() {
+        for mailbox in core.executors.mailboxes() {
             mailbox.put(Input::Stop, RunOn::Owner);
         }
         threads.executors.into_iter().for_each(|thread| join(thread, deadline));
@@ -230,7 +254,7 @@ impl Node {
             .for_each(|backup| backup.stop(deadline.min(clock::now() + LAST_BACKUP_MAX)));
         threads.watchdog.stop(deadline);
         threads.peers.into_iter().for_each(|peers| peers.stop(deadline));
-        shared.replication.ask_log(log_thread::Request::Stop);
+        core.replication.ask_log(log_thread::Request::Stop);
         join(threads.log, deadline);
         tracing::info!("stopped");
     }
@@ -248,7 +272,7 @@ const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(1);
 const LAST_ANSWERS_MAX: Duration = Duration::from_millis(300);
 
 /// Hands over, and passes calls on until the clients have left.
-async fn drain(cluster: &Cluster, shared: &Shared) {
+async fn drain(cluster: &Cluster, replication: &Replication, ports: &Ports) {
     let deadline = clock::now() + SUCCESSOR_WAIT_MAX;
     while cluster.drain().await.is_err() {
         // Under load, followers are at times behind for a moment.
@@ -258,8 +282,8 @@ async fn drain(cluster: &Cluster, shared: &Shared) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let deadline = clock::now() + DRAIN_MAX;
-    let has_clients = || shared.ports.volt.open() + shared.ports.http.open() > 0;
-    while has_clients() && shared.replication.leadership().other.is_some() && clock::now() < deadline {
+    let has_clients = || ports.volt.open() + ports.http.open() > 0;
+    while has_clients() && replication.leadership().other.is_some() && clock::now() < deadline {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -348,10 +372,9 @@ impl Threads {
         data: NodeData,
         addresses: Addresses,
         peers: Option<(TcpSocket, mpsc::Sender<Arrival>)>,
-    ) -> Result<(Arc<Shared>, Threads)> {
+    ) -> Result<(Arc<Core>, Arc<Services>, Threads)> {
         let NodeData { state, member, consensus, writer, clock } = data;
         let NodeState { partitions, snapshots: files, report } = state;
-        let ring = Arc::new(Ring::new(config.partitions));
         let helper = Arc::new(Helper::default());
         let mailboxes = (0..config.executor_count()).map(|_| Arc::new(ExecutorMailbox::new(helper.clone())));
         let executors = Executors::new(mailboxes.collect(), config.partitions);
@@ -362,20 +385,19 @@ impl Threads {
         // Until the schemas are brought into the data, only the server itself calls.
         let procedures = Arc::new(SharedRegistry::from(registry.without_tables()));
         let start_ms = directory.cluster_start_ms;
-        let mut shared = Shared::new(
-            config,
-            procedures,
-            ring,
-            executors.clone(),
-            replication.clone(),
-            to_snapshots.clone(),
-            (start_ms, clock),
-        )?;
-        let (config, board) = (shared.config.clone(), shared.board.clone());
-        let _ = shared.addresses.set(addresses);
+        let identity = NodeIdentity {
+            member,
+            addresses,
+            cluster_start_ms: start_ms,
+            started_ms: clock::wall_us() / 1000,
+        };
+        let trigger = SnapshotTrigger(to_snapshots.clone());
+        let mut core =
+            Core::new(config, identity, procedures, executors.clone(), replication.clone(), trigger, clock)?;
+        let (config, board) = (core.config.clone(), core.board.clone());
         if let Some((socket, _)) = &peers {
             let own = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
-            let data_config = shared.data_config.clone();
+            let data_config = core.data_config.clone();
             let cluster = Cluster::new(
                 own,
                 directory.member.as_ref(),
@@ -385,15 +407,16 @@ impl Threads {
                 replication.clone(),
                 executors.clone(),
             )?;
-            shared.cluster = Some(Arc::new(cluster));
-            leader::check(&shared, partitions[0].store())?;
+            core.cluster = Some(Arc::new(cluster));
+            leader::check(&core, partitions[0].store())?;
         }
-        security::check(&shared, directory, partitions[0].store(), &addresses)?;
-        let retention = shared.cluster.as_deref().map_or_else(|| config.retention(), Cluster::retention);
+        let services = Services::new(&core)?;
+        security::check(&config, &services.security, directory, partitions[0].store(), &addresses)?;
+        let retention = core.cluster.as_deref().map_or_else(|| config.retention(), Cluster::retention);
         let retention = Arc::new(RwLock::new(retention));
         *board.recovery.lock() =
             RecoveryFacts { ms: 0, blocks: report.blocks, snapshots_refused: report.snapshots_refused };
-        let transport = peers.zip(shared.cluster.clone()).map(|((socket, relays), cluster)| TransportParts {
+        let transport = peers.zip(core.cluster.clone()).map(|((socket, relays), cluster)| TransportParts {
             relays,
             config: config.clone(),
             cluster,
@@ -409,24 +432,23 @@ impl Threads {
         let growth = Growth::new(report.log_bytes);
         let threads = Threads {
             helper,
-            log: start_log(&shared, writer, log_requests)?,
-            executors: start_executors(&shared, partitions, retention)?,
+            log: start_log(&core, writer, log_requests)?,
+            executors: start_executors(&core, partitions, retention)?,
             snapshots: SnapshotThread::start(source, files, growth, (to_snapshots, snapshot_requests))?,
-            backup: start_backup(&shared)?,
-            watchdog: shared.watchdog.start()?,
+            backup: start_backup(&core, services.status.backup.clone())?,
+            watchdog: core.watchdog.start()?,
             peers: transport.map(PeersThread::start).transpose()?,
         };
-        Ok((Arc::new(shared), threads))
+        Ok((Arc::new(core), Arc::new(services), threads))
     }
 }
 
 fn start_log(
-    shared: &Shared,
+    core: &Core,
     writer: LogWriter,
     requests: Receiver<log_thread::Request>,
 ) -> Result<JoinHandle<()>> {
-    let (replication, board, config) =
-        (shared.replication.clone(), shared.board.clone(), shared.config.clone());
+    let (replication, board, config) = (core.replication.clone(), core.board.clone(), core.config.clone());
     board.log.lock().stats = writer.stats();
     spawn("log", move || {
         if config.net_core {
@@ -440,35 +462,35 @@ fn start_log(
     })
 }
 
-fn start_backup(shared: &Shared) -> Result<Option<BackupThread>> {
+fn start_backup(core: &Core, status: Arc<Mutex<BackupStatus>>) -> Result<Option<BackupThread>> {
     BackupThread::start(BackupParts {
-        config: shared.config.clone(),
-        replication: shared.replication.clone(),
-        cluster_start_ms: shared.cluster_start_ms,
-        status: shared.backup.clone(),
+        config: core.config.clone(),
+        replication: core.replication.clone(),
+        cluster_start_ms: core.identity.cluster_start_ms,
+        status,
     })
 }
 
 fn start_executors(
-    shared: &Shared,
+    core: &Core,
     mut partitions: Vec<Partition>,
     retention: Arc<RwLock<Retention>>,
 ) -> Result<Vec<JoinHandle<()>>> {
-    let Shared { config, executors, replication, router, .. } = shared;
+    let Core { config, executors, replication, router, .. } = core;
     let compare_every = Duration::from_millis(config.cluster.compare_every_ms);
     let comparer = || comparer::start(replication.clone(), executors.clone(), compare_every);
     let comparer = config.cluster.is_on().then(comparer).transpose()?;
     for partition in &mut partitions {
         partition.comparer.clone_from(&comparer);
-        partition.tell_high_watermarks(shared.high_watermarks.clone());
+        partition.tell_high_watermarks(core.high_watermarks.clone());
     }
     let engines = deal(partitions, executors.count(), &router.shared_registry(), &router.shared_ring());
     let context = Arc::new(ExecutorContext {
         executors: executors.clone(),
-        board: shared.board.clone(),
-        high_watermarks: shared.high_watermarks.clone(),
-        watchdog: shared.watchdog.clone(),
-        short_procedures: shared.short_procedures.clone(),
+        board: core.board.clone(),
+        high_watermarks: core.high_watermarks.clone(),
+        watchdog: core.watchdog.clone(),
+        short_procedures: core.short_procedures.clone(),
         retention,
         is_in_cluster: config.cluster.is_on(),
         holds_long_calls: false.into(),
@@ -532,12 +554,13 @@ async fn tell_recovery(http: &TcpListener, tls: Option<Arc<ServerTls>>, progress
 /// Serves the ports on one thread, which helps the executors, too.
 fn start_net(
     listeners: Listeners,
-    shared: Arc<Shared>,
+    core: Arc<Core>,
+    services: Arc<Services>,
     threads: &Threads,
     duties: Arc<LeaderDuties>,
     relays: mpsc::Receiver<Arrival>,
 ) -> Result<NetThread> {
-    let (net_core, helper) = (shared.config.net_core, threads.helper.clone());
+    let (net_core, helper) = (core.config.net_core, threads.helper.clone());
     let addresses = listeners.addresses()?;
     let Listeners { runtime, volt, http, kafka, postgres } = listeners;
     let (volt, kafka) = {
@@ -549,7 +572,7 @@ fn start_net(
         (volt, kafka.with_context(|| listeners::taken(addresses.kafka, "listen.kafka"))?)
     };
     let handle = runtime.handle().clone();
-    let Shared { executors, watchdog, replication, .. } = &*shared;
+    let Core { executors, watchdog, replication, .. } = &*core;
     let monitor =
         ProgressMonitor::start(handle.clone(), executors.clone(), watchdog.clone(), replication.clone())?;
     let (stop, stopped) = tokio::sync::oneshot::channel();
@@ -558,32 +581,34 @@ fn start_net(
             threads::keep_to(Processors::First);
         }
         runtime.block_on(async move {
-            let front = Front::new(shared.clone());
-            let (executors, replication) = (shared.executors.clone(), shared.replication.clone());
+            let volt_context = contexts::volt(&core, &services);
+            let front =
+                Front::new(contexts::system_procedures(&core, &services, volt_context.clients.clone()));
+            let admin = contexts::http_admin(&core, &services, duties.kafka.clone());
+            let (executors, replication) = (core.executors.clone(), core.replication.clone());
             let help = tokio::spawn(async move {
                 helper.help(executors.mailboxes(), |round| replication.gather(round)).await
             });
             let front_watch = tokio::spawn(front.clone().watch());
-            let volt = tokio::spawn(wire::volt::server::serve(volt, front.clone()));
+            let volt = tokio::spawn(wire::volt::server::serve(volt, volt_context, front.clone()));
             let http =
-                tokio::spawn(wire::http::serve(http, shared.clone(), front.clone(), duties.kafka.clone()));
+                tokio::spawn(wire::http::serve(http, contexts::http(&core, &services), front.clone(), admin));
             let kafka = tokio::spawn(duties.kafka.clone().serve(kafka));
-            let postgres = tokio::spawn(wire::postgres::serve(postgres, shared.clone()));
-            if shared.cluster.is_some() {
+            let postgres =
+                tokio::spawn(wire::postgres::serve(postgres, contexts::postgres(&core, &services)));
+            if core.cluster.is_some() {
                 tokio::spawn(duties.clone().follow_leadership());
             }
-            if shared.config.durability == Durability::Sync {
-                tokio::spawn(log_end::keep_current(
-                    shared.config.data_dir.clone(),
-                    shared.replication.clone(),
-                ));
+            if core.config.durability == Durability::Sync {
+                tokio::spawn(log_end::keep_current(core.config.data_dir.clone(), core.replication.clone()));
             }
-            let rules = tokio::spawn(crate::rules::duties::run(shared.clone()));
-            let tasks = tokio::spawn(tasks::run(shared.clone()));
-            let watch = tokio::spawn(keep_up(shared.clone(), duties.clone()));
-            let relays = tokio::spawn(security::take_relays(front, relays));
-            tokio::spawn(security::renew_certificates(shared.clone()));
-            tokio::spawn(shared.security.clone().run(shared.cluster.clone()));
+            let rules = tokio::spawn(crate::rules::duties::run(services.rules.clone()));
+            let tasks = tokio::spawn(tasks::run(tasks::Scheduler::new(&core, &services)));
+            let watch = tokio::spawn(keep_up(core.clone(), services.status.process.clone(), duties.clone()));
+            let relays = tokio::spawn(security::take_relays(core.clone(), services.clone(), front, relays));
+            let tls = services.ports.tls.clone();
+            tokio::spawn(security::renew_certificates(core.config.clone(), tls, core.cluster.clone()));
+            tokio::spawn(services.security.clone().run(core.cluster.clone()));
             // Ends when told to, or when the node is dropped.
             let _ = stopped.await;
             rules.abort();
@@ -594,7 +619,7 @@ fn start_net(
             kafka.abort();
             postgres.abort();
             duties.kafka.close();
-            let _ = tokio::time::timeout(LAST_ANSWERS_MAX, last_answers(&shared)).await;
+            let _ = tokio::time::timeout(LAST_ANSWERS_MAX, last_answers(&core, &services.ports)).await;
             watch.abort();
             front_watch.abort();
             help.abort();
@@ -607,51 +632,50 @@ fn start_net(
 }
 
 /// Ends when the calls that a node took before it stopped have their answers.
-async fn last_answers(shared: &Shared) {
+async fn last_answers(core: &Core, ports: &Ports) {
     const WRITING: Duration = Duration::from_millis(20);
     // Nobody counts the calls that were passed on.
-    if shared.replication.leadership().other.is_some() {
+    if core.replication.leadership().other.is_some() {
         return std::future::pending().await;
     }
-    let _ = shared.executors.wait_for(Engine::is_settled).await;
+    let _ = core.executors.wait_for(Engine::is_settled).await;
     tokio::time::sleep(WRITING).await;
-    while shared.ports.kafka.open() + shared.ports.postgres.open() > 0 {
+    while ports.kafka.open() + ports.postgres.open() > 0 {
         tokio::time::sleep(WRITING).await;
     }
 }
 
-async fn keep_up(shared: Arc<Shared>, duties: Arc<LeaderDuties>) {
+async fn keep_up(core: Arc<Core>, process: Arc<ProcessMonitor>, duties: Arc<LeaderDuties>) {
     let mut every = tokio::time::interval(Duration::from_millis(500));
     let mut buffers = usage::WriteBuffers::default();
     loop {
         every.tick().await;
-        check_usage(&shared, &mut buffers);
-        shared.clock.check(&shared.replication, shared.board.last_timestamp_us());
-        leader::follow_pause(&shared);
-        shared.cluster.iter().for_each(|cluster| cluster.warn_of_clocks());
+        check_usage(&core, process.usage(), &mut buffers);
+        core.clock.check(&core.replication, core.board.last_timestamp_us());
+        leader::follow_pause(&core);
+        core.cluster.iter().for_each(|cluster| cluster.warn_of_clocks());
         duties.follow_files().await;
     }
 }
 
 /// Looks once what the process uses, and has the router take or refuse writes.
-fn check_usage(shared: &Arc<Shared>, buffers: &mut usage::WriteBuffers) {
-    let limits = &shared.config.limits;
-    let before = shared.router.writes_refused();
-    let usage = shared.usage();
+fn check_usage(core: &Core, usage: usage::Usage, buffers: &mut usage::WriteBuffers) {
+    let limits = &core.config.limits;
+    let before = core.router.writes_refused();
     let limit = usage::memory_max(usage, limits.memory_bytes);
-    shared.memory_pool.update_capacity(usage.used_bytes(limit));
+    core.memory_pool.update_capacity(usage.used_bytes(limit));
     if usage.own_bytes > limit / 10 * 9 {
         tokio::task::spawn_blocking(allocator::purge);
     }
     let now = usage::verdict(usage, limits.memory_bytes, limits.disk_free_bytes, before.is_some());
     let would_refill =
-        buffers.would_refill(before.is_some(), usage.used_bytes(limit), limit, shared.board.row_bytes());
+        buffers.would_refill(before.is_some(), usage.used_bytes(limit), limit, core.board.row_bytes());
     if before.is_some() != now.is_some() && !would_refill {
         match &now {
             Some(reason) => tracing::error!(%reason, "writes are refused"),
             None => tracing::info!("writes are admitted again"),
         }
-        shared.replication.change(|consensus| consensus.set_short_of_space(now.is_some()));
-        shared.router.refuse_writes(now);
+        core.replication.change(|consensus| consensus.set_short_of_space(now.is_some()));
+        core.router.refuse_writes(now);
     }
 }

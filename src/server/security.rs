@@ -1,12 +1,16 @@
 //! What a server does about who comes in, beside its ports: it refuses to start open to strangers, renews its
 //! certificates, and takes the clients that other nodes pass on.
 
+use super::components::{Core, Services};
 use crate::{
+    config::Config,
     node::directory::DataDirectory,
-    peers::relay::{Arrival, Service},
-    ports::{listeners::Addresses, reach},
-    security::audit,
-    status::node::Shared,
+    peers::{
+        cluster::Cluster,
+        relay::{Arrival, Service},
+    },
+    ports::{client::ServerTls, listeners::Addresses, reach},
+    security::{Security, audit},
     wire::volt::server::{Front, answer_node},
 };
 use anyhow::Result;
@@ -17,8 +21,13 @@ use tollgate_schema::store::Store;
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
 /// Reads the accounts of partition 0, and says or refuses who can come in.
-pub(super) fn check(shared: &Shared, directory: &DataDirectory, store: &Store, at: &Addresses) -> Result<()> {
-    let (config, security) = (&shared.config, &shared.security);
+pub(super) fn check(
+    config: &Config,
+    security: &Arc<Security>,
+    directory: &DataDirectory,
+    store: &Store,
+    at: &Addresses,
+) -> Result<()> {
     security.read(store);
     // A node that has just joined gets its users with the data, and lets nobody in until then.
     let awaits_users = directory.member.is_some() && store.catalog().tables.is_empty() && !security.is_open();
@@ -29,13 +38,17 @@ pub(super) fn check(shared: &Shared, directory: &DataDirectory, store: &Store, a
 }
 
 /// Looks at the certificates' files until the task is ended.
-pub(super) async fn renew_certificates(shared: Arc<Shared>) {
-    while shared.config.tls.is_on() || shared.config.cluster.tls.is_on() {
+pub(super) async fn renew_certificates(
+    config: Arc<Config>,
+    tls: Option<Arc<ServerTls>>,
+    cluster: Option<Arc<Cluster>>,
+) {
+    while config.tls.is_on() || config.cluster.tls.is_on() {
         tokio::time::sleep(RENEW_EVERY).await;
-        let shared = shared.clone();
+        let (tls, cluster) = (tls.clone(), cluster.clone());
         let renew = move || {
-            shared.ports.tls.iter().for_each(|tls| tls.renew());
-            shared.cluster.iter().for_each(|cluster| cluster.renew_certificates());
+            tls.iter().for_each(|tls| tls.renew());
+            cluster.iter().for_each(|cluster| cluster.renew_certificates());
         };
         // It fails only while the node stops.
         let _ = tokio::task::spawn_blocking(renew).await;
@@ -43,24 +56,28 @@ pub(super) async fn renew_certificates(shared: Arc<Shared>) {
 }
 
 /// Gives each connection that another node has opened to the port whose protocol it speaks.
-pub(super) async fn take_relays(front: Arc<Front>, mut arrivals: Receiver<Arrival>) {
+pub(super) async fn take_relays(
+    core: Arc<Core>,
+    services: Arc<Services>,
+    front: Arc<Front>,
+    mut arrivals: Receiver<Arrival>,
+) {
     while let Some(arrival) = arrivals.recv().await {
-        let front = front.clone();
+        let (core, services, front) = (core.clone(), services.clone(), front.clone());
         tokio::spawn(async move {
-            if let Err(error) = take_relay(&front, arrival).await {
+            if let Err(error) = take_relay(&core, &services, &front, arrival).await {
                 tracing::debug!("a connection that a node passed on has ended: {error:#}");
             }
         });
     }
 }
 
-async fn take_relay(front: &Arc<Front>, arrival: Arrival) -> Result<()> {
-    let shared = &front.shared;
-    let cluster = shared.cluster.as_ref().expect("only a cluster has a peers' port");
+async fn take_relay(core: &Core, services: &Services, front: &Arc<Front>, arrival: Arrival) -> Result<()> {
+    let cluster = core.cluster.as_ref().expect("only a cluster has a peers' port");
     let (stream, service, voucher) = cluster.accept(arrival).await?;
     let (stream, service, channel) = match service {
         Service::Forwarding => {
-            let barrier = async { shared.schema_changes.confirm().await.map_err(std::io::Error::other) };
+            let barrier = async { core.schema_changes.confirm().await.map_err(std::io::Error::other) };
             let Some((stream, service, channel)) = cluster.serve_command(stream, barrier).await? else {
                 return Ok(());
             };
@@ -70,11 +87,11 @@ async fn take_relay(front: &Arc<Front>, arrival: Arrival) -> Result<()> {
     };
     let port = match service {
         Service::Forwarding => anyhow::bail!("forwarding channels cannot be nested"),
-        Service::Volt => &shared.ports.volt,
-        Service::Http => &shared.ports.http,
-        Service::Kafka => &shared.ports.kafka,
-        Service::Postgres => &shared.ports.postgres,
-        Service::Audit => return audit::receive(&shared.security, stream).await,
+        Service::Volt => &services.ports.volt,
+        Service::Http => &services.ports.http,
+        Service::Kafka => &services.ports.kafka,
+        Service::Postgres => &services.ports.postgres,
+        Service::Audit => return audit::receive(&services.security, stream).await,
         Service::Statistics => return answer_node(front.clone(), stream).await,
     };
     port.take_relayed(stream, voucher, channel).await;

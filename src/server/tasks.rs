@@ -2,10 +2,15 @@
 //! schedule counts from is a row, and each call has an identity, so a successor neither waits anew nor
 //! repeats a run. It never knows: what a procedure does.
 
+use super::components::{Core, Services};
 use crate::{
-    calls::{CallError, latency::Latency, own, single::OneCall},
+    calls::{
+        CallError, change_control::ChangeControl, latency::Latency, own, router::CallRouter,
+        schema_change::SchemaChanges, single::OneCall,
+    },
+    node::replication::Replication,
     os::clock,
-    status::node::Shared,
+    security::Security,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
@@ -31,24 +36,45 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The same failure of a task is logged once in this time.
 const LOG_EVERY_US: i64 = 60_000_000;
 
+/// The dependencies of scheduled tasks.
+pub(super) struct Scheduler {
+    router: Arc<CallRouter>,
+    replication: Replication,
+    schema_changes: Arc<SchemaChanges>,
+    security: Arc<Security>,
+    change_control: ChangeControl,
+}
+
+impl Scheduler {
+    pub(super) fn new(core: &Core, services: &Services) -> Arc<Scheduler> {
+        Arc::new(Scheduler {
+            router: core.router.clone(),
+            replication: core.replication.clone(),
+            schema_changes: core.schema_changes.clone(),
+            security: services.security.clone(),
+            change_control: services.change_control.clone(),
+        })
+    }
+}
+
 /// Works whenever this node leads, until it is ended.
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(scheduler: Arc<Scheduler>) {
     loop {
-        let tenure = shared.replication.wait_for(|now| now.is_serving).await.tenure;
+        let tenure = scheduler.replication.wait_for(|now| now.is_serving).await.tenure;
         tokio::select! {
-            _ = shared.replication.wait_for(|now| !now.is_serving || now.tenure != tenure) => {}
-            () = follow_catalog(&shared) => {}
+            _ = scheduler.replication.wait_for(|now| !now.is_serving || now.tenure != tenure) => {}
+            () = follow_catalog(&scheduler) => {}
         }
     }
 }
 
 /// Has one runner at work for each task that is enabled. They end with this.
-async fn follow_catalog(shared: &Arc<Shared>) {
+async fn follow_catalog(scheduler: &Arc<Scheduler>) {
     let (mut runners, mut running) = (JoinSet::new(), BTreeMap::<String, (TaskDef, AbortHandle)>::new());
     let latency = Arc::new(Latency::new(0));
     loop {
-        let next_change = shared.schema_changes.next();
-        let catalog = shared.router.registry().catalog().clone();
+        let next_change = scheduler.schema_changes.next();
+        let catalog = scheduler.router.registry().catalog().clone();
         let enabled = || catalog.tasks.iter().filter(|task| task.is_enabled);
         let ended: Vec<_> =
             running.extract_if(.., |_, (task, _)| !enabled().any(|now| now == task)).collect();
@@ -56,7 +82,8 @@ async fn follow_catalog(shared: &Arc<Shared>) {
             runner.abort();
             if !enabled().any(|now| now.name == name && now.schedule == task.schedule) {
                 // If this fails, the task's first run may come early when it is enabled again.
-                let _ = own::call(&shared.router, Some(0), TaskTimeKeep { task: name, since_us: None }).await;
+                let _ =
+                    own::call(&scheduler.router, Some(0), TaskTimeKeep { task: name, since_us: None }).await;
             }
         }
         while runners.try_join_next().is_some() {}
@@ -65,7 +92,8 @@ async fn follow_catalog(shared: &Arc<Shared>) {
                 (
                     task.clone(),
                     runners.spawn(
-                        Runner { shared: shared.clone(), task: task.clone(), latency: latency.clone() }.run(),
+                        Runner { scheduler: scheduler.clone(), task: task.clone(), latency: latency.clone() }
+                            .run(),
                     ),
                 )
             };
@@ -83,7 +111,7 @@ enum RunError {
 }
 
 struct Runner {
-    shared: Arc<Shared>,
+    scheduler: Arc<Scheduler>,
     task: TaskDef,
     /// No client waits for its calls, so their times are not counted among theirs.
     latency: Arc<Latency>,
@@ -110,7 +138,7 @@ impl Runner {
     }
 
     async fn run(self) {
-        let (router, TaskDef { name, schedule, on_error, .. }) = (&self.shared.router, &self.task);
+        let (router, TaskDef { name, schedule, on_error, .. }) = (&self.scheduler.router, &self.task);
         let mut since_us = clock::wall_us();
         if self.keeps_time() {
             let begin = || own::call(router, Some(0), TaskTimeBegin { task: name.clone() });
@@ -128,10 +156,12 @@ impl Runner {
                     tracing::error!(
                         "task {name} has failed, and stops until ALTER TASK {name} ENABLE: {reason}"
                     );
-                    let (ddl, four_eyes) =
-                        (format!("ALTER TASK {name} DISABLE"), self.shared.wants_four_eyes());
+                    let (ddl, four_eyes) = (
+                        format!("ALTER TASK {name} DISABLE"),
+                        self.scheduler.change_control.wants_four_eyes(),
+                    );
                     if let Err(error) =
-                        self.shared.schema_changes.by_ddl(&ddl, four_eyes, |_, _| Ok(())).await
+                        self.scheduler.schema_changes.by_ddl(&ddl, four_eyes, |_, _| Ok(())).await
                     {
                         tracing::warn!("task {name} could not be disabled, and runs again: {error}");
                         sleep(RETRY).await;
@@ -159,7 +189,7 @@ impl Runner {
 
     /// A partition whose call fails does not keep the others from theirs.
     async fn run_once(&self, due_us: i64) -> Result<(), RunError> {
-        let (registry, task) = (self.shared.router.registry(), &self.task);
+        let (registry, task) = (self.scheduler.router.registry(), &self.task);
         let Some(id) = registry.find(&task.procedure) else {
             let reason = registry.missing(&task.procedure);
             return Err(RunError::NoProcedure(
@@ -167,7 +197,7 @@ impl Runner {
             ));
         };
         if let Some(user) =
-            task.user.as_ref().filter(|user| !self.shared.security.may_call(user, &registry, id))
+            task.user.as_ref().filter(|user| !self.scheduler.security.may_call(user, &registry, id))
         {
             return Err(RunError::Failure(format!(
                 "there is no user {user} who may call {}",
@@ -176,7 +206,7 @@ impl Runner {
         }
         let partitions = match (task.scope, registry.get(id).procedure.kind) {
             (TaskScope::Partitions, Kind::Directed) => {
-                (0..self.shared.router.ring().partitions()).map(|p| Some(p.into())).collect()
+                (0..self.scheduler.router.ring().partitions()).map(|p| Some(p.into())).collect()
             }
             (TaskScope::Partitions, _) => {
                 return Err(RunError::Failure(format!(
@@ -187,7 +217,7 @@ impl Runner {
             (TaskScope::Database | TaskScope::Hosts, _) => vec![None],
         };
         if registry.get(id).is_audited() {
-            self.shared.security.note_task_write(task);
+            self.scheduler.security.note_task_write(task);
         }
         let mut outcome = Ok(());
         for partition in partitions {
@@ -203,8 +233,8 @@ impl Runner {
         writer.finish();
         let identity = format!("task {} {due_us}", self.task.name);
         let identity = self.keeps_time().then_some(identity.as_bytes());
-        let procedure = self.shared.router.admit(&self.task.procedure)?;
+        let procedure = self.scheduler.router.admit(&self.task.procedure)?;
         let call = OneCall { procedure, parameters, destination, identity };
-        call.submit(&self.shared.router, &self.latency).await?.reply().await.map(drop)
+        call.submit(&self.scheduler.router, &self.latency).await?.reply().await.map(drop)
     }
 }

@@ -17,13 +17,23 @@ pub(crate) use refusal::{Reason, Refusal};
 pub(crate) use watch::Cancellation;
 
 use crate::{
-    calls::{forwarded, schema_change::SchemaRefusal},
+    calls::{
+        change_control::ChangeControl,
+        forwarded,
+        router::CallRouter,
+        schema_change::{SchemaChanges, SchemaRefusal},
+        slots::Slots,
+    },
     limits,
-    memory_pool::Reservation,
-    node::executors::LocalCopy,
+    memory_pool::{MemoryPool, Reservation},
+    node::{
+        executors::{Executors, LocalCopy},
+        status_board::StatusBoard,
+    },
     os::clock,
+    peers::cluster::Cluster,
     security::{Caller, ChangeRecord, subject},
-    status::node::Shared,
+    status::shared_views::SharedViews,
 };
 use std::{sync::Arc, time::Duration};
 use tollgate_procedures::{
@@ -35,6 +45,23 @@ use tollgate_sql::{
     SqlError, SqlType, Statement, Usage, Write,
 };
 use watch::Watch;
+
+/// The dependencies and shared state of SQL execution.
+pub(crate) struct SqlService {
+    pub(crate) router: Arc<CallRouter>,
+    pub(crate) executors: Executors,
+    /// `None` on a single node.
+    pub(crate) cluster: Option<Arc<Cluster>>,
+    pub(crate) board: Arc<StatusBoard>,
+    pub(crate) memory_pool: MemoryPool,
+    pub(crate) schema_changes: Arc<SchemaChanges>,
+    pub(crate) change_control: ChangeControl,
+    /// Limits concurrent table scans and other slow work.
+    pub(crate) slots: Arc<Slots>,
+    /// Limits concurrent SQL planning, which does not queue behind `slots`.
+    pub(crate) plan_slots: Arc<Slots>,
+    pub(crate) views: Arc<SharedViews>,
+}
 
 /// A text of statements, and how it is to be run.
 #[derive(Clone)]
@@ -119,9 +146,9 @@ enum Group {
 }
 
 impl Group {
-    fn reads_no_rows(&self, shared: &Shared) -> bool {
+    fn reads_no_rows(&self, service: &SqlService) -> bool {
         let reads_none = |read::Plans { indexed, .. }: &read::Plans| {
-            indexed.explanation().is_some() || indexed.reach(shared.router.ring()) == Reach::None
+            indexed.explanation().is_some() || indexed.reach(service.router.ring()) == Reach::None
         };
         matches!(self, Group::Read(queries) if queries.iter().all(reads_none))
     }
@@ -129,8 +156,8 @@ impl Group {
 
 /// For what the schema in memory answers alone: a refusal of the planner, or a query of the catalogue. A
 /// successor may have changed the schema, and only what reads or writes rows finds that out by itself.
-async fn prove_leadership(shared: &Shared) -> Result<(), Reason> {
-    match &shared.cluster {
+async fn prove_leadership(service: &SqlService) -> Result<(), Reason> {
+    match &service.cluster {
         Some(cluster) => cluster.prove_leadership().await.map_err(|why| Reason::Unavailable(why.to_string())),
         None => Ok(()),
     }
@@ -138,7 +165,7 @@ async fn prove_leadership(shared: &Shared) -> Result<(), Reason> {
 
 /// Runs a text, and answers for each of its statements. None of them is done unless the caller may do all.
 pub(crate) async fn run(
-    shared: &Arc<Shared>,
+    service: &Arc<SqlService>,
     caller: &Caller,
     request: Request,
 ) -> Result<Vec<Answer>, Refusal> {
@@ -146,7 +173,7 @@ pub(crate) async fn run(
     let (began, timeout) = (clock::now(), request.timeout);
     let (mut request, mut attempts) = (Arc::new(request), 1);
     loop {
-        match attempt(shared, caller, request.clone()).await {
+        match attempt(service, caller, request.clone()).await {
             Err(Refusal { reason: Reason::Statement(error), has_written: false, .. })
                 if error.kind == ErrorKind::Conflict && attempts < limits::SQL_ATTEMPTS_MAX =>
             {
@@ -164,23 +191,23 @@ pub(crate) async fn run(
 
 /// Plans a text for the schema as it is now, and runs it.
 async fn attempt(
-    shared: &Arc<Shared>,
+    service: &Arc<SqlService>,
     caller: &Caller,
     request: Arc<Request>,
 ) -> Result<Vec<Answer>, Refusal> {
-    let catalog = shared.router.registry().catalog().clone();
-    let planning = (request.clone(), catalog.clone(), shared.clone(), access::masks_personal(caller));
+    let catalog = service.router.registry().catalog().clone();
+    let planning = (request.clone(), catalog.clone(), service.clone(), access::masks_personal(caller));
     let watch = Watch::new(&request, caller.clone());
-    let planned = plan_within_budget(shared, watch, move |budget| {
-        let (request, catalog, shared, masks_personal) = planning;
-        groups(&request, &catalog, &shared, masks_personal, budget)
+    let planned = plan_within_budget(service, watch, move |budget| {
+        let (request, catalog, service, masks_personal) = planning;
+        groups(&request, &catalog, &service, masks_personal, budget)
     });
     let (groups, _plan_memory) = planned.await?;
     caller.check_revoked()?;
-    let reads_no_rows = |groups: &Vec<Group>| groups.iter().all(|group| group.reads_no_rows(shared));
+    let reads_no_rows = |groups: &Vec<Group>| groups.iter().all(|group| group.reads_no_rows(service));
     let is_from_memory = groups.as_ref().map_or(true, |groups| groups.as_ref().is_some_and(reads_no_rows));
     if is_from_memory && request.copy.is_none() {
-        prove_leadership(shared).await?;
+        prove_leadership(service).await?;
     }
     let groups = groups?;
     let only_reads = |groups: &Vec<Group>| groups.iter().all(|group| matches!(group, Group::Read(_)));
@@ -194,7 +221,7 @@ async fn attempt(
     let Some(groups) = groups else {
         caller.require(Permission::Admin, "change the schema")?;
         let record = caller.begin_change("DDL".to_string());
-        record.clone().around(change_schema(shared, caller.clone(), record, &request.text)).await?;
+        record.clone().around(change_schema(service, caller.clone(), record, &request.text)).await?;
         return Ok(vec![Answer::SchemaChange]);
     };
     for group in &groups {
@@ -211,7 +238,7 @@ async fn attempt(
     let (mut answers, mut has_written) = (Vec::new(), false);
     for group in groups {
         let job = Job {
-            shared: shared.clone(),
+            service: service.clone(),
             catalog: catalog.clone(),
             watch: Watch::new(&request, caller.clone()),
             now_us: clock::wall_us(),
@@ -239,29 +266,29 @@ async fn attempt(
 
 /// Runs `plan` off the network thread. Returns its outcome, and the reservation for the plans that it made.
 async fn plan_within_budget<T: Send + 'static>(
-    shared: &Shared,
+    service: &SqlService,
     watch: Watch,
     plan: impl FnOnce(&PlanBudget) -> Result<T, SqlError> + Send + 'static,
 ) -> Result<(Result<T, SqlError>, Reservation), Reason> {
-    let (pool, queued) = (shared.memory_pool.clone(), clock::now());
+    let (pool, queued) = (service.memory_pool.clone(), clock::now());
     let work = move || {
         watch.excuse(queued.elapsed());
         let (budget, mut memory) = (PlanBudget::new(watch.monitor(pool.reservation())), pool.reservation());
         (plan(&budget).inspect(|_| memory.force_resize(budget.bytes())), memory)
     };
-    Ok(shared.plan_slots.clone().run(work).await?)
+    Ok(service.plan_slots.clone().run(work).await?)
 }
 
 /// Plans a text with open parameters; its `values` are not looked at. A text of DDL takes and gives nothing.
 pub(crate) async fn describe(
-    shared: &Arc<Shared>,
+    service: &Arc<SqlService>,
     caller: &Caller,
     request: Request,
 ) -> Result<Description, Refusal> {
     caller.require(Permission::SqlRead, "ask by SQL")?;
     let (catalog, masks_personal) =
-        (shared.router.registry().catalog().clone(), access::masks_personal(caller));
-    let described = plan_within_budget(shared, Watch::new(&request, caller.clone()), move |budget| {
+        (service.router.registry().catalog().clone(), access::masks_personal(caller));
+    let described = plan_within_budget(service, Watch::new(&request, caller.clone()), move |budget| {
         let Some(script) = Script::parse(&request.text, budget)? else { return Ok(Description::default()) };
         let Plans { statements, parameters } =
             tollgate_sql::plan(&script, &request.setting(&catalog, masks_personal))?;
@@ -275,7 +302,7 @@ pub(crate) async fn describe(
     });
     let (described, _plan_memory) = described.await?;
     if described.is_err() {
-        prove_leadership(shared).await?;
+        prove_leadership(service).await?;
     }
     Ok(described?)
 }
@@ -284,14 +311,14 @@ pub(crate) async fn describe(
 fn groups(
     request: &Request,
     catalog: &Catalog,
-    shared: &Shared,
+    service: &SqlService,
     masks_personal: bool,
     budget: &PlanBudget,
 ) -> Result<Option<Vec<Group>>, SqlError> {
     let Some(script) = Script::parse(&request.text, budget)? else { return Ok(None) };
     let setting = Setting { values: Some(&request.values), ..request.setting(catalog, masks_personal) };
     let statements = tollgate_sql::plan(&script, &setting)?.statements;
-    let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.reach(shared.router.ring()) != Reach::None);
+    let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.reach(service.router.ring()) != Reach::None);
     let mut without_indexes = match statements.iter().any(reads_tables) {
         true => {
             tollgate_sql::plan(&script, &Setting { has_indexes: false, ..setting })?.statements.into_iter()
@@ -319,7 +346,7 @@ fn groups(
 /// What a group of statements runs with.
 #[derive(Clone)]
 struct Job {
-    shared: Arc<Shared>,
+    service: Arc<SqlService>,
     /// What it was planned for.
     catalog: Arc<Catalog>,
     watch: Watch,
@@ -330,7 +357,7 @@ struct Job {
 impl Job {
     /// Returns a progress callback with a memory reservation of its own.
     fn monitor(&self) -> impl FnMut(Usage) -> Result<(), SqlError> + use<> {
-        self.watch.monitor(self.shared.memory_pool.reservation())
+        self.watch.monitor(self.service.memory_pool.reservation())
     }
 
     /// Whether what was planned can go on with rows under that catalogue.
@@ -344,7 +371,7 @@ impl Job {
 
 /// DDL that says what is there already succeeds: scripts that create their tables first can be run.
 async fn change_schema(
-    shared: &Shared,
+    service: &SqlService,
     caller: Caller,
     record: ChangeRecord,
     text: &str,
@@ -352,12 +379,12 @@ async fn change_schema(
     if forwarded::claim::<RunShortTaskEverywhere>().is_some() {
         return Ok(());
     }
-    let (catalog, ddl_text) = (shared.router.registry().catalog().clone(), text.to_string());
-    let difference = shared.plan_slots.clone().run(move || ddl::difference(&catalog, &ddl_text)).await?;
+    let (catalog, ddl_text) = (service.router.registry().catalog().clone(), text.to_string());
+    let difference = service.plan_slots.clone().run(move || ddl::difference(&catalog, &ddl_text)).await?;
     let Some(difference) = difference.map_err(|error| Reason::Schema(error.to_string()))? else {
-        return Ok(shared.schema_changes.confirm().await?);
+        return Ok(service.schema_changes.confirm().await?);
     };
-    shared.admit_new_text().map_err(|refusal| Reason::Schema(refusal.to_string()))?;
+    service.change_control.admit_new_text().map_err(|refusal| Reason::Schema(refusal.to_string()))?;
     let (planned, statements) = (record.clone(), text.to_string());
     let inspect = move |before: &Catalog, after: &Catalog| {
         planned.describe(|| {
@@ -369,14 +396,15 @@ async fn change_schema(
         });
         Ok(caller.check_revoked()?)
     };
-    let outcome = shared.schema_changes.by_ddl(text, shared.wants_four_eyes(), inspect).await;
+    let outcome =
+        service.schema_changes.by_ddl(text, service.change_control.wants_four_eyes(), inspect).await;
     if let Err(SchemaRefusal::Change(SchemaChangeError::Ddl(error))) = &outcome {
         record.describe(|| vec![format!("DDL: {}", error.message)]);
     }
     match outcome {
         Ok(warnings) => {
             warnings.iter().for_each(|warning| tracing::warn!("a change of the schema, {warning}"));
-            if shared.has_older_files() {
+            if service.change_control.has_older_files() {
                 tracing::warn!("another node has newer files, and what they change may replace this DDL");
             }
             Ok(())

@@ -49,7 +49,7 @@ pub(super) async fn run(job: Job, queries: Vec<Plans>, request: Arc<Request>) ->
     let reach = queries
         .iter()
         .filter(is_run)
-        .map(|plans| plans.indexed.reach(job.shared.router.ring()))
+        .map(|plans| plans.indexed.reach(job.service.router.ring()))
         .fold(Reach::None, Reach::and);
     let walks = queries.iter().any(|plans| plans.indexed.walks());
     let queries: Arc<[Plans]> = queries.into();
@@ -64,7 +64,7 @@ pub(super) async fn run(job: Job, queries: Vec<Plans>, request: Arc<Request>) ->
         None | Some(Err(SqlError { kind: ErrorKind::Limit, .. })) => {}
         Some(outcome) => return Ok(answers(outcome?, Duration::ZERO)),
     }
-    let (slots, watch, asked) = (job.shared.slots.clone(), job.watch.clone(), clock::now());
+    let (slots, watch, asked) = (job.service.slots.clone(), job.watch.clone(), clock::now());
     let work = move || {
         job.watch.excuse(asked.elapsed());
         job.watch.check()?;
@@ -75,7 +75,7 @@ pub(super) async fn run(job: Job, queries: Vec<Plans>, request: Arc<Request>) ->
 
 /// Runs short queries that read no table in a planning slot, so that they do not wait for table scans.
 async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<Outcome, Reason> {
-    let (slots, job, queries) = (job.shared.plan_slots.clone(), job.clone(), queries.clone());
+    let (slots, job, queries) = (job.service.plan_slots.clone(), job.clone(), queries.clone());
     let work = move || {
         let watch = &mut budget(limits::TABLELESS_QUERY_LOOKS_MAX, job.monitor());
         let queries = queries.iter().map(Plans::without_indexes);
@@ -88,7 +88,7 @@ async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<O
 fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result<Vec<Answer>, Reason> {
     let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
     let answer = |partitions: Partitions<'_>| {
-        let mut throttle = job.shared.board.throttle();
+        let mut throttle = job.service.board.throttle();
         let mut monitor = job.monitor();
         let watch = &mut |usage| {
             job.watch.excuse(throttle.pause_if_busy());
@@ -144,16 +144,16 @@ impl Freezer for Turns<'_> {
     }
 
     fn partitions(&self) -> usize {
-        self.job.shared.executors.partitions().into()
+        self.job.service.executors.partitions().into()
     }
 
     fn freeze(&self, partition: usize) -> Result<Frozen, SqlError> {
-        let (Job { shared, watch, .. }, asked) = (self.job, clock::now());
+        let (Job { service, watch, .. }, asked) = (self.job, clock::now());
         self.turn.take().into_iter().for_each(MutexGuard::unlock_fair);
         let patience = watch.left().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
-        self.turn.set(shared.views.turn.try_lock_for(patience));
+        self.turn.set(service.views.turn.try_lock_for(patience));
         watch.excuse(asked.elapsed());
-        let view = shared.executors.freeze_one(partition as PartitionId, watch.left());
+        let view = service.executors.freeze_one(partition as PartitionId, watch.left());
         let view = view.map_err(|error| self.failure(&error))?;
         // It may take seconds, and does not care what becomes of other tables meanwhile.
         let [planned, present] = [&self.job.catalog, view.rows.catalog()].map(|catalog| &catalog.tables);
@@ -168,8 +168,8 @@ impl Freezer for Turns<'_> {
     }
 
     fn freeze_slice(&self, partition: usize, place: SlicePlace) -> Result<HistorySlice, SqlError> {
-        let (Job { shared, watch, .. }, asked) = (self.job, clock::now());
-        let slice = shared.executors.freeze_slice(partition as PartitionId, place, watch.left());
+        let (Job { service, watch, .. }, asked) = (self.job, clock::now());
+        let slice = service.executors.freeze_slice(partition as PartitionId, place, watch.left());
         let slice = slice.and_then(|slice| slice.context("rows have moved meanwhile"));
         // It has waited for the calls before it to be committed.
         slice.map_err(|error| self.failure(&error)).inspect(|_| watch.excuse(asked.elapsed()))
@@ -188,7 +188,7 @@ fn answer_all<'q>(
     (watch, memory_bytes): (&mut dyn FnMut(Usage) -> Result<(), SqlError>, usize),
     rows_max: usize,
 ) -> Outcome {
-    let ring = Some(job.shared.router.ring());
+    let ring = Some(job.service.router.ring());
     let mut environment = Environment { parameters: &[], now_us: job.now_us, ring, memory_bytes, watch };
     let answer = |query: &Query| {
         let answer = query.answer(partitions, &mut environment, rows_max)?;
@@ -196,7 +196,7 @@ fn answer_all<'q>(
         environment.memory_bytes = environment.memory_bytes.saturating_sub(bytes);
         // The rows move from the working memory to a reservation that lasts until they are sent.
         (environment.watch)(Usage::default())?;
-        let mut memory = job.shared.memory_pool.reservation();
+        let mut memory = job.service.memory_pool.reservation();
         charge(&mut memory, bytes + size_of_val(&answer.rows[..]))?;
         Ok((answer, memory))
     };
@@ -205,7 +205,7 @@ fn answer_all<'q>(
 
 /// Views of the partitions that are needed, and their age.
 fn freeze(job: &Job, reach: Reach, request: &Request) -> Result<(Views, Duration), Reason> {
-    let (executors, left) = (&job.shared.executors, job.watch.left());
+    let (executors, left) = (&job.service.executors, job.watch.left());
     let fresh = |views| (Arc::new(views), Duration::ZERO);
     let of_copy = |copy: LocalCopy, partitions: Range<PartitionId>| {
         let views = partitions.map(|partition| executors.freeze_copy(partition, copy, left));
@@ -221,7 +221,7 @@ fn freeze(job: &Job, reach: Reach, request: &Request) -> Result<(Views, Duration
         (Reach::One(partition), _) => one(partition),
         (Reach::All, Some(copy)) => of_copy(copy, 0..executors.partitions()),
         (Reach::All, None) if request.may_be_stale => {
-            job.shared.views.recent(&job.catalog, || executors.freeze_all(left))
+            job.service.views.recent(&job.catalog, || executors.freeze_all(left))
         }
         (Reach::All, None) => executors.freeze_all(left).map(fresh),
     };
@@ -266,7 +266,7 @@ async fn look_up(
     reach: Reach,
     rows_max: usize,
 ) -> Result<Outcome, Reason> {
-    let (router, outcome) = (&job.shared.router, Arc::new(Mutex::new(Ok(Vec::new()))));
+    let (router, outcome) = (&job.service.router, Arc::new(Mutex::new(Ok(Vec::new()))));
     let registry = router.registry().clone();
     let ticket = registry.tasks().put(Lookup {
         job: job.clone(),

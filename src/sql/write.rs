@@ -25,31 +25,31 @@ const LOOKS_MAX: usize = 12;
 
 /// Carries out all statements in one transaction, and answers for each.
 pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<Answer>, Reason> {
-    let shared = job.shared.clone();
+    let service = job.service.clone();
     let answers = |counts: Vec<i64>| {
         Vec::from_iter(counts.into_iter().map(|rows| Answer::Change { rows: rows as u64 }))
     };
     if let Some(counts) =
         forwarded::claim::<RunTaskInPartition>().or_else(forwarded::claim::<RunTaskEverywhere>)
     {
-        shared.views.forget();
+        service.views.forget();
         return Ok(answers(counts));
     }
-    let transaction = Transaction::new(writes, &job.catalog, shared.router.ring());
+    let transaction = Transaction::new(writes, &job.catalog, service.router.ring());
     let (home, error) = (transaction.home(), Arc::new(Mutex::new(None)));
     let mut task = WriteTask { job, transaction, error: error.clone() };
     if task.transaction.wants_views() {
-        task = shared.slots.clone().run(move || task.search().map(|()| task)).await??;
+        task = service.slots.clone().run(move || task.search().map(|()| task)).await??;
     }
     task.job.watch.caller.check_revoked()?;
-    let registry = shared.router.registry().clone();
+    let registry = service.router.registry().clone();
     let ticket = registry.tasks().put(task);
     let number = ticket.number();
     let counts = match home {
-        Some(_) => own::call_on_executor(&shared.router, home, RunTaskInPartition { number }).await,
-        None => own::call_on_executor(&shared.router, None, RunTaskEverywhere { number }).await,
+        Some(_) => own::call_on_executor(&service.router, home, RunTaskInPartition { number }).await,
+        None => own::call_on_executor(&service.router, None, RunTaskEverywhere { number }).await,
     };
-    shared.views.forget();
+    service.views.forget();
     match (counts, error.lock().take()) {
         (Err(CallError::Failed(failure)), Some(error))
             if matches!(failure.kind, FailureKind::Constraint | FailureKind::Statement) =>
@@ -79,7 +79,7 @@ struct WriteTask {
 
 impl Job {
     fn environment<'a>(&'a self, watch: &'a mut dyn FnMut(Usage) -> Result<(), SqlError>) -> Environment<'a> {
-        let ring = Some(self.shared.router.ring());
+        let ring = Some(self.service.router.ring());
         Environment {
             parameters: &[],
             now_us: self.now_us,
@@ -92,7 +92,7 @@ impl Job {
 
 impl WriteTask {
     fn search(&mut self) -> Result<(), Reason> {
-        let (job, executors) = (&self.job, &self.job.shared.executors);
+        let (job, executors) = (&self.job, &self.job.service.executors);
         for _ in 0..LOOKS_MAX {
             let views = match self.transaction.home() {
                 Some(partition) => executors.freeze_one(partition, job.watch.left()).map(|view| vec![view]),

@@ -1,7 +1,12 @@
 //! What clients' calls came to, over every front end, and how long they took.
 
-use super::node::Shared;
-use crate::calls::latency::Interval;
+use crate::{
+    calls::{
+        latency::{Interval, Latency},
+        router::CallRouter,
+    },
+    node::status_board::StatusBoard,
+};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use tollgate_engine::{
@@ -92,14 +97,19 @@ const BUCKETS_US: [u64; 16] = [
 ];
 
 impl CallStatus {
-    pub fn gather(shared: &Shared) -> CallStatus {
+    pub fn gather(
+        board: &StatusBoard,
+        router: &CallRouter,
+        latency: &Latency,
+        short_procedures: &ShortProcedures,
+    ) -> CallStatus {
         let mut counters = Counters::default();
-        shared.board.counters().iter().for_each(|of_executor| counters.add(of_executor));
-        let histogram = shared.latency.total();
+        board.counters().iter().for_each(|of_executor| counters.add(of_executor));
+        let histogram = latency.total();
         // Asked last, it knows every procedure that was counted.
-        let registry = shared.router.registry();
+        let registry = router.registry();
         CallStatus {
-            procedures: procedures(&registry, &counters, &shared.short_procedures),
+            procedures: procedures(&registry, &counters, short_procedures),
             decisions: DecisionStatus {
                 accepted: counters.accepted,
                 to_review: counters.to_review,
@@ -108,7 +118,7 @@ impl CallStatus {
             },
             latency: LatencyStatus {
                 calls: histogram.len(),
-                sum_us: shared.latency.sum_us(),
+                sum_us: latency.sum_us(),
                 buckets: buckets(&histogram),
             },
         }
@@ -190,8 +200,8 @@ fn buckets(histogram: &Histogram<u64>) -> Vec<LatencyBucket> {
 }
 
 impl RecentLatency {
-    pub(crate) fn gather(shared: &Shared, now_ms: i64) -> RecentLatency {
-        let Interval { end_ms, length_ms, histogram } = shared.latency.last_interval(now_ms);
+    pub(crate) fn gather(latency: &Latency, now_ms: i64) -> RecentLatency {
+        let Interval { end_ms, length_ms, histogram } = latency.last_interval(now_ms);
         let at = |percent| histogram.value_at_percentile(percent);
         RecentLatency {
             end_ms,

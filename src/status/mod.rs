@@ -1,15 +1,13 @@
-//! How the node is, for everyone who asks. [`node`] is all that front ends hold of it; [`node_status`]
-//! gathers how it is, with [`service`], [`calls`] and [`storage`] for its larger parts; [`connections`] and
-//! [`call_stats`] have what each client did; [`former_packs`] keeps earlier rules at hand.
-//!
-//! It never knows: how that is shown.
+//! Monitoring. [`node_status`] collects the status of a node from [`service`] (health), [`calls`] and
+//! [`storage`]. [`identity`] describes the node to clients, [`connections`] and [`call_stats`] track each
+//! client, and [`former_packs`] caches earlier rulesets. The front ends format the results.
 
 pub(crate) mod call_stats;
 pub(crate) mod calls;
 pub(crate) mod connections;
 pub(crate) mod consumer_lag;
 pub(crate) mod former_packs;
-pub(crate) mod node;
+pub(crate) mod identity;
 pub(crate) mod node_status;
 pub(crate) mod service;
 pub(crate) mod shared_views;

@@ -5,18 +5,76 @@
 //!
 //! It never knows: how it is shown.
 
-use super::{calls::CallStatus, node::Shared, service::ServiceStatus, storage::StorageStatus};
+use super::{
+    calls::CallStatus,
+    service::{HealthMonitor, ServiceStatus},
+    storage::StorageStatus,
+};
 use crate::{
     backup::continuous::BackupStatus,
-    export::facts::PartitionExportStatus,
-    node::status_board::{RecoveryFacts, SnapshotFacts},
-    os::{clock, logging, process, threads, usage},
-    peers::report::ClusterReport,
-    ports::port::{Port, Reason},
-    security::SecurityStatus,
-    traces::TracesStatus,
+    calls::{latency::Latency, router::CallRouter},
+    config::Config,
+    export::facts::{ExportFacts, PartitionExportStatus},
+    memory_pool::MemoryPool,
+    node::{
+        replication::Replication,
+        status_board::{RecoveryFacts, SnapshotFacts, StatusBoard},
+    },
+    os::{
+        clock, logging,
+        process::{self, CpuLoad},
+        threads, usage,
+    },
+    peers::{cluster::Cluster, report::ClusterReport},
+    ports::port::{Port, Ports, Reason},
+    security::{Security, SecurityStatus},
+    traces::{Tracer, TracesStatus},
 };
+use parking_lot::Mutex;
 use serde::Serialize;
+use std::sync::Arc;
+use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedures};
+
+/// The counters and components that [`NodeStatus`] is collected from.
+pub(crate) struct StatusSource {
+    pub(crate) health: HealthMonitor,
+    pub(crate) process: Arc<ProcessMonitor>,
+    pub(crate) config: Arc<Config>,
+    pub(crate) router: Arc<CallRouter>,
+    pub(crate) replication: Replication,
+    /// `None` on a single node.
+    pub(crate) cluster: Option<Arc<Cluster>>,
+    pub(crate) board: Arc<StatusBoard>,
+    pub(crate) latency: Arc<Latency>,
+    pub(crate) short_procedures: Arc<ShortProcedures>,
+    pub(crate) high_watermarks: Arc<HighWatermarks>,
+    pub(crate) exports: Arc<ExportFacts>,
+    pub(crate) backup: Arc<Mutex<BackupStatus>>,
+    /// `None` if tracing is off.
+    pub(crate) tracer: Option<Arc<Tracer>>,
+    pub(crate) ports: Arc<Ports>,
+    pub(crate) security: Arc<Security>,
+}
+
+/// The source of CPU, memory and disk usage.
+pub(crate) struct ProcessMonitor {
+    pub(crate) config: Arc<Config>,
+    pub(crate) board: Arc<StatusBoard>,
+    pub(crate) memory_pool: MemoryPool,
+    pub(crate) cpu_load: CpuLoad,
+    /// Process start time in milliseconds since the Unix epoch.
+    pub(crate) started_ms: i64,
+}
+
+impl ProcessMonitor {
+    /// Measures memory and disk usage. Free slots inside tables do not count as live data.
+    pub(crate) fn usage(&self) -> usage::Usage {
+        let mut usage = usage::usage(&self.config.data_dir);
+        usage.live_bytes =
+            usage.live_bytes.saturating_sub(self.board.sum_tables(|table| table.reusable_bytes));
+        usage
+    }
+}
 
 /// All parts of the node's status, taken one right after the other.
 #[derive(Clone, Debug, Serialize)]
@@ -120,42 +178,47 @@ pub struct MachineStatus {
 }
 
 impl NodeStatus {
-    pub fn gather(shared: &Shared) -> NodeStatus {
+    pub(crate) fn gather(source: &StatusSource) -> NodeStatus {
         NodeStatus {
             timestamp_us: clock::wall_us(),
             version: env!("CARGO_PKG_VERSION"),
-            service: ServiceStatus::gather(shared),
-            cluster: shared.cluster.as_ref().map(|cluster| cluster.report()),
-            calls: CallStatus::gather(shared),
-            storage: StorageStatus::gather(shared),
-            exports: match shared.replication.leadership().tenure {
-                Some(_) => shared.exports.status(&shared.high_watermarks),
+            service: ServiceStatus::gather(&source.health),
+            cluster: source.cluster.as_ref().map(|cluster| cluster.report()),
+            calls: CallStatus::gather(
+                &source.board,
+                &source.router,
+                &source.latency,
+                &source.short_procedures,
+            ),
+            storage: StorageStatus::gather(&source.board, &source.router),
+            exports: match source.replication.leadership().tenure {
+                Some(_) => source.exports.status(&source.high_watermarks),
                 None => Vec::new(),
             },
-            backup: BackupStatus::gather(shared),
-            traces: shared.tracer.as_ref().map(|tracer| tracer.status()),
-            log: LogStatus::gather(shared),
-            snapshots: shared.board.snapshots.lock().clone(),
-            recovery: shared.board.recovery.lock().clone(),
-            ports: PortsStatus::gather(shared),
-            security: shared.security.status(),
-            process: ProcessStatus::gather(shared),
-            machine: MachineStatus::gather(shared),
+            backup: BackupStatus::gather(source),
+            traces: source.tracer.as_ref().map(|tracer| tracer.status()),
+            log: LogStatus::gather(&source.board, &source.config),
+            snapshots: source.board.snapshots.lock().clone(),
+            recovery: source.board.recovery.lock().clone(),
+            ports: PortsStatus::gather(&source.ports),
+            security: source.security.status(),
+            process: ProcessStatus::gather(&source.process),
+            machine: MachineStatus::gather(&source.config),
         }
     }
 }
 
 impl BackupStatus {
-    pub fn gather(shared: &Shared) -> Option<BackupStatus> {
+    pub(crate) fn gather(source: &StatusSource) -> Option<BackupStatus> {
         let is_made_here =
-            shared.config.backup.to.is_some() && shared.replication.leadership().tenure.is_some();
-        is_made_here.then(|| shared.backup.lock().clone())
+            source.config.backup.to.is_some() && source.replication.leadership().tenure.is_some();
+        is_made_here.then(|| source.backup.lock().clone())
     }
 }
 
 impl LogStatus {
-    pub fn gather(shared: &Shared) -> LogStatus {
-        let facts = shared.board.log.lock().clone();
+    pub(crate) fn gather(board: &StatusBoard, config: &Config) -> LogStatus {
+        let facts = board.log.lock().clone();
         LogStatus {
             bytes: facts.stats.bytes,
             segments: facts.stats.segments,
@@ -163,14 +226,13 @@ impl LogStatus {
             records: facts.stats.records,
             syncs: facts.syncs,
             sync_us: facts.sync_us,
-            sync_interval_ms: shared.config.sync_every().map_or(0, |every| every.as_millis() as u64),
+            sync_interval_ms: config.sync_every().map_or(0, |every| every.as_millis() as u64),
         }
     }
 }
 
 impl PortsStatus {
-    pub fn gather(shared: &Shared) -> PortsStatus {
-        let ports = &shared.ports;
+    pub(crate) fn gather(ports: &Ports) -> PortsStatus {
         PortsStatus {
             volt: PortStatus::of(&ports.volt),
             http: PortStatus::of(&ports.http),
@@ -198,20 +260,20 @@ impl PortStatus {
 }
 
 impl ProcessStatus {
-    pub fn gather(shared: &Shared) -> ProcessStatus {
+    pub(crate) fn gather(monitor: &ProcessMonitor) -> ProcessStatus {
         ProcessStatus {
-            started_ms: shared.started_ms,
+            started_ms: monitor.started_ms,
             cpu_ms: process::cpu_ms(),
-            cpu_percent: shared.cpu_load.percent(),
+            cpu_percent: monitor.cpu_load.percent(),
             resident_bytes: process::memory().resident_bytes,
-            memory_used_bytes: shared.usage().used_bytes(shared.config.limits.memory_bytes),
+            memory_used_bytes: monitor.usage().used_bytes(monitor.config.limits.memory_bytes),
             memory_limit_bytes: usage::memory_max(
-                usage::usage(&shared.config.data_dir),
-                shared.config.limits.memory_bytes,
+                usage::usage(&monitor.config.data_dir),
+                monitor.config.limits.memory_bytes,
             ),
-            request_memory_bytes: shared.memory_pool.used(),
-            request_memory_limit_bytes: shared.memory_pool.capacity(),
-            request_memory_rejections: shared.memory_pool.rejections(),
+            request_memory_bytes: monitor.memory_pool.used(),
+            request_memory_limit_bytes: monitor.memory_pool.capacity(),
+            request_memory_rejections: monitor.memory_pool.rejections(),
             open_files: process::open_files(),
             open_files_max: process::open_files_max(),
             dropped_log_lines: logging::dropped_lines(),
@@ -220,12 +282,12 @@ impl ProcessStatus {
 }
 
 impl MachineStatus {
-    pub fn gather(shared: &Shared) -> MachineStatus {
+    pub(crate) fn gather(config: &Config) -> MachineStatus {
         MachineStatus {
             hostname: process::hostname(),
             cpu_threads: threads::processors(),
             memory_bytes: process::machine_bytes(),
-            disk_free_bytes: usage::disk_free_bytes(&shared.config.data_dir),
+            disk_free_bytes: usage::disk_free_bytes(&config.data_dir),
         }
     }
 }

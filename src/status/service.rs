@@ -1,13 +1,31 @@
 //! Whether the node can do its work. It never knows: what is stored, how much is called.
 
-use super::node::Shared;
 use crate::{
-    node::{clock_monitor::ClockStatus, status_board::PartitionRole, watchdog::LongCall},
+    calls::router::CallRouter,
+    node::{
+        clock_monitor::{ClockMonitor, ClockStatus},
+        replication::Replication,
+        status_board::{PartitionRole, StatusBoard},
+        watchdog::{LongCall, Watchdog},
+    },
     os::clock,
     peers::cluster::Cluster,
 };
 use serde::Serialize;
+use std::{sync::Arc, time::Instant};
 use tollgate_cluster::consensus::Outage;
+
+/// The components that determine whether a node is healthy.
+pub(crate) struct HealthMonitor {
+    pub(crate) started: Instant,
+    pub(crate) router: Arc<CallRouter>,
+    pub(crate) replication: Replication,
+    /// `None` on a single node.
+    pub(crate) cluster: Option<Arc<Cluster>>,
+    pub(crate) board: Arc<StatusBoard>,
+    pub(crate) watchdog: Arc<Watchdog>,
+    pub(crate) clock: Arc<ClockMonitor>,
+}
 
 #[derive(Clone, Debug, Serialize)]
 pub struct ServiceStatus {
@@ -46,25 +64,25 @@ pub enum ServiceState {
 const STARTING_MAX_S: u64 = 10;
 
 impl ServiceStatus {
-    pub fn gather(shared: &Shared) -> ServiceStatus {
-        let partitions = shared.board.roles();
-        let uptime_s = clock::now().duration_since(shared.started).as_secs();
-        let refused = shared.router.writes_refused();
-        let is_paused = shared.router.is_paused();
-        let cluster = shared.cluster.as_deref();
+    pub(crate) fn gather(monitor: &HealthMonitor) -> ServiceStatus {
+        let partitions = monitor.board.roles();
+        let uptime_s = clock::now().duration_since(monitor.started).as_secs();
+        let refused = monitor.router.writes_refused();
+        let is_paused = monitor.router.is_paused();
+        let cluster = monitor.cluster.as_deref();
         let (outage, progress_problem) =
-            shared.replication.read(|now| (now.outage(), now.progress_problem()));
-        let leads = shared.replication.leadership().tenure.is_some();
+            monitor.replication.read(|now| (now.outage(), now.progress_problem()));
+        let leads = monitor.replication.leadership().tenure.is_some();
         let outage = outage
             .or((leads && refused.is_some()).then_some(Outage::WritesRejected))
             .or(is_paused.then_some(Outage::Paused));
         // Reads, and the commands that end these two states, must still be routed here.
         let is_ready = matches!(outage, None | Some(Outage::WritesRejected | Outage::Paused))
             && cluster.is_none_or(Cluster::is_ready);
-        let long_calls = shared.watchdog.long_calls();
-        let clock = shared.clock.status();
+        let long_calls = monitor.watchdog.long_calls();
+        let clock = monitor.clock.status();
         let state = match is_ready {
-            _ if shared.router.is_stopping() || cluster.is_some_and(Cluster::is_drained) => {
+            _ if monitor.router.is_stopping() || cluster.is_some_and(Cluster::is_drained) => {
                 ServiceState::Stopping
             }
             false if uptime_s < STARTING_MAX_S && progress_problem.is_none() => ServiceState::Starting,
@@ -80,7 +98,7 @@ impl ServiceStatus {
         let writes_refused = refused.or_else(|| is_paused.then(|| "an operator paused it".to_string()));
         let outage = match outage {
             Some(outage) => Some(outage.to_string()),
-            None if shared.router.is_stopping() => Some("this node is shutting down".to_string()),
+            None if monitor.router.is_stopping() => Some("this node is shutting down".to_string()),
             None if !is_ready => Some("this node is not ready; see `tollgate cluster status`".to_string()),
             None => None,
         };

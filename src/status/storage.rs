@@ -1,7 +1,9 @@
 //! What the node's tables, streams and views hold, and the memory that takes.
 
-use super::node::Shared;
-use crate::node::status_board::PartitionFacts;
+use crate::{
+    calls::router::CallRouter,
+    node::status_board::{PartitionFacts, StatusBoard},
+};
 use serde::Serialize;
 use tollgate_engine::expiry::Expired;
 use tollgate_schema::{
@@ -60,10 +62,10 @@ pub struct StreamStatus {
 }
 
 impl StorageStatus {
-    pub fn gather(shared: &Shared) -> StorageStatus {
-        let partitions = shared.board.partitions();
+    pub fn gather(board: &StatusBoard, router: &CallRouter) -> StorageStatus {
+        let partitions = board.partitions();
         // Asked last, it knows every table that was counted.
-        StorageStatus::of(shared.router.registry().catalog(), &partitions)
+        StorageStatus::of(router.registry().catalog(), &partitions)
     }
 
     fn of(catalog: &Catalog, partitions: &[PartitionFacts]) -> StorageStatus {

@@ -70,8 +70,11 @@ impl Job {
     }
 
     fn exporters(&self) -> Vec<Exporter> {
-        let retention =
-            self.shared.cluster.as_deref().map_or_else(|| self.shared.config.retention(), Cluster::retention);
+        let retention = self
+            .service
+            .cluster
+            .as_deref()
+            .map_or_else(|| self.service.config.retention(), Cluster::retention);
         retention
             .exports
             .into_iter()
@@ -82,13 +85,13 @@ impl Job {
     /// Waits until the nodes that are alive have replaced their files. Answers the names of the others, which
     /// do it when they are back.
     fn scrub(&mut self) -> Result<Vec<String>> {
-        let shared = self.shared.clone();
-        let failures = || shared.board.snapshots.lock().failed;
-        let (failures_before, index) = (failures(), shared.replication.change(Consensus::want_scrub));
+        let service = self.service.clone();
+        let failures = || service.board.snapshots.lock().failed;
+        let (failures_before, index) = (failures(), service.replication.change(Consensus::want_scrub));
         self.begin("replacing the log and the snapshots", None);
         loop {
             std::thread::park_timeout(TELL_EVERY);
-            let debtors = shared.replication.read(|consensus| consensus.scrub_debtors(index));
+            let debtors = service.replication.read(|consensus| consensus.scrub_debtors(index));
             if !debtors.iter().any(|debtor| debtor.is_at_work) {
                 return Ok(debtors.into_iter().map(|debtor| debtor.name).collect());
             }

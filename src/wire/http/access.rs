@@ -2,7 +2,7 @@
 //! takes ADMIN, so a new route is closed until somebody has thought about it. The node that answers a request
 //! asks here; one that passes it on only says where it came from. It never knows: what a request does.
 
-use super::{error::ApiError, schemas, volt_json};
+use super::{HttpContext, error::ApiError, schemas, volt_json};
 use crate::{
     config::ProxyConfig,
     ports::client::Voucher,
@@ -12,7 +12,6 @@ use crate::{
         subject,
         verifier::PasswordHash,
     },
-    status::node::Shared,
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -96,7 +95,7 @@ pub(super) fn need(method: &Method, path: &str) -> Need {
 /// A request as the audit trail names it. Auditors may see no personal value, and nothing says whose key a
 /// refused request has, so every key is masked where some are personal.
 pub(super) struct Action<'a> {
-    pub(super) shared: &'a Shared,
+    pub(super) context: &'a HttpContext,
     pub(super) method: &'a Method,
     pub(super) path: &'a str,
 }
@@ -111,10 +110,11 @@ impl fmt::Display for Action<'_> {
             ["", "api", "v1", "packs", _, "ledgers", _, _, ..] => Some(7),
             _ => None,
         };
-        let has_tokens = || self.shared.router.registry().policies().iter().any(|policy| policy.has_tokens());
+        let has_tokens =
+            || self.context.router.registry().policies().iter().any(|policy| policy.has_tokens());
         let token_at = key_at.filter(|at| *at != 4 && has_tokens());
         let key_at = key_at.filter(|_| {
-            let registry = self.shared.router.registry();
+            let registry = self.context.router.registry();
             registry
                 .policies()
                 .iter()
@@ -148,24 +148,24 @@ fn is_proxy(proxy: &ProxyConfig, voucher: &Voucher) -> bool {
 }
 
 /// A trusted proxy has put its client last; what stands before that, the client may have made up.
-pub(super) fn origin(shared: &Shared, headers: &HeaderMap, voucher: &Voucher) -> Origin {
+pub(super) fn origin(context: &HttpContext, headers: &HeaderMap, voucher: &Voucher) -> Origin {
     let forwarded = || {
         let line = headers.get_all("x-forwarded-for").into_iter().next_back()?;
         line.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
     };
-    let client = is_proxy(&shared.config.security.proxy, voucher).then(forwarded).flatten();
+    let client = is_proxy(&context.config.security.proxy, voucher).then(forwarded).flatten();
     Origin::new("http", client.unwrap_or(voucher.address.ip()))
 }
 
 /// By the first of these that a request has: a proxy's word, `Authorization`, a session, a certificate.
 /// `None`: it has none.
 pub(super) async fn identify(
-    shared: &Shared,
+    context: &HttpContext,
     headers: &HeaderMap,
     voucher: &Voucher,
 ) -> Result<Option<Caller>, ApiError> {
-    let (security, proxy) = (&shared.security, &shared.config.security.proxy);
-    let origin = origin(shared, headers, voucher);
+    let (security, proxy) = (&context.security, &context.config.security.proxy);
+    let origin = origin(context, headers, voucher);
     let caller = if !proxy.user_header.is_empty() && headers.contains_key(&proxy.user_header) {
         // A proxy that adds its header to the client's has not vouched for the client's.
         let is_single = |name: &str| name.is_empty() || headers.get_all(name).iter().count() <= 1;

@@ -1,6 +1,7 @@
 //! `/api/v1/users`, `/api/v1/roles` and `/api/v1/audit`. No answer has anything of a password.
 
 use super::{
+    HttpContext,
     arguments::{JsonBody, Options, SecretBody, ok},
     error::ApiError,
 };
@@ -10,7 +11,6 @@ use crate::{
         self, Caller,
         accounts::{Accounts, Change},
     },
-    status::node::Shared,
 };
 use axum::{
     Router,
@@ -28,10 +28,10 @@ use tollgate_procedures::{
 
 const AUDIT_ROWS: u64 = 100;
 
-type Node = State<Arc<Shared>>;
+type Node = State<Arc<HttpContext>>;
 type Sender = Extension<Caller>;
 
-pub(super) fn routes() -> Router<Arc<Shared>> {
+pub(super) fn routes() -> Router<Arc<HttpContext>> {
     Router::new()
         .route("/api/v1/users", get(users))
         .route("/api/v1/users/{name}", post(put_user).delete(remove_user))
@@ -60,13 +60,13 @@ fn role(accounts: &Accounts, name: &str) -> Json {
     )
 }
 
-async fn users(State(shared): Node) -> Result<Response, ApiError> {
-    let accounts = shared.security.accounts();
+async fn users(State(context): Node) -> Result<Response, ApiError> {
+    let accounts = context.security.accounts();
     ok(&json!({ "users": accounts.users.keys().map(|name| user(&accounts, name)).collect::<Json>() }))
 }
 
-async fn roles(State(shared): Node) -> Result<Response, ApiError> {
-    let accounts = shared.security.accounts();
+async fn roles(State(context): Node) -> Result<Response, ApiError> {
+    let accounts = context.security.accounts();
     ok(&json!({
         "roles": accounts.role_names().map(|name| role(&accounts, name)).collect::<Json>(),
         "permissions": Permission::ALL.map(|permission| permission.to_string()),
@@ -82,7 +82,7 @@ struct UserChange {
 }
 
 async fn put_user(
-    State(shared): Node,
+    State(context): Node,
     Extension(caller): Sender,
     Path(name): Path<String>,
     SecretBody(UserChange { password, roles, disabled }): SecretBody<UserChange>,
@@ -93,7 +93,8 @@ async fn put_user(
     };
     let news = [
         Some(
-            if shared.security.accounts().users.contains_key(&name) { "changed" } else { "made" }.to_string(),
+            if context.security.accounts().users.contains_key(&name) { "changed" } else { "made" }
+                .to_string(),
         ),
         verifier.is_some().then(|| "a new password".to_string()),
         roles.as_ref().map(|roles| format!("roles [{}]", roles.join(", "))),
@@ -101,20 +102,20 @@ async fn put_user(
     ];
     let subject = format!("user {name}: {}", news.into_iter().flatten().collect::<Vec<_>>().join(", "));
     let change = Change::PutUser { name: name.clone(), verifier, roles, disabled };
-    shared.security.administer(&caller, change, subject).await?;
-    ok(&user(&shared.security.accounts(), &name))
+    context.security.administer(&caller, change, subject).await?;
+    ok(&user(&context.security.accounts(), &name))
 }
 
 async fn remove_user(
-    State(shared): Node,
+    State(context): Node,
     Extension(caller): Sender,
     Path(name): Path<String>,
 ) -> Result<Response, ApiError> {
-    shared
+    context
         .security
         .administer(&caller, Change::RemoveUser(name.clone()), format!("user {name}: removed"))
         .await?;
-    ok(&user(&shared.security.accounts(), &name))
+    ok(&user(&context.security.accounts(), &name))
 }
 
 #[derive(Deserialize)]
@@ -124,27 +125,27 @@ struct RoleChange {
 }
 
 async fn put_role(
-    State(shared): Node,
+    State(context): Node,
     Extension(caller): Sender,
     Path(name): Path<String>,
     JsonBody(RoleChange { grants }): JsonBody<RoleChange>,
 ) -> Result<Response, ApiError> {
     let texts: Vec<String> = grants.iter().cloned().map(String::from).collect();
     let subject = format!("role {name}: grants [{}]", texts.join(", "));
-    shared.security.administer(&caller, Change::PutRole(name.clone(), grants), subject).await?;
-    ok(&role(&shared.security.accounts(), &name))
+    context.security.administer(&caller, Change::PutRole(name.clone(), grants), subject).await?;
+    ok(&role(&context.security.accounts(), &name))
 }
 
 async fn remove_role(
-    State(shared): Node,
+    State(context): Node,
     Extension(caller): Sender,
     Path(name): Path<String>,
 ) -> Result<Response, ApiError> {
-    shared
+    context
         .security
         .administer(&caller, Change::RemoveRole(name.clone()), format!("role {name}: removed"))
         .await?;
-    ok(&role(&shared.security.accounts(), &name))
+    ok(&role(&context.security.accounts(), &name))
 }
 
 #[derive(Deserialize)]
@@ -155,12 +156,12 @@ struct Page {
 }
 
 async fn trail(
-    State(shared): Node,
+    State(context): Node,
     Extension(caller): Sender,
     Options(page): Options<Page>,
 ) -> Result<Response, ApiError> {
     caller.note_personal_read(audit::STREAM);
-    shared.security.audit.flush().await;
+    context.security.audit.flush().await;
     let read = AuditRead { from: page.from, limit: page.limit.unwrap_or(AUDIT_ROWS).max(1) };
-    ok(&json!({ "rows": own::call(&shared.router, Some(0), read).await? }))
+    ok(&json!({ "rows": own::call(&context.router, Some(0), read).await? }))
 }

@@ -1,8 +1,8 @@
 //! `POST /api/v1/admin/snapshot`: writes the rows of every partition to disk now, so that a restart is quick.
 //! `POST /api/v1/admin/accept-clock`: makes this node follow a jump of its system clock.
 
-use super::error::ApiError;
-use crate::{calls::router::Refusal, node::snapshot_thread::SnapshotReport, status::node::Shared};
+use super::{AdminContext, error::ApiError};
+use crate::{calls::router::Refusal, node::snapshot_thread::SnapshotReport};
 use axum::{Json, extract::State};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -25,14 +25,14 @@ impl OneAtATime {
 }
 
 pub(super) async fn snapshot(
-    State((shared, one)): State<(Arc<Shared>, OneAtATime)>,
+    State((context, one)): State<(Arc<AdminContext>, OneAtATime)>,
 ) -> Result<Json<SnapshotReport>, ApiError> {
     let permit = one.begin("a snapshot is being taken")?;
     // The snapshot thread answers when it is done, which may take minutes; a caller that hangs up does not
     // end it.
     let taken = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        shared.take_snapshot()
+        context.snapshots.take()
     });
     match taken.await {
         Ok(Ok(Ok(report))) => Ok(Json(report)),
@@ -42,9 +42,10 @@ pub(super) async fn snapshot(
 }
 
 pub(super) async fn accept_clock(
-    State((shared, _)): State<(Arc<Shared>, OneAtATime)>,
+    State((context, _)): State<(Arc<AdminContext>, OneAtATime)>,
 ) -> Result<Json<serde_json::Value>, ApiError> {
-    let accepted = tokio::task::spawn_blocking(move || shared.clock.accept(shared.board.last_timestamp_us()));
+    let accepted =
+        tokio::task::spawn_blocking(move || context.clock.accept(context.board.last_timestamp_us()));
     let step_seconds = accepted.await.map_err(|_| Refusal::Stopping)?;
     Ok(Json(serde_json::json!({ "step_seconds": step_seconds })))
 }

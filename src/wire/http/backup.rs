@@ -4,12 +4,11 @@
 //! The files are read on a thread of their own. It waits when this one is busy or the peer is slow: a few
 //! parts of a file are all that is in memory.
 
-use super::{admin::OneAtATime, body, error::ApiError};
+use super::{AdminContext, admin::OneAtATime, body, error::ApiError};
 use crate::{
     backup::{continuous::BackupStatus, protocol::Request, source::Source},
     limits,
     os::threads::lower_priority,
-    status::node::Shared,
 };
 use axum::{
     Json,
@@ -30,13 +29,15 @@ use tokio::sync::mpsc;
 use tollgate_cluster::disk::RealDisk;
 
 /// `status` is null on a node that does not lead, or has no place configured.
-pub(super) async fn show(State((shared, _)): State<(Arc<Shared>, OneAtATime)>) -> Json<serde_json::Value> {
-    let to = shared.config.backup.to.as_ref().map(ToString::to_string);
-    Json(serde_json::json!({ "to": to, "status": BackupStatus::gather(&shared) }))
+pub(super) async fn show(
+    State((context, _)): State<(Arc<AdminContext>, OneAtATime)>,
+) -> Json<serde_json::Value> {
+    let to = context.config.backup.to.as_ref().map(ToString::to_string);
+    Json(serde_json::json!({ "to": to, "status": BackupStatus::gather(&context.status) }))
 }
 
 pub(super) async fn send(
-    State((shared, one)): State<(Arc<Shared>, OneAtATime)>,
+    State((context, one)): State<(Arc<AdminContext>, OneAtATime)>,
     uri: axum::http::Uri,
     body: Body,
 ) -> Result<Response, ApiError> {
@@ -44,7 +45,7 @@ pub(super) async fn send(
     let request: Request =
         serde_json::from_slice(&request).map_err(|error| ApiError::malformed(error.to_string()))?;
     let permit = one.begin("another backup is being sent")?;
-    if let Some(cluster) = &shared.cluster
+    if let Some(cluster) = &context.cluster
         && !cluster.wait_until_level(uri.query() != Some("without-leader")).await
     {
         return Err(ApiError::unavailable(
@@ -54,10 +55,17 @@ pub(super) async fn send(
     }
     // The net thread sends all of it beside the calls: slower than a snapshot, which it has nothing to do
     // with.
-    let bytes_per_second = shared.config.snapshot.bytes_per_second.div_ceil(4);
+    let bytes_per_second = context.config.snapshot.bytes_per_second.div_ceil(4);
     let opened = tokio::task::spawn_blocking(move || {
-        let Shared { config, replication, cluster_start_ms, .. } = &*shared;
-        Source::open(&config.data_dir, config.partitions, replication, *cluster_start_ms, &RealDisk, &request)
+        let AdminContext { config, replication, identity, .. } = &*context;
+        Source::open(
+            &config.data_dir,
+            config.partitions,
+            replication,
+            identity.cluster_start_ms,
+            &RealDisk,
+            &request,
+        )
     });
     let source = match opened.await {
         Ok(source) => source.map_err(|error| ApiError::internal(format!("{error:#}")))?,

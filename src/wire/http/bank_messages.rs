@@ -2,14 +2,13 @@
 //! together in its own form. Each event has an id, so a message that failed half way can be sent again.
 
 use super::{
-    budget, call,
+    HttpContext, budget, call,
     error::ApiError,
     policies::{self, Answer, PAST_DEADLINE, ReplyShape},
 };
 use crate::{
     calls::{router::Refusal, single::OneCall},
     os::clock,
-    status::node::Shared,
 };
 use axum::http::{StatusCode, Uri};
 use std::{
@@ -25,7 +24,7 @@ const CHANGED_TWICE: &str =
     "the event was decided, and its rules were changed twice meanwhile: send it again";
 
 pub(super) async fn decide(
-    shared: &Shared,
+    context: &HttpContext,
     uri: &Uri,
     (procedure, policy): (ProcedureId, &Arc<Policy>),
     body: &[u8],
@@ -39,18 +38,18 @@ pub(super) async fn decide(
         body.len() + message.events.iter().map(|event| 3 * event.len() + CALL_BYTES).sum::<usize>(),
     )?;
     let events =
-        message.events_for(policy, shared.router.token_key(), clock::wall_us()).map_err(Refusal::from)?;
+        message.events_for(policy, context.router.token_key(), clock::wall_us()).map_err(Refusal::from)?;
     let mut rows = Vec::new();
     for event in &events {
         let fallback = policy.fallback_answer(event, clock::wall_us(), PAST_DEADLINE);
         rows.push((policy.clone(), fallback.map_err(Refusal::from)?));
     }
-    let (procedure, mut calls) = (shared.router.admit_id(procedure)?, Vec::new());
+    let (procedure, mut calls) = (context.router.admit_id(procedure)?, Vec::new());
     let patience =
         || deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
     for parameters in events {
         let call = OneCall { procedure, parameters, destination: None, identity: None };
-        calls.push(call::submit(shared, call, patience()).await?);
+        calls.push(call::submit(context, call, patience()).await?);
     }
     let mut status = StatusCode::OK;
     for (pending, row) in calls.into_iter().zip(&mut rows) {
@@ -59,7 +58,7 @@ pub(super) async fn decide(
             None => Some(call::reply(pending).await),
         };
         match reply {
-            Some(reply) => match policies::row_of(shared, uri, policy.clone(), &reply?)? {
+            Some(reply) => match policies::row_of(context, uri, policy.clone(), &reply?)? {
                 (ReplyShape::Of(policy), values) => *row = (policy, values),
                 (ReplyShape::Former(_), _) => return Err(ApiError::internal(CHANGED_TWICE)),
             },

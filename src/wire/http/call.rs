@@ -1,6 +1,7 @@
 //! One call over HTTP: through the router to its executor, and its reply back.
 
 use super::{
+    HttpContext,
     budget::{self, ResponseBuffer},
     error::ApiError,
 };
@@ -11,7 +12,6 @@ use crate::{
         single::{self, OneCall, Pending},
     },
     limits, offload,
-    status::node::Shared,
 };
 use std::{sync::Arc, time::Duration};
 use tollgate_schema::codec::response::Response;
@@ -57,18 +57,18 @@ pub(super) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, ApiError
 }
 
 /// Runs the call. Waits a bounded time for room in the executor's queue, then as long as the call takes.
-pub(super) async fn run(shared: &Arc<Shared>, call: OneCall<'_>) -> Result<Reply, CallError> {
-    reply(submit(shared, call, Duration::MAX).await?).await
+pub(super) async fn run(context: &Arc<HttpContext>, call: OneCall<'_>) -> Result<Reply, CallError> {
+    reply(submit(context, call, Duration::MAX).await?).await
 }
 
 /// Hands the call to its executor. Waits a bounded time for room in its queue, and no longer than `patience`.
 pub(super) async fn submit(
-    shared: &Shared,
+    context: &HttpContext,
     call: OneCall<'_>,
     patience: Duration,
 ) -> Result<Pending, Refusal> {
     let longest = patience.min(Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS));
-    let submitted = tokio::time::timeout(longest, call.submit(&shared.router, &shared.latency)).await;
+    let submitted = tokio::time::timeout(longest, call.submit(&context.router, &context.latency)).await;
     submitted.unwrap_or(Err(Refusal::Busy))
 }
 

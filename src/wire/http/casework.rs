@@ -1,12 +1,13 @@
 //! What people do about one customer or one event: ledgers and appeals, suppressions, labels, reviews, links.
 
 use super::{
+    HttpContext,
     arguments::{JsonBody, Length, Moment, Options, Person, author_of, ok},
     decisions::masked_for,
     error::ApiError,
     procedures,
 };
-use crate::{calls::own, security::Caller, status::node::Shared};
+use crate::{calls::own, security::Caller};
 use axum::{
     Router,
     extract::{Extension, Path, State},
@@ -34,10 +35,10 @@ use tollgate_procedures::{
 /// Labels of one transaction. All partitions wait for it.
 const LABELS_AT_ONCE: usize = 200;
 
-type Node = State<Arc<Shared>>;
+type Node = State<Arc<HttpContext>>;
 type Sender = Extension<Caller>;
 
-pub(super) fn routes() -> Router<Arc<Shared>> {
+pub(super) fn routes() -> Router<Arc<HttpContext>> {
     let ruling = |state| post(move |node, caller, holding, body| dispute(node, caller, holding, body, state));
     Router::new()
         .route("/api/v1/casework", get(overview))
@@ -54,33 +55,33 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
         .route("/api/v1/packs/{pack}/policies/{policy}/links", get(links))
 }
 
-async fn overview(State(shared): Node) -> Result<Response, ApiError> {
-    let casework = shared.router.registry().policies().casework();
+async fn overview(State(context): Node) -> Result<Response, ApiError> {
+    let casework = context.router.registry().policies().casework();
     ok(&casework)
 }
 
-async fn answer(State(shared): Node, call: impl OwnCall<Answer = Json>) -> Result<Response, ApiError> {
-    ok(&own::call(&shared.router, None, call).await?)
+async fn answer(State(context): Node, call: impl OwnCall<Answer = Json>) -> Result<Response, ApiError> {
+    ok(&own::call(&context.router, None, call).await?)
 }
 
 async fn answer_about_reviews(
-    State(shared): Node,
+    State(context): Node,
     caller: &Caller,
     call: impl OwnCall<Answer = Json>,
 ) -> Result<Response, ApiError> {
-    let reviews = own::call(&shared.router, None, call).await?;
-    ok(&masked_for(&shared, &shared.router.registry(), caller, reviews, "reviews").await?)
+    let reviews = own::call(&context.router, None, call).await?;
+    ok(&masked_for(&context, &context.router.registry(), caller, reviews, "reviews").await?)
 }
 
 async fn answer_about_ledger(
-    State(shared): Node,
+    State(context): Node,
     caller: &Caller,
     pack: &str,
     call: impl OwnCall<Answer = Json>,
 ) -> Result<Response, ApiError> {
-    let entries = own::call(&shared.router, None, call).await?;
+    let entries = own::call(&context.router, None, call).await?;
     let writes = |policy: &Policy| policy.pack.eq_ignore_ascii_case(pack);
-    let mask = |answer: &mut Json| masking::mask_entries(&shared.router.registry(), writes, answer);
+    let mask = |answer: &mut Json| masking::mask_entries(&context.router.registry(), writes, answer);
     ok(&caller.view_of(mask, entries, "the reasons of a ledger's entries"))
 }
 
@@ -105,8 +106,8 @@ fn require_personal(caller: &Caller, verb: &str, keys: &str) -> Result<(), ApiEr
 }
 
 /// An answer that is a list of keys is of no use with stars in their place.
-fn check_keys(shared: &Shared, caller: &Caller, pack: &str) -> Result<(), ApiError> {
-    let registry = shared.router.registry();
+fn check_keys(context: &HttpContext, caller: &Caller, pack: &str) -> Result<(), ApiError> {
+    let registry = context.router.registry();
     let mut policies = registry.policies().iter().filter(|policy| policy.pack.eq_ignore_ascii_case(pack));
     if policies.any(|policy| masking::has_personal_keys(policy, registry.catalog())) {
         require_personal(caller, "list", &format!("keys of {pack}"))?;
@@ -232,7 +233,7 @@ struct Labels {
 }
 
 async fn label(
-    State(shared): Node,
+    State(context): Node,
     Extension(caller): Sender,
     Path(policy): Path<PolicyName>,
     JsonBody(all): JsonBody<Labels>,
@@ -242,13 +243,13 @@ async fn label(
         caller.check_revoked()?;
         let labels = labels.iter().cloned().map(|(id, label)| EventLabel { id, label }).collect();
         let call = Label { policy: policy.clone(), column: all.column.clone(), labels };
-        let report = own::call(&shared.router, None, call).await?;
+        let report = own::call(&context.router, None, call).await?;
         unknown.extend(report.unknown);
         ambiguous.extend(report.ambiguous);
         // A call that writes nothing waits for no log, and sockets have to be read meanwhile.
         tokio::task::yield_now().await;
     }
-    let registry = shared.router.registry();
+    let registry = context.router.registry();
     let policy = registry.policies().find(&policy).ok().filter(|_| all.column.is_none());
     let labels: BTreeSet<&str> = all.labels.iter().filter_map(|(_, label)| label.as_deref()).collect();
     let of_labels = labels.iter().filter_map(|label| policy?.label_warning(label));

@@ -1,11 +1,10 @@
 //! `/api/v1/cluster`: how the nodes are, and what operators change about them. Each change answers with the
 //! report as it is then.
 
-use super::{body, error::ApiError};
+use super::{AdminContext, body, error::ApiError};
 use crate::{
     calls::router::Refusal,
     peers::{cluster::Cluster, report::ClusterReport},
-    status::node::Shared,
 };
 use axum::{
     Json, Router,
@@ -20,7 +19,7 @@ use tollgate_cluster::consensus::{ChangeRefusal, Consensus, TICK_MS};
 
 type Answer = Result<Json<ClusterReport>, ApiError>;
 
-pub(super) fn routes() -> Router<Arc<Shared>> {
+pub(super) fn routes() -> Router<Arc<AdminContext>> {
     Router::new()
         .route("/api/v1/cluster", get(show))
         .route("/api/v1/cluster/transfer", post(transfer))
@@ -28,7 +27,7 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
         .route("/api/v1/admin/drain", post(drain))
 }
 
-fn cluster(shared: &Shared) -> Result<Arc<Cluster>, ApiError> {
+fn cluster(context: &AdminContext) -> Result<Arc<Cluster>, ApiError> {
     let alone = || {
         ApiError::new(
             StatusCode::CONFLICT,
@@ -36,15 +35,15 @@ fn cluster(shared: &Shared) -> Result<Arc<Cluster>, ApiError> {
             "this node is alone: its configuration has no cluster.name (docs/CLUSTER.md)",
         )
     };
-    shared.cluster.clone().ok_or_else(alone)
+    context.cluster.clone().ok_or_else(alone)
 }
 
-async fn show(shared: State<Arc<Shared>>) -> Answer {
-    Ok(Json(cluster(&shared)?.report()))
+async fn show(context: State<Arc<AdminContext>>) -> Answer {
+    Ok(Json(cluster(&context)?.report()))
 }
 
-async fn transfer(shared: State<Arc<Shared>>, body: Body) -> Answer {
-    let cluster = cluster(&shared)?;
+async fn transfer(context: State<Arc<AdminContext>>, body: Body) -> Answer {
+    let cluster = cluster(&context)?;
     let wanted = named_member(&cluster, body).await?;
     if wanted != Some(cluster.own.member) {
         // It goes on when whoever asked is gone.
@@ -52,23 +51,23 @@ async fn transfer(shared: State<Arc<Shared>>, body: Body) -> Answer {
             .await
             .map_err(|_| Refusal::Stopping)??;
     }
-    show(shared).await
+    show(context).await
 }
 
-async fn remove(shared: State<Arc<Shared>>, body: Body) -> Answer {
-    let member = named_member(&*cluster(&shared)?, body).await?;
+async fn remove(context: State<Arc<AdminContext>>, body: Body) -> Answer {
+    let member = named_member(&*cluster(&context)?, body).await?;
     let member = member.ok_or_else(|| ApiError::parameter("node", "name the node that is to leave"))?;
     // A node that has just fallen silent still counts as alive, and no removal can be undone without it.
-    let timeout_ms = shared.replication.read(Consensus::election_timeout_ms);
+    let timeout_ms = context.replication.read(Consensus::election_timeout_ms);
     tokio::time::sleep(Duration::from_millis(timeout_ms + 2 * TICK_MS)).await;
-    shared.replication.change(|consensus| consensus.remove(member))?;
-    show(shared).await
+    context.replication.change(|consensus| consensus.remove(member))?;
+    show(context).await
 }
 
-async fn drain(shared: State<Arc<Shared>>) -> Answer {
-    let cluster = cluster(&shared)?;
+async fn drain(context: State<Arc<AdminContext>>) -> Answer {
+    let cluster = cluster(&context)?;
     tokio::spawn(async move { cluster.drain().await }).await.map_err(|_| Refusal::Stopping)??;
-    show(shared).await
+    show(context).await
 }
 
 /// The member that `{"node": "name"}` means, if the body names one.

@@ -2,17 +2,13 @@
 //! made.
 
 use super::{
+    HttpContext,
     arguments::{Options, ok},
     budget,
     error::ApiError,
     histories,
 };
-use crate::{
-    calls::own::Calls,
-    os::clock,
-    security::Caller,
-    status::{former_packs, node::Shared},
-};
+use crate::{calls::own::Calls, os::clock, security::Caller, status::former_packs};
 use axum::{
     extract::{Extension, Path, State},
     response::Response,
@@ -59,7 +55,7 @@ const LOOKED_AT_MAX: usize = 20_000;
 
 /// The newest decisions that are wanted, the newest first.
 pub(super) async fn list(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Options(wanted): Options<Wanted>,
 ) -> Result<Response, ApiError> {
@@ -67,19 +63,19 @@ pub(super) async fn list(
     budget::offload_handler().await;
     let mut outcomes = outcomes_of(wanted.outcome.as_deref())?;
     let limit = wanted.limit.unwrap_or(LIMIT).clamp(1, DECISIONS_MAX);
-    let (registry, now_us) = (shared.router.registry(), clock::wall_us());
+    let (registry, now_us) = (context.router.registry(), clock::wall_us());
     let (mut found, mut newest_us, mut looked_at) = (Vec::new(), wanted.after.unwrap_or(0), 0);
     // These are read first, so that their times never move the cursor past a decision that is kept.
     outcomes.retain(|outcome| wanted.action.as_ref().is_none_or(|action| action == action_of(*outcome)));
     // Only those that were refused tell their rules.
     outcomes.retain(|outcome| wanted.rule.is_none() || *outcome != Outcome::Accept);
     let mut recorded =
-        histories::newest(&shared, &caller, wanted.about.as_deref(), newest_us, limit, &outcomes).await?;
+        histories::newest(&context, &caller, wanted.about.as_deref(), newest_us, limit, &outcomes).await?;
     recorded.retain(|(_, summary)| wanted.passes(summary));
     let (mut before_us, mut complete_us) = (i64::MAX, i64::MAX);
     while found.len() < limit && looked_at < LOOKED_AT_MAX {
         let Page { decisions: page, next_us, read_us } =
-            page_before(&shared, before_us, limit.max(LIMIT)).await?;
+            page_before(&context, before_us, limit.max(LIMIT)).await?;
         complete_us = complete_us.min(read_us);
         looked_at += page.len();
         for (id, decision) in page {
@@ -107,7 +103,7 @@ pub(super) async fn list(
     // A partition that was read early may yet make decisions that are older than the newest one here.
     let cursor = newest_us.min(complete_us).max(wanted.after.unwrap_or(0));
     let found: Vec<_> = found.into_iter().take(limit).map(|(_, summary)| summary).collect();
-    let mut found = masked_for(&shared, &registry, &caller, found.into(), "the newest decisions").await?;
+    let mut found = masked_for(&context, &registry, &caller, found.into(), "the newest decisions").await?;
     // What he asks for has to match what he sees, or he could try every key.
     if let Json::Array(all) = &mut found {
         all.retain(|summary| summary.as_object().is_some_and(|summary| wanted.passes(summary)));
@@ -163,10 +159,10 @@ struct Page {
 }
 
 /// The newest ones before a moment.
-async fn page_before(shared: &Shared, before_us: i64, limit: usize) -> Result<Page, ApiError> {
-    let mut calls = Calls::new(&shared.router);
+async fn page_before(context: &HttpContext, before_us: i64, limit: usize) -> Result<Page, ApiError> {
+    let mut calls = Calls::new(&context.router);
     let wanted = DecisionsLatest { before_us, limit: limit as i64 };
-    let places = (0..shared.router.ring().partitions()).map(|partition| calls.add(Some(partition), &wanted));
+    let places = (0..context.router.ring().partitions()).map(|partition| calls.add(Some(partition), &wanted));
     let places = places.collect::<Result<Vec<_>, _>>()?;
     let mut answers = calls.run().await?;
     let (mut page, mut from_us, mut read_us) = (Vec::new(), None, i64::MAX);
@@ -210,17 +206,17 @@ pub(super) struct Choice {
 
 /// Why a decision was made. `id`: the decision's, or the event's own.
 pub(super) async fn explain(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     Options(Choice { number }): Options<Choice>,
 ) -> Result<Response, ApiError> {
     budget::offload_handler().await;
-    let registry = shared.router.registry();
-    if let Some(explained) = histories::explain(&shared, &caller, &id).await? {
-        return ok(&masked_for(&shared, &registry, &caller, explained.into(), "decision").await?);
+    let registry = context.router.registry();
+    if let Some(explained) = histories::explain(&context, &caller, &id).await? {
+        return ok(&masked_for(&context, &registry, &caller, explained.into(), "decision").await?);
     }
-    let mut found = find(&shared, &registry, &id).await?;
+    let mut found = find(&context, &registry, &id).await?;
     let summary =
         |(id, decision): &_| explanation::summary(id, decision, policy_of(&registry, decision).as_ref());
     let namesakes: Option<Json> = (found.len() > 1).then(|| found.iter().map(summary).collect());
@@ -228,7 +224,7 @@ pub(super) async fn explain(
     let in_force = policy_of(&registry, &decision);
     let policy = match in_force.clone().filter(|policy| policy.can_explain(&decision)) {
         Some(policy) => policy,
-        None => former_policy(&shared, &registry, decision.clone()).await?,
+        None => former_policy(&context, &registry, decision.clone()).await?,
     };
     let mut explained = explanation::explain(&id, &decision, &policy);
     explained.extend(namesakes.map(|all| ("same_id".to_string(), all)));
@@ -236,26 +232,26 @@ pub(super) async fn explain(
         && let Some(key) = now.first_key(&decision)
     {
         let times = (decision.at_us, decision.decided_us);
-        let history = histories::up_to(&shared, &registry, &now, &key, times).await?;
+        let history = histories::up_to(&context, &registry, &now, &key, times).await?;
         explained.insert("history".to_string(), history);
     }
-    ok(&masked_for(&shared, &registry, &caller, explained.into(), "decision").await?)
+    ok(&masked_for(&context, &registry, &caller, explained.into(), "decision").await?)
 }
 
 /// An answer about decisions as a caller may see it. `source`: what the audit trail calls it.
 pub(super) async fn masked_for(
-    shared: &Shared,
+    context: &HttpContext,
     registry: &Registry,
     caller: &Caller,
     answer: Json,
     source: &str,
 ) -> Result<Json, ApiError> {
-    if shared.security.is_open() {
+    if context.security.is_open() {
         return Ok(answer);
     }
     let mut former = Vec::new();
     for version in masking::former_rulesets(registry, &answer) {
-        former.extend(shared.former_exposures.get(&shared.router, version).await?);
+        former.extend(context.former_exposures.get(&context.router, version).await?);
     }
     Ok(caller.view_of(|answer| masking::mask(registry, &former, answer), answer, source))
 }
@@ -282,7 +278,7 @@ fn choose(found: &[Found], id: &str, number: Option<usize>) -> Result<usize, Api
 
 /// All decisions by that id, the oldest first: two tables, or two partitions of one, may each have an event
 /// of it.
-async fn find(shared: &Shared, registry: &Registry, text: &str) -> Result<Vec<Found>, ApiError> {
+async fn find(context: &HttpContext, registry: &Registry, text: &str) -> Result<Vec<Found>, ApiError> {
     // A table outlives the policy that judged its events.
     let tables = registry
         .catalog()
@@ -295,9 +291,9 @@ async fn find(shared: &Shared, registry: &Registry, text: &str) -> Result<Vec<Fo
     );
     ids.sort_unstable();
     ids.dedup();
-    let mut calls = Calls::new(&shared.router);
+    let mut calls = Calls::new(&context.router);
     let mut places = Vec::new();
-    for partition in 0..shared.router.ring().partitions() {
+    for partition in 0..context.router.ring().partitions() {
         for id in &ids {
             places.push(calls.add(Some(partition), &DecisionFind { id: *id })?);
         }
@@ -313,25 +309,25 @@ async fn find(shared: &Shared, registry: &Registry, text: &str) -> Result<Vec<Fo
 
 /// The policy as it was when it decided.
 async fn former_policy(
-    shared: &Shared,
+    context: &HttpContext,
     registry: &Registry,
     decision: StoredDecision<'static>,
 ) -> Result<Arc<Policy>, ApiError> {
     let (version, today) = ((decision.pack.to_string(), decision.ruleset), registry.catalog().clone());
     let policy =
-        former_packs::compile(&shared.router, version, move |pack| pack.into_policy_of(&decision, &today));
+        former_packs::compile(&context.router, version, move |pack| pack.into_policy_of(&decision, &today));
     let policy = policy.await?.map_err(ApiError::internal)?;
     policy.map(Arc::new).ok_or_else(|| ApiError::internal("the kept rules lack its policy".to_string()))
 }
 
 /// What was decided since the server has the policies as they are.
-pub(super) async fn summary(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {
-    let registry = shared.router.registry();
+pub(super) async fn summary(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
+    let registry = context.router.registry();
     let policies = registry.named().filter_map(|registered| registered.procedure.policy.as_ref());
     let shown = policies.map(|policy| totals(policy, policy.counters.outcomes(), policy.counters.hits()));
-    let policies: Vec<Json> = shown.chain(totals_of_compiled(&shared, &registry)).collect();
+    let policies: Vec<Json> = shown.chain(totals_of_compiled(&context, &registry)).collect();
     let total: u64 = policies.iter().filter_map(|policy| policy["decisions_total"].as_u64()).sum();
-    let latency = shared.latency.last_interval(clock::wall_us() / 1000).histogram;
+    let latency = context.latency.last_interval(clock::wall_us() / 1000).histogram;
     let ms = |quantile| latency.value_at_quantile(quantile) as f64 / 1000.0;
     let answer = json!({
         "as_of": iso(clock::wall_us()),
@@ -363,9 +359,9 @@ fn totals(policy: &Policy, outcomes: [u64; Outcome::ALL.len()], hits: impl Itera
 
 /// Executors count for compiled procedures, since the start. One that has decided nothing is left out: every
 /// node has the metro's, whatever it is used for.
-fn totals_of_compiled(shared: &Shared, registry: &Registry) -> Vec<Json> {
+fn totals_of_compiled(context: &HttpContext, registry: &Registry) -> Vec<Json> {
     let mut counters = Counters::default();
-    shared.board.counters().iter().for_each(|of_executor| counters.add(of_executor));
+    context.board.counters().iter().for_each(|of_executor| counters.add(of_executor));
     let shown = registry.procedures().iter().zip(&counters.procedures).filter_map(|(registered, counted)| {
         let (policy, mut outcomes) = (registered.asked.as_ref()?, counted.outcomes);
         outcomes[Outcome::None as usize] = 0;

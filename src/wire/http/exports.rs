@@ -1,6 +1,7 @@
 //! `GET /api/v1/exports`: how far each export has come, partition by partition.
 
-use crate::{export::facts::PartitionExportStatus, status::node::Shared};
+use super::AdminContext;
+use crate::export::facts::PartitionExportStatus;
 use axum::{Json, extract::State};
 use serde::Serialize;
 use std::sync::Arc;
@@ -10,6 +11,6 @@ pub(super) struct Shown {
     exports: Vec<PartitionExportStatus>,
 }
 
-pub(super) async fn show(State(shared): State<Arc<Shared>>) -> Json<Shown> {
-    Json(Shown { exports: shared.exports.status(&shared.high_watermarks) })
+pub(super) async fn show(State(context): State<Arc<AdminContext>>) -> Json<Shown> {
+    Json(Shown { exports: context.status.exports.status(&context.status.high_watermarks) })
 }

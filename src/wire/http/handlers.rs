@@ -2,12 +2,13 @@
 //! own.
 
 use super::{
+    HttpContext,
     access::{self, Action, Need},
     body, budget,
     error::ApiError,
     policies, revocation, schemas, spans,
 };
-use crate::{limits, os::clock, ports::client::Voucher, security::Caller, status::node::Shared};
+use crate::{limits, os::clock, ports::client::Voucher, security::Caller};
 use axum::{
     Router,
     extract::Request,
@@ -20,21 +21,21 @@ use std::sync::Arc;
 use tollgate_procedures::rules::policy::is_server_path;
 
 pub(super) struct Handlers {
-    shared: Arc<Shared>,
+    context: Arc<HttpContext>,
     routes: TowerToHyperService<Router>,
 }
 
 impl Handlers {
-    pub(super) fn new(shared: Arc<Shared>, routes: Router) -> Handlers {
-        Handlers { shared, routes: TowerToHyperService::new(routes) }
+    pub(super) fn new(context: Arc<HttpContext>, routes: Router) -> Handlers {
+        Handlers { context, routes: TowerToHyperService::new(routes) }
     }
 
     /// The paths of policies come and go with deployments, so they are none of the routes.
     pub(super) async fn answer(&self, request: Request, voucher: &Voucher) -> Response {
         let (challenge, is_registry) =
             (access::challenge(request.headers()), schemas::is_at(request.uri().path()));
-        let tracer = self.shared.tracer.as_deref();
-        let span = tracer.and_then(|tracer| spans::begin(&self.shared, tracer, &request));
+        let tracer = self.context.tracer.as_deref();
+        let span = tracer.and_then(|tracer| spans::begin(&self.context, tracer, &request));
         let answer = match is_server_path(request.uri().path()) {
             true => Box::pin(self.route(request, voucher)).await,
             false => Box::pin(self.decide(request, voucher)).await,
@@ -56,7 +57,7 @@ impl Handlers {
     /// body before the leader authenticates the request, which still decides whether it is served.
     pub(super) async fn select_memory_allowance(&self, request: Request, voucher: &Voucher) -> Request {
         let (head, body) = request.into_parts();
-        if self.shared.security.is_open() {
+        if self.context.security.is_open() {
             budget::set_authenticated();
         } else if body::length_max(&body) > limits::GUARANTEED_REQUEST_BYTES / 2 {
             let _ = self.caller(Need::Nobody, &head.headers, voucher).await;
@@ -78,11 +79,11 @@ impl Handlers {
         headers: &HeaderMap,
         voucher: &Voucher,
     ) -> Result<Caller, ApiError> {
-        let (security, origin) = (&self.shared.security, access::origin(&self.shared, headers, voucher));
+        let (security, origin) = (&self.context.security, access::origin(&self.context, headers, voucher));
         if need == Need::Nothing || security.is_open() {
             return Ok(security.anonymous(origin));
         }
-        match Box::pin(access::identify(&self.shared, headers, voucher)).await {
+        match Box::pin(access::identify(&self.context, headers, voucher)).await {
             Ok(Some(caller)) => Ok(caller),
             // A cookie that has ended must not keep its browser from the login.
             Ok(None) | Err(_) if need == Need::Nobody && !headers.contains_key(header::AUTHORIZATION) => {
@@ -96,16 +97,16 @@ impl Handlers {
     async fn decide(&self, request: Request, voucher: &Voucher) -> Result<Response, ApiError> {
         let mut caller = self.caller(Need::Login, request.headers(), voucher).await?;
         let (began, (head, body)) = (clock::now(), request.into_parts());
-        let policy = policies::policy_for(&self.shared, &head)?;
+        let policy = policies::policy_for(&self.context, &head)?;
         let body = body::read(body).await?;
         caller.refresh();
-        Ok(policies::decide(&self.shared, &caller, policy, &head, &body, began).await?.into_response())
+        Ok(policies::decide(&self.context, &caller, policy, &head, &body, began).await?.into_response())
     }
 
     async fn route(&self, mut request: Request, voucher: &Voucher) -> Result<Response, ApiError> {
         let need = access::need(request.method(), request.uri().path());
         let caller = self.caller(need, request.headers(), voucher).await?;
-        let action = Action { shared: &self.shared, method: request.method(), path: request.uri().path() };
+        let action = Action { context: &self.context, method: request.method(), path: request.uri().path() };
         if let Need::Read(permission) | Need::Change(permission) = need {
             caller.require(permission, &action)?;
         }

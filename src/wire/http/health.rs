@@ -1,13 +1,11 @@
 //! `GET /api/v1/health`: whether this node can do its work. 200 when it leads or keeps up with a leader,
 //! the leader is serving and this node is not drained, else 503.
 
+use super::AdminContext;
 use crate::{
     node::{recovery_progress::RecoveryProgress, status_board::PartitionRole, watchdog::LongCall},
     os::clock,
-    status::{
-        node::Shared,
-        service::{ServiceState, ServiceStatus},
-    },
+    status::service::{ServiceState, ServiceStatus},
 };
 use axum::{Json, extract::State, http::StatusCode};
 use serde::Serialize;
@@ -63,8 +61,8 @@ struct Recovery {
     total_bytes: u64,
 }
 
-pub(super) async fn show(State(shared): State<Arc<Shared>>) -> (StatusCode, Json<Health>) {
-    let service = ServiceStatus::gather(&shared);
+pub(super) async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCode, Json<Health>) {
+    let service = ServiceStatus::gather(&context.status.health);
     let serves = service.is_ready && service.state != ServiceState::Stopping;
     let health = Health {
         status: service.state,

@@ -2,6 +2,7 @@
 //! compiled procedures, which are read from their events, for the other paths below `/api/v1/decisions`.
 
 use super::{
+    HttpContext,
     arguments::{Moment, Options, ok},
     decisions::{masked_for, outcomes_of},
     error::ApiError,
@@ -10,7 +11,6 @@ use crate::{
     calls::own::{self, Calls},
     os::clock,
     security::Caller,
-    status::node::Shared,
 };
 use axum::{
     extract::{Extension, Path, State},
@@ -58,7 +58,7 @@ struct Page {
 
 /// A history for each policy and kind of entity that knows the key.
 pub(super) async fn show(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(key): Path<String>,
     Options(wanted): Options<Wanted>,
@@ -69,7 +69,7 @@ pub(super) async fn show(
         outcomes: outcome_bits(outcomes_of(wanted.outcome.as_deref())?),
     };
     let is = |wanted: &Option<String>, name: &String| wanted.as_ref().is_none_or(|wanted| wanted == name);
-    let (registry, mut histories) = (shared.router.registry(), Vec::new());
+    let (registry, mut histories) = (context.router.registry(), Vec::new());
     let mut as_token = Ok(());
     let policies = registry.policies().iter().filter(|policy| policy.schedule.is_none());
     for policy in policies
@@ -81,7 +81,7 @@ pub(super) async fn show(
                 continue;
             }
             as_token = as_token.and_then(|()| policy.entities[entity].check_token(&key));
-            if let Some(history) = read(&shared, policy, entity, &key, page).await?.filter(is_known) {
+            if let Some(history) = read(&context, policy, entity, &key, page).await?.filter(is_known) {
                 histories.push(explanation::history(policy, registry.catalog(), entity, &history));
             }
         }
@@ -91,7 +91,7 @@ pub(super) async fn show(
         as_token.map_err(ApiError::malformed)?;
     }
     let answer = json!({ "as_of": iso(clock::wall_us()), "key": key, "histories": histories });
-    ok(&masked_for(&shared, &registry, &caller, answer, "the history of").await?)
+    ok(&masked_for(&context, &registry, &caller, answer, "the history of").await?)
 }
 
 fn is_known(history: &EntityHistory) -> bool {
@@ -101,7 +101,7 @@ fn is_known(history: &EntityHistory) -> bool {
 
 /// `None`: no such entity can have that key.
 async fn read(
-    shared: &Shared,
+    context: &HttpContext,
     policy: &Policy,
     entity: usize,
     key: &str,
@@ -113,10 +113,10 @@ async fn read(
     let call = EntityRead { policy: policy.into(), entity, key, before_us, limit, outcomes };
     if path.is_home {
         return Ok(Some(
-            own::call(&shared.router, shared.router.ring().partition_of_value(&value), call).await?,
+            own::call(&context.router, context.router.ring().partition_of_value(&value), call).await?,
         ));
     }
-    let Some(mut history) = everywhere(shared, &call).await?.into_iter().reduce(join) else {
+    let Some(mut history) = everywhere(context, &call).await?.into_iter().reduce(join) else {
         return Ok(None);
     };
     // Behind the end of one partition's page, nobody's events are complete.
@@ -137,9 +137,9 @@ fn join(mut all: EntityHistory, one: EntityHistory) -> EntityHistory {
     EntityHistory { row: all.row.or(one.row), rest_us: all.rest_us.max(one.rest_us), ..all }
 }
 
-async fn everywhere<C: OwnCall>(shared: &Shared, call: &C) -> Result<Vec<C::Answer>, ApiError> {
-    let mut calls = Calls::new(&shared.router);
-    let places = (0..shared.router.ring().partitions()).map(|partition| calls.add(Some(partition), call));
+async fn everywhere<C: OwnCall>(context: &HttpContext, call: &C) -> Result<Vec<C::Answer>, ApiError> {
+    let mut calls = Calls::new(&context.router);
+    let places = (0..context.router.ring().partitions()).map(|partition| calls.add(Some(partition), call));
     let places = places.collect::<Result<Vec<_>, _>>()?;
     let mut answers = calls.run().await?;
     Ok(places.into_iter().map(|place| answers.take(place)).collect::<Result<_, _>>()?)
@@ -157,7 +157,7 @@ fn may_look_up(caller: &Caller, registry: &Registry, policy: &Policy) -> bool {
 
 /// The newest decisions of compiled procedures after a moment, each with its time; the newest first.
 pub(super) async fn newest(
-    shared: &Shared,
+    context: &HttpContext,
     caller: &Caller,
     about: Option<&str>,
     after_us: i64,
@@ -165,19 +165,19 @@ pub(super) async fn newest(
     outcomes: &[Outcome],
 ) -> Result<Vec<(i64, Map<String, Json>)>, ApiError> {
     let outcomes = outcome_bits(outcomes.iter().copied().filter(|outcome| *outcome != Outcome::None));
-    let (registry, mut found) = (shared.router.registry(), Vec::new());
+    let (registry, mut found) = (context.router.registry(), Vec::new());
     for policy in asked(&registry).filter(|_| outcomes != 0).collect::<Vec<_>>() {
         let mut events: Vec<PastEvent> = match about {
             Some(_) if !may_look_up(caller, &registry, policy) => continue,
             Some(key) => {
                 // An event of the future would move the cursor past all that comes until then.
                 let page = Page { before_us: clock::wall_us() + 1, limit, outcomes };
-                read(shared, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events)
+                read(context, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events)
             }
             None => {
                 let call =
                     EventsNewest { policy: (&**policy).into(), after_us, limit: limit as u32, outcomes };
-                everywhere(shared, &call).await?.concat()
+                everywhere(context, &call).await?.concat()
             }
         };
         events.sort_by_key(|event| Reverse(event.at_us));
@@ -189,11 +189,11 @@ pub(super) async fn newest(
 
 /// Why a compiled procedure decided so, if the text is the id of one of its events.
 pub(super) async fn explain(
-    shared: &Shared,
+    context: &HttpContext,
     caller: &Caller,
     text: &str,
 ) -> Result<Option<Map<String, Json>>, ApiError> {
-    let registry = shared.router.registry();
+    let registry = context.router.registry();
     let Some(EventId { procedure, key, at_us, place }) = EventId::parse(text) else { return Ok(None) };
     let policy = asked(&registry)
         .find(|policy| policy.procedure == procedure && may_look_up(caller, &registry, policy));
@@ -201,12 +201,12 @@ pub(super) async fn explain(
         return Ok(None);
     };
     let call = EventFind { policy: (&**policy).into(), key: key.to_string(), at_us, place };
-    let event = own::call(&shared.router, shared.router.ring().partition_of_value(&value), call).await?;
+    let event = own::call(&context.router, context.router.ring().partition_of_value(&value), call).await?;
     let Some(mut explained) = event.and_then(|event| explanation::explain_recorded(policy, &event)) else {
         return Ok(None);
     };
     // A compiled procedure does not keep when it has decided.
-    let history = up_to(shared, &registry, policy, key, (at_us, i64::MAX)).await?;
+    let history = up_to(context, &registry, policy, key, (at_us, i64::MAX)).await?;
     explained.insert("history".to_string(), history);
     Ok(Some(explained))
 }
@@ -214,14 +214,14 @@ pub(super) async fn explain(
 /// The latest events of a policy's first entity that had happened by the time of one of them, and had come by
 /// its decision: what an explanation shows.
 pub(super) async fn up_to(
-    shared: &Shared,
+    context: &HttpContext,
     registry: &Registry,
     policy: &Policy,
     key: &str,
     (at_us, decided_us): (i64, i64),
 ) -> Result<Json, ApiError> {
     let page = Page { before_us: at_us + 1, limit: LIMIT, outcomes: outcome_bits(Outcome::ALL) };
-    let events = read(shared, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events);
+    let events = read(context, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events);
     let known = events
         .iter()
         .filter(|event| explanation::decided_us(event).is_none_or(|own_us| own_us <= decided_us));

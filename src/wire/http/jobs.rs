@@ -2,6 +2,7 @@
 //! while it takes, then the result or an `error`.
 
 use super::{
+    HttpContext,
     admin::OneAtATime,
     arguments::{JsonBody, Moment},
     backup::Chunks,
@@ -12,7 +13,6 @@ use crate::{
     os::clock,
     rules::jobs::{Erasure, Job, News},
     security::Caller,
-    status::node::Shared,
 };
 use axum::{
     Router,
@@ -31,15 +31,15 @@ use tollgate_procedures::rules::{PolicyName, analysis::Period, masking};
 /// A job that has nothing to tell for so long sends an empty line: clients give up on silence.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-type Jobs = State<(Arc<Shared>, OneAtATime)>;
+type Jobs = State<(Arc<HttpContext>, OneAtATime)>;
 
-pub(super) fn routes(shared: &Arc<Shared>) -> Router {
+pub(super) fn routes(context: &Arc<HttpContext>) -> Router {
     Router::new()
         .route("/api/v1/packs/{pack}/backtest", post(backtest))
         .route("/api/v1/packs/{pack}/report", post(report))
         .route("/api/v1/packs/{pack}/erase", post(erase))
         .route("/api/v1/packs/{pack}/policies/{policy}/run", post(run))
-        .with_state((shared.clone(), OneAtATime::default()))
+        .with_state((context.clone(), OneAtATime::default()))
 }
 
 fn period(since: Option<Moment>, until: Option<Moment>) -> Period {
@@ -58,16 +58,16 @@ struct Backtest {
 }
 
 async fn backtest(
-    State((shared, one)): Jobs,
+    State((context, one)): Jobs,
     Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
     JsonBody(wanted): JsonBody<Backtest>,
 ) -> Result<Response, ApiError> {
-    let pack = candidate(known(&shared, &pack)?.name, wanted.files)?;
+    let pack = candidate(known(&context, &pack)?.name, wanted.files)?;
     // Its rules may ask for any column.
     caller.note_personal_read(format_args!("a back-test of {}", pack.name));
     let period = period(wanted.since, wanted.until);
-    answer(&shared, &one, caller, move |job| job.backtest(&pack, wanted.reinstate, period)).await
+    answer(&context, &one, caller, move |job| job.backtest(&pack, wanted.reinstate, period)).await
 }
 
 #[derive(Deserialize)]
@@ -78,46 +78,46 @@ struct Report {
 }
 
 async fn report(
-    State((shared, one)): Jobs,
+    State((context, one)): Jobs,
     Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
     JsonBody(wanted): JsonBody<Report>,
 ) -> Result<Response, ApiError> {
-    let pack = known(&shared, &pack)?.name;
-    let registry = shared.router.registry();
+    let pack = known(&context, &pack)?.name;
+    let registry = context.router.registry();
     // It names events, and whom they are about.
     if registry.policies().of_pack(&pack).any(|policy| masking::reads_personal(policy, registry.catalog())) {
         caller.note_personal_read(format_args!("a report of {pack}"));
     }
-    answer(&shared, &one, caller, move |job| job.report(&pack, &period(wanted.since, wanted.until))).await
+    answer(&context, &one, caller, move |job| job.report(&pack, &period(wanted.since, wanted.until))).await
 }
 
 async fn erase(
-    State((shared, one)): Jobs,
+    State((context, one)): Jobs,
     Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
     JsonBody(whom): JsonBody<Erasure>,
 ) -> Result<Response, ApiError> {
-    answer(&shared, &one, caller, move |job| job.erase(&pack, &whom)).await
+    answer(&context, &one, caller, move |job| job.erase(&pack, &whom)).await
 }
 
 async fn run(
-    State((shared, one)): Jobs,
+    State((context, one)): Jobs,
     Extension(caller): Extension<Caller>,
     Path(policy): Path<PolicyName>,
     _: JsonBody<Json>,
 ) -> Result<Response, ApiError> {
-    answer(&shared, &one, caller, move |job| job.run_schedule(&policy, clock::wall_us(), false)).await
+    answer(&context, &one, caller, move |job| job.run_schedule(&policy, clock::wall_us(), false)).await
 }
 
 async fn answer(
-    shared: &Arc<Shared>,
+    context: &Arc<HttpContext>,
     one: &OneAtATime,
     caller: Caller,
     work: impl FnOnce(&mut Job) -> anyhow::Result<Json> + Send + 'static,
 ) -> Result<Response, ApiError> {
     let permit = one.begin("another back-test, report, run or erasure is under way")?;
-    let job = Job::start(shared, Some(caller), move |job| {
+    let job = Job::start(&context.rules, Some(caller), move |job| {
         let _permit = permit;
         work(job)
     });

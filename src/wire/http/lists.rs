@@ -1,10 +1,11 @@
 //! `/api/v1/lists`: the lists that rules ask.
 
 use super::{
+    HttpContext,
     arguments::{JsonBody, Options, ok},
     error::ApiError,
 };
-use crate::{calls::own, security::Caller, status::node::Shared};
+use crate::{calls::own, security::Caller};
 use axum::{
     extract::{Extension, Path, State},
     response::Response,
@@ -12,18 +13,20 @@ use axum::{
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
-use tollgate_procedures::rights::Permission;
-use tollgate_procedures::rules::{
-    Policy,
-    answer::iso,
-    lists::{ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
-    masking, tokens,
+use tollgate_procedures::{
+    rights::Permission,
+    rules::{
+        Policy,
+        answer::iso,
+        lists::{ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
+        masking, tokens,
+    },
 };
 use tollgate_schema::value::timestamp::parse_moment;
 
 /// The names of all lists.
-pub(super) async fn names(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {
-    let names = own::call(&shared.router, Some(0), ListNames {}).await?;
+pub(super) async fn names(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
+    let names = own::call(&context.router, Some(0), ListNames {}).await?;
     ok(&json!({ "lists": names }))
 }
 
@@ -37,14 +40,14 @@ pub(super) struct Page {
 
 /// Entries of one list, in their order.
 pub(super) async fn entries(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(list): Path<String>,
     Options(page): Options<Page>,
 ) -> Result<Response, ApiError> {
     let limit = page.limit.unwrap_or(1000).clamp(1, ENTRIES_MAX as i64);
     let wanted = ListRead { list: list.clone(), after: page.after.unwrap_or_default(), limit };
-    let entries = own::call(&shared.router, Some(0), wanted).await?;
+    let entries = own::call(&context.router, Some(0), wanted).await?;
     let entries = entries.ok_or_else(|| ApiError::not_found(format!("there is no list {list}")))?;
     let shown = entries.iter().map(|entry| {
         json!({
@@ -57,7 +60,7 @@ pub(super) async fn entries(
     });
     let answer = json!({ "list": list, "entries": shown.collect::<Vec<_>>() });
     let writes = |policy: &Policy| policy.lists.iter().any(|known| known.name == list);
-    let mask = |answer: &mut Json| masking::mask_entries(&shared.router.registry(), writes, answer);
+    let mask = |answer: &mut Json| masking::mask_entries(&context.router.registry(), writes, answer);
     ok(&caller.view_of(mask, answer, "the reasons of a list's entries"))
 }
 
@@ -82,7 +85,7 @@ struct Put {
 
 /// Puts entries on a list and takes others off it.
 pub(super) async fn change(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<HttpContext>>,
     Path(list): Path<String>,
     Extension(caller): Extension<Caller>,
     JsonBody(Change { put, remove }): JsonBody<Change>,
@@ -90,7 +93,7 @@ pub(super) async fn change(
     if put.len() + remove.len() > ENTRIES_MAX {
         return Err(ApiError::malformed(format!("more than {ENTRIES_MAX} entries at once")));
     }
-    let registry = shared.router.registry();
+    let registry = context.router.registry();
     // Reading the list before and after the change would reveal the token of a chosen number.
     if registry.policies().has_tokens_on(&list)
         && !put.iter().map(|put| &put.entry).chain(&remove).all(|entry| tokens::is_token(&entry.0))
@@ -98,7 +101,7 @@ pub(super) async fn change(
         caller
             .require(Permission::Personal, format_args!("send numbers instead of tokens to list {list}"))?;
     }
-    let stored = registry.policies().entry_form(&list, shared.router.token_key());
+    let stored = registry.policies().entry_form(&list, context.router.token_key());
     // An entry may have been put there before the list was matched so.
     let remove =
         remove.into_iter().flat_map(|EntryText(entry)| stored(&entry).into_iter().chain([entry])).collect();
@@ -118,7 +121,7 @@ pub(super) async fn change(
     };
     let count = put.len();
     let put = put.into_iter().map(entry).collect::<Result<Vec<_>, _>>()?;
-    let removed = own::call(&shared.router, None, ListChange { list, put, remove }).await?;
+    let removed = own::call(&context.router, None, ListChange { list, put, remove }).await?;
     let changed: Json = json!({ "put": count, "removed": removed });
     ok(&changed)
 }

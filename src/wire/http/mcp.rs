@@ -3,6 +3,7 @@
 //! answered by itself, as JSON, at any node. Its tools only read. It never knows: how a query runs.
 
 use super::{
+    HttpContext,
     arguments::ok,
     body, budget,
     call::to_json,
@@ -16,7 +17,6 @@ use crate::{
     limits::{MCP_RESULT_BYTES_MAX, MCP_RESULT_ROWS_MAX},
     security::Caller,
     sql::Answer,
-    status::node::Shared,
 };
 use axum::{
     Extension,
@@ -57,7 +57,7 @@ struct Message {
 }
 
 pub(super) async fn answer(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Body,
@@ -95,11 +95,11 @@ pub(super) async fn answer(
         "ping" => json!({}),
         "tools/list" => json!({ "tools": tools() }),
         "tools/call" => {
-            let (registry, arguments) = (shared.router.registry(), &params["arguments"]);
+            let (registry, arguments) = (context.router.registry(), &params["arguments"]);
             let outcome = match params["name"].as_str() {
                 Some("list_tables") => Ok(list_tables(registry.catalog())),
                 Some("describe_table") => describe_table(registry.catalog(), arguments),
-                Some("query") => query(&shared, &caller, arguments).await,
+                Some("query") => query(&context, &caller, arguments).await,
                 _ => {
                     return ok(&error(
                         id,
@@ -196,10 +196,10 @@ fn describe_table(catalog: &Catalog, arguments: &Json) -> Result<Json, String> {
     }))
 }
 
-async fn query(shared: &Arc<Shared>, caller: &Caller, arguments: &Json) -> Result<Json, String> {
+async fn query(context: &Arc<HttpContext>, caller: &Caller, arguments: &Json) -> Result<Json, String> {
     let mut statements: Statements = read(arguments)?;
     (statements.read_only, statements.allow_stale) = (true, true);
-    let answers = run(shared, caller, statements, MaxAge::default()).await.map_err(|error| error.message)?;
+    let answers = run(context, caller, statements, MaxAge::default()).await.map_err(|error| error.message)?;
     // To free a million rows takes too long for the net thread.
     let shorten = move || match <[Answer; 1]>::try_from(answers) {
         Ok([Answer::Rows { rows, .. }]) => Ok(beginning(rows)),

@@ -28,6 +28,7 @@ mod casework;
 mod cluster;
 mod connection;
 mod console;
+mod context;
 mod decisions;
 mod error;
 mod exports;
@@ -55,15 +56,10 @@ mod spans;
 mod sql;
 mod status;
 mod streams;
-#[cfg(test)]
-mod tests;
 mod tokens;
 mod volt_json;
 
-use crate::{
-    sql::system_procedures::SystemProcedures,
-    status::{consumer_lag::ConsumerLagSource, node::Shared},
-};
+use crate::sql::system_procedures::SystemProcedures;
 use axum::{
     Router,
     extract::State,
@@ -73,7 +69,9 @@ use axum::{
 };
 #[doc(hidden)]
 pub use body::decoded_bytes;
+pub(crate) use context::{AdminContext, HttpContext};
 use error::ApiError;
+pub use openapi::ENDPOINTS;
 use pages::Pages;
 use std::sync::Arc;
 use tollgate_procedures::Procedure;
@@ -81,25 +79,21 @@ use tollgate_procedures::Procedure;
 /// Serves until the task is ended.
 pub(crate) async fn serve(
     listener: tokio::net::TcpListener,
-    shared: Arc<Shared>,
+    context: Arc<HttpContext>,
     system: Arc<dyn SystemProcedures>,
-    kafka: Arc<dyn ConsumerLagSource>,
+    admin: Arc<AdminContext>,
 ) {
-    let relay = |cluster| relay::Relay::new(cluster, shared.clone());
+    let relay = |cluster| relay::Relay::new(cluster, context.clone());
     let service = connection::Service {
-        pages: Pages::new(&shared.config),
-        memory_pool: shared.memory_pool.clone(),
-        relay: shared.cluster.clone().map(relay),
-        handlers: handlers::Handlers::new(shared.clone(), router(&shared, system, kafka)),
+        pages: Pages::new(&context.config),
+        memory_pool: context.memory_pool.clone(),
+        relay: context.cluster.clone().map(relay),
+        handlers: handlers::Handlers::new(context.clone(), router(&context, system, admin)),
     };
-    connection::accept(listener, Arc::new(service), shared.ports.http.clone()).await;
+    connection::accept(listener, Arc::new(service), context.port.clone()).await;
 }
 
-fn router(
-    shared: &Arc<Shared>,
-    system: Arc<dyn SystemProcedures>,
-    kafka: Arc<dyn ConsumerLagSource>,
-) -> Router {
+fn router(context: &Arc<HttpContext>, system: Arc<dyn SystemProcedures>, admin: Arc<AdminContext>) -> Router {
     let calls = Router::new()
         .route("/api/v1/procedures/{name}", post(procedures::call))
         .route("/api/v1/streams", get(streams::list))
@@ -110,40 +104,50 @@ fn router(
         .route("/api/v1/decisions/about/{key}", get(histories::show))
         .route("/api/v1/lists", get(lists::names))
         .route("/api/v1/lists/{name}", get(lists::entries).post(lists::change))
-        .route("/api/v1/exports", get(exports::show))
         .route("/api/v1/tokens", post(tokens::make))
         .route("/mcp", post(mcp::answer))
-        .route("/api/v1/health", get(health::show))
-        .route("/api/v1/status", get(status::show))
         .route("/openapi.json", get(document))
         .merge(session::routes())
         .merge(accounts::routes())
         .merge(packs::routes())
         .merge(casework::routes())
-        .merge(cluster::routes())
         .merge(schemas::routes())
         .merge(console::routes())
         .fallback(async |uri: Uri| policies::nothing_at(&uri))
-        .with_state(shared.clone());
+        .with_state(context.clone());
     let volt_json = Router::new()
         .route("/api/1.0/", volt_json::routes(volt_json::Form::Arrays))
         .route("/api/2.0/", volt_json::routes(volt_json::Form::Objects))
-        .with_state(Arc::new(volt_json::VoltJson { shared: shared.clone(), system }));
-    let admin = Router::new()
+        .with_state(Arc::new(volt_json::VoltJson {
+            context: context.clone(),
+            address: admin.identity.addresses.http,
+            system,
+        }));
+    let maintenance = Router::new()
         .route("/api/v1/admin/snapshot", post(admin::snapshot))
         .route("/api/v1/admin/accept-clock", post(admin::accept_clock))
-        .with_state((shared.clone(), admin::OneAtATime::default()));
-    let facts = (shared.clone(), kafka);
-    let metrics = Router::new().route("/metrics", get(metrics::show)).with_state(facts);
+        .with_state((admin.clone(), admin::OneAtATime::default()));
+    let monitoring = Router::new()
+        .route("/api/v1/exports", get(exports::show))
+        .route("/api/v1/health", get(health::show))
+        .route("/api/v1/status", get(status::show))
+        .route("/metrics", get(metrics::show))
+        .merge(cluster::routes())
+        .with_state(admin.clone());
     let backup = Router::new()
         .route("/api/v1/admin/backup", get(backup::show).post(backup::send))
-        .with_state((shared.clone(), admin::OneAtATime::default()));
-    let all = calls.merge(volt_json).merge(admin).merge(backup).merge(metrics).merge(jobs::routes(shared));
-    all.merge(sql::routes(shared)).method_not_allowed_fallback(wrong_method)
+        .with_state((admin.clone(), admin::OneAtATime::default()));
+    let all = calls
+        .merge(volt_json)
+        .merge(maintenance)
+        .merge(backup)
+        .merge(monitoring)
+        .merge(jobs::routes(context));
+    all.merge(sql::routes(context)).method_not_allowed_fallback(wrong_method)
 }
 
-async fn document(State(shared): State<Arc<Shared>>) -> Result<Response, ApiError> {
-    procedures::json_response(StatusCode::OK, openapi::document(&shared.router.registry())?)
+async fn document(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
+    procedures::json_response(StatusCode::OK, openapi::document(&context.router.registry())?)
 }
 
 async fn wrong_method(method: Method, uri: Uri) -> ApiError {

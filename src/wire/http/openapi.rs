@@ -7,7 +7,7 @@ use tollgate_procedures::{Kind, Procedure, Registry, parameter::Parameter};
 use tollgate_schema::types::Type;
 
 /// The fixed endpoints: method, path, what for.
-pub(super) const ENDPOINTS: &[(&str, &str, &str)] = &[
+pub const ENDPOINTS: &[(&str, &str, &str)] = &[
     ("post", "/api/v1/procedures/{name}", "Call a procedure"),
     ("post", "/api/v1/sql", "Run SQL; the answer is JSON, CSV, Arrow or Parquet"),
     ("post", "/mcp", "Tables and queries for assistants, by the Model Context Protocol"),

@@ -2,6 +2,7 @@
 //! back. With `If-Match` a pack changes only if its ruleset is still the one that is named there.
 
 use super::{
+    HttpContext,
     arguments::{JsonBody, Length, Person, author_of, ok},
     call::to_json,
     error::ApiError,
@@ -15,7 +16,6 @@ use crate::{
         deployment::{Order, Receipt, in_force, ruleset_in_force, version},
     },
     security::Caller,
-    status::node::Shared,
 };
 use axum::{
     Router,
@@ -44,9 +44,9 @@ use tollgate_schema::catalog::PackDef;
 /// Names and texts.
 pub(super) type Files = BTreeMap<String, String>;
 
-type Node = State<Arc<Shared>>;
+type Node = State<Arc<HttpContext>>;
 
-pub(super) fn routes() -> Router<Arc<Shared>> {
+pub(super) fn routes() -> Router<Arc<HttpContext>> {
     Router::new()
         .route("/api/v1/packs", get(list))
         .route("/api/v1/packs/{pack}", post(deploy))
@@ -60,8 +60,8 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
 }
 
 /// The pack that is in force.
-pub(super) fn known(shared: &Shared, name: &str) -> Result<PackDef, ApiError> {
-    Ok(in_force(&shared.router.registry(), name)?.clone())
+pub(super) fn known(context: &HttpContext, name: &str) -> Result<PackDef, ApiError> {
+    Ok(in_force(&context.router.registry(), name)?.clone())
 }
 
 /// The pack that somebody sends.
@@ -75,8 +75,8 @@ pub(super) fn candidate(name: String, files: Files) -> Result<PackDef, ApiError>
     Ok(PackDef { name, files: files.into_iter().collect() })
 }
 
-async fn list(State(shared): Node) -> Result<Response, ApiError> {
-    let registry = shared.router.registry();
+async fn list(State(context): Node) -> Result<Response, ApiError> {
+    let registry = context.router.registry();
     let packs = registry.catalog().packs.iter().map(|pack| {
         let policies = registry.policies().of_pack(&pack.name);
         let files = pack.files.iter().filter(|(name, _)| !rules::is_attachment(name));
@@ -89,7 +89,9 @@ async fn list(State(shared): Node) -> Result<Response, ApiError> {
             "files": files.cloned().collect::<Files>(),
         })
     });
-    ok(&json!({ "packs": packs.collect::<Json>(), "four_eyes": shared.wants_four_eyes() }))
+    ok(
+        &json!({ "packs": packs.collect::<Json>(), "four_eyes": context.rules.change_control.wants_four_eyes() }),
+    )
 }
 
 fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
@@ -98,11 +100,11 @@ fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
 }
 
 async fn files_of(
-    State(shared): Node,
+    State(context): Node,
     Path((name, ruleset)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
-    let (pack, ruleset) = (known(&shared, &name)?, parse_ruleset("ruleset", &ruleset)?);
-    let files: Files = version(&shared, &pack, ruleset).await?.files.into_iter().collect();
+    let (pack, ruleset) = (known(&context, &name)?, parse_ruleset("ruleset", &ruleset)?);
+    let files: Files = version(&context.rules, &pack, ruleset).await?.files.into_iter().collect();
     ok(&json!({ "pack": pack.name, "ruleset": ruleset.to_string(), "files": files }))
 }
 
@@ -120,17 +122,17 @@ struct Pull {
 
 /// Returns the active files, and those of the version that the client's copy is based on.
 async fn pull(
-    State(shared): Node,
+    State(context): Node,
     Path(name): Path<String>,
     JsonBody(wanted): JsonBody<Pull>,
 ) -> Result<Response, ApiError> {
-    let pack = known(&shared, &name)?.name;
-    let history = own::call(&shared.router, Some(0), DeploymentsRead { pack }).await?;
-    let registry = shared.router.registry();
+    let pack = known(&context, &name)?.name;
+    let history = own::call(&context.router, Some(0), DeploymentsRead { pack }).await?;
+    let registry = context.router.registry();
     let pack = in_force(&registry, &name)?;
     let ruleset = ruleset_in_force(&registry, pack);
     let base_files = match common_base(&history, ruleset, &parse_bases(&wanted.bases)?) {
-        Some(base) => version(&shared, pack, base).await?.files.into_iter().collect(),
+        Some(base) => version(&context.rules, pack, base).await?.files.into_iter().collect(),
         None => Files::new(),
     };
     let files: Files = pack.files.iter().filter(|(name, _)| !rules::is_attachment(name)).cloned().collect();
@@ -166,13 +168,18 @@ fn order(caller: &Caller, headers: &HeaderMap, author: Option<Person>, note: Opt
     }
 }
 
-fn answer(shared: &Shared, name: &str, before: &Registry, receipt: &Receipt) -> Result<Response, ApiError> {
+fn answer(
+    context: &HttpContext,
+    name: &str,
+    before: &Registry,
+    receipt: &Receipt,
+) -> Result<Response, ApiError> {
     let answer = json!({
         "pack": name,
         "ruleset": receipt.ruleset.to_string(),
         "before": in_force(before, name).ok().map(|pack| ruleset_in_force(before, pack).to_string()),
         "proposal": receipt.is_proposal,
-        "guards": in_force(&shared.router.registry(), name).map_or(json!([]), guards_of),
+        "guards": in_force(&context.router.registry(), name).map_or(json!([]), guards_of),
         "warnings": receipt.warnings,
     });
     json_response(if receipt.is_proposal { StatusCode::ACCEPTED } else { StatusCode::OK }, to_json(&answer)?)
@@ -202,7 +209,7 @@ struct Guards {
 }
 
 async fn deploy(
-    State(shared): Node,
+    State(context): Node,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
@@ -215,7 +222,7 @@ async fn deploy(
     if wanted.files.is_empty() {
         return Err(ApiError::parameter("files", "a pack has at least one file, with a policy"));
     }
-    let before = shared.router.registry();
+    let before = context.router.registry();
     let name = in_force(&before, &name).map_or(name, |pack| pack.name.clone());
     let guard = wanted.guard.map(|guard| GuardRequest { lasts_us: guard.lasts.0, per_million: guard.rules });
     let terms = DeploymentTerms { is_rollback: false, guard, reinstates: wanted.reinstate };
@@ -224,8 +231,8 @@ async fn deploy(
         let (bases, author) = (parse_bases(&bases)?, order.author.clone());
         order.working_copy = Some(WorkingCopy { bases, force: wanted.force, author });
     }
-    let receipt = order.deploy(&shared, candidate(name.clone(), wanted.files)?).await?;
-    answer(&shared, &name, &before, &receipt)
+    let receipt = order.deploy(&context.rules, candidate(name.clone(), wanted.files)?).await?;
+    answer(&context, &name, &before, &receipt)
 }
 
 #[derive(Deserialize)]
@@ -239,11 +246,12 @@ struct Candidate {
 
 /// Compiles files as a deployment would, and changes nothing. Errors in them are a good answer.
 async fn check(
-    State(shared): Node,
+    State(context): Node,
     Path(name): Path<String>,
     JsonBody(wanted): JsonBody<Candidate>,
 ) -> Result<Response, ApiError> {
-    let (registry, pack) = (shared.router.registry(), candidate(known(&shared, &name)?.name, wanted.files)?);
+    let (registry, pack) =
+        (context.router.registry(), candidate(known(&context, &name)?.name, wanted.files)?);
     let checked = analyze(move || {
         let mut costs: Vec<Json> = Vec::new();
         let findings = match rules::check(&registry, &pack) {
@@ -263,11 +271,11 @@ async fn check(
 }
 
 async fn diff(
-    State(shared): Node,
+    State(context): Node,
     Path(name): Path<String>,
     JsonBody(wanted): JsonBody<Candidate>,
 ) -> Result<Response, ApiError> {
-    let (before, after) = (known(&shared, &name)?, candidate(name, wanted.files)?);
+    let (before, after) = (known(&context, &name)?, candidate(name, wanted.files)?);
     let differences = analyze(move || rules::diff::between(&before, &after)).await?;
     ok(&json!({ "differences": differences }))
 }
@@ -285,15 +293,15 @@ async fn analyze<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 }
 
 async fn shadow(
-    State(shared): Node,
+    State(context): Node,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     JsonBody(wanted): JsonBody<Candidate>,
 ) -> Result<Response, ApiError> {
-    let (name, is_end) = (known(&shared, &name)?.name, wanted.files.is_empty());
+    let (name, is_end) = (known(&context, &name)?.name, wanted.files.is_empty());
     let receipt = order(&caller, &headers, wanted.author, wanted.note)
-        .shadow(&shared, candidate(name.clone(), wanted.files)?)
+        .shadow(&context.rules, candidate(name.clone(), wanted.files)?)
         .await?;
     ok(
         &json!({ "pack": name, "ruleset": (!is_end).then(|| receipt.ruleset.to_string()), "warnings": receipt.warnings }),
@@ -309,13 +317,13 @@ struct Rollback {
 }
 
 async fn roll_back(
-    State(shared): Node,
+    State(context): Node,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     JsonBody(wanted): JsonBody<Rollback>,
 ) -> Result<Response, ApiError> {
-    let registry = shared.router.registry();
+    let registry = context.router.registry();
     let before = in_force(&registry, &name)?;
     // Whoever sends a key means to send the request again, and each time would go one version further back.
     if identity(&headers)?.is_some() && wanted.to.is_none() && !headers.contains_key(header::IF_MATCH) {
@@ -325,14 +333,14 @@ async fn roll_back(
     }
     let to = wanted.to.map(|to| parse_ruleset("to", &to));
     let receipt = order(&caller, &headers, wanted.author, wanted.note)
-        .roll_back(&shared, &before.name, to.transpose()?)
+        .roll_back(&context.rules, &before.name, to.transpose()?)
         .await?;
-    answer(&shared, &before.name, &registry, &receipt)
+    answer(&context, &before.name, &registry, &receipt)
 }
 
-async fn history(State(shared): Node, Path(name): Path<String>) -> Result<Response, ApiError> {
-    let pack = known(&shared, &name)?;
-    let lines = own::call(&shared.router, Some(0), DeploymentsRead { pack: pack.name.clone() }).await?;
+async fn history(State(context): Node, Path(name): Path<String>) -> Result<Response, ApiError> {
+    let pack = known(&context, &name)?;
+    let lines = own::call(&context.router, Some(0), DeploymentsRead { pack: pack.name.clone() }).await?;
     ok(
         &json!({ "history": lines.iter().map(|line| line.to_json()).collect::<Json>(), "guards": guards_of(&pack) }),
     )

@@ -3,7 +3,7 @@
 //! restart. A caller who gives a deadline is answered by then, without a score if need be.
 
 use super::{
-    bank_messages,
+    HttpContext, bank_messages,
     call::{self, Reply},
     error::ApiError,
     procedures::{IDEMPOTENT_REPLAYED, identity},
@@ -12,7 +12,6 @@ use crate::{
     calls::{router::Refusal, single::OneCall},
     os::clock,
     security::Caller,
-    status::node::Shared,
 };
 use axum::{
     body::Body,
@@ -69,10 +68,10 @@ impl IntoResponse for Answer {
 
 /// The policy that a request asks, if it asks rightly.
 pub(super) fn policy_for(
-    shared: &Shared,
+    context: &HttpContext,
     Parts { method, uri, .. }: &Parts,
 ) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
-    let policy = policy_at(shared, uri)?;
+    let policy = policy_at(context, uri)?;
     if method != Method::POST {
         let text = format!("{} does not take {method}: it judges what is sent by POST", uri.path());
         return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", text));
@@ -82,7 +81,7 @@ pub(super) fn policy_for(
 
 /// `began`: from when the caller's deadline counts.
 pub(super) async fn decide(
-    shared: &Arc<Shared>,
+    context: &Arc<HttpContext>,
     caller: &Caller,
     (mut procedure, mut policy): (ProcedureId, Arc<Policy>),
     Parts { uri, headers, .. }: &Parts,
@@ -92,14 +91,14 @@ pub(super) async fn decide(
     let identity = identity(headers)?;
     let deadline = deadline(headers, began)?;
     loop {
-        caller.check_call(&shared.router.registry(), procedure)?;
+        caller.check_call(&context.router.registry(), procedure)?;
         if policy.http.as_ref().is_some_and(|door| !matches!(door.format, Format::Json)) {
-            let answer = Box::pin(bank_messages::decide(shared, uri, (procedure, &policy), body, deadline));
+            let answer = Box::pin(bank_messages::decide(context, uri, (procedure, &policy), body, deadline));
             return answer.await.map_err(|error| as_member(&policy, error));
         }
-        let error = match judge(shared, &policy, procedure, body, identity, deadline).await {
+        let error = match judge(context, &policy, procedure, body, identity, deadline).await {
             Ok(Some(reply)) => {
-                let answer = match row_of(shared, uri, policy, &reply)? {
+                let answer = match row_of(context, uri, policy, &reply)? {
                     (ReplyShape::Of(policy), row) => respond(StatusCode::OK, &policy, &row, began),
                     (ReplyShape::Former(names), row) => {
                         Answer::json(StatusCode::OK, answer::former_json(&names, &row))
@@ -108,12 +107,12 @@ pub(super) async fn decide(
                 return Ok(Answer { is_replayed: reply.is_repeated, ..answer });
             }
             Ok(None) => {
-                return fallback(shared, &policy, body, began).map_err(|error| as_member(&policy, error));
+                return fallback(context, &policy, body, began).map_err(|error| as_member(&policy, error));
             }
             Err(error) => as_member(&policy, error),
         };
         // What was refused by rules that another deployment has replaced may be right by those of now.
-        let now = policy_at(shared, uri)?;
+        let now = policy_at(context, uri)?;
         if !error.status.is_client_error() || Arc::ptr_eq(&now.1, &policy) {
             return Err(error);
         }
@@ -121,8 +120,8 @@ pub(super) async fn decide(
     }
 }
 
-pub(super) fn policy_at(shared: &Shared, uri: &Uri) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
-    let registry = shared.router.registry();
+pub(super) fn policy_at(context: &HttpContext, uri: &Uri) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
+    let registry = context.router.registry();
     let Some(procedure) = registry.find_path(uri.path()) else {
         return Err(nothing_at(uri));
     };
@@ -149,28 +148,28 @@ fn deadline(headers: &HeaderMap, began: Instant) -> Result<Option<Instant>, ApiE
 
 /// `None`: the event is on its way, and the deadline has passed.
 async fn judge(
-    shared: &Arc<Shared>,
+    context: &Arc<HttpContext>,
     policy: &Policy,
     procedure: ProcedureId,
     body: &[u8],
     identity: Option<&[u8]>,
     deadline: Option<Instant>,
 ) -> Result<Option<Reply>, ApiError> {
-    let parameters = parameters_of(shared, policy, body)?;
-    let procedure = shared.router.admit_id(procedure)?;
+    let parameters = parameters_of(context, policy, body)?;
+    let procedure = context.router.admit_id(procedure)?;
     let call = OneCall { procedure, parameters, destination: None, identity };
-    let Some(deadline) = deadline else { return Ok(Some(call::run(shared, call).await?)) };
-    let pending = call::submit(shared, call, deadline.saturating_duration_since(clock::now())).await?;
+    let Some(deadline) = deadline else { return Ok(Some(call::run(context, call).await?)) };
+    let pending = call::submit(context, call, deadline.saturating_duration_since(clock::now())).await?;
     Ok(tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok().transpose()?)
 }
 
-fn parameters_of(shared: &Shared, policy: &Policy, body: &[u8]) -> Result<Vec<u8>, ApiError> {
+fn parameters_of(context: &HttpContext, policy: &Policy, body: &[u8]) -> Result<Vec<u8>, ApiError> {
     let http = policy.http.as_ref().expect("it was found by its path");
     let mut parameters = Vec::with_capacity(256);
     message::read(body, &http.inputs, &policy.event.parameters, &mut parameters)
         .map_err(|error| unreadable(policy, error))?;
     if policy.has_tokens() {
-        parameters = policy.tokenize(shared.router.token_key(), &parameters).map_err(Refusal::from)?;
+        parameters = policy.tokenize(context.router.token_key(), &parameters).map_err(Refusal::from)?;
     }
     Ok(parameters)
 }
@@ -184,8 +183,8 @@ pub(super) fn unreadable(policy: &Policy, error: MessageError) -> ApiError {
 
 /// The answer without a score. Its status is 202, because it acknowledges nothing: the event is still judged,
 /// so that the windows of later ones count it, unless the node ends first.
-fn fallback(shared: &Shared, policy: &Policy, body: &[u8], began: Instant) -> Result<Answer, ApiError> {
-    let row = policy.fallback_answer(&parameters_of(shared, policy, body)?, clock::wall_us(), PAST_DEADLINE);
+fn fallback(context: &HttpContext, policy: &Policy, body: &[u8], began: Instant) -> Result<Answer, ApiError> {
+    let row = policy.fallback_answer(&parameters_of(context, policy, body)?, clock::wall_us(), PAST_DEADLINE);
     Ok(respond(StatusCode::ACCEPTED, policy, &row.map_err(Refusal::Parameter)?, began))
 }
 
@@ -199,7 +198,7 @@ pub(super) enum ReplyShape {
 /// The one row of the reply. `policy`: as it was when the call was made; the one that decided may have taken
 /// its place since, with other members.
 pub(super) fn row_of(
-    shared: &Shared,
+    context: &HttpContext,
     uri: &Uri,
     policy: Arc<Policy>,
     reply: &Reply,
@@ -209,7 +208,7 @@ pub(super) fn row_of(
     let table = response.tables.iter().next().and_then(Result::ok).ok_or_else(broken)?;
     let names = || table.columns().map(|(name, _)| name);
     let fits = |policy: &Arc<Policy>| policy.answers_with(names());
-    let policy = Some(policy).filter(fits).or_else(|| Some(policy_at(shared, uri).ok()?.1).filter(fits));
+    let policy = Some(policy).filter(fits).or_else(|| Some(policy_at(context, uri).ok()?.1).filter(fits));
     let members =
         policy.map_or_else(|| ReplyShape::Former(names().map(String::from).collect()), ReplyShape::Of);
     let row = table.rows().next().and_then(|row| row.ok()?.to_values().ok()).ok_or_else(broken)?;

@@ -1,13 +1,13 @@
 //! `POST /api/v1/procedures/{name}`: calls a procedure.
 
 use super::{
-    body, budget,
+    HttpContext, body, budget,
     call::{self, to_json},
     error::ApiError,
     parameters::Given,
     results::Success,
 };
-use crate::{calls::single::OneCall, limits, security::Caller, status::node::Shared};
+use crate::{calls::single::OneCall, limits, security::Caller};
 use axum::{
     body::Body,
     extract::{Extension, Path, Query, State},
@@ -28,7 +28,7 @@ pub(super) struct Destination {
 }
 
 pub(super) async fn call(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     destination: Result<Query<Destination>, axum::extract::rejection::QueryRejection>,
@@ -36,15 +36,15 @@ pub(super) async fn call(
     body: Body,
 ) -> Result<Response, ApiError> {
     let Query(destination) = destination.map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
-    let procedure = shared.router.admit(&name)?;
-    caller.check_call(&shared.router.registry(), procedure)?;
+    let procedure = context.router.admit(&name)?;
+    caller.check_call(&context.router.registry(), procedure)?;
     let identity = identity(&headers)?;
     let body = body::read(body).await?;
     let mut parameters = Vec::with_capacity(body.len() + 16);
-    Given::of_body(&body)?.write(&shared.router.registry().get(procedure).procedure, &mut parameters)?;
-    budget::set_read_only(shared.router.registry().get(procedure).procedure.read_only);
+    Given::of_body(&body)?.write(&context.router.registry().get(procedure).procedure, &mut parameters)?;
+    budget::set_read_only(context.router.registry().get(procedure).procedure.read_only);
     let destination = destination.partition;
-    let reply = call::run(&shared, OneCall { procedure, parameters, destination, identity }).await?;
+    let reply = call::run(&context, OneCall { procedure, parameters, destination, identity }).await?;
     let is_repeated = reply.is_repeated;
     let json = reply.written(|reply| to_json(&Success(&reply.success()?))).await?;
     let mut response = json_response(StatusCode::OK, json)?;

@@ -1,7 +1,7 @@
 //! Forwards requests from a follower to the leader. If the leader is lost before it responds, the request is
 //! resubmitted with the receipts of whatever it committed, so that it takes effect exactly once.
 
-use super::{body, budget, error::ApiError, handlers::Handlers, max_age};
+use super::{HttpContext, body, budget, error::ApiError, handlers::Handlers, max_age};
 use crate::{
     calls::{forwarded, router::Refusal},
     limits,
@@ -15,7 +15,6 @@ use crate::{
         ticket::{Ticket, outcome_unknown, response_lost},
     },
     ports::client::Voucher,
-    status::node::Shared,
 };
 use axum::{
     body::Body,
@@ -55,7 +54,7 @@ const VOUCHER: &str = "tollgate-voucher";
 /// The connections to the leader.
 pub(super) struct Relay {
     cluster: Arc<Cluster>,
-    shared: Arc<Shared>,
+    context: Arc<HttpContext>,
     /// The users have been read from a copy that was level with a leader.
     knows_users: OnceCell<()>,
     /// With their member, and since when they are idle; the youngest last.
@@ -122,15 +121,15 @@ impl AsRef<[u8]> for Buffered {
 }
 
 impl Relay {
-    pub(super) fn new(cluster: Arc<Cluster>, shared: Arc<Shared>) -> Arc<Relay> {
-        Arc::new(Relay { cluster, shared, knows_users: OnceCell::new(), idle: Mutex::default() })
+    pub(super) fn new(cluster: Arc<Cluster>, context: Arc<HttpContext>) -> Arc<Relay> {
+        Arc::new(Relay { cluster, context, knows_users: OnceCell::new(), idle: Mutex::default() })
     }
 
     /// This node's rows, if they may answer a read. The users are among them, and are only looked for now and
     /// then: a node that has just joined would take the cluster for one without any, and ask for no login.
     async fn copy(&self, age_max: Duration) -> Option<LocalCopy> {
         let copy = self.cluster.copy(age_max)?;
-        self.knows_users.get_or_try_init(|| self.shared.security.refresh_from(copy)).await.ok()?;
+        self.knows_users.get_or_try_init(|| self.context.security.refresh_from(copy)).await.ok()?;
         Some(copy)
     }
 
@@ -254,7 +253,7 @@ impl Relay {
         voucher: &Voucher,
     ) -> Result<Response, ApiError> {
         let path = parts.uri.path();
-        let mut ticket = Ticket::new(&self.cluster, is_bounded(path, &self.shared.router.registry()));
+        let mut ticket = Ticket::new(&self.cluster, is_bounded(path, &self.context.router.registry()));
         // A resubmission needs a new connection, because receipts are sent when it opens.
         let (mut idle, mut since) = (self.take_idle(leader), clock::now());
         loop {
@@ -301,7 +300,8 @@ impl Relay {
         head.headers.remove(header::CONNECTION);
         head.headers.remove(header::TRANSFER_ENCODING);
         let length = body.size_hint().exact().filter(|&length| length <= limits::FORWARDED_BYTES_MAX as u64);
-        let body = match length.and_then(|length| self.shared.memory_pool.try_reserve(length as usize).ok()) {
+        let body = match length.and_then(|length| self.context.memory_pool.try_reserve(length as usize).ok())
+        {
             Some(_memory) => {
                 Bytes::from_owner(Buffered { bytes: body.collect().await.ok()?.to_bytes(), _memory }).into()
             }

@@ -1,11 +1,8 @@
 //! The schema registry, with Confluent's interface: `/subjects`, `/schemas`, `/config`, `/mode`,
 //! `/compatibility`, `/contexts`. Errors have its form, not ours, for its clients read them.
 
-use super::{body, budget, error::ApiError};
-use crate::{
-    schema_registry::{Request, core::CONTENT_TYPE},
-    status::node::Shared,
-};
+use super::{HttpContext, body, budget, error::ApiError};
+use crate::schema_registry::{Request, core::CONTENT_TYPE};
 use axum::{
     Router,
     body::Body,
@@ -19,8 +16,8 @@ use std::sync::Arc;
 /// The first parts of its paths.
 const ROOTS: [&str; 6] = ["/subjects", "/schemas", "/config", "/mode", "/compatibility", "/contexts"];
 
-pub(super) fn routes() -> Router<Arc<Shared>> {
-    let handler = || -> MethodRouter<Arc<Shared>> { any(answer) };
+pub(super) fn routes() -> Router<Arc<HttpContext>> {
+    let handler = || -> MethodRouter<Arc<HttpContext>> { any(answer) };
     ROOTS.iter().fold(Router::new(), |router, root| {
         router
             .route(root, handler())
@@ -41,8 +38,8 @@ pub(super) fn refusal(refused: &ApiError) -> Response {
     error(refused.status, u32::from(refused.status.as_u16()), &refused.message)
 }
 
-async fn answer(State(shared): State<Arc<Shared>>, method: Method, uri: Uri, body: Body) -> Response {
-    if let Some(url) = shared.schemas.elsewhere() {
+async fn answer(State(context): State<Arc<HttpContext>>, method: Method, uri: Uri, body: Body) -> Response {
+    if let Some(url) = context.schemas.elsewhere() {
         let text = format!("the schema registry is at {url}");
         return error(StatusCode::NOT_FOUND, 404, &text);
     }
@@ -55,7 +52,7 @@ async fn answer(State(shared): State<Arc<Shared>>, method: Method, uri: Uri, bod
     let is_read_only = method.is_safe() || uri.path().starts_with("/compatibility/");
     budget::set_read_only(is_read_only);
     let answer = tokio::select! {
-        answer = shared.schemas.answer(request) => answer,
+        answer = context.schemas.answer(request) => answer,
         () = budget::client_left(), if is_read_only => {
             return error(StatusCode::REQUEST_TIMEOUT, 408, "the client closed the connection");
         }

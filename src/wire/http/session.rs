@@ -2,18 +2,16 @@
 //! not sent with what other sites' pages ask for.
 
 use super::{
+    HttpContext,
     access::{self, SESSION_COOKIE},
     arguments::{Options, SecretBody, ok},
     error::ApiError,
 };
-use crate::{
-    security::{
-        self, Caller,
-        accounts::Change,
-        oidc::{CALLBACK, Provider},
-        verifier::PasswordHash,
-    },
-    status::node::Shared,
+use crate::security::{
+    self, Caller,
+    accounts::Change,
+    oidc::{CALLBACK, Provider},
+    verifier::PasswordHash,
 };
 use axum::{
     Router,
@@ -32,9 +30,9 @@ use tollgate_procedures::rights::Permission;
 const SIGN_ON_COOKIE: &str = "tollgate_sign_on";
 const SIGN_ON_MAX_S: u32 = 600;
 
-type Node = State<Arc<Shared>>;
+type Node = State<Arc<HttpContext>>;
 
-pub(super) fn routes() -> Router<Arc<Shared>> {
+pub(super) fn routes() -> Router<Arc<HttpContext>> {
     Router::new()
         .route("/api/v1/session", get(show).post(begin).delete(end))
         .route("/api/v1/session/password", post(change_password))
@@ -44,13 +42,13 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
 
 /// `seconds`: how long the browser keeps it; without them, until it is closed.
 fn with_cookie(
-    shared: &Shared,
+    context: &HttpContext,
     mut response: Response,
     name: &str,
     value: &str,
     seconds: Option<u32>,
 ) -> Response {
-    let secure = if shared.config.is_encrypted() { "; Secure" } else { "" };
+    let secure = if context.config.is_encrypted() { "; Secure" } else { "" };
     let age = seconds.map(|seconds| format!("; Max-Age={seconds}")).unwrap_or_default();
     // The identity provider redirects back from another site, and that request needs the sign-on cookie.
     let same_site = if name == SIGN_ON_COOKIE { "Lax" } else { "Strict" };
@@ -61,19 +59,19 @@ fn with_cookie(
     response
 }
 
-fn describe(shared: &Shared, caller: &Caller) -> Result<Response, ApiError> {
+fn describe(context: &HttpContext, caller: &Caller) -> Result<Response, ApiError> {
     let permissions = Permission::ALL.into_iter().filter(|&permission| caller.rights().has(permission));
     ok(&json!({
         "user": caller.name(),
         "roles": caller.rights().roles(),
         "permissions": permissions.map(|permission| permission.to_string()).collect::<Vec<_>>(),
-        "login_required": !shared.security.is_open(),
-        "single_sign_on": shared.security.provider.is_some(),
+        "login_required": !context.security.is_open(),
+        "single_sign_on": context.security.provider.is_some(),
     }))
 }
 
-async fn show(State(shared): Node, Extension(caller): Extension<Caller>) -> Result<Response, ApiError> {
-    describe(&shared, &caller)
+async fn show(State(context): Node, Extension(caller): Extension<Caller>) -> Result<Response, ApiError> {
+    describe(&context, &caller)
 }
 
 #[derive(Deserialize)]
@@ -84,25 +82,25 @@ struct Credentials {
 }
 
 async fn begin(
-    State(shared): Node,
+    State(context): Node,
     Extension(nobody): Extension<Caller>,
     SecretBody(Credentials { user, password }): SecretBody<Credentials>,
 ) -> Result<Response, ApiError> {
-    let caller = access::log_in(&shared.security, &user, PasswordHash::of(&password), nobody.origin).await?;
-    let cookie = shared.security.begin_session(&caller).await?;
-    Ok(with_cookie(&shared, describe(&shared, &caller)?, SESSION_COOKIE, &cookie, None))
+    let caller = access::log_in(&context.security, &user, PasswordHash::of(&password), nobody.origin).await?;
+    let cookie = context.security.begin_session(&caller).await?;
+    Ok(with_cookie(&context, describe(&context, &caller)?, SESSION_COOKIE, &cookie, None))
 }
 
 async fn end(
-    State(shared): Node,
+    State(context): Node,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     if let Some(cookie) = access::cookie(&headers, SESSION_COOKIE).filter(|_| caller.name().is_some()) {
-        shared.security.end_session(&caller, cookie).await?;
+        context.security.end_session(&caller, cookie).await?;
     }
-    let nobody = describe(&shared, &shared.security.anonymous(caller.origin))?;
-    Ok(with_cookie(&shared, nobody, SESSION_COOKIE, "", Some(0)))
+    let nobody = describe(&context, &context.security.anonymous(caller.origin))?;
+    Ok(with_cookie(&context, nobody, SESSION_COOKIE, "", Some(0)))
 }
 
 #[derive(Deserialize)]
@@ -114,12 +112,12 @@ struct Passwords {
 
 /// All sessions of the user end; a browser that asks gets a new one.
 async fn change_password(
-    State(shared): Node,
+    State(context): Node,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     SecretBody(Passwords { old, new }): SecretBody<Passwords>,
 ) -> Result<Response, ApiError> {
-    let security = &shared.security;
+    let security = &context.security;
     let nobody = || {
         ApiError::new(
             StatusCode::CONFLICT,
@@ -143,16 +141,16 @@ async fn change_password(
     let subject = format!("user {name}: a new password");
     let change = Change::PutUser { name, verifier: Some(verifier), roles: None, disabled: None };
     security.administer(&caller, change, subject).await?;
-    let response = describe(&shared, &caller)?;
+    let response = describe(&context, &caller)?;
     Ok(match access::cookie(&headers, SESSION_COOKIE) {
         Some(_) => {
-            with_cookie(&shared, response, SESSION_COOKIE, &security.begin_session(&caller).await?, None)
+            with_cookie(&context, response, SESSION_COOKIE, &security.begin_session(&caller).await?, None)
         }
         None => response,
     })
 }
 
-fn provider(shared: &Shared) -> Result<&Arc<Provider>, ApiError> {
+fn provider(context: &HttpContext) -> Result<&Arc<Provider>, ApiError> {
     let none = || {
         ApiError::new(
             StatusCode::CONFLICT,
@@ -160,7 +158,7 @@ fn provider(shared: &Shared) -> Result<&Arc<Provider>, ApiError> {
             "there is no single sign-on: the configuration has no [security.oidc]",
         )
     };
-    shared.security.provider.as_ref().ok_or_else(none)
+    context.security.provider.as_ref().ok_or_else(none)
 }
 
 /// A login leads to a page of the console, and to no other site.
@@ -179,17 +177,17 @@ struct Destination {
 }
 
 async fn begin_sign_on(
-    State(shared): Node,
+    State(context): Node,
     Options(Destination { next }): Options<Destination>,
 ) -> Result<Response, ApiError> {
     let secret = security::random_text();
-    let url = provider(&shared)?.login_url(&secret).await;
+    let url = provider(&context)?.login_url(&secret).await;
     let url = url.map_err(|error| ApiError::unavailable("unavailable", error.to_string()))?;
     let location = HeaderValue::try_from(url)
         .map_err(|_| ApiError::internal("the provider's authorization_endpoint is no URL"))?;
     let cookie = format!("{secret}.{}", URL_SAFE_NO_PAD.encode(console_page(next.as_deref())));
     let response = (StatusCode::SEE_OTHER, [(header::LOCATION, location)]).into_response();
-    Ok(with_cookie(&shared, response, SIGN_ON_COOKIE, &cookie, Some(SIGN_ON_MAX_S)))
+    Ok(with_cookie(&context, response, SIGN_ON_COOKIE, &cookie, Some(SIGN_ON_MAX_S)))
 }
 
 #[derive(Deserialize)]
@@ -199,12 +197,12 @@ struct Callback {
 }
 
 async fn finish_sign_on(
-    State(shared): Node,
+    State(context): Node,
     Extension(nobody): Extension<Caller>,
     headers: HeaderMap,
     Options(Callback { code, state }): Options<Callback>,
 ) -> Result<Response, ApiError> {
-    let (security, provider) = (&shared.security, provider(&shared)?);
+    let (security, provider) = (&context.security, provider(&context)?);
     let begun = access::cookie(&headers, SIGN_ON_COOKIE).and_then(|cookie| cookie.split_once('.'));
     let (Some((secret, next)), Some(code), Some(state)) = (begun, code, state) else {
         let reason =
@@ -215,6 +213,6 @@ async fn finish_sign_on(
     let caller = access::sign_on(security, person, nobody.origin, "single sign-on")?;
     let next = URL_SAFE_NO_PAD.decode(next).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     let response = Redirect::to(console_page(next.as_deref())).into_response();
-    let response = with_cookie(&shared, response, SIGN_ON_COOKIE, "", Some(0));
-    Ok(with_cookie(&shared, response, SESSION_COOKIE, &security.begin_session(&caller).await?, None))
+    let response = with_cookie(&context, response, SIGN_ON_COOKIE, "", Some(0));
+    Ok(with_cookie(&context, response, SESSION_COOKIE, &security.begin_session(&caller).await?, None))
 }

@@ -1,24 +1,21 @@
 //! Which requests get a span: those that call a procedure or a policy. A span has only names that the server
 //! knows, for any other part of a request may be a card's number.
 
-use super::policies;
-use crate::{
-    status::node::Shared,
-    traces::{Attribute, Span, SpanKind, Tracer},
-};
+use super::{HttpContext, policies};
+use crate::traces::{Attribute, Span, SpanKind, Tracer};
 use axum::{extract::Request, http::StatusCode};
 use tollgate_procedures::rules::policy::is_server_path;
 
 /// The span of a request, if it is a call and sampled.
-pub(super) fn begin(shared: &Shared, tracer: &Tracer, request: &Request) -> Option<Span> {
+pub(super) fn begin(context: &HttpContext, tracer: &Tracer, request: &Request) -> Option<Span> {
     let traceparent = request.headers().get("traceparent").map(|value| value.as_bytes());
     let mut span = tracer.begin(SpanKind::Server, traceparent)?;
-    let (path, registry) = (request.uri().path(), shared.router.registry());
+    let (path, registry) = (request.uri().path(), context.router.registry());
     let procedure = match path.strip_prefix("/api/v1/procedures/") {
         Some(name) => Some(registry.find(name)?),
         None if matches!(path, "/api/1.0/" | "/api/2.0/") => None,
         None if is_server_path(path) => return None,
-        None => Some(policies::policy_at(shared, request.uri()).ok()?.0),
+        None => Some(policies::policy_at(context, request.uri()).ok()?.0),
     };
     let method = ["POST", "GET"].into_iter().find(|method| request.method() == *method)?;
     span.name = format!("{method} {path}");

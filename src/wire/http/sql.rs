@@ -3,6 +3,7 @@
 //! never knows: how a statement runs, or who may run it.
 
 use super::{
+    HttpContext,
     arguments::{JsonBody, Options},
     budget::{self, ResponseBuffer},
     error::ApiError,
@@ -17,7 +18,6 @@ use crate::{
     },
     security::Caller,
     sql::{self, Answer, Cancellation, Reason, Refusal, Request},
-    status::node::Shared,
 };
 use axum::{
     Extension, Router,
@@ -35,8 +35,8 @@ use tollgate_sql::{Column, Conventions, Datum, ErrorKind, ResultSet, SqlType};
 /// Answers with fewer rows are not worth a thread of low priority.
 const MANY_ROWS: usize = 10_000;
 
-pub(super) fn routes(shared: &Arc<Shared>) -> Router {
-    Router::new().route("/api/v1/sql", post(answer)).with_state(shared.clone())
+pub(super) fn routes(context: &Arc<HttpContext>) -> Router {
+    Router::new().route("/api/v1/sql", post(answer)).with_state(context.clone())
 }
 
 /// The body of a request.
@@ -109,7 +109,7 @@ impl AnswerFormat {
 }
 
 async fn answer(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Options(FormatChoice { format }): Options<FormatChoice>,
     headers: HeaderMap,
@@ -123,7 +123,7 @@ async fn answer(
         return Err(ApiError::parameter("Idempotency-Key", reason));
     }
     let format = format.map_or_else(|| AnswerFormat::of_accept(&headers), Ok)?;
-    let answers = run(&shared, &caller, statements, max_age).await?;
+    let answers = run(&context, &caller, statements, max_age).await?;
     let (mut age_ms, mut row_count, mut has_written) = (0, 0, false);
     for answer in &answers {
         match answer {
@@ -168,7 +168,7 @@ pub(super) async fn cancel_on_disconnect<F: Future>(cancellation: Cancellation, 
 }
 
 pub(super) async fn run(
-    shared: &Arc<Shared>,
+    context: &Arc<HttpContext>,
     caller: &Caller,
     statements: Statements,
     max_age: MaxAge,
@@ -198,7 +198,7 @@ pub(super) async fn run(
         ..Request::new(sql)
     };
     let cancellation = request.cancellation.clone();
-    Ok(cancel_on_disconnect(cancellation, sql::run(shared, caller, request)).await?)
+    Ok(cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?)
 }
 
 /// A fraction is a DECIMAL where that loses nothing, as it is in a statement's text: 0.1 is mostly money.

@@ -1,6 +1,7 @@
 //! `GET /api/v1/status`: all that this node knows of itself, for people who are on call.
 
-use crate::status::{node::Shared, node_status::NodeStatus};
+use super::AdminContext;
+use crate::{ports::listeners::Addresses, status::node_status::NodeStatus};
 use axum::{Json, extract::State};
 use serde::Serialize;
 use std::{net::SocketAddr, sync::Arc};
@@ -9,7 +10,7 @@ use std::{net::SocketAddr, sync::Arc};
 pub(super) struct Status {
     #[serde(flatten)]
     node: NodeStatus,
-    listen: Option<Listen>,
+    listen: Listen,
     /// Writes are refused while less is free.
     disk_free_bytes_min: u64,
 }
@@ -22,13 +23,9 @@ struct Listen {
     postgres: SocketAddr,
 }
 
-pub(super) async fn show(State(shared): State<Arc<Shared>>) -> Json<Status> {
-    let listen = shared.addresses.get().map(|at| Listen {
-        volt: at.volt,
-        http: at.http,
-        kafka: at.kafka,
-        postgres: at.postgres,
-    });
-    let disk_free_bytes_min = shared.config.limits.disk_free_bytes;
-    Json(Status { node: NodeStatus::gather(&shared), listen, disk_free_bytes_min })
+pub(super) async fn show(State(context): State<Arc<AdminContext>>) -> Json<Status> {
+    let Addresses { volt, http, kafka, postgres } = context.identity.addresses;
+    let listen = Listen { volt, http, kafka, postgres };
+    let disk_free_bytes_min = context.config.limits.disk_free_bytes;
+    Json(Status { node: NodeStatus::gather(&context.status), listen, disk_free_bytes_min })
 }

@@ -2,6 +2,7 @@
 //! itself, or in a follower's copy of it.
 
 use super::{
+    HttpContext,
     call::{self, Reply, to_json},
     error::ApiError,
     max_age::{AGE_HEADER, MaxAge},
@@ -12,7 +13,6 @@ use crate::{
     calls::single::OneCall,
     node::executors::{FREEZE_MAX, LocalCopy},
     security::Caller,
-    status::node::Shared,
 };
 use axum::{
     extract::{Extension, Path, Query, State, rejection::QueryRejection},
@@ -24,10 +24,11 @@ use serde::{
     ser::{Error, SerializeSeq},
 };
 use std::sync::Arc;
-use tollgate_procedures::builtin::streams::{
-    self, STREAM_READ_ROWS_MAX, StreamBounds, StreamPage, StreamRead,
+use tollgate_procedures::{
+    Results,
+    builtin::streams::{self, STREAM_READ_ROWS_MAX, StreamBounds, StreamPage, StreamRead},
+    rights::Permission,
 };
-use tollgate_procedures::{Results, rights::Permission};
 use tollgate_schema::{
     catalog::{TableDef, TableKind},
     codec::{
@@ -50,13 +51,13 @@ pub(super) struct From {
 
 /// `GET /api/v1/streams/{name}`.
 pub(super) async fn read(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     MaxAge { copy, .. }: MaxAge,
     from: Result<Query<From>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let registry = shared.router.registry();
+    let registry = context.router.registry();
     let catalog = registry.catalog();
     if !caller.rights().may_read(catalog, &name) {
         return Err(caller.deny_reading(&name).into());
@@ -68,7 +69,7 @@ pub(super) async fn read(
     })?;
     let stream = catalog.table(id);
     let Query(from) = from.map_err(query_error)?;
-    let partitions = shared.config.partitions;
+    let partitions = context.config.partitions;
     let partition = match from.partition {
         Some(partition) if partition < partitions => partition,
         Some(_) => {
@@ -86,12 +87,12 @@ pub(super) async fn read(
     let offset = offset.map_err(|_| ApiError::parameter("offset", "is beyond every stream"))?;
     let call = StreamRead { stream: &stream.name, offset, limit: limit as i32 };
     let reply = match copy {
-        Some(copy) => read_copy(&shared, copy, partition, &call).await?,
-        None => call_builtin(&shared, StreamRead::NAME, partition, call.parameters()).await?,
+        Some(copy) => read_copy(&context, copy, partition, &call).await?,
+        None => call_builtin(&context, StreamRead::NAME, partition, call.parameters()).await?,
     };
     let name = stream.name.clone();
     // The rows are of the catalogue of now, in which more may be personal.
-    let registry = shared.router.registry();
+    let registry = context.router.registry();
     let mask = caller.mask(registry.catalog(), id);
     let json = reply.written(move |reply| page(&name, partition, offset, reply, mask.as_ref())).await?;
     let age_ms = copy.map_or(0, |copy| copy.age.as_millis());
@@ -100,13 +101,13 @@ pub(super) async fn read(
 
 /// What the partition would answer if it ran calls here.
 async fn read_copy(
-    shared: &Shared,
+    context: &HttpContext,
     copy: LocalCopy,
     partition: u16,
     call: &StreamRead<'_>,
 ) -> Result<Reply, ApiError> {
     let (executors, name, offset, limit) =
-        (shared.executors.clone(), call.stream.to_string(), call.offset as u64, call.limit as usize);
+        (context.executors.clone(), call.stream.to_string(), call.offset as u64, call.limit as usize);
     let read = move || {
         let view = executors.freeze_copy(partition, copy, FREEZE_MAX);
         let rows = view.map_err(|error| ApiError::unavailable("unavailable", format!("{error:#}")))?.rows;
@@ -133,14 +134,14 @@ fn query_error(rejection: QueryRejection) -> ApiError {
 }
 
 async fn call_builtin(
-    shared: &Arc<Shared>,
+    context: &Arc<HttpContext>,
     name: &str,
     partition: u16,
     parameters: Vec<u8>,
 ) -> Result<Reply, ApiError> {
-    let procedure = shared.router.admit(name)?;
+    let procedure = context.router.admit(name)?;
     let destination = Some(i32::from(partition));
-    Ok(call::run(shared, OneCall { procedure, parameters, destination, identity: None }).await?)
+    Ok(call::run(context, OneCall { procedure, parameters, destination, identity: None }).await?)
 }
 
 #[derive(Serialize)]
@@ -248,16 +249,16 @@ struct Bounds {
 
 /// `GET /api/v1/streams`.
 pub(super) async fn list(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, ApiError> {
-    let registry = shared.router.registry();
+    let registry = context.router.registry();
     let catalog = registry.catalog();
     let rights = caller.rights();
     let is_shown = |def: &&TableDef| rights.has(Permission::Monitor) || rights.may_read(catalog, &def.name);
     let mut streams: Vec<Listed<'_>> = catalog.streams().filter(is_shown).map(listed).collect();
-    for partition in 0..shared.config.partitions {
-        let reply = call_builtin(&shared, StreamBounds::NAME, partition, StreamBounds::parameters()).await?;
+    for partition in 0..context.config.partitions {
+        let reply = call_builtin(&context, StreamBounds::NAME, partition, StreamBounds::parameters()).await?;
         for bounds in StreamBounds::read(reply.success()?.tables).map_err(malformed)? {
             let StreamBounds { stream, first_offset, next_offset } = bounds;
             if let Some(listed) = streams.iter_mut().find(|listed| listed.name == stream) {

@@ -1,8 +1,8 @@
 //! `POST /api/v1/tokens`: the tokens of numbers, for lists and queries. The numbers are in the body, because
 //! addresses end up in the logs of proxies.
 
-use super::{body, call::to_json, error::ApiError, procedures::json_response};
-use crate::{limits::TOKEN_NUMBERS_MAX, status::node::Shared};
+use super::{HttpContext, body, call::to_json, error::ApiError, procedures::json_response};
+use crate::limits::TOKEN_NUMBERS_MAX;
 use axum::{body::Body, extract::State, http::StatusCode, response::Response};
 use serde::Deserialize;
 use serde_json::json;
@@ -15,11 +15,11 @@ struct Numbers {
     numbers: Vec<String>,
 }
 
-pub(super) async fn make(State(shared): State<Arc<Shared>>, body: Body) -> Result<Response, ApiError> {
+pub(super) async fn make(State(context): State<Arc<HttpContext>>, body: Body) -> Result<Response, ApiError> {
     // The parser's own words would repeat a number.
     let Numbers { numbers } = serde_json::from_slice(&body::read(body).await?)
         .map_err(|_| ApiError::malformed(r#"the body must be {"numbers": ["…"]}, each number in quotes"#))?;
-    let key = shared.router.token_key().ok_or_else(|| ApiError::not_found(NO_KEY))?;
+    let key = context.router.token_key().ok_or_else(|| ApiError::not_found(NO_KEY))?;
     if numbers.len() > TOKEN_NUMBERS_MAX {
         return Err(ApiError::parameter("numbers", format!("ask for at most {TOKEN_NUMBERS_MAX} at once")));
     }

@@ -3,7 +3,7 @@
 //! reads: any web page can have a browser send one.
 
 use super::{
-    access, body, budget,
+    HttpContext, access, body, budget,
     call::{self, Reply, to_json},
     error::ApiError,
     parameters::Given,
@@ -19,7 +19,6 @@ use crate::{
     },
     security::{Caller, verifier::PasswordHash},
     sql::{Cancellation, system_procedures::SystemProcedures},
-    status::node::Shared,
     wire::volt::invocation::Invocation,
 };
 use axum::{
@@ -31,7 +30,7 @@ use axum::{
 };
 use bytes::Bytes;
 use serde::{Serialize, Serializer, ser::SerializeMap};
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 use tollgate_schema::codec::{
     TableReader, code,
     response::{Response as VoltResponse, Tables},
@@ -49,7 +48,9 @@ pub(super) enum Form {
 
 /// The state of the JSON interface.
 pub(super) struct VoltJson {
-    pub(super) shared: Arc<Shared>,
+    pub(super) context: Arc<HttpContext>,
+    /// The address of the HTTP listener.
+    pub(super) address: SocketAddr,
     pub(super) system: Arc<dyn SystemProcedures>,
 }
 
@@ -108,7 +109,7 @@ async fn answer(
             Ok(super::revocation::guard_response(respond(StatusCode::OK, callback, json)?, &caller))
         }
         Err(SystemError { status, text }) => {
-            let http = match api.shared.router.is_stopping() {
+            let http = match api.context.router.is_stopping() {
                 true => StatusCode::NOT_FOUND,
                 false => StatusCode::OK,
             };
@@ -119,7 +120,7 @@ async fn answer(
 
 /// The user whom the fields name, or else the request's own.
 async fn log_in(api: &VoltJson, caller: Caller, fields: &Fields) -> Result<Caller, ApiError> {
-    let security = &api.shared.security;
+    let security = &api.context.security;
     match fields.user.as_deref().zip(fields.password).filter(|_| !security.is_open()) {
         Some((user, password)) => access::log_in(security, user, password, caller.origin).await,
         None if caller.is_admitted() => Ok(caller),
@@ -129,7 +130,7 @@ async fn log_in(api: &VoltJson, caller: Caller, fields: &Fields) -> Result<Calle
 
 /// Refuses what this request must not ask for.
 fn check(api: &VoltJson, may_write: bool, fields: Fields) -> Result<Fields, (StatusCode, String)> {
-    if fields.callback.is_some() && !api.shared.config.http.jsonp {
+    if fields.callback.is_some() && !api.context.config.http.jsonp {
         let text = "jsonp is off, for it lets any web page read the data: leave it out, or set jsonp = true in [http] \
                     of the configuration";
         return Err((StatusCode::FORBIDDEN, text.to_string()));
@@ -143,7 +144,7 @@ fn check(api: &VoltJson, may_write: bool, fields: Fields) -> Result<Fields, (Sta
 }
 
 fn only_reads(api: &VoltJson, fields: &Fields) -> bool {
-    let registry = api.shared.router.registry();
+    let registry = api.context.router.registry();
     if let Some(id) = registry.find(&fields.procedure) {
         return registry.get(id).procedure.read_only;
     }
@@ -153,7 +154,7 @@ fn only_reads(api: &VoltJson, fields: &Fields) -> bool {
 }
 
 async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply, SystemError> {
-    let (shared, router) = (&api.shared, &api.shared.router);
+    let (context, router) = (&api.context, &api.context.router);
     let refused = |error: ApiError| SystemError {
         status: if error.retry_after_s.is_some() {
             Status::ServerUnavailable
@@ -175,7 +176,7 @@ async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Re
         .and_then(|given| given.write(&declared, &mut parameters))
         .map_err(refused)?;
     let call = OneCall { procedure, parameters, destination: None, identity: None };
-    match call::run(shared, call).await {
+    match call::run(context, call).await {
         Ok(reply) => Ok(reply),
         Err(CallError::Refused(refusal)) => Err(refused(refusal.into())),
         // What a procedure answers is a response, failures too.
@@ -196,7 +197,7 @@ async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result
             parameters.put_value(value);
         });
     });
-    let local = api.shared.addresses.get().expect("the ports are bound").http;
+    let local = api.address;
     // The answer takes the call's body, without the length in front.
     let body = Bytes::from(frame).slice(4..);
     let cancellation = Cancellation::default();

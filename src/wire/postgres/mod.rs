@@ -10,6 +10,7 @@
 
 mod catalog;
 pub mod command;
+mod context;
 mod copy;
 mod error;
 mod link;
@@ -31,8 +32,8 @@ use crate::{
         client::Client,
         port::{Farewells, Reason},
     },
-    status::node::Shared,
 };
+pub(crate) use context::PostgresContext;
 use error::{Error, code};
 use link::Link;
 use message::Opening;
@@ -43,14 +44,14 @@ use std::{io, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt, net::TcpListener, sync::watch};
 
 /// Accepts connections until the task is ended.
-pub(crate) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
+pub(crate) async fn serve(listener: TcpListener, context: Arc<PostgresContext>) {
     let mut no_place = Replies::default();
     no_place.error(&Error::fatal(code::TOO_MANY_CONNECTIONS, "too many connections (limits.connections)"));
     let farewells = Farewells { no_place: no_place.0.into(), ..Farewells::default() };
-    let (port, sessions) = (shared.ports.postgres.clone(), Arc::new(Sessions::default()));
+    let (port, sessions) = (context.port.clone(), Arc::new(Sessions::default()));
     // The sender goes with this task, which tells all sessions.
     let (_sender, service) = watch::channel(());
-    let serve = move |client| connection(client, shared.clone(), sessions.clone(), service.clone());
+    let serve = move |client| connection(client, context.clone(), sessions.clone(), service.clone());
     port.accept(listener, farewells, serve).await;
 }
 
@@ -61,15 +62,15 @@ async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io::Result<T> 
 
 async fn connection(
     client: Client,
-    shared: Arc<Shared>,
+    context: Arc<PostgresContext>,
     sessions: Arc<Sessions>,
     mut service: watch::Receiver<()>,
 ) -> io::Result<()> {
     if let Some(channel) = client.channel.clone() {
-        return Session::mirror(shared, sessions, client, channel).await;
+        return Session::mirror(context, sessions, client, channel).await;
     }
-    let (client, opening, packet) = in_time(login::open(client, shared.ports.tls.is_some())).await?;
-    if let Some(cluster) = &shared.cluster {
+    let (client, opening, packet) = in_time(login::open(client, context.has_tls)).await?;
+    if let Some(cluster) = &context.cluster {
         // Statements run on the leader, so cancel requests go there. Until all members are upgraded, whole
         // sessions do, too.
         let way = match opening {
@@ -100,12 +101,12 @@ async fn connection(
         Opening::TlsRequest | Opening::GssRequest => unreachable!("`open` answers these"),
     };
     let mut link = Link::new(client.stream);
-    let memory = shared.memory_pool.unauthenticated_reservation();
-    match in_time(login::log_in(&mut link, &shared.security, &startup, &client.voucher, memory)).await? {
+    let memory = context.memory_pool.unauthenticated_reservation();
+    match in_time(login::log_in(&mut link, &context.security, &startup, &client.voucher, memory)).await? {
         Ok(caller) => {
             client.place.logged_in();
             let stop = async move { while service.changed().await.is_ok() {} };
-            let session = Session::new(shared, sessions, link, client.place, caller, &startup);
+            let session = Session::new(context, sessions, link, client.place, caller, &startup);
             session.run(&startup, client.is_relayed, stop).await
         }
         Err(refusal) => {

@@ -71,7 +71,7 @@ impl Run {
         kafka_rate: f64,
     ) -> Result<Simulators> {
         self.began = clock::now();
-        self.rules.begin(&node.shared.router.registry(), self.began);
+        self.rules.begin(&node.router().registry(), self.began);
         // Ids of another run on the same data are those of other payments.
         let run = format!("{:x}", clock::wall_us());
         let payments =
@@ -101,7 +101,7 @@ impl Run {
     /// What the run has come to by now.
     pub(super) fn facts(&mut self, node: &Node) -> PaymentFacts {
         let now = clock::now();
-        self.rules.look(&node.shared.router.registry(), now);
+        self.rules.look(&node.router().registry(), now);
         PaymentFacts {
             seconds: now.duration_since(self.began).as_secs_f64(),
             assessments: self.assessments.lock().clone(),

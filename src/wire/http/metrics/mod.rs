@@ -3,8 +3,9 @@
 mod exposition;
 mod kafka;
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;
 
+use super::AdminContext;
 use crate::{
     backup::continuous::BackupStatus,
     export::facts::{ExportState, PartitionExportStatus},
@@ -12,8 +13,7 @@ use crate::{
     peers::report::ClusterReport,
     status::{
         calls::CallStatus,
-        consumer_lag::{ConsumerLag, ConsumerLagSource},
-        node::Shared,
+        consumer_lag::ConsumerLag,
         node_status::{LogStatus, NodeStatus, PortsStatus, ProcessStatus},
         storage::{StorageStatus, TableStatus},
     },
@@ -25,15 +25,12 @@ use axum::{
 use exposition::{Exposition, Family};
 use std::sync::Arc;
 
-/// What the metrics are made of.
-pub(super) type Facts = (Arc<Shared>, Arc<dyn ConsumerLagSource>);
-
 pub(super) async fn show(
-    State((shared, kafka_port)): State<Facts>,
+    State(context): State<Arc<AdminContext>>,
 ) -> ([(HeaderName, &'static str); 1], String) {
     let content_type = (header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
-    let lags = kafka::read(&kafka_port).await;
-    ([content_type], text(&NodeStatus::gather(&shared), &lags))
+    let lags = kafka::read(&*context.consumer_lag).await;
+    ([content_type], text(&NodeStatus::gather(&context.status), &lags))
 }
 
 fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {

@@ -23,7 +23,7 @@ pub(super) fn may_write(front: &KafkaFront, caller: &Caller, name: &str) -> bool
     if caller.rights().has(Permission::Admin) {
         return true;
     }
-    let registry = front.shared.router.registry();
+    let registry = front.context.router.registry();
     let procedure = front.topics.named(name).and_then(|topic| match &topic.content {
         Content::Procedure(topic) => Some(registry.get(topic.procedure)),
         _ => None,
@@ -45,7 +45,7 @@ pub(super) fn check_write(front: &KafkaFront, caller: &Caller, name: &str) -> Re
 pub(super) fn note_write(front: &KafkaFront, caller: &Caller, topic: &Topic) {
     match &topic.content {
         Content::Procedure(target) => {
-            let registry = front.shared.router.registry();
+            let registry = front.context.router.registry();
             let called = registry.get(target.procedure);
             if called.is_audited() {
                 caller.note_change(format_args!("{} through topic {}", called.procedure.name, topic.name));
@@ -58,7 +58,7 @@ pub(super) fn note_write(front: &KafkaFront, caller: &Caller, topic: &Topic) {
 /// A topic with `ALLOW` keeps strangers from its stream, whatever other topic the configuration makes of
 /// that.
 fn may_read(front: &KafkaFront, caller: &Caller, name: &str) -> bool {
-    let (rights, registry) = (caller.rights(), front.shared.router.registry());
+    let (rights, registry) = (caller.rights(), front.context.router.registry());
     let (catalog, topic) = (registry.catalog(), front.topics.named(name));
     let stream = topic.as_ref().and_then(|topic| match &topic.content {
         Content::Stream(stream) => Some(&catalog.table(stream.table).name),
@@ -87,14 +87,14 @@ pub(super) fn check_seen(front: &KafkaFront, caller: &Caller, name: &str) -> Res
 
 /// Lets him read a topic, with what hides its personal columns if he may not see them.
 pub(super) fn mask(front: &KafkaFront, caller: &Caller, topic: &Topic) -> Result<Option<Mask>, Denial> {
-    if front.shared.security.is_open() {
+    if front.context.security.is_open() {
         return Ok(None);
     }
     let name = &topic.name;
     check_read(front, caller, name)?;
     match &topic.content {
         Content::Stream(stream) => {
-            let registry = front.shared.router.registry();
+            let registry = front.context.router.registry();
             if registry.catalog().table(stream.table).name == audit::STREAM {
                 caller.note_personal_read(audit::STREAM);
             }
@@ -119,7 +119,7 @@ pub(super) async fn while_consumer<T>(
     rebalance: impl Future<Output = T>,
 ) -> Result<T, ErrorCode> {
     let (mut caller, mut rebalance) = (caller.clone(), std::pin::pin!(rebalance));
-    while caller.rights().is_consumer(front.shared.router.registry().catalog()) {
+    while caller.rights().is_consumer(front.context.router.registry().catalog()) {
         tokio::select! {
             biased;
             () = caller.revoked() => caller.refresh(),
@@ -139,7 +139,7 @@ pub(super) fn check(
     request: &Request,
 ) -> Result<Option<String>, Refusal> {
     use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
-    if front.shared.security.is_open() {
+    if front.context.security.is_open() {
         return Ok(None);
     }
     let api = request.api().name();
@@ -157,7 +157,7 @@ pub(super) fn check(
     };
     let alter =
         |names: &mut dyn Iterator<Item = &String>| change(Permission::Admin, TopicAuthorizationFailed, names);
-    let of_groups = |otherwise| match caller.rights().is_consumer(front.shared.router.registry().catalog()) {
+    let of_groups = |otherwise| match caller.rights().is_consumer(front.context.router.registry().catalog()) {
         true => Ok(None),
         false => require(otherwise, GroupAuthorizationFailed).map(|()| None),
     };

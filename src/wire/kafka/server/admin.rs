@@ -48,7 +48,7 @@ impl KafkaFront {
         is_wanted: bool,
     ) -> Option<Arc<Topic>> {
         let known = self.topics.named(name);
-        if known.is_some() || !is_wanted || !self.shared.config.kafka.auto_create_topics {
+        if known.is_some() || !is_wanted || !self.context.config.kafka.auto_create_topics {
             return known;
         }
         let wanted = CreatableTopic { name: name.to_string(), num_partitions: -1, ..Default::default() };
@@ -68,7 +68,7 @@ async fn make(
     only_check: bool,
 ) -> Result<Arc<Topic>, Refused> {
     check_name(&wanted.name)?;
-    let config = &front.shared.config.kafka;
+    let config = &front.context.config.kafka;
     let mut partitions = wanted.num_partitions;
     if !wanted.assignments.is_empty() {
         if partitions != -1 || wanted.replication_factor != -1 {
@@ -115,7 +115,7 @@ async fn make(
         return Ok(Arc::new(topic));
     }
     let call = TopicMake { name: wanted.name.clone(), id, partitions, configs: settings.to_json() };
-    own::call(&front.shared.router, Some(0), call).await.map_err(|error| failed(&error))?;
+    own::call(&front.context.router, Some(0), call).await.map_err(|error| failed(&error))?;
     Ok(front.topics.put(topic))
 }
 
@@ -265,7 +265,7 @@ pub(super) async fn change(
     to_change(topic)?;
     let _changing = front.changing.lock().await;
     let call = TopicChange { name: topic.name.clone(), partitions, configs: settings.to_json() };
-    own::call(&front.shared.router, Some(0), call).await.map_err(|error| failed(&error))?;
+    own::call(&front.context.router, Some(0), call).await.map_err(|error| failed(&error))?;
     if partitions == topic.partitions {
         *topic.settings.write() = settings;
         return Ok(());

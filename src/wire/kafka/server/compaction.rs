@@ -51,7 +51,7 @@ async fn read(
     offset: i64,
 ) -> Result<(Vec<Kept>, i64), CallError> {
     let from_there = topic.log_read(part, offset, READ_BYTES);
-    let page = own::call(&front.shared.router, Some(front.home(part)), from_there).await?;
+    let page = own::call(&front.context.router, Some(front.home(part)), from_there).await?;
     let batches = page.batches.into_iter().filter_map(|KeptBatch { base_offset, batch }| {
         let batch = Batches::new(batch.freeze()).next()?.ok()?;
         Some(Kept { base_offset, batch })
@@ -115,7 +115,7 @@ pub(super) async fn compact(
                 Batches::new(left.clone()).next().and_then(Result::ok).map_or(0, |b| b.head.record_count);
             let (topic, next_offset) = (topic.number(), kept.next_offset());
             let call = LogReplace { topic, part, next_offset, batch: left };
-            own::call(&front.shared.router, Some(front.home(part)), call).await?;
+            own::call(&front.context.router, Some(front.home(part)), call).await?;
             gone += (kept.batch.head.record_count - count) as u64;
         }
         offset = behind;

@@ -108,7 +108,7 @@ fn describe_one(front: &KafkaFront, asked: &DescribeConfigsResource) -> Describe
 
 /// What tools look for.
 fn broker_settings(front: &KafkaFront) -> Vec<(&'static str, String)> {
-    let kafka = &front.shared.config.kafka;
+    let kafka = &front.context.config.kafka;
     vec![
         ("auto.create.topics.enable", kafka.auto_create_topics.to_string()),
         ("broker.id", front.node_id().to_string()),
@@ -257,8 +257,8 @@ async fn sizes(
     request: DescribeLogDirsRequest,
 ) -> Result<Vec<DescribeLogDirsTopic>, CallError> {
     let mut sizes = BTreeMap::new();
-    for partition in 0..front.shared.config.partitions {
-        for log in own::call(&front.shared.router, Some(partition), LogSizes {}).await? {
+    for partition in 0..front.context.config.partitions {
+        for log in own::call(&front.context.router, Some(partition), LogSizes {}).await? {
             *sizes.entry((log.topic, log.part)).or_insert(0) += log.bytes;
         }
     }

@@ -68,13 +68,13 @@ pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()
     let local = stream.socket().local_addr()?;
     let disconnect = Disconnect::of(&stream);
     let (mut read, write) = stream.into_split();
-    let own = front.shared.cluster.as_ref().map(|cluster| &cluster.own.kafka_advertised);
-    let address = match own.map(|own| (&*own.host, own.port)).or(front.shared.config.kafka.advertised_parts())
-    {
-        Some((host, port)) => Address { host: host.to_string(), port },
-        None => Address { host: local.ip().to_string(), port: local.port() },
-    };
-    let (login, caller) = Login::new(&front.shared.security, &voucher);
+    let own = front.context.cluster.as_ref().map(|cluster| &cluster.own.kafka_advertised);
+    let address =
+        match own.map(|own| (&*own.host, own.port)).or(front.context.config.kafka.advertised_parts()) {
+            Some((host, port)) => Address { host: host.to_string(), port },
+            None => Address { host: local.ip().to_string(), port: local.port() },
+        };
+    let (login, caller) = Login::new(&front.context.security, &voucher);
     // It is taken until the last response is sent.
     let place = Arc::new(place);
     let mut session = Session {
@@ -92,7 +92,7 @@ pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()
     writer.spawn(offload::task(write_responses(
         write,
         outgoing,
-        front.shared.memory_pool.clone(),
+        front.context.memory_pool.clone(),
         place.clone(),
     )));
     let serve = async {
@@ -141,7 +141,7 @@ async fn read_requests(
     due: &Sender<PendingResponse>,
 ) -> io::Result<()> {
     let (front, window) = (session.front.clone(), Arc::new(Semaphore::new(limits::KAFKA_FRAME_BYTES_MAX)));
-    let pool = &front.shared.memory_pool;
+    let pool = &front.context.memory_pool;
     let login_end = clock::now() + Duration::from_millis(limits::LOGIN_MAX_MS);
     let mut closed = pin!(front.closed());
     // Whoever sends nothing takes no large buffer.

@@ -42,9 +42,9 @@ impl KafkaFront {
 
     /// What groups have read of topics that are there, and how many offsets were not looked at.
     async fn committed(&self) -> Result<(Vec<Committed>, u64), CallError> {
-        let mut calls = Calls::new(&self.shared.router);
+        let mut calls = Calls::new(&self.context.router);
         let call = GroupsOffsets { limit: limits::KAFKA_LAGS_MAX as u64 };
-        let partitions = 0..self.shared.config.partitions;
+        let partitions = 0..self.context.config.partitions;
         let places: Result<Vec<_>, _> =
             partitions.map(|partition| calls.add(Some(partition), &call)).collect();
         let (places, mut answers) = (places?, calls.run().await?);

@@ -53,7 +53,7 @@ pub(super) async fn begin(
     let broken = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
     session.caller.refresh();
     if !session.login.allows(head.api) || !session.caller.is_admitted() && !Login::precedes(head.api) {
-        let (caller, security) = (&session.caller, &session.front.shared.security);
+        let (caller, security) = (&session.caller, &session.front.context.security);
         security.refuse(caller.name().unwrap_or_default(), caller.origin, "a request without a login");
         return Err(broken(format!("{} before the login", head.api.name())));
     }

@@ -79,7 +79,7 @@ pub(super) async fn answer(
         // Told of whatever comes after this: what came before is read now.
         let mut growing: Vec<_> = topics.iter().map(|topic| Box::pin(grown(topic))).collect();
         growing.iter_mut().for_each(|grown| _ = grown.as_mut().enable());
-        let mut memory = front.shared.memory_pool.reservation();
+        let mut memory = front.context.memory_pool.reservation();
         read(front, &mut wanted, request.max_bytes, &mut memory).await;
         if caller.is_revoked() {
             continue;
@@ -192,7 +192,7 @@ async fn read(front: &Arc<KafkaFront>, wanted: &mut [Wanted], bytes_max: i32, me
     }
     let mut order = order.into_iter().peekable();
     while order.peek().is_some() && (is_first || budget.bytes > 0) {
-        let mut calls = Calls::new(&front.shared.router);
+        let mut calls = Calls::new(&front.context.router);
         let (mut readings, mut promised) = (Vec::new(), 0);
         while let Some(at) = order.next_if(|_| is_first || promised < budget.bytes) {
             is_first = false;
@@ -345,7 +345,7 @@ fn start_slice(
     // An offset below zero is behind what is kept, and told so.
     let from = request.fetch_offset.max(0) as u64;
     stream_read::start(
-        &front.shared.executors,
+        &front.context.executors,
         stream_read::Wanted { stream, partition, from, bytes },
         RunOn::NetThread,
     )

@@ -1,6 +1,7 @@
 //! What all connections of Kafka clients share: the topics, the groups, what was encoded.
 
 use super::{
+    KafkaContext,
     batch_cache::Encoded,
     coordinator::Coordinator,
     login_delay::Refusals,
@@ -8,10 +9,7 @@ use super::{
     settings::Settings,
     topics::{Content, Topic, Topics},
 };
-use crate::{
-    calls::{CallError, own, schema_change::SchemaUser},
-    status::node::Shared,
-};
+use crate::calls::{CallError, own, schema_change::SchemaUser};
 use anyhow::Context;
 use parking_lot::Mutex;
 use std::{
@@ -30,7 +28,7 @@ use tollgate_schema::catalog::TableId;
 
 /// The state that every Kafka connection of the node works on.
 pub(crate) struct KafkaFront {
-    pub(super) shared: Arc<Shared>,
+    pub(super) context: Arc<KafkaContext>,
     pub(super) topics: Topics,
     pub(super) groups: Coordinator,
     pub(super) encoded: Encoded,
@@ -54,22 +52,22 @@ const PRODUCER_IDS_AT_ONCE: i64 = 1000;
 impl KafkaFront {
     /// Kafka's number of this node.
     pub(super) fn node_id(&self) -> i32 {
-        self.shared.replication.member() as i32
+        self.context.identity.member as i32
     }
 
     /// Knows what is declared, and reads what was made before.
-    pub(crate) async fn open(shared: Arc<Shared>) -> anyhow::Result<Arc<KafkaFront>> {
-        let (config, registry) = (&shared.config, shared.router.registry());
-        let topics = Topics::new(shared.high_watermarks.clone());
-        topics.declare(&registry, &shared.data_config.get().topics, config.partitions)?;
-        let (catalog, exports) = (registry.catalog(), shared.data_config.exports());
+    pub(crate) async fn open(context: Arc<KafkaContext>) -> anyhow::Result<Arc<KafkaFront>> {
+        let (config, registry) = (&context.config, context.router.registry());
+        let topics = Topics::new(context.high_watermarks.clone());
+        topics.declare(&registry, &context.data_config.get().topics, config.partitions)?;
+        let (catalog, exports) = (registry.catalog(), context.data_config.exports());
         let exported = exports.iter().filter(|export| !export.is_lake()).flat_map(|export| &export.streams);
         let exported =
             exported.filter_map(|name| catalog.find(name)).map(|id| catalog.table(id).name.as_str());
-        topics.add_export_errors(exported, shared.config.partitions);
-        let groups = Coordinator::new(&shared.config.kafka);
+        topics.add_export_errors(exported, context.config.partitions);
+        let groups = Coordinator::new(&context.config.kafka);
         let front = KafkaFront {
-            shared,
+            context,
             topics,
             groups,
             encoded: Encoded::default(),
@@ -83,10 +81,10 @@ impl KafkaFront {
             is_closed: tokio::sync::watch::Sender::default(),
         };
         front.load_topics().await.context("the topics could not be read")?;
-        front.groups.load(&front.shared.router).await.context("the consumer groups could not be read")?;
+        front.groups.load(&front.context.router).await.context("the consumer groups could not be read")?;
         let front = Arc::new(front);
         let user: Weak<dyn SchemaUser> = Arc::downgrade(&(front.clone() as Arc<dyn SchemaUser>));
-        front.shared.schema_changes.tell(user);
+        front.context.schema_changes.tell(user);
         Ok(front)
     }
 
@@ -106,16 +104,16 @@ impl KafkaFront {
     /// Fails unless this node still leads. The end of a stream is told without the log, and a leader that
     /// was deposed a moment ago would tell an earlier one than its successor has.
     pub(super) async fn prove_leadership(&self, stream: TableId, part: i32) -> Result<(), CallError> {
-        if self.shared.cluster.is_some() {
+        if self.context.cluster.is_some() {
             let any_read = StreamTime { stream, time_us: i64::MAX };
-            own::call(&self.shared.router, Some(self.home(part)), any_read).await?;
+            own::call(&self.context.router, Some(self.home(part)), any_read).await?;
         }
         Ok(())
     }
 
     async fn load_topics(&self) -> Result<(), CallError> {
         for KeptTopic { name, id, partitions, configs } in
-            own::call(&self.shared.router, Some(0), TopicList {}).await?
+            own::call(&self.context.router, Some(0), TopicList {}).await?
         {
             if self.removals.takes(&name, id, &configs) {
                 continue;
@@ -128,7 +126,7 @@ impl KafkaFront {
 
     /// The partition of the data that has a topic's partition.
     pub(super) fn home(&self, part: i32) -> PartitionId {
-        (part as u32 % u32::from(self.shared.config.partitions)) as PartitionId
+        (part as u32 % u32::from(self.context.config.partitions)) as PartitionId
     }
 
     /// Where a topic's partition ends, as far as it is committed.
@@ -145,7 +143,7 @@ impl KafkaFront {
             return Ok(id);
         }
         let call = NumbersTake { name: "producer id".to_string(), count: PRODUCER_IDS_AT_ONCE };
-        let first = own::call(&self.shared.router, Some(0), call).await?;
+        let first = own::call(&self.context.router, Some(0), call).await?;
         let mut ids = self.producer_ids.lock();
         if ids.is_empty() {
             *ids = first..first + PRODUCER_IDS_AT_ONCE;
@@ -155,22 +153,22 @@ impl KafkaFront {
 
     /// As text, for clients.
     pub(super) fn cluster_id(&self) -> String {
-        format!("tollgate-{:x}", self.shared.cluster_start_ms)
+        format!("tollgate-{:x}", self.context.identity.cluster_start_ms)
     }
 }
 
 /// Its topics are made of streams and procedures.
 impl SchemaUser for KafkaFront {
     fn check(&self, registry: &Registry) -> Result<(), String> {
-        let config = &self.shared.config;
-        let checked = self.topics.check(registry, &self.shared.data_config.get().topics, config.partitions);
+        let config = &self.context.config;
+        let checked = self.topics.check(registry, &self.context.data_config.get().topics, config.partitions);
         checked.map_err(|error| error.to_string())
     }
 
     fn follow(&self, registry: &Registry) {
-        let config = &self.shared.config;
+        let config = &self.context.config;
         if let Err(error) =
-            self.topics.declare(registry, &self.shared.data_config.get().topics, config.partitions)
+            self.topics.declare(registry, &self.context.data_config.get().topics, config.partitions)
         {
             tracing::error!("the topics are as they were before the schema was changed: {error}");
         }

@@ -23,8 +23,8 @@ const JOINING: Duration = Duration::from_millis(limits::GROUP_JOIN_MAX_MS);
 impl GroupRetention {
     /// Forgets what is too old, of some groups.
     pub(super) async fn look(&mut self, front: &Arc<KafkaFront>) -> Result<(), CallError> {
-        self.after.resize(usize::from(front.shared.config.partitions), String::new());
-        let minutes = front.shared.config.kafka.offsets_retention_minutes;
+        self.after.resize(usize::from(front.context.config.partitions), String::new());
+        let minutes = front.context.config.kafka.offsets_retention_minutes;
         let kept = Duration::from_secs(60 * u64::from(minutes)) + JOINING;
         let last_commit = front.groups.last_commit();
         let call = |partition| GroupsExpire {
@@ -32,7 +32,7 @@ impl GroupRetention {
             kept_us: kept.as_micros() as i64,
             unread_kept_us: JOINING.as_micros() as i64,
         };
-        let (answers, mut outcome) = (own::call_each(&front.shared.router, call).await?, Ok(()));
+        let (answers, mut outcome) = (own::call_each(&front.context.router, call).await?, Ok(()));
         for (answer, after) in answers.into_iter().zip(&mut self.after) {
             // What is gone in the other partitions is forgotten all the same.
             outcome = outcome.and(answer.map(|expired| {

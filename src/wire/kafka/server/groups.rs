@@ -38,7 +38,7 @@ pub(super) fn code(error: GroupError) -> ErrorCode {
 
 /// Copies bytes that a group retains, so that they do not keep their whole frame alive, and charges the copy.
 fn retain(front: &KafkaFront, bytes: &[u8]) -> Bytes {
-    front.shared.memory_pool.force_reserve(bytes.len()).attach(Bytes::copy_from_slice(bytes))
+    front.context.memory_pool.force_reserve(bytes.len()).attach(Bytes::copy_from_slice(bytes))
 }
 
 pub(super) async fn join(
@@ -55,7 +55,7 @@ pub(super) async fn join(
         ..JoinGroupResponse::default()
     };
     // Members outlive their connections, so nothing else bounds their total size.
-    if member_id.is_empty() && front.shared.memory_pool.is_exhausted() {
+    if member_id.is_empty() && front.context.memory_pool.is_exhausted() {
         return failed(ErrorCode::CoordinatorNotAvailable, member_id);
     }
     let join = JoinGroup {
@@ -255,7 +255,7 @@ async fn delete_one(front: &KafkaFront, group: &str) -> Result<(), ErrorCode> {
         Err(GroupError::GroupIdNotFound) if has_offsets => {}
         Err(error) => return Err(code(error)),
     }
-    let forgotten = own::call(&front.shared.router, None, GroupForget { group: group.to_string() }).await;
+    let forgotten = own::call(&front.context.router, None, GroupForget { group: group.to_string() }).await;
     forgotten.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     front.groups.forgotten(group, last_commit);
     Ok(())
@@ -263,7 +263,7 @@ async fn delete_one(front: &KafkaFront, group: &str) -> Result<(), ErrorCode> {
 
 /// All that is kept of what a group has read.
 pub(super) async fn offsets(front: &KafkaFront, group: &str) -> Result<Vec<CommittedOffset>, CallError> {
-    own::call(&front.shared.router, None, GroupOffsets { group: group.to_string() }).await
+    own::call(&front.context.router, None, GroupOffsets { group: group.to_string() }).await
 }
 
 /// Keeps what a group has read, all of it or an error.
@@ -272,7 +272,7 @@ pub(super) async fn commit(
     group: &str,
     read: Vec<CommittedOffset>,
 ) -> Result<(), CallError> {
-    let mut calls = Calls::new(&front.shared.router);
+    let mut calls = Calls::new(&front.context.router);
     let commit = |read| GroupCommit { group: group.to_string(), read };
     let places: Result<Vec<_>, _> = read.into_iter().map(|read| calls.add(None, &commit(read))).collect();
     let (places, mut answers) = (places?, calls.run().await?);

@@ -124,11 +124,11 @@ impl Inbound<'_> {
         calls: &mut Calls<'_>,
         budget: &mut ProduceBudget,
     ) -> Result<Added, Refused> {
-        let (shared, home) = (&self.front.shared, self.front.home(self.part));
-        let registry = shared.router.registry();
+        let (context, home) = (&self.front.context, self.front.home(self.part));
+        let registry = context.router.registry();
         let procedure = &registry.get(self.procedure.procedure).procedure;
-        let reader = RecordReader::new(&shared.router, self.procedure, procedure)?;
-        let mut batches = IngestBatches::new(self.head(home), procedure.kind, shared.config.partitions);
+        let reader = RecordReader::new(&context.router, self.procedure, procedure)?;
+        let mut batches = IngestBatches::new(self.head(home), procedure.kind, context.config.partitions);
         let unknown_schemas = self.sort(&reader, &mut batches, calls.record_count(), budget).await?;
         if !unknown_schemas.is_empty() {
             return Ok(Added::UnknownSchemas(unknown_schemas));

@@ -76,9 +76,9 @@ impl Session {
         request: &SaslHandshakeRequest,
         version: i16,
     ) -> SaslHandshakeResponse {
-        let shared = &self.front.shared;
-        let mut offered = shared.config.kafka.mechanisms(shared.config.is_encrypted());
-        offered.retain(|_| !shared.security.is_open());
+        let context = &self.front.context;
+        let mut offered = context.config.kafka.mechanisms(context.config.is_encrypted());
+        offered.retain(|_| !context.security.is_open());
         let mechanisms = offered.iter().map(|mechanism| mechanism.name().to_string()).collect();
         let chosen = Mechanism::of_name(&request.mechanism).filter(|chosen| offered.contains(chosen));
         let error = match chosen {
@@ -113,7 +113,7 @@ impl Session {
                 ..SaslAuthenticateResponse::default()
             };
         };
-        let (security, origin) = (&self.front.shared.security, self.caller.origin);
+        let (security, origin) = (&self.front.context.security, self.caller.origin);
         let (step, outcome) = security.step(exchange, &request.auth_bytes.0, origin);
         match step {
             Step::Continue(bytes) => {

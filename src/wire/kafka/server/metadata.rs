@@ -113,7 +113,7 @@ pub(super) async fn answer(
 fn brokers(front: &KafkaFront, own: &Address) -> Vec<MetadataResponseBroker> {
     let broker =
         |node_id, host, port: u16| MetadataResponseBroker { node_id, host, port: port.into(), rack: None };
-    let others = front.shared.cluster.iter().flat_map(|cluster| cluster.for_clients()).skip(1);
+    let others = front.context.cluster.iter().flat_map(|cluster| cluster.for_clients()).skip(1);
     let others =
         others.map(|node| broker(node.member as i32, node.kafka_advertised.host, node.kafka_advertised.port));
     [broker(front.node_id(), own.host.clone(), own.port)].into_iter().chain(others).collect()

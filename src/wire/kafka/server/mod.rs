@@ -18,6 +18,7 @@ mod compaction;
 mod configs;
 mod connection;
 mod consumer_lag;
+mod context;
 mod coordinator;
 mod dispatch;
 mod fetch;
@@ -44,11 +45,9 @@ use crate::{
     offload,
     peers::relay::Service,
     ports::{client::Client, port::Farewells},
-    status::{
-        consumer_lag::{ConsumerLag, ConsumerLagSource},
-        node::Shared,
-    },
+    status::consumer_lag::{ConsumerLag, ConsumerLagSource},
 };
+pub(crate) use context::KafkaContext;
 use front::KafkaFront;
 use parking_lot::Mutex;
 use std::{io, pin::Pin, sync::Arc};
@@ -58,24 +57,24 @@ use tokio::net::TcpListener;
 /// their connections on to it, byte for byte. A connection ends when the leader changes, which has its client
 /// ask for metadata again.
 pub(crate) struct KafkaPort {
-    shared: Arc<Shared>,
+    context: Arc<KafkaContext>,
     /// While this node leads.
     front: Mutex<Option<Arc<KafkaFront>>>,
 }
 
 impl KafkaPort {
-    pub(crate) fn new(shared: Arc<Shared>) -> KafkaPort {
-        KafkaPort { shared, front: Mutex::default() }
+    pub(crate) fn new(context: Arc<KafkaContext>) -> KafkaPort {
+        KafkaPort { context, front: Mutex::default() }
     }
 
     /// Reads topics and groups, and keeps them in order until the port is closed.
     pub(crate) async fn open(&self) -> anyhow::Result<()> {
-        let front = KafkaFront::open(self.shared.clone()).await?;
+        let front = KafkaFront::open(self.context.clone()).await?;
         *self.front.lock() = Some(front.clone());
         tokio::spawn(offload::task(async move {
             let duties = async {
                 tokio::join!(
-                    front.groups.run(&front.shared.router),
+                    front.groups.run(&front.context.router),
                     retention::run(&front),
                     schemas::register_all(&front)
                 )
@@ -100,12 +99,12 @@ impl KafkaPort {
     /// Accepts connections until the task is ended.
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
         // Kafka's protocol has no words for whoever asked nothing: hanging up has its clients try again.
-        let port = self.shared.ports.kafka.clone();
+        let port = self.context.port.clone();
         port.accept(listener, Farewells::default(), move |client| self.clone().route(client)).await;
     }
 
     async fn route(self: Arc<Self>, client: Client) -> io::Result<()> {
-        if let Some(cluster) = &self.shared.cluster
+        if let Some(cluster) = &self.context.cluster
             && let Some((leader, upstream)) =
                 cluster.way_to_leader(Service::Kafka, &client.voucher).await.map_err(io::Error::other)?
         {

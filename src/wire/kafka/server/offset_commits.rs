@@ -149,7 +149,7 @@ fn all(topics: &Topics, read: &[CommittedOffset]) -> Vec<OffsetFetchRequestTopic
 pub(super) async fn delete(front: &KafkaFront, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let failed = |error| OffsetDeleteResponse { error, ..OffsetDeleteResponse::default() };
     let (group, last_commit) = (&request.group_id, front.groups.last_commit());
-    let (mut calls, mut places) = (Calls::new(&front.shared.router), Vec::new());
+    let (mut calls, mut places) = (Calls::new(&front.context.router), Vec::new());
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         // Each check parses the subscriptions of all members.

@@ -97,10 +97,10 @@ pub(super) async fn bounds(front: &KafkaFront, topic: &Topic, part: i32) -> Resu
     if let Content::Stream(stream) = &topic.content {
         front.prove_leadership(stream.table, part).await?;
         let nothing = Wanted { stream: stream.table, partition, from: u64::MAX, bytes: 0 };
-        let (first, next) = stream_read::read(&front.shared.executors, nothing).await?.bounds();
+        let (first, next) = stream_read::read(&front.context.executors, nothing).await?.bounds();
         return Ok((first as i64, next as i64));
     }
-    let bounds = own::call(&front.shared.router, Some(partition), topic.log_bounds(part)).await?.bounds;
+    let bounds = own::call(&front.context.router, Some(partition), topic.log_bounds(part)).await?.bounds;
     Ok((bounds.first_offset, bounds.next_offset))
 }
 
@@ -114,11 +114,11 @@ async fn by_time(
     let time_us = timestamp_ms.saturating_mul(1000).max(i64::MIN + 1);
     if let Content::Stream(stream) = &topic.content {
         let found =
-            own::call(&front.shared.router, home, StreamTime { stream: stream.table, time_us }).await?;
+            own::call(&front.context.router, home, StreamTime { stream: stream.table, time_us }).await?;
         return Ok(found.map_or((-1, -1), |row| (row.offset as i64, row.time_us.div_euclid(1000))));
     }
     let page =
-        own::call(&front.shared.router, home, LogFind { topic: topic.number(), part, time_us }).await?;
+        own::call(&front.context.router, home, LogFind { topic: topic.number(), part, time_us }).await?;
     let Some(found) = page.batches.into_iter().next() else { return Ok((-1, -1)) };
     let (batch, first) = (found.batch.freeze(), page.bounds.first_offset);
     Ok(within(found.base_offset, batch, first, |time_ms| time_ms >= timestamp_ms).unwrap_or((-1, -1)))
@@ -145,7 +145,7 @@ async fn latest(front: &KafkaFront, topic: &Topic, part: i32) -> Result<(i64, i6
     let (mut offset, mut best) = (first, (-1, -1));
     while offset < next {
         let from_there = topic.log_read(part, offset, 1 << 20);
-        let page = own::call(&front.shared.router, Some(front.home(part)), from_there).await?;
+        let page = own::call(&front.context.router, Some(front.home(part)), from_there).await?;
         let before = offset;
         for KeptBatch { base_offset, batch } in page.batches {
             let Some(Ok(batch)) = Batches::new(batch.freeze()).next() else { continue };

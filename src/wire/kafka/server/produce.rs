@@ -126,8 +126,8 @@ impl From<Refusal> for Refused {
 
 /// Reads the records and hands them over. Waits for room only.
 pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: ProduceRequest) -> Produced {
-    let (mut calls, received_us) = (Calls::new(&front.shared.router), clock::stopwatch_us());
-    let mut budget = ProduceBudget::new(front.shared.memory_pool.reservation());
+    let (mut calls, received_us) = (Calls::new(&front.context.router), clock::stopwatch_us());
+    let mut budget = ProduceBudget::new(front.context.memory_pool.reservation());
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for data in request.topic_data {
         let access = access::check_write(front, caller, &data.name);
@@ -164,7 +164,7 @@ pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: Pro
         topics.push((data.name, parts));
     }
     let by = calls.thread_for_records();
-    let (answers, latency) = (calls.submit(by).await, front.shared.latency.clone());
+    let (answers, latency) = (calls.submit(by).await, front.context.latency.clone());
     Produced { topics, answers, is_answered: request.acks != 0, latency, received_us, _memory: budget.memory }
 }
 

@@ -63,7 +63,7 @@ pub(super) async fn remove(front: &Arc<KafkaFront>, topic: &Topic) -> Result<(),
     let _nobody_commits = front.topics_stay.write().await;
     let removal = Removal::new(&topic.name, topic.id);
     let call = TopicRemove { name: topic.name.clone(), remains: Some(removal.row()) };
-    own::call(&front.shared.router, Some(0), call).await?;
+    own::call(&front.context.router, Some(0), call).await?;
     front.removals.0.lock().push(removal.clone());
     front.topics.remove(topic);
     topic.log.wake();
@@ -90,22 +90,22 @@ async fn finish(front: &Arc<KafkaFront>, removal: &Removal) -> Result<(), CallEr
         forget_offsets(front, removal).await?;
     }
     let topic = number_of(&removal.id);
-    for partition in 0..front.shared.config.partitions {
-        while own::call(&front.shared.router, Some(partition), LogDrop { topic }).await? {}
+    for partition in 0..front.context.config.partitions {
+        while own::call(&front.context.router, Some(partition), LogDrop { topic }).await? {}
     }
-    own::call(&front.shared.router, Some(0), TopicRemove { name: removal.row(), remains: None }).await?;
-    front.shared.high_watermarks.logs.forget(topic);
+    own::call(&front.context.router, Some(0), TopicRemove { name: removal.row(), remains: None }).await?;
+    front.context.high_watermarks.logs.forget(topic);
     Ok(())
 }
 
 /// Deletes what groups have read of it.
 async fn forget_offsets(front: &KafkaFront, removal: &Removal) -> Result<(), CallError> {
     let last_commit = front.groups.last_commit();
-    for partition in 0..front.shared.config.partitions {
+    for partition in 0..front.context.config.partitions {
         let mut after = String::new();
         loop {
             let call = GroupsForgetTopic { after, topic: removal.name.clone() };
-            let forgotten = own::call(&front.shared.router, Some(partition), call).await?;
+            let forgotten = own::call(&front.context.router, Some(partition), call).await?;
             forgotten.gone.iter().for_each(|group| front.groups.has_no_offsets(group, last_commit));
             let Some(last) = forgotten.last else { break };
             after = last;
@@ -113,62 +113,4 @@ async fn forget_offsets(front: &KafkaFront, removal: &Removal) -> Result<(), Cal
     }
     removal.offsets_are_gone.store(true, Ordering::Relaxed);
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{config::Config, server::Node};
-    use std::path::Path;
-    use tollgate_procedures::{
-        Registry,
-        builtin::{
-            groups::{CommittedOffset, GroupCommit, GroupOffsets},
-            topics::{TopicList, TopicMake},
-        },
-        own_call::OwnCall,
-    };
-
-    fn start(directory: &Path) -> Node {
-        let text = format!(
-            "partitions = 2\nexecutors = 1\ndata_dir = {:?}\ncreate_data_dir = true\n[listen]\nvolt = \"127.0.0.1:0\"\n\
-             http = \"127.0.0.1:0\"\nkafka = \"127.0.0.1:0\"\n[limits]\ndisk_free_bytes = 0\n[log]\n\
-             segment_bytes = 1048576\n",
-            directory.join("data")
-        );
-        let registry = Registry::new().schema("test", "CREATE TABLE t (a INTEGER);", []).expect("a schema");
-        let node = Node::start(Config::parse(&text).expect("a configuration"), Arc::new(registry));
-        node.expect("it starts")
-    }
-
-    /// Calls a procedure of the server's own, from outside.
-    fn ask<C: OwnCall>(node: &Node, partition: Option<u16>, call: C) -> C::Answer {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let answer = runtime.block_on(own::call(&node.shared.router, partition, call));
-        answer.expect("it succeeds")
-    }
-
-    #[test]
-    fn a_restart_goes_on_with_what_is_left_of_a_topic() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let removal = Removal::new("gone", [7; 16]);
-        let node = start(directory.path());
-        let (name, group) = ("gone".to_string(), "g".to_string());
-        let make = TopicMake { name: name.clone(), id: removal.id, partitions: 1, configs: "{}".to_string() };
-        ask(&node, Some(0), make);
-        for topic in ["gone", "stays"].map(str::to_string) {
-            let read =
-                CommittedOffset { topic, part: 0, offset: 5, leader_epoch: 0, metadata: String::new() };
-            ask(&node, None, GroupCommit { group: group.clone(), read });
-        }
-        // The server ends right after this.
-        ask(&node, Some(0), TopicRemove { name, remains: Some(removal.row()) });
-        node.stop();
-
-        let node = start(directory.path());
-        while !ask(&node, Some(0), TopicList {}).is_empty() {}
-        let left = ask(&node, None, GroupOffsets { group });
-        assert_eq!(left.iter().map(|read| read.topic.as_str()).collect::<Vec<_>>(), ["stays"]);
-        node.stop();
-    }
 }

@@ -30,7 +30,7 @@ pub(super) async fn run(front: &Arc<KafkaFront>) {
         every.tick().await;
         removal::go_on(front).await;
         // Groups expire by transaction time, so that has to be right as well.
-        if front.shared.clock.status().warning().is_none()
+        if front.context.clock.status().warning().is_none()
             && let Err(error) = groups.look(front).await
         {
             tracing::debug!(%error, "old offsets were not deleted this time");
@@ -54,7 +54,7 @@ pub(super) async fn run(front: &Arc<KafkaFront>) {
 
 /// Deletes the batches that `DROP TOPIC` has put out of reach.
 async fn delete_dropped(front: &KafkaFront) -> Result<(), CallError> {
-    let router = &front.shared.router;
+    let router = &front.context.router;
     for (partition, mut sizes) in (0..).map(Some).zip(own::call_each(router, |_| LogSizes {}).await?) {
         while let Some(LogSize { topic, part, .. }) = sizes?.into_iter().find(|log| log.is_untrimmed) {
             let call =
@@ -123,5 +123,5 @@ pub(super) async fn trim(
     bytes_kept: i64,
 ) -> Result<i64, CallError> {
     let call = LogTrim { topic: topic.number(), part, before_offset, before_us, bytes_kept };
-    Ok(own::call(&front.shared.router, Some(front.home(part)), call).await?.first_offset)
+    Ok(own::call(&front.context.router, Some(front.home(part)), call).await?.first_offset)
 }

@@ -36,7 +36,7 @@ pub(super) async fn ensure_registered(front: &Arc<KafkaFront>, topic: &Topic) ->
     if stream.encoder().is_some() || clock::now() < *not_before {
         return stream.encoder().is_some();
     }
-    match front.shared.schemas.numbered(&topic.name, stream.draft()).await {
+    match front.context.schemas.numbered(&topic.name, stream.draft()).await {
         Ok(encoder) => stream.tell_encoder(encoder),
         Err(error) => {
             tracing::warn!(topic = topic.name, "rows of a topic can't be read for now: {error}");
@@ -59,7 +59,7 @@ pub(super) async fn learn(
     let until = clock::now() + LEARN_MAX;
     for &id in ids {
         let text = loop {
-            match front.shared.schemas.text(id).await {
+            match front.context.schemas.text(id).await {
                 Ok(text) => break text,
                 Err(error @ SchemasError::Damaged(_)) => {
                     return Err(Refused::new(ErrorCode::UnknownServerError, error.to_string()));

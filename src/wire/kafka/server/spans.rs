@@ -23,8 +23,8 @@ impl Spans {
         batch: &Batch,
         mut records: Records,
     ) -> Spans {
-        let Some(tracer) = &front.shared.tracer else { return Spans::default() };
-        let (registry, mut spans) = (front.shared.router.registry(), Vec::new());
+        let Some(tracer) = &front.context.tracer else { return Spans::default() };
+        let (registry, mut spans) = (front.context.router.registry(), Vec::new());
         let text = |text: &str| Attribute::Text(text.to_string());
         while spans.len() < limits::SPANS_OF_A_BATCH_MAX
             && let Some(Ok(record)) = records.next_ref()

@@ -48,7 +48,7 @@ const SESSION: &[Entry] = &[
     }),
     ("pg_backend_pid", "-> integer", |facts, _| Ok(i64::from(facts.viewer.process).into())),
     ("pg_postmaster_start_time", "-> timestamp", |facts, _| {
-        Ok(Datum::Timestamp(facts.shared.started_ms * 1000))
+        Ok(Datum::Timestamp(facts.context.started_ms * 1000))
     }),
     // Sessions are at the leader.
     ("pg_is_in_recovery pg_is_wal_replay_paused", "-> boolean", |_, _| Ok(false.into())),

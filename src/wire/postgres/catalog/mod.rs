@@ -16,11 +16,8 @@ mod relations;
 mod routines;
 mod table;
 
-use super::{sessions::Sessions, settings::Settings};
-use crate::{
-    security::Caller,
-    status::{node::Shared, storage::StorageStatus},
-};
+use super::{PostgresContext, sessions::Sessions, settings::Settings};
+use crate::{security::Caller, status::storage::StorageStatus};
 use relations::Relation;
 use std::sync::{Arc, OnceLock};
 use table::Table;
@@ -68,7 +65,7 @@ pub(super) struct Viewer {
 
 /// What one statement sees. What takes time is computed when it is first asked for.
 struct Facts {
-    shared: Arc<Shared>,
+    context: Arc<PostgresContext>,
     sessions: Arc<Sessions>,
     registry: Arc<Registry>,
     viewer: Viewer,
@@ -90,7 +87,7 @@ impl Facts {
     }
 
     fn storage(&self) -> &StorageStatus {
-        self.storage.get_or_init(|| StorageStatus::gather(&self.shared))
+        self.storage.get_or_init(|| StorageStatus::gather(&self.context.board, &self.context.router))
     }
 }
 
@@ -98,9 +95,9 @@ impl Facts {
 pub(super) struct PgCatalog(Arc<Facts>);
 
 impl PgCatalog {
-    pub(super) fn new(shared: Arc<Shared>, sessions: Arc<Sessions>, viewer: Viewer) -> PgCatalog {
-        let (registry, relations, storage) = (shared.router.registry(), OnceLock::new(), OnceLock::new());
-        PgCatalog(Arc::new(Facts { shared, sessions, registry, viewer, relations, storage }))
+    pub(super) fn new(context: Arc<PostgresContext>, sessions: Arc<Sessions>, viewer: Viewer) -> PgCatalog {
+        let (registry, relations, storage) = (context.router.registry(), OnceLock::new(), OnceLock::new());
+        PgCatalog(Arc::new(Facts { context, sessions, registry, viewer, relations, storage }))
     }
 }
 

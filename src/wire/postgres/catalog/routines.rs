@@ -88,7 +88,7 @@ impl Facts {
 
     /// An administrator sees all of them, anybody else himself and his roles.
     pub(super) fn roles(&self) -> Vec<Role> {
-        let (accounts, sees_all) = (self.shared.security.accounts(), self.may(Permission::Admin));
+        let (accounts, sees_all) = (self.context.security.accounts(), self.may(Permission::Admin));
         let user = |name: &str, roles: &[String], is_admin, can_log_in| Role {
             oid: role_oid(name, true),
             name: name.to_string(),

@@ -58,10 +58,10 @@ impl Session {
 
     /// Returns the cluster if statements have to be forwarded. Without a leader, the session ends.
     async fn route(&self) -> Result<Option<Arc<Cluster>>> {
-        if self.shared.router.is_stopping() {
+        if self.context.router.is_stopping() {
             return Err(Error::fatal(code::SHUTDOWN, STOPPING));
         }
-        let Some(cluster) = &self.shared.cluster else { return Ok(None) };
+        let Some(cluster) = &self.context.cluster else { return Ok(None) };
         let message = match cluster.route().await {
             Ok(Route::Here(_)) => return Ok(None),
             Ok(Route::Leader(_)) if self.remote.is_some() || cluster.supports_channels() => {
@@ -117,7 +117,7 @@ impl Session {
             settings: self.settings.clone(),
             process: self.registration.key.process,
         };
-        let catalog = Arc::new(PgCatalog::new(self.shared.clone(), self.sessions.clone(), viewer));
+        let catalog = Arc::new(PgCatalog::new(self.context.clone(), self.sessions.clone(), viewer));
         let timeout = self.settings.time("statement_timeout");
         Request {
             values,
@@ -134,7 +134,7 @@ impl Session {
 
     async fn describe_here(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
         let request = self.request(sql, Arguments { values: Vec::new(), types });
-        let described = sql::describe(&self.shared, &self.caller, request).await;
+        let described = sql::describe(&self.context.sql, &self.caller, request).await;
         described.map_err(|refusal| error_of(&refusal, sql))
     }
 
@@ -151,7 +151,7 @@ impl Session {
                 () = disconnect.wait() => {}
             }
         };
-        let mut running = pin!(sql::run(&self.shared, &self.caller, request));
+        let mut running = pin!(sql::run(&self.context.sql, &self.caller, request));
         // The engine says what became of it, for a write may be past the point where it can be ended.
         let outcome = tokio::select! {
             outcome = &mut running => outcome,

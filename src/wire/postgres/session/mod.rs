@@ -9,6 +9,7 @@ mod rows;
 mod statement;
 
 use super::{
+    PostgresContext,
     command::{self, Command},
     error::{Error, Result, code},
     link::Link,
@@ -22,7 +23,7 @@ use super::{
 };
 use crate::{
     limits, memory_pool::Reservation, offload, os::clock, ports::port::Place, security::Caller,
-    sql::Description, status::node::Shared,
+    sql::Description,
 };
 use engine::Arguments;
 use rows::Cursor;
@@ -38,7 +39,7 @@ const STOPPING: &str = "the server is stopping: connect again";
 const RELAY_ENDED: &str = "this node is stopping, or another one leads now: connect again";
 
 pub(super) struct Session {
-    shared: Arc<Shared>,
+    context: Arc<PostgresContext>,
     sessions: Arc<Sessions>,
     registration: Registration,
     link: Link,
@@ -134,7 +135,7 @@ fn unknown_statement(name: &str) -> Error {
 
 impl Session {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        context: Arc<PostgresContext>,
         sessions: Arc<Sessions>,
         link: Link,
         place: Place,
@@ -157,9 +158,9 @@ impl Session {
             state: "idle",
         };
         Session {
-            message_memory: shared.memory_pool.reservation(),
-            state_memory: shared.memory_pool.reservation(),
-            shared,
+            message_memory: context.memory_pool.reservation(),
+            state_memory: context.memory_pool.reservation(),
+            context,
             registration: sessions.register(activity),
             sessions,
             link,

@@ -29,7 +29,7 @@ use crate::{
     ports::client::Client,
     security::Origin,
     sql::{Answer, Description},
-    status::node::Shared,
+    wire::postgres::PostgresContext,
 };
 use serde::{Deserialize, Serialize};
 use std::{io, sync::Arc, time::Duration};
@@ -142,7 +142,7 @@ impl Session {
         statement: &Statement,
         values: &[Datum],
     ) -> io::Result<Option<Result<Output>>> {
-        let mut buffer = self.shared.memory_pool.reservation();
+        let mut buffer = self.context.memory_pool.reservation();
         write_json(link, statement)?;
         link.replies.message(VALUES, |out| codec::write_values(out, values));
         link.flush().await?;
@@ -191,8 +191,8 @@ impl Session {
         columns: WireColumns,
         count: usize,
     ) -> io::Result<Result<Answer>> {
-        let mut result = Ok((Vec::new(), self.shared.memory_pool.reservation()));
-        let mut buffer = self.shared.memory_pool.reservation();
+        let mut result = Ok((Vec::new(), self.context.memory_pool.reservation()));
+        let mut buffer = self.context.memory_pool.reservation();
         for _ in 0..count {
             let row = receive_values(link, &mut buffer).await?;
             result = result.and_then(|(mut rows, mut memory)| {
@@ -214,14 +214,14 @@ impl Session {
 
     /// Serves the mirror of a follower's session until the follower disconnects.
     pub(in super::super) async fn mirror(
-        shared: Arc<Shared>,
+        context: Arc<PostgresContext>,
         sessions: Arc<Sessions>,
         client: Client,
         channel: Arc<Channel>,
     ) -> io::Result<()> {
-        let cluster = shared.cluster.clone().expect("only a cluster has channels");
+        let cluster = context.cluster.clone().expect("only a cluster has channels");
         let Client { stream, place, voucher, .. } = client;
-        let (security, origin) = (&shared.security, Origin::new("postgres", voucher.address.ip()));
+        let (security, origin) = (&context.security, Origin::new("postgres", voucher.address.ip()));
         let caller = voucher
             .user
             .as_deref()
@@ -229,10 +229,10 @@ impl Session {
         let caller = caller.unwrap_or_else(|| security.anonymous(origin));
         let startup = Startup { minor_version: 0, parameters: Vec::new() };
         place.logged_in();
-        let mut session = Session::new(shared, sessions, Link::new(stream), place, caller, &startup);
+        let mut session = Session::new(context, sessions, Link::new(stream), place, caller, &startup);
         loop {
             let [mut text_memory, mut values_memory] =
-                [(); 2].map(|()| session.shared.memory_pool.reservation());
+                [(); 2].map(|()| session.context.memory_pool.reservation());
             let statement: Statement =
                 serde_json::from_slice(&receive(&mut session.link, JSON, &mut text_memory).await?)?;
             let _under_way = session.place.under_way();

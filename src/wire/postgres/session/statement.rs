@@ -180,7 +180,7 @@ impl Session {
             Command::Show(name) => {
                 return Ok(Some(Cursor::new(
                     self.show(name)?,
-                    self.shared.memory_pool.reservation(),
+                    self.context.memory_pool.reservation(),
                     "SHOW",
                 )));
             }

@@ -54,13 +54,13 @@ pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
         volt::write_failure(&mut frame, call.handle, &error);
         sink.connection.send(frame, &[Arrival::one(received_us)]);
     };
-    let router = &sink.shared.router;
+    let router = &sink.context.router;
     let id = match dispatch::admit(router, caller, call.name) {
         Ok((id, _)) => id,
         Err(error) => return sink.refuse(vec![(call.handle, error)]),
     };
     // The rows are copied into parameter sets, and then into the executors' batches.
-    let mut memory = sink.shared.memory_pool.reservation();
+    let mut memory = sink.context.memory_pool.reservation();
     if let Err(error) = memory.resize(3 * body.len()).await {
         return refuse(error.into());
     }
@@ -136,7 +136,7 @@ fn sort(
     batch: &Invocation<'_>,
     rows: Vec<Vec<u8>>,
 ) -> Vec<(Vec<u8>, Vec<Call>)> {
-    let router = &gather.sink.shared.router;
+    let router = &gather.sink.context.router;
     let mut by_executor: Vec<(Vec<u8>, Vec<Call>)> = vec![Default::default(); router.executors()];
     for (mut set, handle) in rows.into_iter().zip(0..) {
         // The key in each row is the row's own: none is given another.

@@ -1,11 +1,11 @@
 //! Where the replies to a connection's calls of procedures go: to its writer, counted on the way for each
 //! procedure. So do the refusals of calls that never reach an executor.
 
-use super::writer::ConnectionSink;
+use super::{VoltContext, writer::ConnectionSink};
 use crate::{
     calls::volt::{self, SystemError},
     os::clock,
-    status::{connections::ConnectionFacts, node::Shared},
+    status::connections::ConnectionFacts,
 };
 use std::sync::Arc;
 use tollgate_engine::{
@@ -18,7 +18,7 @@ use tollgate_schema::codec::status::Status;
 
 /// Takes the replies of one connection's calls from the executors.
 pub(super) struct CallSink {
-    pub(super) shared: Arc<Shared>,
+    pub(super) context: Arc<VoltContext>,
     pub(super) connection: Arc<ConnectionSink>,
     pub(super) facts: Arc<ConnectionFacts>,
     forwarded: Option<Forwarded>,
@@ -26,7 +26,7 @@ pub(super) struct CallSink {
 
 impl CallSink {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        context: Arc<VoltContext>,
         connection: Arc<ConnectionSink>,
         facts: Arc<ConnectionFacts>,
     ) -> CallSink {
@@ -35,13 +35,13 @@ impl CallSink {
             identify: Box::new(|handle| (handle as u64, ONLY_STEP)),
             write_failure: Some(volt::write_failures),
         });
-        CallSink { shared, connection, facts, forwarded }
+        CallSink { context, connection, facts, forwarded }
     }
 
     /// Answers calls that were turned away before they reached an executor. In a cluster a majority is asked
     /// first: a successor may have made the procedure that is unknown here, and nobody would try again.
     pub(super) fn refuse(&self, refusals: Vec<(i64, SystemError)>) {
-        let Some(cluster) = self.shared.cluster.clone() else { return self.connection.fail(refusals) };
+        let Some(cluster) = self.context.cluster.clone() else { return self.connection.fail(refusals) };
         let connection = self.connection.clone();
         tokio::spawn(async move {
             let Err(why) = cluster.prove_leadership().await else { return connection.fail(refusals) };

@@ -1,7 +1,7 @@
 //! What a call means: a procedure goes to the executor of its partition, a system procedure is answered here.
 
 use super::{
-    batch_call,
+    VoltContext, batch_call,
     call_sink::CallSink,
     parameters::{self, Adapted},
     system::{Front, SystemCalls},
@@ -15,7 +15,7 @@ use crate::{
     limits,
     node::mailbox::RunOn,
     security::Caller,
-    status::{connections::ConnectionFacts, node::Shared},
+    status::connections::ConnectionFacts,
     wire::volt::invocation::Invocation,
 };
 use bytes::BytesMut;
@@ -29,7 +29,7 @@ use tollgate_schema::codec::{
 
 /// Sorts the calls of one connection.
 pub(super) struct Dispatcher {
-    shared: Arc<Shared>,
+    context: Arc<VoltContext>,
     sink: Arc<ConnectionSink>,
     /// Where replies of procedures go.
     call_sink: Arc<CallSink>,
@@ -50,11 +50,11 @@ impl Dispatcher {
         facts: Arc<ConnectionFacts>,
         caller: Caller,
     ) -> Dispatcher {
-        let shared = front.shared.clone();
-        let call_sink = Arc::new(CallSink::new(shared.clone(), sink.clone(), facts.clone()));
+        let context = sink.context.clone();
+        let call_sink = Arc::new(CallSink::new(context.clone(), sink.clone(), facts.clone()));
         let system = SystemCalls::new(front, sink.clone(), facts);
-        let by_executor = (0..shared.router.executors()).map(|_| Vec::new()).collect();
-        Dispatcher { shared, sink, call_sink, system, caller, by_executor }
+        let by_executor = (0..context.router.executors()).map(|_| Vec::new()).collect();
+        Dispatcher { context, sink, call_sink, system, caller, by_executor }
     }
 
     /// Takes whole frames, one after another; `by`: who is to run them. An error ends the connection: nobody
@@ -94,7 +94,7 @@ impl Dispatcher {
         let mut bytes = bytes.freeze();
         // The executors' queues bound the total size of ordinary reads, but not of large frames.
         if bytes.len() > 2 * limits::READ_BYTES {
-            bytes = self.shared.memory_pool.force_reserve(bytes.len()).attach(bytes);
+            bytes = self.context.memory_pool.force_reserve(bytes.len()).attach(bytes);
         }
         self.sink.expect(sorted.calls);
         if !sorted.called.is_empty() {
@@ -113,7 +113,7 @@ impl Dispatcher {
             }
             // The next read will bring about as many.
             self.by_executor[executor].reserve(calls.len().min(1024));
-            let shortage = self.shared.router.shortage();
+            let shortage = self.context.router.shortage();
             self.submit(
                 executor,
                 Batch { sink: self.call_sink.clone(), received_us, bytes: bytes.clone(), calls, shortage },
@@ -144,7 +144,7 @@ impl Dispatcher {
 
     /// Some system procedures are registered like any other: those that change rows.
     fn is_registered(&self, name: &str) -> bool {
-        self.shared.router.registry().find(name).is_some()
+        self.context.router.registry().find(name).is_some()
     }
 
     fn procedure<'a>(
@@ -154,7 +154,7 @@ impl Dispatcher {
         last: &mut Lookup<'a>,
         sorted: &mut Sorted,
     ) {
-        let router = &self.shared.router;
+        let router = &self.context.router;
         let (_, id, procedure) = match last {
             Some(last) if last.0 == call.name && !router.is_paused() => last,
             _ => match admit(router, &self.caller, call.name) {
@@ -203,11 +203,11 @@ impl Dispatcher {
     }
 
     async fn submit(&self, executor: usize, batch: Batch, by: RunOn) {
-        if self.shared.router.is_stopping() {
+        if self.context.router.is_stopping() {
             return self.sink.fail(batch.calls.iter().map(|call| (call.handle, (&Refusal::Stopping).into())));
         }
         // An executor refuses only once it has stopped, and connections are cut before that.
-        let _ = self.shared.router.submit(executor, batch, by).await;
+        let _ = self.context.router.submit(executor, batch, by).await;
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod batch_call;
 mod call_sink;
+mod context;
 mod dispatch;
 mod parameters;
 mod reader;
@@ -12,6 +13,7 @@ mod system;
 mod upstream;
 mod writer;
 
+pub(crate) use context::{SystemContext, VoltContext};
 pub(crate) use system::{Front, answer_node};
 
 use crate::{
@@ -22,7 +24,7 @@ use crate::{
         port::{Farewells, Reason},
     },
     security::{Caller, LoginRefusal, Origin, Proof, Security},
-    status::{connections::ConnectionFacts, node::Shared},
+    status::{connections::ConnectionFacts, identity::NodeIdentity},
     tls::Stream,
     wire::volt::{
         invocation::HANDLE_STOP_NOTICE,
@@ -42,24 +44,26 @@ use tollgate_schema::codec::{
 use writer::ConnectionSink;
 
 /// Accepts connections until the task is ended.
-pub(crate) async fn serve(listener: TcpListener, front: Arc<Front>) {
+pub(crate) async fn serve(listener: TcpListener, context: Arc<VoltContext>, front: Arc<Front>) {
     let [no_place, no_tls] = [LoginFailure::TooManyConnections, LoginFailure::TlsRequired].map(|failure| {
         let mut farewell = Vec::new();
         failure.write(&mut farewell);
         farewell.into()
     });
-    let port = front.shared.ports.volt.clone();
-    port.accept(listener, Farewells { no_place, no_tls }, move |client| connection(client, front.clone()))
-        .await;
+    let port = context.port.clone();
+    port.accept(listener, Farewells { no_place, no_tls }, move |client| {
+        connection(client, context.clone(), front.clone())
+    })
+    .await;
 }
 
 /// Lists a connection as long as it lives.
-struct Listed(Arc<Shared>, Arc<ConnectionFacts>);
+struct Listed(Arc<VoltContext>, Arc<ConnectionFacts>);
 
 impl Listed {
-    fn new(shared: &Arc<Shared>, facts: &Arc<ConnectionFacts>) -> Listed {
-        shared.clients.open(facts);
-        Listed(shared.clone(), facts.clone())
+    fn new(context: &Arc<VoltContext>, facts: &Arc<ConnectionFacts>) -> Listed {
+        context.clients.open(facts);
+        Listed(context.clone(), facts.clone())
     }
 }
 
@@ -78,23 +82,23 @@ impl Drop for Finishing {
     }
 }
 
-async fn connection(client: Client, front: Arc<Front>) -> io::Result<()> {
+async fn connection(client: Client, context: Arc<VoltContext>, front: Arc<Front>) -> io::Result<()> {
     let Client { mut stream, place, voucher, is_relayed, channel } = client;
-    let shared = front.shared.clone();
-    let facts = shared.clients.accepted(place.peer, stream.socket().local_addr()?);
+
+    let facts = context.clients.accepted(place.peer, stream.socket().local_addr()?);
     let mut buffer = BytesMut::new();
     let login_max = Duration::from_millis(limits::LOGIN_MAX_MS);
-    let admit = |login: LoginRequest<'_>| log_in(&shared.security, login, &voucher, is_relayed);
+    let admit = |login: LoginRequest<'_>| log_in(&context.security, login, &voucher, is_relayed);
     let login = tokio::time::timeout(login_max, read_login(&mut stream, &mut buffer, admit)).await;
     let outcome = login.unwrap_or(Ok(Err(LoginFailure::TimedOut)))?;
     let mut reply = Vec::new();
     match &outcome {
         Ok(_) => LoginReply {
-            host_id: shared.host_id,
+            host_id: context.identity.host_id(),
             connection_id: facts.id,
-            cluster_start_ms: shared.cluster_start_ms,
+            cluster_start_ms: context.identity.cluster_start_ms,
             leader_address: [127, 0, 0, 1],
-            build: shared.build,
+            build: NodeIdentity::BUILD,
         }
         .write(&mut reply),
         Err(failure) => failure.write(&mut reply),
@@ -112,12 +116,12 @@ async fn connection(client: Client, front: Arc<Front>) -> io::Result<()> {
     stream.flush().await?;
     place.logged_in();
     let (read_half, write_half) = stream.into_split();
-    let _listed = Listed::new(&shared, &facts);
-    let (sink, outgoing) = ConnectionSink::new(shared.clone(), facts.clone(), channel);
+    let _listed = Listed::new(&context, &facts);
+    let (sink, outgoing) = ConnectionSink::new(context.clone(), facts.clone(), channel);
     let mut writer = tokio::spawn(writer::write_replies(write_half, outgoing, sink.clone()));
     let finishing = Finishing(sink.clone());
     let mut notice = tokio::task::JoinSet::new();
-    if let Some(cluster) = shared.cluster.clone().filter(|_| knows_stop_notice(version)) {
+    if let Some(cluster) = context.cluster.clone().filter(|_| knows_stop_notice(version)) {
         notice.spawn(send_stop_notice(cluster, sink.clone()));
     }
     let outcome = reader::read_calls(read_half, buffer, sink, &front, facts, &place, caller).await;

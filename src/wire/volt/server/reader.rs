@@ -43,7 +43,7 @@ pub(super) async fn read_calls(
     drop(begun);
     let voucher = caller.voucher(place.peer);
     let mut dispatcher = Dispatcher::new(front.clone(), sink.clone(), facts.clone(), caller);
-    let mut relay = Relay::new(front.shared.clone(), sink.clone(), voucher);
+    let mut relay = Relay::new(sink.context.clone(), sink.clone(), voucher);
     let mut by = RunOn::NetThread;
     let mut full_reads = 0;
     loop {
@@ -52,7 +52,7 @@ pub(super) async fn read_calls(
         let is_large = whole.bytes == 0 && buffer.len() >= limits::READ_BYTES / 2;
         let (bytes, memory) = if is_large {
             by = RunOn::Owner;
-            let pool = &front.shared.memory_pool;
+            let pool = &sink.context.memory_pool;
             read_large_call(&mut socket, &buffer.split(), whole.missing, pool, &sink).await?.unzip()
         } else {
             ((whole.bytes > 0).then(|| buffer.split_to(whole.bytes)), None)

@@ -2,6 +2,7 @@
 //! [`Forwarder`].
 
 use super::{
+    VoltContext,
     dispatch::Dispatcher,
     system,
     upstream::{Calls, DRAIN_MAX, ForwardedCall, Forwarder},
@@ -17,7 +18,6 @@ use crate::{
         ticket::Ticket,
     },
     ports::client::Voucher,
-    status::node::Shared,
     wire::volt::invocation::Invocation,
 };
 use bytes::{Bytes, BytesMut};
@@ -34,7 +34,7 @@ use tollgate_schema::codec::{
 
 /// Routes the calls of one connection.
 pub(super) struct Relay {
-    shared: Arc<Shared>,
+    context: Arc<VoltContext>,
     cluster: Arc<Cluster>,
     sink: Arc<ConnectionSink>,
     voucher: Voucher,
@@ -62,11 +62,15 @@ impl AsRef<[u8]> for Retained {
 
 impl Relay {
     /// Returns `None` outside a cluster.
-    pub(super) fn new(shared: Arc<Shared>, sink: Arc<ConnectionSink>, voucher: Voucher) -> Option<Relay> {
+    pub(super) fn new(
+        context: Arc<VoltContext>,
+        sink: Arc<ConnectionSink>,
+        voucher: Voucher,
+    ) -> Option<Relay> {
         let (cluster, window) =
-            (shared.cluster.clone()?, Arc::new(Semaphore::new(limits::FORWARDED_BYTES_MAX)));
+            (context.cluster.clone()?, Arc::new(Semaphore::new(limits::FORWARDED_BYTES_MAX)));
         Some(Relay {
-            shared,
+            context,
             cluster,
             sink,
             voucher,
@@ -117,9 +121,9 @@ impl Relay {
         let bytes = length + remote.len() * size_of::<ForwardedCall>();
         let window = self.window.clone().acquire_many_owned(bytes.min(limits::FORWARDED_BYTES_MAX) as u32);
         let _window = window.await.expect("the window is never closed");
-        let mut _memory = self.shared.memory_pool.reservation();
+        let mut _memory = self.context.memory_pool.reservation();
         _memory.resize(bytes).await.map_err(|error| error.to_string())?;
-        let (registry, mut frames) = (self.shared.router.registry(), Vec::with_capacity(length));
+        let (registry, mut frames) = (self.context.router.registry(), Vec::with_capacity(length));
         let mut calls = Vec::with_capacity(remote.len());
         for run in remote.chunk_by(|a, b| a.0.name == b.0.name) {
             let is_bounded =

@@ -1,12 +1,13 @@
 //! The writing half of a connection: replies come from executors, leave in as few writes as possible.
 
+use super::VoltContext;
 use crate::{
     calls::volt::{self, SystemError},
     limits,
     memory_pool::{OutOfMemory, Reservation},
     os::clock,
     sql::Cancellation,
-    status::{connections::ConnectionFacts, node::Shared},
+    status::connections::ConnectionFacts,
     tls::WriteHalf,
 };
 use crossbeam::queue::ArrayQueue;
@@ -44,7 +45,7 @@ pub(super) struct ConnectionSink {
     closed: AtomicBool,
     /// Buffers that were written, to be filled again.
     spare: ArrayQueue<Vec<u8>>,
-    shared: Arc<Shared>,
+    pub(super) context: Arc<VoltContext>,
     facts: Arc<ConnectionFacts>,
     /// Of all its statements, for when the peer has gone.
     pub(super) cancellation: Cancellation,
@@ -78,7 +79,7 @@ pub(super) struct Outgoing {
 
 impl ConnectionSink {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        context: Arc<VoltContext>,
         facts: Arc<ConnectionFacts>,
         channel: Option<Arc<Channel>>,
     ) -> (Arc<ConnectionSink>, UnboundedReceiver<Outgoing>) {
@@ -87,14 +88,14 @@ impl ConnectionSink {
             replies,
             waiting_calls: AtomicU32::new(0),
             memory: Mutex::new(ReplyMemory {
-                reservation: shared.memory_pool.reservation(),
+                reservation: context.memory_pool.reservation(),
                 pending_bytes: 0,
                 unsent_bytes: 0,
             }),
             eased: Notify::new(),
             closed: AtomicBool::new(false),
             spare: ArrayQueue::new(SPARES),
-            shared,
+            context,
             facts,
             cancellation: Cancellation::default(),
             channel,
@@ -116,7 +117,7 @@ impl ConnectionSink {
         let unsent_bytes = self.memory.lock().unsent_bytes;
         self.waiting_calls() > limits::CONNECTION_CALLS_MAX
             || unsent_bytes > limits::CONNECTION_REPLY_BYTES_MAX
-            || unsent_bytes > limits::GUARANTEED_REQUEST_BYTES && self.shared.memory_pool.is_exhausted()
+            || unsent_bytes > limits::GUARANTEED_REQUEST_BYTES && self.context.memory_pool.is_exhausted()
     }
 
     /// Reserves memory for a large reply before its call commits.
@@ -186,7 +187,7 @@ impl ConnectionSink {
 
     /// Replies that leave at `now_us`.
     pub(super) fn send_at(&self, frames: Vec<u8>, arrivals: &[Arrival], now_us: u64) {
-        self.shared.latency.record(arrivals, now_us);
+        self.context.latency.record(arrivals, now_us);
         self.answer(frames, arrivals.iter().map(|arrival| arrival.calls).sum());
     }
 
@@ -218,7 +219,7 @@ pub(super) async fn write_replies(
     mut outgoing: UnboundedReceiver<Outgoing>,
     sink: Arc<ConnectionSink>,
 ) {
-    let mut open_channel = sink.shared.cluster.as_ref().zip(sink.channel.as_ref());
+    let mut open_channel = sink.context.cluster.as_ref().zip(sink.channel.as_ref());
     while let Some(mut message) = outgoing.recv().await {
         while message.frames.len() < WRITE_BYTES
             && let Ok(next) = outgoing.try_recv()

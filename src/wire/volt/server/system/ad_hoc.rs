@@ -38,7 +38,7 @@ pub(super) async fn answer(
     if let Some(ms) = timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|&ms| ms > 0) {
         request.timeout = Some(Duration::from_millis(ms));
     }
-    let answers = sql::run(&front.shared, caller, request).await?;
+    let answers = sql::run(&front.context.sql, caller, request).await?;
     let bytes = |answer: &Answer| match answer {
         Answer::Rows { rows, .. } if rows.rows.len() > 100 => usize::MAX,
         Answer::Rows { rows, .. } => rows.rows.iter().flatten().map(Datum::bytes).sum(),
@@ -69,7 +69,7 @@ pub(super) async fn explain(
         Subject::Statements => given,
         Subject::View => format!("SELECT * FROM \"{}\"", given.replace('"', "\"\"")),
         Subject::Procedure => {
-            let registry = front.shared.router.registry();
+            let registry = front.context.router.registry();
             let declared = registry
                 .catalog()
                 .procedures
@@ -81,7 +81,7 @@ pub(super) async fn explain(
             })?
         }
     };
-    let statements = front.shared.plan_slots.clone().run(move || {
+    let statements = front.context.sql.plan_slots.clone().run(move || {
         // One statement beyond the limit is enough for the text to be rejected.
         lexer::statements(&text)
             .take(STATEMENTS_MAX + 1)
@@ -89,7 +89,7 @@ pub(super) async fn explain(
             .collect::<String>()
     });
     let description = sql::describe(
-        &front.shared,
+        &front.context.sql,
         caller,
         Request { cancellation: cancellation.clone(), ..Request::new(statements.await?) },
     )
@@ -101,7 +101,7 @@ pub(super) async fn explain(
             .map(|rows| Answer::Rows {
                 rows,
                 age: Duration::ZERO,
-                memory: front.shared.memory_pool.reservation(),
+                memory: front.context.memory_pool.reservation(),
             })
             .collect(),
     )
@@ -145,7 +145,7 @@ async fn decode(front: &Front, params: &[u8]) -> Result<(Request, Reservation), 
         let values = ParamReader::new(params).into_iter().flatten().map_while(Result::ok);
         let datums: usize =
             values.map(|value| if let RawParam::Array(array) = value { array.count() } else { 1 }).sum();
-        let memory = front.shared.memory_pool.try_reserve(params.len() + datums * size_of::<Datum>())?;
+        let memory = front.context.memory_pool.try_reserve(params.len() + datums * size_of::<Datum>())?;
         Ok((read_params(params)?, memory))
     };
     offload::if_large(params.len(), decode).await

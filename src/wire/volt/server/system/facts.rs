@@ -5,33 +5,38 @@ use crate::{
     config::Config,
     peers::profile::Profile,
     status::{
-        node::{Shared, host_id},
+        identity::{NodeIdentity, host_id},
         node_status::MachineStatus,
     },
-    wire::volt::system::facts::{ClusterFacts, NodeFacts, ParamInfo, PartitionFacts, ProcedureInfo, Routing},
+    wire::volt::{
+        server::SystemContext,
+        system::facts::{ClusterFacts, NodeFacts, ParamInfo, PartitionFacts, ProcedureInfo, Routing},
+    },
 };
 use std::net::{IpAddr, SocketAddr};
 use tollgate_procedures::{Kind, Registry, procedure::Procedure};
 
 /// Who leads what. Without a known leader it is this node, where calls wait for one.
 pub(super) fn topology(front: &Front) -> ClusterFacts {
-    let shared = &front.shared;
-    let host = shared.replication.leadership().other.map_or(shared.host_id, host_id);
-    let mut nodes = match &shared.cluster {
+    let context = &front.context;
+    let host = context.replication.leadership().other.map_or(context.identity.host_id(), host_id);
+    let mut nodes = match &context.cluster {
         Some(cluster) => cluster.for_clients().into_iter().map(node_of).collect(),
-        None => vec![NodeFacts { host_id: host, start_ms: shared.started_ms, ..NodeFacts::default() }],
+        None => {
+            vec![NodeFacts { host_id: host, start_ms: context.identity.started_ms, ..NodeFacts::default() }]
+        }
     };
     nodes.sort_by_key(|node| node.host_id);
     let partition =
         PartitionFacts { leader: host, replicas: nodes.iter().map(|node| node.host_id).collect() };
     ClusterFacts {
         cluster_id: 0,
-        is_secured: !shared.security.is_open(),
-        start_ms: shared.cluster_start_ms,
+        is_secured: !context.security.is_open(),
+        start_ms: context.identity.cluster_start_ms,
         coordinator: host,
         k_factor: nodes.len().saturating_sub(1) as u16,
         nodes,
-        partitions: vec![partition; usize::from(shared.config.partitions)],
+        partitions: vec![partition; usize::from(context.config.partitions)],
     }
 }
 
@@ -39,7 +44,7 @@ pub(super) fn topology(front: &Front) -> ClusterFacts {
 /// is one it can reach, whatever the node listens on.
 pub(super) fn cluster(front: &Front, local: SocketAddr) -> ClusterFacts {
     let mut cluster = topology(front);
-    let own = cluster.nodes.iter_mut().filter(|node| node.host_id == front.shared.host_id);
+    let own = cluster.nodes.iter_mut().filter(|node| node.host_id == front.context.identity.host_id());
     own.for_each(|node| *node = NodeFacts { start_ms: node.start_ms, ..this_node(front, local) });
     cluster
 }
@@ -64,28 +69,28 @@ fn node_of(profile: Profile) -> NodeFacts {
 }
 
 fn this_node(front: &Front, local: SocketAddr) -> NodeFacts {
-    let shared: &Shared = &front.shared;
-    let listen = shared.config.listen.volt.ip();
-    let machine = MachineStatus::gather(shared);
-    let paused = shared.router.is_paused();
+    let context: &SystemContext = &front.context;
+    let listen = context.config.listen.volt.ip();
+    let machine = MachineStatus::gather(&context.config);
+    let paused = context.router.is_paused();
     NodeFacts {
-        host_id: shared.host_id,
+        host_id: context.identity.host_id(),
         hostname: machine.hostname,
         ip_address: local.ip().to_canonical().to_string(),
         client_interface: interface(listen),
         client_port: local.port(),
         // There is one port for everything: who looks for the administrators' finds it here.
         admin_port: local.port(),
-        http_port: shared.addresses.get().map_or(0, |addresses| addresses.http.port()),
-        kafka_port: shared.addresses.get().map_or(0, |addresses| addresses.kafka.port()),
-        internal_port: shared.cluster.as_ref().map_or(0, |cluster| cluster.own.peers.port),
+        http_port: context.identity.addresses.http.port(),
+        kafka_port: context.identity.addresses.kafka.port(),
+        internal_port: context.cluster.as_ref().map_or(0, |cluster| cluster.own.peers.port),
         version: env!("CARGO_PKG_VERSION").to_string(),
-        build: shared.build.to_string(),
-        start_ms: shared.started_ms,
+        build: NodeIdentity::BUILD.to_string(),
+        start_ms: context.identity.started_ms,
         state: if paused { "PAUSED" } else { "RUNNING" }.to_string(),
         cpu_threads: machine.cpu_threads,
         memory_kb: machine.memory_bytes / 1024,
-        data_dir: shared.config.data_dir.display().to_string(),
+        data_dir: context.config.data_dir.display().to_string(),
     }
 }
 

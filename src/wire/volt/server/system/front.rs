@@ -4,8 +4,8 @@
 use super::{facts, subscribers::Subscribers};
 use crate::{
     os::{clock, process},
-    status::{call_stats::Calls, node::Shared},
-    wire::volt::system::facts::ProcedureInfo,
+    status::call_stats::Calls,
+    wire::volt::{server::SystemContext, system::facts::ProcedureInfo},
 };
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -15,7 +15,7 @@ use tollgate_schema::catalog::Catalog;
 
 /// The state that every caller of system procedures works on.
 pub(crate) struct Front {
-    pub(crate) shared: Arc<Shared>,
+    pub(super) context: Arc<SystemContext>,
     pub(super) subscribers: Subscribers,
     pub(super) hostname: String,
     /// What clients can call, over these tables.
@@ -32,11 +32,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const LOOKS_PER_INTERVAL: u32 = 10;
 
 impl Front {
-    pub(crate) fn new(shared: Arc<Shared>) -> Arc<Front> {
-        let registry = shared.router.registry();
+    pub(crate) fn new(context: Arc<SystemContext>) -> Arc<Front> {
+        let registry = context.router.registry();
         let procedures = Mutex::new((registry.catalog().clone(), Arc::new(facts::procedures(&registry))));
         Arc::new(Front {
-            shared,
+            context,
             subscribers: Subscribers::default(),
             hostname: process::hostname(),
             procedures,
@@ -47,7 +47,7 @@ impl Front {
 
     /// What clients can call.
     pub(super) fn procedures(&self) -> Arc<Vec<ProcedureInfo>> {
-        let registry = self.shared.router.registry();
+        let registry = self.context.router.registry();
         let mut known = self.procedures.lock();
         if !Arc::ptr_eq(&known.0, registry.catalog()) {
             *known = (registry.catalog().clone(), Arc::new(facts::procedures(&registry)));
@@ -60,21 +60,21 @@ impl Front {
         let mut every = tokio::time::interval(LOOK_EVERY);
         let mut looks = 0;
         loop {
-            let replication = &self.shared.replication;
+            let replication = &self.context.replication;
             let known = replication.leadership().other;
             tokio::select! {
                 _ = every.tick() => looks += 1,
-                () = self.shared.schema_changes.next() => {}
+                () = self.context.schema_changes.next() => {}
                 _ = replication.wait_for(|now| now.other != known) => {}
             }
             if !self.subscribers.is_empty() {
-                let ring = self.shared.router.ring();
+                let ring = self.context.router.ring();
                 self.subscribers.tell_changes(&facts::topology(&self), &self.procedures(), ring);
             }
             if looks == LOOKS_PER_INTERVAL {
                 looks = 0;
-                self.shared.latency.end_interval(clock::wall_us() / 1000);
-                self.shared.cpu_load.end_interval();
+                self.context.latency.end_interval(clock::wall_us() / 1000);
+                self.context.process.cpu_load.end_interval();
             }
         }
     }

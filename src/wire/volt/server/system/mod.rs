@@ -178,9 +178,9 @@ impl Scope {
                 Ok(catalog::Selector::Columns) => return Answer::Later(Slow::Columns),
                 selector => selector.map(|selector| self.catalog(selector)),
             },
-            Known::GetPartitionKeys => partition_keys::answer(call.params, self.front.shared.router.ring()),
+            Known::GetPartitionKeys => partition_keys::answer(call.params, self.front.context.router.ring()),
             Known::Pause(pause) => {
-                operations::pause(&self.front.shared, pause);
+                operations::pause(&self.front.context, pause);
                 return Answer::Later(Slow::ConfirmPause(pause));
             }
             Known::Slow(slow) => return Answer::Later(slow()),
@@ -195,7 +195,7 @@ impl Scope {
             Selector::Topo => request.flag,
             Selector::PartitionCount => false,
             Selector::Latency | Selector::LiveClients | Selector::Limits | Selector::IoStats => {
-                self.front.shared.cluster.is_some()
+                self.front.context.cluster.is_some()
             }
             _ => true,
         }
@@ -213,16 +213,16 @@ impl Scope {
             self.told(|subscriber| subscriber.was_told_topology(&cluster));
         }
         let stats = stats::gather(&self.front, request);
-        statistics::answer(request, &cluster, self.front.shared.router.ring(), &stats)
+        statistics::answer(request, &cluster, self.front.context.router.ring(), &stats)
     }
 
     fn catalog(&self, selector: catalog::Selector) -> ResultTables {
-        let shared = &self.front.shared;
+        let context = &self.front.context;
         if selector == catalog::Selector::Procedures {
             self.told(|subscriber| subscriber.was_told_procedures(&self.front.procedures()));
         }
-        let settings = facts::settings(&shared.config);
-        catalog::answer(selector, shared.router.registry().catalog(), &self.front.procedures(), &settings)
+        let settings = facts::settings(&context.config);
+        catalog::answer(selector, context.router.registry().catalog(), &self.front.procedures(), &settings)
     }
 }
 
@@ -241,7 +241,8 @@ impl Slow {
             Slow::Columns => {
                 let scope = Scope { front: front.clone(), local, subscriber: None };
                 Ok(front
-                    .shared
+                    .context
+                    .sql
                     .plan_slots
                     .clone()
                     .run(move || scope.catalog(catalog::Selector::Columns))
@@ -257,7 +258,7 @@ impl Slow {
             }
             Slow::ConfirmPause(pause) => {
                 let record = caller.begin_change(if pause { "@Pause" } else { "@Resume" }.to_string());
-                record.around(operations::confirm_pause(&front.shared, pause)).await
+                record.around(operations::confirm_pause(&front.context, pause)).await
             }
             Slow::Quiesce => operations::quiesce(front).await,
             Slow::SnapshotSave => {

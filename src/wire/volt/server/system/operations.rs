@@ -4,22 +4,24 @@ use super::front::Front;
 use crate::{
     calls::volt::SystemError,
     limits,
-    status::node::Shared,
-    wire::volt::system::{ResultTables, snapshot_save},
+    wire::volt::{
+        server::SystemContext,
+        system::{ResultTables, snapshot_save},
+    },
 };
 use std::{sync::Arc, time::Duration};
 use tollgate_schema::codec::status::Status;
 
 /// Refuses writes until [`pause`] is asked to admit them again, or all nodes have ended.
-pub(super) fn pause(shared: &Shared, pause: bool) {
+pub(super) fn pause(context: &SystemContext, pause: bool) {
     tracing::warn!(pause, "writes are paused or resumed by a client");
-    shared.replication.change(|consensus| consensus.set_paused(pause));
-    shared.router.pause(pause);
+    context.replication.change(|consensus| consensus.set_paused(pause));
+    context.router.pause(pause);
 }
 
 /// The answer to that, once a failover would not undo it.
-pub(super) async fn confirm_pause(shared: &Shared, pause: bool) -> Result<ResultTables, SystemError> {
-    match &shared.cluster {
+pub(super) async fn confirm_pause(context: &SystemContext, pause: bool) -> Result<ResultTables, SystemError> {
+    match &context.cluster {
         Some(cluster) if !cluster.agree_on_pause(pause).await => {
             let text = "the outcome is unknown: the other nodes have not confirmed it; please try again";
             Err(SystemError { status: Status::ResponseUnknown, text: text.to_string() })
@@ -31,20 +33,20 @@ pub(super) async fn confirm_pause(shared: &Shared, pause: bool) -> Result<Result
 /// Waits until everything that was answered, or is on its way to be, is committed and durable: then views of
 /// it can be had.
 pub(super) async fn quiesce(front: &Arc<Front>) -> Result<ResultTables, SystemError> {
-    let shared = front.shared.clone();
+    let context = front.context.clone();
     let longest = Duration::from_millis(limits::QUIESCE_MAX_MS);
     let frozen =
-        front.shared.slots.clone().run(move || shared.executors.freeze_all(longest).map(drop)).await?;
+        front.context.sql.slots.clone().run(move || context.executors.freeze_all(longest).map(drop)).await?;
     frozen.map_err(|error| unavailable(&error)).map(|()| ResultTables::status_ok())
 }
 
 /// Takes a snapshot now and waits for it, whatever the call says of where and how: the server knows its
 /// directory.
 pub(super) async fn snapshot_save(front: &Arc<Front>) -> Result<ResultTables, SystemError> {
-    let shared = front.shared.clone();
-    let taken = front.shared.slots.clone().run(move || shared.take_snapshot()).await?;
+    let context = front.context.clone();
+    let taken = front.context.sql.slots.clone().run(move || context.snapshots.take()).await?;
     let saved = snapshot_save::Saved { error: taken.map_err(|error| unavailable(&error))?.err() };
-    Ok(snapshot_save::answer(front.shared.host_id, &front.hostname, &saved))
+    Ok(snapshot_save::answer(front.context.identity.host_id(), &front.hostname, &saved))
 }
 
 fn unavailable(error: &anyhow::Error) -> SystemError {

@@ -10,18 +10,21 @@ use crate::{
         call_stats::Calls,
         calls::RecentLatency,
         connections::ConnectionFacts,
-        node::Shared,
         node_status::{self, MachineStatus, PortsStatus, ProcessStatus},
         storage::{StorageStatus, TableStatus},
     },
     tls::Stream,
-    wire::volt::system::{
-        ResultTables,
-        facts::{
-            ConnectionStats, ExecutorStats, IndexStats, InitiatorStats, LatencyStats, LimitStats, LogStats,
-            MemoryStats, NodeStats, ProcedureStats, SizeStats, SnapshotStats, TableStats, TtlStats,
+    wire::volt::{
+        server::SystemContext,
+        system::{
+            ResultTables,
+            facts::{
+                ConnectionStats, ExecutorStats, IndexStats, InitiatorStats, LatencyStats, LimitStats,
+                LogStats, MemoryStats, NodeStats, ProcedureStats, SizeStats, SnapshotStats, TableStats,
+                TtlStats,
+            },
+            statistics::{self, Request, Selector},
         },
-        statistics::{self, Request, Selector},
     },
 };
 use std::{
@@ -45,18 +48,18 @@ pub(super) async fn answer(
     local: SocketAddr,
     request: Request,
 ) -> Result<ResultTables, SystemError> {
-    let mut others: Vec<NodeStats> = match &front.shared.cluster {
+    let mut others: Vec<NodeStats> = match &front.context.cluster {
         Some(cluster) if request.selector.is_by_node() => {
             cluster.ask_others(Service::Statistics, request).await
         }
         _ => Vec::new(),
     };
     others.sort_by_key(|node| node.host_id);
-    let (front, slots) = (front.clone(), front.shared.slots.clone());
+    let (front, slots) = (front.clone(), front.context.sql.slots.clone());
     let write = move || {
         let cluster = facts::cluster(&front, local);
         let tables_of =
-            |node: &NodeStats| statistics::answer(request, &cluster, front.shared.router.ring(), node);
+            |node: &NodeStats| statistics::answer(request, &cluster, front.context.router.ring(), node);
         others
             .iter()
             .fold(tables_of(&gather(&front, request)), |all, node| all.with_rows_of(&tables_of(node)))
@@ -66,18 +69,18 @@ pub(super) async fn answer(
 
 /// Tells another node this one's part. That node has checked the caller's permission.
 pub(crate) async fn answer_node(front: Arc<Front>, stream: Stream) -> anyhow::Result<()> {
-    let (mut link, slots) = (Link::new(stream), front.shared.slots.clone());
+    let (mut link, slots) = (Link::new(stream), front.context.sql.slots.clone());
     let request = tokio::time::timeout(QUESTION_MAX, link.receive_json()).await??;
     Ok(link.send_json(&slots.run(move || gather(&front, request)).await?).await?)
 }
 
 /// May block: see [`Front`].
 pub(super) fn gather(front: &Front, request: Request) -> NodeStats {
-    let shared: &Shared = &front.shared;
+    let context: &SystemContext = &front.context;
     let now_ms = clock::wall_us() / 1000;
     let mut stats = NodeStats {
         now_ms,
-        host_id: shared.host_id,
+        host_id: context.identity.host_id(),
         hostname: front.hostname.clone(),
         ..NodeStats::default()
     };
@@ -86,10 +89,10 @@ pub(super) fn gather(front: &Front, request: Request) -> NodeStats {
     let asks_executors =
         [Selector::Table, Selector::Index, Selector::Memory, Selector::Procedure, Selector::Ttl];
     if asks_executors.into_iter().any(is) {
-        shared.executors.refresh(REFRESH_MAX);
+        context.executors.refresh(REFRESH_MAX);
     }
     if [Selector::Table, Selector::Index, Selector::Memory, Selector::Ttl].into_iter().any(is) {
-        storage(shared, &mut stats);
+        storage(context, &mut stats);
     }
     if is(Selector::Procedure) || is(Selector::ProcedureProfile) {
         stats.procedures = procedures(front, request.flag);
@@ -98,32 +101,32 @@ pub(super) fn gather(front: &Front, request: Request) -> NodeStats {
         stats.initiators = initiators(front, request.flag);
     }
     if is(Selector::Latency) {
-        stats.latency = vec![latency(&RecentLatency::gather(shared, now_ms))];
+        stats.latency = vec![latency(&RecentLatency::gather(&context.latency, now_ms))];
     }
     if is(Selector::LiveClients) || is(Selector::IoStats) {
-        stats.connections = shared.clients.list().iter().map(|facts| connection(facts)).collect();
+        stats.connections = context.clients.list().iter().map(|facts| connection(facts)).collect();
     }
     if is(Selector::LiveClients) || is(Selector::Limits) {
-        stats.limits = limits(shared);
+        stats.limits = limits(context);
     }
     if is(Selector::Queue) || is(Selector::IdleTime) {
-        stats.executors = executors(shared);
+        stats.executors = executors(context);
     }
-    stats.log = log(shared);
-    stats.snapshots = snapshots(shared);
-    stats.cpu_percent = shared.cpu_load.percent() as i64;
+    stats.log = log(context);
+    stats.snapshots = snapshots(context);
+    stats.cpu_percent = context.process.cpu_load.percent() as i64;
     stats
 }
 
-fn storage(shared: &Shared, stats: &mut NodeStats) {
+fn storage(context: &SystemContext, stats: &mut NodeStats) {
     let mut memory = MemoryStats {
-        resident_bytes: ProcessStatus::gather(shared).resident_bytes,
-        physical_bytes: MachineStatus::gather(shared).memory_bytes,
+        resident_bytes: ProcessStatus::gather(&context.process).resident_bytes,
+        physical_bytes: MachineStatus::gather(&context.config).memory_bytes,
         ..MemoryStats::default()
     };
-    let partitions = StorageStatus::gather(shared).partitions;
+    let partitions = StorageStatus::gather(&context.board, &context.router).partitions;
     // Asked last, it knows every table that was counted.
-    let registry = shared.router.registry();
+    let registry = context.router.registry();
     let catalog = registry.catalog();
     for partition in partitions {
         for taken in &partition.tables {
@@ -187,7 +190,7 @@ fn indexes(partition: u16, def: &TableDef, taken: &TableStatus) -> Vec<IndexStat
 /// A row for each procedure that was called and each executor; an executor stands under the first of its
 /// partitions.
 fn procedures(front: &Front, since_last_time: bool) -> Vec<ProcedureStats> {
-    let counted = front.shared.board.counters();
+    let counted = front.context.board.counters();
     let shown = if since_last_time {
         let mut before = front.counted.lock();
         let nothing = Counters::default();
@@ -198,7 +201,7 @@ fn procedures(front: &Front, since_last_time: bool) -> Vec<ProcedureStats> {
     } else {
         counted
     };
-    let registry = front.shared.router.registry();
+    let registry = front.context.router.registry();
     shown
         .iter()
         .zip(0..)
@@ -237,7 +240,7 @@ fn size(range: counters::Range, calls: u64) -> SizeStats {
 
 /// A row for each procedure that was called and each open connection that called it.
 fn initiators(front: &Front, since_last_time: bool) -> Vec<InitiatorStats> {
-    let connections = front.shared.clients.list();
+    let connections = front.context.clients.list();
     let counted: BTreeMap<_, _> = connections
         .iter()
         .flat_map(|facts| {
@@ -250,7 +253,7 @@ fn initiators(front: &Front, since_last_time: bool) -> Vec<InitiatorStats> {
     } else {
         BTreeMap::new()
     };
-    let registry = front.shared.router.registry();
+    let registry = front.context.router.registry();
     let nothing = Calls::default();
     let shown = counted.into_iter().map(|(key, (facts, calls))| {
         let calls = calls.since(before.get(&key).unwrap_or(&nothing));
@@ -310,29 +313,29 @@ fn connection(facts: &ConnectionFacts) -> ConnectionStats {
     }
 }
 
-fn limits(shared: &Shared) -> LimitStats {
+fn limits(context: &SystemContext) -> LimitStats {
     let int = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
-    let process = ProcessStatus::gather(shared);
-    let port = PortsStatus::gather(shared).volt;
+    let process = ProcessStatus::gather(&context.process);
+    let port = PortsStatus::gather(&context.ports).volt;
     LimitStats {
         files_max: process.open_files_max,
         files_open: process.open_files.unwrap_or(0),
         connections_max: int(port.connections_max as u64),
         connections_open: int(port.connections as u64),
-        connections_accepted: int(shared.clients.accepted_since_start()),
+        connections_accepted: int(context.clients.accepted_since_start()),
         connections_refused: int(port.refused.iter().map(|of_reason| of_reason.connections).sum()),
     }
 }
 
-fn executors(shared: &Shared) -> Vec<ExecutorStats> {
-    let depths = shared.executors.queue_depths().into_iter().zip(0..);
+fn executors(context: &SystemContext) -> Vec<ExecutorStats> {
+    let depths = context.executors.queue_depths().into_iter().zip(0..);
     depths
         .map(|(depth, partition)| ExecutorStats { partition, queue_depth: depth, ..Default::default() })
         .collect()
 }
 
-fn log(shared: &Shared) -> LogStats {
-    let log = node_status::LogStatus::gather(shared);
+fn log(context: &SystemContext) -> LogStats {
+    let log = node_status::LogStatus::gather(&context.board, &context.config);
     let int = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
     LogStats {
         bytes_waiting: 0,
@@ -344,9 +347,9 @@ fn log(shared: &Shared) -> LogStats {
 }
 
 /// The last one.
-fn snapshots(shared: &Shared) -> Vec<SnapshotStats> {
-    let facts = shared.board.snapshots.lock().clone();
-    let path = shared.config.data_dir.display().to_string();
+fn snapshots(context: &SystemContext) -> Vec<SnapshotStats> {
+    let facts = context.board.snapshots.lock().clone();
+    let path = context.config.data_dir.display().to_string();
     let last = (facts.last_at_ms != 0).then(|| SnapshotStats {
         path: path.clone(),
         start_ms: facts.last_at_ms - facts.last_ms as i64,

@@ -104,7 +104,7 @@ fn refused_writes_are_told_to_come_back() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
-    let router = &server.node().shared.router;
+    let router = server.node().router();
     router.refuse_writes(Some("disk: full".to_string()));
     let answer = server.call("Pay", "[1, 1]");
     assert_eq!((answer.error().0, answer.error().1.as_str()), (503, "writes_refused"));

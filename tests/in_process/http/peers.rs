@@ -1,8 +1,8 @@
 //! Peers that send too much, too little, or many things at once.
 
 use super::{Client, Server};
-use crate::limits;
 use std::{io::Read, net::Shutdown};
+use tollgate::limits;
 
 const JSON: &str = "Content-Type: application/json\r\n";
 
@@ -134,5 +134,5 @@ fn half_sent_requests_shut_nobody_out() {
     let gone = silent[0].stream.read(&mut [0]);
     assert!(gone.is_err() || gone.is_ok_and(|read| read == 0), "the oldest gave way");
     let cut = "tollgate_connections_refused_total{protocol=\"http\",reason=\"gave_way\"}";
-    assert!(super::super::metrics::tests::read(&server.get("/metrics").body)[cut] >= 36.0);
+    assert!(super::prometheus::read(&server.get("/metrics").body)[cut] >= 36.0);
 }

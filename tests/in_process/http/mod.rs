@@ -7,10 +7,10 @@ mod events;
 mod idempotency;
 mod operators;
 mod peers;
+mod prometheus;
 mod volt_json;
 mod web_page;
 
-use crate::{config::Config, server::Node};
 use serde_json::Value as Json;
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -19,6 +19,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tollgate::{config::Config, server::Node};
 use tollgate_procedures::{
     Abort, MultiTx, Procedure, Registry, Results, Tx,
     transaction::{Decision, Outcome},

@@ -1,7 +1,8 @@
-//! The registry that a node keeps, over a node in this process.
+//! The built-in Avro schema registry.
 
-use super::{core::Change, *};
-use crate::{calls::own, config::Config, server::Node};
+use std::sync::Arc;
+use tollgate::schema_registry::{Schemas, SchemasError};
+use tollgate::{calls::own, config::Config, server::Node};
 use tollgate_procedures::builtin::registry::SchemaKeep;
 
 fn node(directory: &std::path::Path) -> Node {
@@ -31,10 +32,9 @@ fn schema(name: &str) -> String {
 fn a_change_of_somebody_else_comes_first() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = node(directory.path());
-    let shared = &node.shared;
     runtime().block_on(async {
         let (ours, theirs) =
-            (Schemas::new(&Default::default(), shared.router.clone()).unwrap(), &shared.schemas);
+            (Schemas::new(&Default::default(), node.router().clone()).unwrap(), node.schemas());
         assert_eq!(ours.register("s", &schema("A")).await, Ok(1));
         // Each knows what the other did, although nobody told it.
         assert_eq!(theirs.register("s", &schema("B")).await.map_err(drop), Err(()), "incompatible");
@@ -54,10 +54,10 @@ fn many_register_at_once() {
     let running = node(directory.path());
     let ids = runtime().block_on(async {
         let callers = (0..CALLERS).map(|number| {
-            let shared = running.shared.clone();
+            let schemas = running.schemas().clone();
             // Each schema is registered by two of them.
             let (subject, text) = (format!("s{number}"), schema(&format!("R{}", number / 2)));
-            tokio::spawn(async move { shared.schemas.register(&subject, &text).await })
+            tokio::spawn(async move { schemas.register(&subject, &text).await })
         });
         let mut ids = Vec::new();
         for caller in callers.collect::<Vec<_>>() {
@@ -77,7 +77,7 @@ fn many_register_at_once() {
     runtime().block_on(async {
         for (number, id) in (0..).zip(ids) {
             let (subject, text) = (format!("s{number}"), schema(&format!("R{}", number / 2)));
-            let again = running.shared.schemas.register(&subject, &text);
+            let again = running.schemas().register(&subject, &text);
             assert_eq!(again.await, Ok(id), "after a restart");
         }
     });
@@ -88,9 +88,8 @@ fn many_register_at_once() {
 fn changes_come_in_pages_and_nonsense_is_told() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = node(directory.path());
-    let shared = &node.shared;
     let keep = |number: i64, change: Vec<u8>| {
-        own::call(&shared.router, Some(0), SchemaKeep { number, change: change.into() })
+        own::call(node.router(), Some(0), SchemaKeep { number, change: change.into() })
     };
     runtime().block_on(async {
         // More than one page of them.
@@ -98,13 +97,15 @@ fn changes_come_in_pages_and_nonsense_is_told() {
         for number in 0..40 {
             let schema = format!(r#"{{"type":"record","name":"R{number}","doc":"{doc}","fields":[]}}"#);
             let (subject, id) = (format!("s{number}"), number as u32 + 1);
-            let change = Change::Register { subject, version: 1, id, schema };
-            keep(number, change.to_bytes()).await.expect("it is kept");
+            let change = serde_json::json!({
+                "change": "register", "subject": subject, "version": 1, "id": id, "schema": schema,
+            });
+            keep(number, change.to_string().into_bytes()).await.expect("it is kept");
         }
-        let text = shared.schemas.text(40).await.expect("an answer").expect("it is there");
+        let text = node.schemas().text(40).await.expect("an answer").expect("it is there");
         assert!(text.contains("\"R39\""));
         keep(40, b"nonsense".to_vec()).await.expect("it is kept");
-        let fresh = Schemas::new(&Default::default(), shared.router.clone()).unwrap();
+        let fresh = Schemas::new(&Default::default(), node.router().clone()).unwrap();
         let error = fresh.text(1).await.expect_err("a change can't be read");
         assert!(matches!(error, SchemasError::Damaged(_)), "{error}");
     });

@@ -4,13 +4,6 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests wait with a deadline")]
 
-use super::facts::{ExportState, PartitionExportStatus};
-use crate::{
-    config::Config,
-    format::topic_identity::{declared_id, number_of},
-    server::Node,
-    tools::client::Connection,
-};
 use rdkafka::{
     ClientConfig, Message, Offset, TopicPartitionList,
     consumer::{BaseConsumer, Consumer},
@@ -25,6 +18,13 @@ use std::{
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
+};
+use tollgate::export::facts::{ExportState, PartitionExportStatus};
+use tollgate::{
+    config::Config,
+    format::topic_identity::{declared_id, number_of},
+    server::Node,
+    tools::client::Connection,
 };
 use tollgate_procedures::{Abort, Procedure, Registry, Tx, builtin::logs::LogRead};
 use tollgate_schema::{dynamic, typed::Access, value::Value};
@@ -86,7 +86,7 @@ impl Server {
     }
 
     fn status(&self) -> Vec<PartitionExportStatus> {
-        self.node.shared.exports.status(&self.node.shared.high_watermarks)
+        self.node.status().exports
     }
 
     fn wait(&self, what: &str, is_so: impl Fn(&PartitionExportStatus) -> bool) {
@@ -240,8 +240,8 @@ fn a_target_that_is_down_is_waited_for_and_its_rows_are_not_trimmed() {
     assert!(server.status().iter().all(|partition_export| partition_export.lost_rows == 0));
     server.wait("what has left is trimmed", |partition_export| {
         let bounds =
-            server.node.shared.board.partitions()[usize::from(partition_export.partition)].streams.clone();
-        bounds.iter().all(|(_, first, next)| next - first <= 100)
+            server.node.status().storage.partitions[usize::from(partition_export.partition)].streams.clone();
+        bounds.iter().all(|stream| stream.next_offset - stream.first_offset <= 100)
     });
     server.node.stop();
     check(&read(&cluster, "told", 3), 1_900, 0);
@@ -264,8 +264,8 @@ fn beyond_the_backlog_rows_are_lost_and_counted() {
     server.tell(1_800, 1);
     server.wait("rows are trimmed", |partition_export| {
         let bounds =
-            server.node.shared.board.partitions()[usize::from(partition_export.partition)].streams.clone();
-        bounds.iter().all(|(_, first, next)| next - first == 200)
+            server.node.status().storage.partitions[usize::from(partition_export.partition)].streams.clone();
+        bounds.iter().all(|stream| stream.next_offset - stream.first_offset == 200)
     });
     cluster.broker_up(1).unwrap();
     cluster.broker_up(2).unwrap();
@@ -328,10 +328,9 @@ fn what_is_refused_is_kept_among_the_dead_letters() {
     assert_eq!(dead, 2);
     let letters: usize = (0..PARTITIONS)
         .map(|partition| {
-            let caller = super::calls::Caller::new(server.node.shared.source()).unwrap();
             let topic = number_of(&declared_id("TOLD.export-errors"));
             let call = LogRead { topic, part: i32::from(partition), offset: 0, bytes: 1 << 20 };
-            caller.call(partition, &call).unwrap().batches.len()
+            super::call_system(&server.node, Some(partition), call).batches.len()
         })
         .sum();
     assert_eq!(letters, 2);

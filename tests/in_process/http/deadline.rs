@@ -19,7 +19,7 @@ fn a_caller_with_a_deadline_is_answered_without_a_score_and_the_event_still_coun
         assert_eq!(pay("t0", 5, wrong).json()["error"]["parameter"], "Deadline-Ms");
     }
 
-    let mailboxes = server.node().shared.executors.mailboxes();
+    let mailboxes = server.node().executors().mailboxes();
     let executors: Vec<_> = mailboxes.iter().map(|mailbox| mailbox.visit()).collect();
     let (late, invalid) = (pay("t1", 5, "5"), pay("t2", 0, "5"));
     drop(executors);

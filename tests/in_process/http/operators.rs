@@ -1,6 +1,6 @@
 //! Streams, metrics, snapshots and the description of it all.
 
-use super::{super::metrics::tests::read, Server};
+use super::{Server, prometheus::read};
 use serde_json::json;
 
 /// The partition that an account is in, by where its stream rows are.
@@ -48,7 +48,7 @@ fn committed_rows_of_a_stream() {
 fn a_paused_node_says_so() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
-    let pause = |paused| server.node.as_ref().expect("it runs").shared.router.pause(paused);
+    let pause = |paused| server.node.as_ref().expect("it runs").router().pause(paused);
     pause(true);
     let reply = server.get("/api/v1/health");
     let health = reply.json();
@@ -170,7 +170,7 @@ fn everything_is_described() {
     assert!(document["paths"]["/api/v1/procedures/Pay"]["post"].is_object());
     let page = server.get("/");
     assert!(page.header("content-type").is_some_and(|kind| kind.starts_with("text/html")), "{page:?}");
-    for (method, path, _) in super::super::openapi::ENDPOINTS {
+    for (method, path, _) in tollgate::wire::http::ENDPOINTS {
         let may_be_unknown = path.contains('{');
         let path = path.replace("{name}", "payments").replace("{id}", "t1");
         let answer = server.connect().send(&method.to_uppercase(), &path, &[], b"");

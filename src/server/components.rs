@@ -1,0 +1,212 @@
+//! Constructs the components of a node in two layers: the database core, and the services on top of it.
+//! Both are private to `server`. Other modules receive only the components that they use.
+
+use crate::{
+    calls::{
+        change_control::ChangeControl, latency::Latency, router::CallRouter, schema_change::SchemaChanges,
+        slots::Slots,
+    },
+    config::{Config, replicated::ReplicatedConfig},
+    memory_pool::MemoryPool,
+    node::{
+        clock_monitor::ClockMonitor, executors::Executors, replication::Replication,
+        snapshot_thread::SnapshotTrigger, status_board::StatusBoard, watchdog::Watchdog,
+    },
+    os::{clock, process::CpuLoad, usage},
+    peers::cluster::Cluster,
+    ports::{
+        client::ServerTls,
+        port::{Ports, Witness},
+    },
+    rules::RulesService,
+    schema_registry::Schemas,
+    security::{Origin, Security},
+    sql::SqlService,
+    status::{
+        identity::NodeIdentity,
+        node_status::{ProcessMonitor, StatusSource},
+        service::HealthMonitor,
+    },
+    traces::Tracer,
+};
+use anyhow::Result;
+use std::sync::Arc;
+use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedures};
+use tollgate_procedures::SharedRegistry;
+use tollgate_schema::ring::Ring;
+
+/// Handles to the replicated database and its threads.
+pub(super) struct Core {
+    pub(super) config: Arc<Config>,
+    /// Replicated settings, which override those in `config`.
+    pub(super) data_config: Arc<ReplicatedConfig>,
+    pub(super) identity: NodeIdentity,
+    pub(super) router: Arc<CallRouter>,
+    pub(super) executors: Executors,
+    pub(super) replication: Replication,
+    /// `None` on a single node.
+    pub(super) cluster: Option<Arc<Cluster>>,
+    pub(super) board: Arc<StatusBoard>,
+    pub(super) high_watermarks: Arc<HighWatermarks>,
+    pub(super) watchdog: Arc<Watchdog>,
+    pub(super) clock: Arc<ClockMonitor>,
+    pub(super) short_procedures: Arc<ShortProcedures>,
+    pub(super) schema_changes: Arc<SchemaChanges>,
+    pub(super) snapshots: SnapshotTrigger,
+    pub(super) memory_pool: MemoryPool,
+}
+
+impl Core {
+    /// Creates the core of a single node. A cluster member sets `cluster` before it creates the services.
+    pub(super) fn new(
+        config: Config,
+        identity: NodeIdentity,
+        registry: Arc<SharedRegistry>,
+        executors: Executors,
+        replication: Replication,
+        snapshots: SnapshotTrigger,
+        clock: Arc<ClockMonitor>,
+    ) -> Result<Core> {
+        let ring = Arc::new(Ring::new(config.partitions));
+        let high_watermarks = Arc::new(HighWatermarks::new(config.partitions));
+        let short_procedures = Arc::new(ShortProcedures::new(&registry.get()));
+        let router = Arc::new(CallRouter::new(registry, ring, executors.clone(), config.token_key()?));
+        let memory_pool =
+            MemoryPool::new(usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes));
+        let watchdog =
+            Arc::new(Watchdog::new(&config.procedures, router.shared_registry(), memory_pool.clone())?);
+        let (config, board) = (Arc::new(config), Arc::new(StatusBoard::new(executors.count())));
+        let data_config = Arc::new(ReplicatedConfig::new(&config));
+        let schema_changes = Arc::new(SchemaChanges::new(
+            router.clone(),
+            executors.clone(),
+            replication.clone(),
+            board.clone(),
+        ));
+        Ok(Core {
+            config,
+            data_config,
+            identity,
+            router,
+            executors,
+            replication,
+            cluster: None,
+            board,
+            high_watermarks,
+            watchdog,
+            clock,
+            short_procedures,
+            schema_changes,
+            snapshots,
+            memory_pool,
+        })
+    }
+}
+
+/// The services that the front ends share.
+pub(super) struct Services {
+    pub(super) security: Arc<Security>,
+    pub(super) ports: Arc<Ports>,
+    pub(super) schemas: Arc<Schemas>,
+    pub(super) latency: Arc<Latency>,
+    /// `None` if tracing is off.
+    pub(super) tracer: Option<Arc<Tracer>>,
+    pub(super) change_control: ChangeControl,
+    pub(super) sql: Arc<SqlService>,
+    pub(super) rules: Arc<RulesService>,
+    pub(super) status: Arc<StatusSource>,
+}
+
+impl Services {
+    pub(super) fn new(core: &Core) -> Result<Services> {
+        let security = Arc::new(Security::new(
+            core.config.clone(),
+            core.data_config.clone(),
+            core.router.clone(),
+            core.executors.clone(),
+            core.replication.clone(),
+        )?);
+        let ports = Arc::new(ports(&core.config, security.clone())?);
+        let schemas = Arc::new(Schemas::new(&core.config.schema_registry, core.router.clone())?);
+        let latency = Arc::new(Latency::new(core.identity.started_ms));
+        let tracer = Tracer::start(&core.config)?.map(Arc::new);
+        let change_control = ChangeControl {
+            config: core.config.clone(),
+            data_config: core.data_config.clone(),
+            cluster: core.cluster.clone(),
+        };
+        let process = Arc::new(ProcessMonitor {
+            config: core.config.clone(),
+            board: core.board.clone(),
+            memory_pool: core.memory_pool.clone(),
+            cpu_load: CpuLoad::new(),
+            started_ms: core.identity.started_ms,
+        });
+        let sql = Arc::new(sql_service(core, change_control.clone()));
+        let rules = Arc::new(RulesService {
+            config: core.config.clone(),
+            router: core.router.clone(),
+            executors: core.executors.clone(),
+            replication: core.replication.clone(),
+            cluster: core.cluster.clone(),
+            board: core.board.clone(),
+            security: security.clone(),
+            schema_changes: core.schema_changes.clone(),
+            change_control: change_control.clone(),
+            process: process.clone(),
+        });
+        let status = Arc::new(StatusSource {
+            health: health_monitor(core),
+            process,
+            config: core.config.clone(),
+            router: core.router.clone(),
+            replication: core.replication.clone(),
+            cluster: core.cluster.clone(),
+            board: core.board.clone(),
+            latency: latency.clone(),
+            short_procedures: core.short_procedures.clone(),
+            high_watermarks: core.high_watermarks.clone(),
+            exports: Arc::default(),
+            backup: Arc::default(),
+            tracer: tracer.clone(),
+            ports: ports.clone(),
+            security: security.clone(),
+        });
+        Ok(Services { security, ports, schemas, latency, tracer, change_control, sql, rules, status })
+    }
+}
+
+fn sql_service(core: &Core, change_control: ChangeControl) -> SqlService {
+    SqlService {
+        router: core.router.clone(),
+        executors: core.executors.clone(),
+        cluster: core.cluster.clone(),
+        board: core.board.clone(),
+        memory_pool: core.memory_pool.clone(),
+        schema_changes: core.schema_changes.clone(),
+        change_control,
+        slots: Slots::new(),
+        plan_slots: Slots::new(),
+        views: Arc::default(),
+    }
+}
+
+fn health_monitor(core: &Core) -> HealthMonitor {
+    HealthMonitor {
+        started: clock::now(),
+        router: core.router.clone(),
+        replication: core.replication.clone(),
+        cluster: core.cluster.clone(),
+        board: core.board.clone(),
+        watchdog: core.watchdog.clone(),
+        clock: core.clock.clone(),
+    }
+}
+
+/// Creates the client ports, which report failed TLS handshakes to the audit log.
+fn ports(config: &Config, security: Arc<Security>) -> Result<Ports> {
+    let witness: Witness = Arc::new(move |protocol, peer, reason| {
+        security.refuse("", Origin::new(protocol, peer.ip()), &format!("TLS: {reason}"));
+    });
+    Ok(Ports::new(config, ServerTls::new(&config.tls)?, &witness))
+}

@@ -1,0 +1,49 @@
+//! Recovery of an interrupted Kafka topic deletion.
+
+use super::call_system;
+use std::{path::Path, sync::Arc};
+use tollgate::{config::Config, server::Node};
+use tollgate_procedures::{
+    Registry,
+    builtin::{
+        groups::{CommittedOffset, GroupCommit, GroupOffsets},
+        topics::{TopicList, TopicMake, TopicRemove},
+    },
+};
+
+fn start(directory: &Path) -> Node {
+    let text = format!(
+        "partitions = 2\nexecutors = 1\ndata_dir = {:?}\ncreate_data_dir = true\n[listen]\nvolt = \"127.0.0.1:0\"\n\
+         http = \"127.0.0.1:0\"\nkafka = \"127.0.0.1:0\"\n[limits]\ndisk_free_bytes = 0\n[log]\n\
+         segment_bytes = 1048576\n",
+        directory.join("data")
+    );
+    let registry = Registry::new().schema("test", "CREATE TABLE t (a INTEGER);", []).expect("a schema");
+    let node = Node::start(Config::parse(&text).expect("a configuration"), Arc::new(registry));
+    node.expect("it starts")
+}
+
+#[test]
+fn a_restart_goes_on_with_what_is_left_of_a_topic() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let id = [7; 16];
+    // The name of the row that marks an unfinished deletion.
+    let marker = format!("/{:032x}", u128::from_be_bytes(id));
+    let node = start(directory.path());
+    let (name, group) = ("gone".to_string(), "g".to_string());
+    let make = TopicMake { name: name.clone(), id, partitions: 1, configs: "{}".to_string() };
+    call_system(&node, Some(0), make);
+    for topic in ["gone", "stays"].map(str::to_string) {
+        let read = CommittedOffset { topic, part: 0, offset: 5, leader_epoch: 0, metadata: String::new() };
+        call_system(&node, None, GroupCommit { group: group.clone(), read });
+    }
+    // The server ends right after this.
+    call_system(&node, Some(0), TopicRemove { name, remains: Some(marker) });
+    node.stop();
+
+    let node = start(directory.path());
+    while !call_system(&node, Some(0), TopicList {}).is_empty() {}
+    let left = call_system(&node, None, GroupOffsets { group });
+    assert_eq!(left.iter().map(|read| read.topic.as_str()).collect::<Vec<_>>(), ["stays"]);
+    node.stop();
+}
