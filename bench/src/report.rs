@@ -508,7 +508,7 @@ pub(crate) fn write_section(path: &Path, section: &str, body: &str) -> anyhow::R
     };
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let stamped = format!(
-        "Machine: {}; load average {:.2} at the end. Built with {}.\nCommand: `cargo run --release -p bench -- {}`\n\n{body}",
+        "Machine: {}; load average {:.2} at the end. Built with {}.\nCommand: `cargo run --profile dist -p bench -- {}`\n\n{body}",
         machine::description(),
         machine::load_average(),
         machine::compiler(),

@@ -65,7 +65,7 @@ impl Tollgate {
     ) -> anyhow::Result<Self> {
         let Some(binary) = find_binary(std::slice::from_ref(&options.tollgate_binary)) else {
             let path = options.tollgate_binary.display();
-            bail!("no Tollgate binary at {path}: cargo build --release, or name one with --tollgate");
+            bail!("{path} is missing: run `cargo build --profile dist --features full` or use --tollgate");
         };
         let version =
             Command::new(&binary).arg("--version").output().context("asking for Tollgate's version")?;

@@ -153,7 +153,10 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &Open, panels: usize) ->
 fn procedures(history: &History, options: &Options) -> anyhow::Result<Vec<(&'static str, [f64; 2])>> {
     let tollgate_binary = options.tollgate_binary.with_file_name("examples/top_up");
     let path = tollgate_binary.display();
-    ensure!(tollgate_binary.exists(), "{path} is missing: cargo build --release --example top_up");
+    ensure!(
+        tollgate_binary.exists(),
+        "{path} is missing: cargo build --profile dist --features full --example top_up"
+    );
     let node = history.start(&Options { tollgate_binary, ..options.clone() })?;
     node.sql(DDL)?;
     let mut stream = TapStream::new(history.seed, history.population);

@@ -45,7 +45,7 @@ fn every_invariant_names_tests_that_there_are() {
             Some((_, named)) => named.split('`').skip(1).step_by(2).collect(),
             None => Vec::new(),
         };
-        if named.is_empty() {
+        if named.is_empty() && !text.contains("Enforced by Cargo.") {
             found.push(format!("{number} has no test"));
         }
         let missing = named.iter().filter(|name| !tests.contains(**name));

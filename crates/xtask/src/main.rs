@@ -1,5 +1,4 @@
-//! Developer commands. `cargo xtask test` runs every test there is; `cargo xtask ci` is what a change has to
-//! pass. Never part of the product: it only starts other programs and says how they went.
+//! Developer commands: checks, compatibility tests and releases. `cargo xtask help` lists them.
 
 mod cargo_test;
 mod librdkafka;
@@ -11,20 +10,21 @@ mod tools_kafka;
 mod tools_packages;
 
 use std::{convert::Infallible, process::ExitCode, sync::mpsc};
-use steps::{Steps, Workspace};
+use steps::{FULL, Steps, Workspace};
 
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  test [ARGUMENTS…]  install what the tests need, then run them all; arguments go to `cargo test --workspace`
-  tools              only install what the tests need
+  check              check formatting, and run Clippy, tidy and the unit tests
+  compat [FILTER]    install third-party clients and tools, then run the compatibility tests
+  ci                 run check, `cargo test --workspace` and compat
+  tools              install the tools for compat without running tests
   librdkafka ADDRESS [NUMBER…]
-                     librdkafka's own tests against a server: those of tests/kafka/librdkafka/tests.txt, or others
-  ci                 formatting, clippy without warnings, then every test
-  simulate [SEEDS]   the simulator with one, three and five nodes, optimised; 10000 seeds each unless told
-  release            a release in target/dist: the server, built twice, the second time guided by a profile, and its packages
+                     run librdkafka's test suite against a server (default: tests/kafka/librdkafka/tests.txt)
+  simulate [SEEDS]   run the optimized simulator with one, three and five nodes (default: 10000 seeds each)
+  release            build the server with profile-guided optimization and package it in target/packages
   package [--fast] BINARY [DIRECTORY]
-                     only the packages, of a server that is built: archive, .deb, image, chart and SHA256SUMS
+                     package an existing server binary: archive, .deb, image, chart and SHA256SUMS
 ";
 
 fn main() -> ExitCode {
@@ -34,7 +34,14 @@ fn main() -> ExitCode {
     let workspace = Workspace::find();
     let mut steps = Steps::new(&workspace);
     match command.as_str() {
-        "test" => test(&mut steps, &arguments),
+        "check" => {
+            lint(&mut steps);
+            cargo_test::run(&mut steps, "tidy and unit tests", &["--lib", "--bins"]);
+        }
+        "compat" => {
+            tools::install(&mut steps);
+            compat(&mut steps, &arguments);
+        }
         "tools" => tools::install(&mut steps),
         "librdkafka" => librdkafka::run(&mut steps, &arguments, || Ok(())),
         "simulate" => {
@@ -45,7 +52,8 @@ fn main() -> ExitCode {
                     "--config",
                     &seeds,
                     "test",
-                    "--release",
+                    "--profile=dist",
+                    FULL,
                     "--test",
                     "all",
                     "--",
@@ -57,16 +65,10 @@ fn main() -> ExitCode {
         "release" => release::run(&mut steps),
         "package" => package::run(&mut steps, &arguments),
         "ci" => {
-            steps.cargo("formatting", &["fmt", "--all", "--check"]);
-            tools::install_beside(&mut steps, |steps| {
-                // Clippy builds the schema for its macros once more, and that copy decides nothing.
-                let quick = "--config=profile.dev.package.tollgate-schema.opt-level=0";
-                steps.cargo(
-                    "lints",
-                    &["clippy", quick, "--workspace", "--all-targets", "--", "-D", "warnings"],
-                );
-            });
-            run_tests(&mut steps, &arguments);
+            tools::install_beside(&mut steps, lint);
+            // This includes the tests of `check`.
+            cargo_test::run(&mut steps, "workspace tests", &[]);
+            compat(&mut steps, &[]);
         }
         "help" | "--help" | "-h" => {
             print!("{USAGE}");
@@ -80,22 +82,42 @@ fn main() -> ExitCode {
     steps.summary()
 }
 
-fn test(steps: &mut Steps<'_>, arguments: &[String]) {
-    tools::install(steps);
-    run_tests(steps, arguments);
+fn lint(steps: &mut Steps<'_>) {
+    steps.cargo("formatting", &["fmt", "--all", "--check"]);
+    steps.cargo("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
 }
 
-fn run_tests(steps: &mut Steps<'_>, arguments: &[String]) {
-    if !arguments.is_empty() {
-        return cargo_test::run(steps, arguments);
+/// Runs the tests that are marked `#[ignore]` because they require a third-party program or a dataset. They
+/// use the default features, and so share their build with `cargo test --workspace`.
+fn ignored_tests(steps: &mut Steps<'_>) {
+    let mut arguments = vec!["--tests", "--", "--ignored"];
+    if std::env::var_os("TOLLGATE_DATASETS").is_none() {
+        println!("==> TOLLGATE_DATASETS is not set: skipping the tests on external datasets");
+        arguments.push("--skip=_dataset_");
     }
-    // librdkafka's tests mostly wait, so they run beside ours, with the server that is built for those.
-    steps.cargo("building the tests", &["test", "--workspace", "--no-run"]);
+    cargo_test::run(steps, "comparisons with third-party implementations", &arguments);
+}
+
+/// Runs the whole compatibility tier or, with a filter, the matching tests of the `compat` target.
+fn compat(steps: &mut Steps<'_>, filter: &[String]) {
+    if filter.is_empty() {
+        ignored_tests(steps);
+    }
+    let mut arguments = vec![FULL, "--test=compat"];
+    let build = ["build", "--workspace", "--example=every_type", "--example=own_procedure"];
+    if !steps.cargo("building the compatibility tests", &[&build[..], &arguments].concat()) {
+        return;
+    }
+    arguments.extend(filter.iter().map(String::as_str));
+    if !filter.is_empty() {
+        return cargo_test::run(steps, "compatibility tests", &arguments);
+    }
+    // librdkafka's tests are mostly idle, so they run concurrently with ours.
     let (running, end) = mpsc::channel::<Infallible>();
     steps.side_by_side(
         move |steps| librdkafka::run_on_own_server(steps, || _ = end.recv()),
         move |steps| {
-            cargo_test::run(steps, arguments);
+            cargo_test::run(steps, "compatibility tests", &arguments);
             drop(running);
         },
     );

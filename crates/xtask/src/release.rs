@@ -5,7 +5,7 @@
 
 use crate::{
     package::{self, Compression},
-    steps::{Steps, Workspace, cargo, printed, succeed},
+    steps::{FULL, Steps, Workspace, cargo, printed, succeed},
 };
 use anyhow::{Context as _, Result, ensure};
 use std::{
@@ -29,7 +29,7 @@ const RULES_TRAINING: [&str; 2] = ["decisions --calls 200000", "windows --events
 pub(crate) fn run(steps: &mut Steps<'_>) {
     steps.step("a profile-guided build, and its packages", |workspace, _| {
         let merger = profile_merger()?;
-        let (directory, output) = (workspace.target.join("guided"), workspace.target.join("dist"));
+        let (directory, output) = (workspace.target.join("guided"), workspace.target.join("packages"));
         for earlier in [&directory, &output].into_iter().filter(|earlier| earlier.exists()) {
             fs::remove_dir_all(earlier)?;
         }
@@ -57,9 +57,17 @@ fn build(workspace: &Workspace, directory: &Path, option: &str, path: &Path) -> 
     let option = format!("{option}={}", path.display());
     let flags: Vec<&str> = given.split_whitespace().chain([option.as_str()]).collect();
     let mut cargo = cargo(workspace);
-    cargo.args(["build", "--release", "--target", &target, "--package", "tollgate", "--package", "bench"]);
+    cargo.args([
+        "build",
+        "--profile=dist",
+        FULL,
+        "--target",
+        &target,
+        "--package=tollgate",
+        "--package=bench",
+    ]);
     succeed(cargo.env("CARGO_TARGET_DIR", directory).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
-    Ok(directory.join(target).join("release"))
+    Ok(directory.join(target).join("dist"))
 }
 
 fn train(server: &Path, data: &Path) -> Result<()> {

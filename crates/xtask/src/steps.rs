@@ -1,11 +1,14 @@
-//! Steps, run one after the other: each is announced, a failed one is remembered, and the last lines say what
-//! failed.
+//! Runs named steps and repeats the output of the failed ones in a final summary.
 
 use anyhow::{Context as _, Result, bail};
 use std::{
+    io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::{Command, ExitCode, Stdio},
 };
+
+/// The Cargo option that enables every optional feature of the server.
+pub(crate) const FULL: &str = "--features=tollgate/full";
 
 /// Where the sources are, and where built things go.
 pub(crate) struct Workspace {
@@ -53,13 +56,17 @@ impl<'a> Steps<'a> {
         }
         self.done += 1;
         for failure in failures {
-            eprintln!("==> {name}: {failure}");
+            eprintln!("==> {name}: {}", failure.lines().next().unwrap_or_default());
             self.failures.push(format!("{name}: {failure}"));
         }
     }
 
-    pub(crate) fn cargo(&mut self, name: &str, arguments: &[&str]) {
-        self.step(name, |workspace, _| succeed(cargo(workspace).args(arguments)));
+    /// Runs Cargo as a step and returns whether it succeeded.
+    pub(crate) fn cargo(&mut self, name: &str, arguments: &[&str]) -> bool {
+        let (mut command, failures) = (cargo(self.workspace), self.failures.len());
+        command.args(arguments);
+        self.step(name, |_, _| run_recorded(command));
+        self.failures.len() == failures
     }
 
     /// Runs two rows of steps at the same time, and remembers what failed in either.
@@ -122,6 +129,45 @@ pub(crate) fn printed(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
 }
 
+/// Runs a command and echoes its output. On failure, the error contains all output except progress lines.
+pub(crate) fn run_recorded(mut command: Command) -> Result<()> {
+    let (name, (reader, writer)) = (shown(&command), std::io::pipe()?);
+    command.stdout(writer.try_clone()?).stderr(writer);
+    let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
+    // The command holds the write end of the pipe, which must be closed for the loop to end.
+    drop(command);
+    let mut output = String::new();
+    for line in BufReader::new(reader).split(b'\n') {
+        let line = line?;
+        let line = String::from_utf8_lossy(&line);
+        println!("{line}");
+        if !is_progress(&line) {
+            output.extend(["\n", &*line]);
+        }
+    }
+    let status = child.wait()?;
+    if !status.success() {
+        bail!("{name} ended with {status}{output}");
+    }
+    Ok(())
+}
+
+/// Returns whether a line of Cargo's output is irrelevant to a failure.
+fn is_progress(line: &str) -> bool {
+    const PREFIXES: [&str; 7] = [
+        "   Compiling ",
+        "    Checking ",
+        "  Downloaded ",
+        "     Running ",
+        "   Doc-tests ",
+        "running ",
+        "test result: ok",
+    ];
+    line.is_empty()
+        || PREFIXES.iter().any(|prefix| line.starts_with(prefix))
+        || line.starts_with("test ") && (line.ends_with(" ... ok") || line.contains(" ... ignored"))
+}
+
 /// A command as one would type it.
 pub(crate) fn shown(command: &Command) -> String {
     let program = Path::new(command.get_program()).file_name().unwrap_or_default();
@@ -132,6 +178,15 @@ pub(crate) fn shown(command: &Command) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_keeps_all_output_except_progress() {
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo test a ... ok; echo test b ... FAILED; echo details >&2; exit 3"]);
+        let error = run_recorded(command).unwrap_err().to_string();
+        assert!(error.starts_with("sh -c ") && error.ends_with(": 3\ntest b ... FAILED\ndetails"), "{error}");
+        assert!(run_recorded(Command::new("true")).is_ok());
+    }
 
     #[test]
     fn a_failure_on_either_side_is_remembered() {

@@ -42,8 +42,7 @@ const PYTHON_CLIENT: &str = "voltdbclient";
 /// all of AWS, where flask is enough.
 const SERVICES: [&str; 4] = ["moto[s3]", "flask", "flask-cors", "opentelemetry-proto"];
 
-/// pyarrow checks the Parquet and the Arrow that `tests/lake` has written; the others are the clients of
-/// `tests/postgres`, of which ADBC needs it, too.
+/// pyarrow, which verifies Parquet and Arrow output, and the PostgreSQL clients for Python.
 const PYARROW: [&str; 6] = [
     "pyarrow==27.0.0",
     "adbc-driver-postgresql==1.13.0",

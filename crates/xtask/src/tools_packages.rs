@@ -5,7 +5,7 @@ use crate::{
     steps::{Steps, Workspace, succeed},
     tools::{Program, answers, apt_get, once, pip},
 };
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use std::{fs, path::Path, process::Command};
 
 pub(crate) const PROGRAMS: [Program; 3] = [
@@ -57,19 +57,16 @@ fn install_helm(workspace: &Workspace) -> Result<()> {
     if answers(&["sh", "-c", "helm version --short | grep ^v4"]) {
         return Ok(());
     }
-    if !answers(&["micromamba", "--version"]) {
-        println!("    neither Helm 4 nor micromamba is installed: the tests of the chart will be skipped");
-        return Ok(());
-    }
     let directory = workspace.tools().join("helm");
     once(&directory, HELM, || {
+        ensure!(answers(&["micromamba", "--version"]), "install Helm 4, or micromamba to download it");
         let mut micromamba = Command::new("micromamba");
         micromamba.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
         succeed(micromamba.arg(directory.join("environment")).arg(HELM))
     })
 }
 
-/// The wheel stays packed: it has thousands of schemas, and `tests/packages/decode.py` reads five.
+/// The wheel stays packed: it has thousands of schemas, and `decode.py` reads five.
 fn install_schemas(workspace: &Workspace) -> Result<()> {
     let directory = workspace.tools().join("kubernetes");
     once(&directory, &format!("{KUBERNETES_SCHEMAS} {SCHEMA_READERS:?}"), || {

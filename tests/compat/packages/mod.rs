@@ -9,6 +9,7 @@ mod monitoring;
 use crate::support::{Server, Settings, http, line, programs};
 use std::{
     fs,
+    io::{self, Write as _},
     path::{Path, PathBuf},
     process::Command,
     sync::LazyLock,
@@ -54,11 +55,11 @@ fn unpack(archive: &Path, directory: &Path) {
     programs::run(Command::new("tar").arg("--extract").arg("--file").arg(archive).current_dir(directory));
 }
 
-/// No tool can be installed that would make up for it, so this skips under `cargo xtask test`, too.
+/// Returns whether chroot is permitted. If not, reports the skip directly, bypassing output capture.
 fn may_change_root() -> bool {
     let may = Command::new("chroot").args(["/", "true"]).output().is_ok_and(|output| output.status.success());
     if !may {
-        eprintln!("SKIPPED: only root may use chroot");
+        io::stderr().write_all(b"SKIPPED: running a package in a chroot requires root\n").unwrap();
     }
     may
 }

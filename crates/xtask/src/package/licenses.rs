@@ -1,6 +1,6 @@
 //! The licences of the crates that are compiled into the server: most of them ask to be passed on with it.
 
-use crate::steps::{Workspace, cargo, printed};
+use crate::steps::{FULL, Workspace, cargo, printed};
 use anyhow::{Context as _, Result};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use std::{
 pub(super) fn gather(workspace: &Workspace) -> Result<String> {
     let mut tree = cargo(workspace);
     tree.args(["tree", "--quiet", "--locked", "--package=tollgate", "--edges=normal,no-proc-macro"]);
-    let tree = printed(tree.args(["--prefix=none", "--format={p}: {l}"]))?;
+    let tree = printed(tree.args([FULL, "--prefix=none", "--format={p}: {l}"]))?;
     // The workspace's own crates come with their paths.
     let crates: BTreeSet<&str> =
         tree.lines().filter(|line| !line.contains(" (/")).map(|line| line.trim_end_matches(" (*)")).collect();

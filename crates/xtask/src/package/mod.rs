@@ -59,9 +59,9 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
             all => (Compression::Best, all),
         };
         match paths {
-            [server] => build(workspace, Path::new(server), &workspace.target.join("dist"), compression),
+            [server] => build(workspace, Path::new(server), &workspace.target.join("packages"), compression),
             [server, output] => build(workspace, Path::new(server), Path::new(output), compression),
-            _ => bail!("name the server, as in `cargo xtask package target/release/tollgate`"),
+            _ => bail!("name the server, as in `cargo xtask package target/dist/tollgate`"),
         }
     });
 }
