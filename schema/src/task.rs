@@ -3,7 +3,7 @@
 
 use crate::value::{
     Value,
-    timestamp::{Date, MICROS_PER_DAY, MICROS_PER_SECOND},
+    timestamp::{Date, MICROS_PER_DAY, MICROS_PER_SECOND, days_since_sunday},
 };
 use std::fmt;
 
@@ -161,10 +161,9 @@ impl Cron {
             (after_us.div_euclid(MICROS_PER_DAY), after_us.rem_euclid(MICROS_PER_DAY) / MICROS_PER_SECOND);
         (today..today + CALENDAR_DAYS).find_map(|day| {
             let date = Date::from_days(day);
-            // 1970 began on a Thursday.
             if !(holds(3, date.day.into())
                 && holds(4, date.month.into())
-                && holds(5, (day + 4).rem_euclid(7)))
+                && holds(5, days_since_sunday(day)))
             {
                 return None;
             }

@@ -2,10 +2,10 @@
 //! they stand in a message. The rules are those of calls: see `tollgate_schema::value::convert`; and a length
 //! that a column may have is checked when the row is written.
 
-use super::text;
 use tollgate_procedures::parameter::CSV_NULL;
 use tollgate_schema::{
     codec::ParamWriter,
+    timestamp,
     types::{Type, VALUE_BYTES_MAX},
     value::{Value, convert},
 };
@@ -72,7 +72,7 @@ impl Wanted {
             _ if trimmed(text) == CSV_NULL => self.null(writer),
             Type::Varbinary { .. } => self.converted(&Value::Varchar(trimmed(text).to_owned()), writer),
             _ if trimmed(text).is_empty() => Err("it is empty".to_owned()),
-            Type::Timestamp => match text::timestamp_of(trimmed(text)) {
+            Type::Timestamp => match timestamp::parse_any_year(trimmed(text)) {
                 Some(micros) => self.timestamp(micros, writer),
                 None => match trimmed(text).parse::<i64>() {
                     Ok(micros) => self.timestamp(micros, writer),

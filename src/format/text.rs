@@ -109,34 +109,6 @@ pub(super) fn put_hex(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Microseconds since 1970 of a text that [`put_timestamp`] writes, or near enough: fewer places, `T` for the
-/// blank, `Z` at the end, years of more digits or before 0.
-pub(super) fn timestamp_of(text: &str) -> Option<i64> {
-    let text = text.strip_suffix('Z').unwrap_or(text);
-    if let Some(micros) = timestamp::parse_timestamp(text) {
-        return Some(micros);
-    }
-    let (negative, digits) = match text.strip_prefix('-') {
-        Some(digits) => (true, digits),
-        None => (false, text),
-    };
-    const YEAR_DIGITS_MAX: usize = 6;
-    let year_digits = digits.bytes().take_while(u8::is_ascii_digit).count();
-    if !(1..=YEAR_DIGITS_MAX).contains(&year_digits) || (!negative && year_digits <= 4) {
-        return None;
-    }
-    // The calendar repeats itself every 400 years: the rest is read in a year that is alike.
-    let year: i64 = digits[..year_digits].parse().ok()?;
-    let year = if negative { -year } else { year };
-    const YEARS_PER_ERA: i64 = 400;
-    const DAYS_PER_ERA: i64 = 146_097;
-    let alike = 2000 + year.rem_euclid(YEARS_PER_ERA);
-    let eras = (year - alike) / YEARS_PER_ERA;
-    let within = timestamp::parse_timestamp(&format!("{alike:04}{}", &digits[year_digits..]))?;
-    let micros = i128::from(within) + i128::from(eras) * i128::from(DAYS_PER_ERA * MICROS_PER_DAY);
-    i64::try_from(micros).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -164,20 +136,20 @@ mod tests {
         for micros in some.chain([0, -1, i64::MAX, i64::MIN + 1, 253_402_300_799_999_999]) {
             let text = written(|out| put_timestamp(micros, out));
             assert_eq!(text, timestamp::Display(micros).to_string());
-            assert_eq!(timestamp_of(&text), Some(micros), "{text}");
+            assert_eq!(timestamp::parse_any_year(&text), Some(micros), "{text}");
         }
     }
 
     #[test]
     fn moments_in_other_forms() {
-        let noon = timestamp_of("2024-02-29 12:00:00.000000");
+        let noon = timestamp::parse_any_year("2024-02-29 12:00:00.000000");
         for text in ["2024-02-29 12:00:00", "2024-02-29T12:00:00Z", "2024-02-29 12:00:00.0"] {
-            assert_eq!(timestamp_of(text), noon, "{text}");
+            assert_eq!(timestamp::parse_any_year(text), noon, "{text}");
         }
         for wrong in
             ["", "-", "Z", "-2024", "12024-02-30", "99999999-01-01", "20240-1-1", "294248-01-01", "é"]
         {
-            assert_eq!(timestamp_of(wrong), None, "{wrong}");
+            assert_eq!(timestamp::parse_any_year(wrong), None, "{wrong}");
         }
     }
 

@@ -61,7 +61,7 @@ fn module(input: &Input, ddl: &TokenStream, tables: &[Table<'_>]) -> TokenStream
         #(#attributes)*
         #[allow(dead_code, unreachable_pub, clippy::all)]
         #visibility mod #name {
-            use #library as __schema;
+            use #library::typed::macro_support as __schema;
             use __schema::typed::Access as __Access;
 
             /// The text that all of this was made from.

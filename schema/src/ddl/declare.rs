@@ -9,8 +9,7 @@ use super::{
     check::Builder,
     read,
     render::{
-        is_exported, pack_text, procedure_text, query_view_text, role_text, table_text, task_text,
-        topic_text, whole_table_text,
+        create_topic_key, is_exported, rowless, table_text, whole_table_text,
     },
     statement::{Column, CreateTable, Name, Statement},
 };
@@ -31,31 +30,11 @@ pub fn topic_key(catalog: &Catalog, topic: &TopicDef) -> String {
         TopicSource::Stream(stream) => catalog.find(stream).map(|id| catalog.table(id)),
         _ => None,
     };
-    stream.filter(|stream| is_exported(stream, topic)).map_or_else(|| own_key(topic), table_key)
-}
-
-fn own_key(topic: &TopicDef) -> String {
-    format!("topic {}", topic.name)
+    stream.filter(|stream| is_exported(stream, topic)).map_or_else(|| create_topic_key(topic), table_key)
 }
 
 fn table_key(table: &TableDef) -> String {
     format!("table {}", table.name)
-}
-
-/// The declarations of what has no rows, kind by kind and in the catalogue's order.
-pub(super) fn rowless(catalog: &Catalog) -> [Vec<(String, String)>; 6] {
-    let Catalog { tables: _, query_views, topics, procedures, packs, roles, tasks } = catalog;
-    [
-        query_views.iter().map(|view| (format!("view {}", view.name), query_view_text(view))).collect(),
-        topics.iter().map(|topic| (own_key(topic), topic_text(catalog, topic))).collect(),
-        procedures
-            .iter()
-            .map(|known| (format!("procedure {}", known.name), procedure_text(catalog, known)))
-            .collect(),
-        packs.iter().map(|pack| (format!("pack {}", pack.name), pack_text(pack))).collect(),
-        roles.iter().map(|role| (format!("role {}", role.name), role_text(role))).collect(),
-        tasks.iter().map(|task| (format!("task {}", task.name), task_text(task))).collect(),
-    ]
 }
 
 /// The catalogue after the schemas' say. `known`: what they said when that was last done.

@@ -2,8 +2,7 @@
 //! by their names, so one that is renamed is one that goes and one that comes. It never knows rows.
 
 use super::{
-    declare::rowless,
-    render::{column_text, index_texts, key_texts, table_text, ttl_text, whole_table_text},
+    render::{column_text, index_texts, key_texts, rowless, table_text, ttl_text, whole_table_text},
 };
 use crate::catalog::{Catalog, ColumnDef, TableDef, TableKind};
 

@@ -15,6 +15,7 @@ mod check;
 mod compare;
 mod declare;
 mod error;
+mod keys;
 mod migration;
 mod read;
 mod render;
@@ -30,12 +31,10 @@ pub use error::{DdlError, DdlWarning, Position};
 pub use migration::{Migration, migration};
 pub use render::{pack_text, public_statements, render, table_clauses, table_text};
 pub use script::{FindFile, Piece, PieceKind, Source, call_of, in_their_places, pieces};
+pub use tokens::DDL_BYTES_MAX;
 
 use crate::catalog::{Catalog, INTERNAL_PREFIX, TopicSource};
 use statement::{DropKind, Name, Statement};
-
-/// A DDL text is at most this long: it arrives over the wire too.
-pub const DDL_BYTES_MAX: usize = 1 << 20;
 
 /// Limit on the number of ALTER TABLE statements in a text times the length of the schema in bytes. Each one
 /// rebuilds the catalog.

@@ -2,10 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use super::{
-    check::{is_assumed_unique, is_key_property},
-    declare::rowless,
-};
+use super::keys::{is_key_property, lacks_partition_column};
 use expression::{operator, unit_word, write_expression};
 
 mod expression;
@@ -128,6 +125,27 @@ fn write_pack(out: &mut String, pack: &PackDef) -> fmt::Result {
     out.write_str(";\n")
 }
 
+/// Returns the key and DDL of every object that stores no rows, grouped by kind and in catalog order.
+pub(super) fn rowless(catalog: &Catalog) -> [Vec<(String, String)>; 6] {
+    let Catalog { tables: _, query_views, topics, procedures, packs, roles, tasks } = catalog;
+    [
+        query_views.iter().map(|view| (format!("view {}", view.name), query_view_text(view))).collect(),
+        topics.iter().map(|topic| (create_topic_key(topic), topic_text(catalog, topic))).collect(),
+        procedures
+            .iter()
+            .map(|known| (format!("procedure {}", known.name), procedure_text(catalog, known)))
+            .collect(),
+        packs.iter().map(|pack| (format!("pack {}", pack.name), pack_text(pack))).collect(),
+        roles.iter().map(|role| (format!("role {}", role.name), role_text(role))).collect(),
+        tasks.iter().map(|task| (format!("task {}", task.name), task_text(task))).collect(),
+    ]
+}
+
+/// Returns the declaration key of a CREATE TOPIC statement.
+pub(super) fn create_topic_key(topic: &TopicDef) -> String {
+    format!("topic {}", topic.name)
+}
+
 /// The statements of all that clients may know: not the server's own tables, and no packs.
 pub fn public_statements(catalog: &Catalog) -> Vec<String> {
     let tables = catalog.tables.iter().filter(|table| !table.is_internal());
@@ -149,7 +167,7 @@ pub(super) fn key_texts(table: &TableDef) -> Vec<(String, String)> {
     let uniques = table
         .uniques
         .iter()
-        .map(|key| (if is_assumed_unique(table, &key.columns) { "ASSUMEUNIQUE" } else { "UNIQUE" }, key));
+        .map(|key| (if lacks_partition_column(table, &key.columns) { "ASSUMEUNIQUE" } else { "UNIQUE" }, key));
     let text =
         |kind, key: &KeyDef| format!("CONSTRAINT {} {kind} ({})", key.name, names(table, &key.columns));
     keys.chain(uniques).map(|(kind, key)| (key.name.clone(), text(kind, key))).collect()
@@ -316,7 +334,7 @@ fn write_indexes(out: &mut String, table: &TableDef) -> fmt::Result {
 /// The name and the statement of each index. Those that find rows keep their order.
 pub(super) fn index_texts(table: &TableDef) -> Vec<(String, String)> {
     let statement = |name: &String, unique: Option<&[usize]>, text: &str| {
-        let kind = match unique.map(|columns| is_assumed_unique(table, columns)) {
+        let kind = match unique.map(|columns| lacks_partition_column(table, columns)) {
             None => "",
             Some(false) => "UNIQUE ",
             Some(true) => "ASSUMEUNIQUE ",

@@ -2,8 +2,11 @@
 
 use sqlparser::tokenizer::{Token, Word};
 
-use super::{DDL_BYTES_MAX, DdlError, DdlWarning, Position, statement::Name};
+use super::{DdlError, DdlWarning, Position, statement::Name};
 use crate::lexer::{Lexer, Locator};
+
+/// The maximum length of a DDL text.
+pub const DDL_BYTES_MAX: usize = 1 << 20;
 
 pub(super) const NAME_BYTES_MAX: usize = 128;
 

@@ -3,7 +3,7 @@
 use super::time_window::truncate;
 use crate::{
     catalog::TimeUnit,
-    value::{Decimal, Value, timestamp::date_of},
+    value::{Decimal, Value, timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND, date_of}},
 };
 
 /// What EXTRACT takes out of a timestamp.
@@ -26,14 +26,11 @@ pub enum DatePart {
     Second,
 }
 
-const SECOND_US: i64 = 1_000_000;
-const DAY_US: i64 = 86_400 * SECOND_US;
-
 impl DatePart {
     /// A DECIMAL for seconds, else an INTEGER.
     pub fn of(self, time_us: i64) -> Value {
         let date = date_of(time_us);
-        let in_day = time_us.rem_euclid(DAY_US);
+        let in_day = time_us.rem_euclid(MICROS_PER_DAY);
         let weekday = days_since(time_us, TimeUnit::Week);
         Value::Integer(match self {
             DatePart::Year => date.year,
@@ -43,14 +40,14 @@ impl DatePart {
             DatePart::DayOfWeek => (weekday + 1) % 7 + 1,
             DatePart::DayOfYear => days_since(time_us, TimeUnit::Year) + 1,
             DatePart::Week => {
-                let thursday = time_us.saturating_add(i64::from(3 - weekday) * DAY_US);
+                let thursday = time_us.saturating_add(i64::from(3 - weekday) * MICROS_PER_DAY);
                 days_since(thursday, TimeUnit::Year) / 7 + 1
             }
             DatePart::Weekday => weekday,
-            DatePart::Hour => (in_day / (3600 * SECOND_US)) as i32,
-            DatePart::Minute => (in_day / (60 * SECOND_US) % 60) as i32,
+            DatePart::Hour => (in_day / (3600 * MICROS_PER_SECOND)) as i32,
+            DatePart::Minute => (in_day / (60 * MICROS_PER_SECOND) % 60) as i32,
             DatePart::Second => {
-                return Value::Decimal(Decimal(i128::from(in_day % (60 * SECOND_US)) * 1_000_000));
+                return Value::Decimal(Decimal(i128::from(in_day % (60 * MICROS_PER_SECOND)) * 1_000_000));
             }
         })
     }
@@ -58,7 +55,7 @@ impl DatePart {
 
 /// Whole days since the unit began.
 fn days_since(time_us: i64, unit: TimeUnit) -> i32 {
-    let days = |time_us: i64| time_us.div_euclid(DAY_US);
+    let days = |time_us: i64| time_us.div_euclid(MICROS_PER_DAY);
     (days(time_us) - days(truncate(unit, time_us))) as i32
 }
 

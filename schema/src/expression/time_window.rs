@@ -1,10 +1,10 @@
 //! `TRUNCATE` and `TIME_WINDOW`: the calendar unit, or the run of units, that a time falls into, in UTC. Pure
 //! arithmetic.
 
-use crate::{catalog::TimeUnit, value::NULL_BIGINT};
+use crate::{catalog::TimeUnit, value::{NULL_BIGINT, timestamp::{Date, MICROS_PER_DAY, MICROS_PER_SECOND, date_of}}};
 
-const SECOND_US: i128 = 1_000_000;
-const DAY_US: i128 = 86_400 * SECOND_US;
+const SECOND_US: i128 = MICROS_PER_SECOND as i128;
+const DAY_US: i128 = MICROS_PER_DAY as i128;
 
 /// Monday, 1969-12-29: three days before the epoch's Thursday.
 const FIRST_MONDAY_US: i128 = -3 * DAY_US;
@@ -32,6 +32,14 @@ fn length(unit: TimeUnit) -> Length {
     }
 }
 
+/// Returns the length of a unit as months and microseconds. Exactly one of them is zero.
+pub fn unit_length(unit: TimeUnit) -> (i32, i64) {
+    match length(unit) {
+        Length::Fixed { us, .. } => (0, us as i64),
+        Length::Months(months) => (months as i32, 0),
+    }
+}
+
 /// The start of the unit that a time in microseconds falls into. NULL of NULL.
 pub fn truncate(unit: TimeUnit, time_us: i64) -> i64 {
     time_window(unit, 1, time_us, false)
@@ -52,7 +60,7 @@ pub fn time_window(unit: TimeUnit, count: u32, time_us: i64, end: bool) -> i64 {
         }
         Length::Months(months) => {
             let width = months * count;
-            let window = month_of(time).div_euclid(width) + i128::from(end);
+            let window = month_of(time_us).div_euclid(width) + i128::from(end);
             days_before_month(window * width) * DAY_US
         }
     };
@@ -66,7 +74,7 @@ pub(super) fn add_units(unit: TimeUnit, count: i64, time_us: i64) -> Option<i64>
     let later = match length(unit) {
         Length::Fixed { us, .. } => time + count * us,
         Length::Months(months) => {
-            let (from, to) = (month_of(time), month_of(time) + count * months);
+            let (from, to) = (month_of(time_us), month_of(time_us) + count * months);
             let day = days_before_month(to) + time.div_euclid(DAY_US) - days_before_month(from);
             day.min(days_before_month(to + 1) - 1) * DAY_US + time.rem_euclid(DAY_US)
         }
@@ -74,24 +82,14 @@ pub(super) fn add_units(unit: TimeUnit, count: i64, time_us: i64) -> Option<i64>
     i64::try_from(later).ok().filter(|later| *later != NULL_BIGINT)
 }
 
-/// Months from 1970-01 to the month of that time.
-fn month_of(time_us: i128) -> i128 {
-    // Years counted from March end with the leap day. 719468 days lie between 0000-03-01 and the epoch.
-    let day = time_us.div_euclid(DAY_US) + 719_468;
-    let era = day.div_euclid(146_097);
-    let day = day - era * 146_097;
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    (era * 400 + year) * 12 + month + 2 - 1970 * 12
+/// Returns the month of a timestamp, counted from January 1970.
+fn month_of(time_us: i64) -> i128 {
+    date_of(time_us).to_months().into()
 }
 
-/// Days from 1970-01-01 to the first of that month, counted from 1970-01.
+/// Returns the days from 1970-01-01 to the start of a month. Saturates far outside the range of TIMESTAMP.
 fn days_before_month(month: i128) -> i128 {
-    let month = month + 1970 * 12 - 2;
-    let (year, month) = (month.div_euclid(12), month.rem_euclid(12));
-    let (era, year) = (year.div_euclid(400), year.rem_euclid(400));
-    era * 146_097 + 365 * year + year / 4 - year / 100 + (153 * month + 2) / 5 - 719_468
+    Date::from_months(month.clamp(i32::MIN.into(), i32::MAX.into()) as i32).to_days().into()
 }
 
 #[cfg(test)]
@@ -108,7 +106,7 @@ mod tests {
         for n in -135_140..150_000i64 {
             let months = (year - 1970) * 12 + month - 1;
             for time in [n * DAY, n * DAY + DAY - 1] {
-                assert_eq!(month_of(i128::from(time)), i128::from(months), "{year}-{month}-{day}");
+                assert_eq!(month_of(time), i128::from(months), "{year}-{month}-{day}");
             }
             let first = (n - day + 1) * DAY;
             assert_eq!(truncate(TimeUnit::Month, n * DAY + 5), first);

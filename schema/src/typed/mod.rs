@@ -20,6 +20,12 @@ use crate::{
     value::NULL_BIGINT,
 };
 
+/// The modules that generated code refers to, so that callers of the macro need only one dependency.
+#[doc(hidden)]
+pub mod macro_support {
+    pub use crate::{catalog, codec, row, store, typed, types, value};
+}
+
 /// Whoever has a partition's rows at hand: a transaction. The generated trait `Tables` is there for all of
 /// them.
 pub trait Access {

@@ -7,6 +7,9 @@ pub const MICROS_PER_SECOND: i64 = 1_000_000;
 pub const MICROS_PER_DAY: i64 = 86_400 * MICROS_PER_SECOND;
 const MICROS_PER_MINUTE: i64 = 60 * MICROS_PER_SECOND;
 
+/// The calendar repeats after an era of 400 years.
+const DAYS_PER_ERA: i64 = 146_097;
+
 /// A day of the calendar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Date {
@@ -21,7 +24,6 @@ impl Date {
     /// Of a count of days since 1970-01-01. Every day that a TIMESTAMP can hold fits.
     pub fn from_days(days: i64) -> Date {
         // Counted from 0000-03-01, so that a leap day ends its year, in eras of 400 years.
-        const DAYS_PER_ERA: i64 = 146_097;
         let days = days + 719_468;
         let era = days.div_euclid(DAYS_PER_ERA);
         let day_of_era = days.rem_euclid(DAYS_PER_ERA);
@@ -44,13 +46,40 @@ impl Date {
         let shifted_month = if month > 2 { month - 3 } else { month + 9 };
         let day_of_year = (153 * shifted_month + 2) / 5 + i64::from(self.day) - 1;
         let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-        era * 146_097 + day_of_era - 719_468
+        era * DAYS_PER_ERA + day_of_era - 719_468
+    }
+
+    /// Returns the number of months since January 1970.
+    pub fn to_months(self) -> i64 {
+        (i64::from(self.year) - 1970) * 12 + i64::from(self.month) - 1
+    }
+
+    /// Returns the first day of a month, counted from January 1970.
+    pub fn from_months(months: i32) -> Date {
+        Date { year: 1970 + months.div_euclid(12), month: months.rem_euclid(12) as u32 + 1, day: 1 }
+    }
+
+    /// Returns the number of days since January 1 of the same year.
+    pub fn days_since_new_year(self) -> i64 {
+        self.to_days() - Date { month: 1, day: 1, ..self }.to_days()
     }
 
     /// Whether the calendar has this day.
     pub fn exists(self) -> bool {
         (1..=12).contains(&self.month) && self.day >= 1 && Date::from_days(self.to_days()) == self
     }
+}
+
+/// Returns the weekday of a day counted from 1970-01-01, a Thursday. Monday is 0.
+#[inline]
+pub fn days_since_monday(days: i64) -> i64 {
+    (days + 3).rem_euclid(7)
+}
+
+/// Returns the weekday of a day counted from 1970-01-01. Sunday is 0.
+#[inline]
+pub fn days_since_sunday(days: i64) -> i64 {
+    days_since_monday(days + 1)
 }
 
 /// The day a moment falls on.
@@ -90,6 +119,32 @@ impl fmt::Display for Display {
 /// microsecond: VoltDB refuses it, too.
 pub fn parse_timestamp(text: &str) -> Option<i64> {
     WrittenMoment::parse(text).filter(|moment| moment.is_plain).map(WrittenMoment::utc_us)
+}
+
+/// Parses like [`parse_timestamp`], but also accepts the negative and long years that [`Display`] prints.
+pub fn parse_any_year(text: &str) -> Option<i64> {
+    let text = text.strip_suffix('Z').unwrap_or(text);
+    if let Some(micros) = parse_timestamp(text) {
+        return Some(micros);
+    }
+    let (negative, digits) = match text.strip_prefix('-') {
+        Some(digits) => (true, digits),
+        None => (false, text),
+    };
+    const YEAR_DIGITS_MAX: usize = 6;
+    let year_digits = digits.bytes().take_while(u8::is_ascii_digit).count();
+    if !(1..=YEAR_DIGITS_MAX).contains(&year_digits) || (!negative && year_digits <= 4) {
+        return None;
+    }
+    // Parse the rest in the equivalent year of the current era.
+    let year: i64 = digits[..year_digits].parse().ok()?;
+    let year = if negative { -year } else { year };
+    const YEARS_PER_ERA: i64 = 400;
+    let equivalent = 2000 + year.rem_euclid(YEARS_PER_ERA);
+    let eras = (year - equivalent) / YEARS_PER_ERA;
+    let within = parse_timestamp(&format!("{equivalent:04}{}", &digits[year_digits..]))?;
+    let micros = i128::from(within) + i128::from(eras) * i128::from(DAYS_PER_ERA * MICROS_PER_DAY);
+    i64::try_from(micros).ok()
 }
 
 /// Reads a moment as programs write it (ISO 8601), as microseconds since 1970: besides what

@@ -12,4 +12,6 @@ mod golden;
 mod guarded;
 mod model;
 mod prepared_changes;
+mod random_ddl;
 mod random_work;
+mod view_expressions;

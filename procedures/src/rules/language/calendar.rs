@@ -5,7 +5,7 @@ use jiff::{
     Timestamp,
     tz::{TimeZone, TimeZoneDatabase},
 };
-use tollgate_schema::timestamp::{Date, MICROS_PER_DAY, date_of};
+use tollgate_schema::timestamp::{Date, MICROS_PER_DAY, date_of, days_since_monday};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Unit {
@@ -34,8 +34,7 @@ impl Unit {
         let first_day = match self {
             Unit::Hour => return at_us.saturating_sub(at_us.rem_euclid(MICROS_PER_HOUR)),
             Unit::Day => days,
-            // 1970-01-01 was a Thursday.
-            Unit::Week => days - (days + 3).rem_euclid(7),
+            Unit::Week => days - days_since_monday(days),
             Unit::Month => Date { day: 1, ..date_of(at_us) }.to_days(),
             Unit::Year => Date { day: 1, month: 1, ..date_of(at_us) }.to_days(),
         };

@@ -1,7 +1,7 @@
 //! Columns, their defaults, and the rules on keys.
 
 use super::super::{
-    DdlError, Position,
+    DdlError, Position, keys::lacks_partition_column,
     statement::{Column, Default, Literal, LiteralKind, Name},
     tokens::NAME_BYTES_MAX,
 };
@@ -132,15 +132,6 @@ pub(super) fn check_unique(
         at,
         if what.starts_with("the primary") { message } else { message + ", or be ASSUMEUNIQUE" },
     ))
-}
-
-fn lacks_partition_column(table: &TableDef, key_columns: &[usize]) -> bool {
-    table.partition_column.is_some_and(|column| !key_columns.contains(&column))
-}
-
-/// Whether this unique key or index can only have been declared ASSUMEUNIQUE.
-pub(in super::super) fn is_assumed_unique(table: &TableDef, key_columns: &[usize]) -> bool {
-    lacks_partition_column(table, key_columns)
 }
 
 /// The name that VoltDB gives to a key that has none.

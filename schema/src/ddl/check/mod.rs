@@ -14,10 +14,8 @@ mod task;
 mod topic;
 mod view;
 
-pub(super) use columns::is_assumed_unique;
 pub(super) use drop::exists;
 pub(super) use query_view::AnyView;
-pub(super) use topic::is_key_property;
 
 use super::{
     DdlError, DdlWarning, Position,

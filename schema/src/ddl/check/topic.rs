@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, Position,
+        DdlError, keys::is_key_property, Position,
         statement::{CreateTopic, Name},
     },
     Builder, find_columns,
@@ -98,11 +98,6 @@ impl Builder {
 
 fn stream_name(create: &CreateTopic) -> Name {
     Name { text: create.name.text.to_ascii_uppercase(), at: create.name.at }
-}
-
-/// Whether this property names the columns of the message key.
-pub(in super::super) fn is_key_property(name: &str) -> bool {
-    name.eq_ignore_ascii_case("consumer.keys") || name.eq_ignore_ascii_case("consumer.key")
 }
 
 /// The columns of the message key: of the clause KEYS, or of the property.

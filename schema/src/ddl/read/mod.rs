@@ -5,6 +5,7 @@ mod columns;
 mod expression;
 mod foreign;
 mod index;
+mod names;
 mod pack;
 mod procedure;
 mod stream;
@@ -19,7 +20,7 @@ use foreign::Foreign;
 
 use super::{
     DdlError, DdlWarning,
-    statement::{Drop, DropKind, KeyKind, Name, Statement},
+    statement::{Drop, DropKind, KeyKind, Statement},
     tokens::{Tokens, check_length},
 };
 
@@ -179,15 +180,3 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     }
 }
 
-/// `ALLOW role, …`.
-fn roles(tokens: &mut Tokens<'_>) -> Result<Vec<String>, DdlError> {
-    let mut roles = vec![tokens.name_as_written("a role's name")?.text];
-    while tokens.accept(&Token::Comma) {
-        roles.push(tokens.name_as_written("a role's name")?.text);
-    }
-    Ok(roles)
-}
-
-fn column_names(tokens: &mut Tokens<'_>) -> Result<Vec<Name>, DdlError> {
-    tokens.bracketed(|tokens| tokens.name("a column's name"))
-}

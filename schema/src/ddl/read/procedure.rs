@@ -8,7 +8,7 @@ use super::{
         statement::{CreateProcedure, Name, PartitionOn, Statement},
         tokens::{Tokens, check_name},
     },
-    roles,
+    names::roles,
 };
 
 /// `[DIRECTED] PROCEDURE [name] [clauses]`, after `CREATE`; DIRECTED may be among the clauses, too.

@@ -8,7 +8,7 @@ use super::{
         statement::{Column, CreateTable, Key, Name, Statement, TtlClause},
         tokens::Tokens,
     },
-    column_names, columns,
+    names::column_names, columns,
 };
 use crate::catalog::Ttl;
 

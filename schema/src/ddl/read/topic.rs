@@ -8,7 +8,7 @@ use super::{
         statement::{CreateTopic, Property, Statement},
         tokens::Tokens,
     },
-    column_names, roles,
+    names::{column_names, roles},
 };
 
 /// `[OPAQUE [PARTITIONED]] TOPIC [USING STREAM] name [clauses]`, after `CREATE`.

@@ -8,7 +8,7 @@ use super::{
         statement::{CreateQueryView, CreateView, Expr, ExprKind, Item, Name, Statement},
         tokens::Tokens,
     },
-    column_names,
+    names::column_names,
     expression::expression,
     table,
 };

@@ -1,7 +1,6 @@
 //! What reads, and as what.
 
 mod errors;
-mod random;
 mod scripts;
 
 use expect_test::{Expect, expect};

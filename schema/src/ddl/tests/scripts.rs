@@ -2,7 +2,7 @@
 //! files that name each other, and the way from one schema to another.
 
 use super::{check, check_error};
-use crate::{catalog::Catalog, ddl::*, store::Store, value::Value};
+use crate::{catalog::Catalog, ddl::*};
 use expect_test::{Expect, expect};
 
 const SHOPS: &str = "CREATE TABLE shops (id INTEGER NOT NULL PRIMARY KEY, city VARCHAR(9), since TIMESTAMP);
@@ -84,19 +84,6 @@ fn stored_views_compute_with_texts_and_times() {
         CREATE VIEW V (WORD, C2) AS SELECT CONCAT(UPPER(CITY), SUBSTRING(LOWER(CITY), 0, 3)), MAX(DATEADD(MONTH, ID, SINCE)) FROM SHOPS GROUP BY CONCAT(UPPER(CITY), SUBSTRING(LOWER(CITY), 0, 3));
     "#]],
     );
-    let catalog = std::sync::Arc::new(parse(&format!("{SHOPS}{view}")).unwrap());
-    let mut store = Store::new(catalog.clone());
-    let time = |text| Value::Timestamp(crate::value::timestamp::parse_timestamp(text).unwrap());
-    crate::dynamic::insert(
-        &mut store,
-        0,
-        &[Value::Integer(1), "Übach".into(), time("2024-01-31 05:00:00")],
-        0,
-    )
-    .unwrap();
-    let rows: Vec<_> =
-        store.scan(2).map(|row| crate::record::decode_row(catalog.table(2), row.row())).collect();
-    assert_eq!(rows, [["ÜBACHüb".into(), time("2024-02-29 05:00:00")]]);
 }
 
 #[test]

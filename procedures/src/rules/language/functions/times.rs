@@ -1,6 +1,6 @@
 //! Functions of times and durations. Months and days are counted as CEL counts them.
 
-use tollgate_schema::timestamp::{Date, MICROS_PER_DAY, date_of, parse_moment};
+use tollgate_schema::timestamp::{MICROS_PER_DAY, date_of, days_since_sunday, parse_moment};
 
 use super::{Arguments, Function};
 use crate::rules::language::{
@@ -50,12 +50,11 @@ fn part(function: Function, local_us: i64) -> i64 {
         Function::Year | Function::YearIn => i64::from(date.year),
         Function::Month | Function::MonthIn => i64::from(date.month) - 1,
         Function::DayOfYear | Function::DayOfYearIn => {
-            date.to_days() - Date { month: 1, day: 1, ..date }.to_days()
+            date.days_since_new_year()
         }
         Function::DayOfMonth | Function::DayOfMonthIn => i64::from(date.day) - 1,
         Function::Date | Function::DateIn => i64::from(date.day),
-        // 1970-01-01 was a Thursday, and Sunday is 0.
-        Function::DayOfWeek | Function::DayOfWeekIn => (date.to_days() + 4).rem_euclid(7),
+        Function::DayOfWeek | Function::DayOfWeekIn => days_since_sunday(date.to_days()),
         Function::Hours | Function::HoursIn => seconds / 3600,
         Function::Minutes | Function::MinutesIn => seconds / 60 % 60,
         Function::Seconds | Function::SecondsIn => seconds % 60,

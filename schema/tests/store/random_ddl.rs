@@ -1,12 +1,18 @@
-//! That no text makes the reader panic, that what reads is rendered so that it reads the same, and that a
-//! store can keep it.
+//! Property tests for DDL: the parser never panics, and every accepted schema survives a round trip through
+//! its canonical text and can back a store.
 
 use std::sync::Arc;
 
 use proptest::{prelude::*, sample::Index};
+use tollgate_schema::{catalog::Catalog, ddl::{difference, parse, render}, store::Store, value::Value};
 
-use super::{super::*, METRO, sorted};
-use crate::{store::Store, value::Value};
+const METRO: &str = include_str!("../../metro.sql");
+
+/// Sorts the topics, whose order rendering may change.
+fn sorted(mut catalog: Catalog) -> Catalog {
+    catalog.topics.sort_by(|left, right| left.name.cmp(&right.name));
+    catalog
+}
 
 /// Whatever reads is well-formed, and reads the same when it is rendered.
 fn check_any(text: &str) {
