@@ -4,12 +4,12 @@
 mod calendar;
 mod cost;
 mod evaluate;
+pub mod scalar;
 pub mod time_window;
 
 pub use calendar::DatePart;
 pub use cost::check_row_cost;
-pub(crate) use evaluate::cast;
-pub use evaluate::{Columns, ExpressionError};
+pub use evaluate::{ExpressionError, RowContext, Semantics};
 
 use crate::{
     catalog::{CompareOp, TimeUnit},

@@ -161,9 +161,7 @@ impl Cron {
             (after_us.div_euclid(MICROS_PER_DAY), after_us.rem_euclid(MICROS_PER_DAY) / MICROS_PER_SECOND);
         (today..today + CALENDAR_DAYS).find_map(|day| {
             let date = Date::from_days(day);
-            if !(holds(3, date.day.into())
-                && holds(4, date.month.into())
-                && holds(5, days_since_sunday(day)))
+            if !(holds(3, date.day.into()) && holds(4, date.month.into()) && holds(5, days_since_sunday(day)))
             {
                 return None;
             }

@@ -32,7 +32,15 @@ pub const VALUE_BYTES_MAX: u32 = 1 << 20;
 /// What VARCHAR without a length holds, in streams and procedure parameters (VoltDB's default).
 pub const VARCHAR_DEFAULT: Type = Type::Varchar { max: 2048, in_bytes: false };
 
+/// The largest VARCHAR length that is measured in characters. Larger lengths are in bytes, as in VoltDB.
+pub const VARCHAR_CHARACTERS_MAX: u32 = VALUE_BYTES_MAX / 4;
+
 impl Type {
+    /// Returns the type written as `VARCHAR(max)` or `VARCHAR(max BYTES)`.
+    pub const fn varchar(max: u32, in_bytes: bool) -> Type {
+        Type::Varchar { max, in_bytes: in_bytes || max > VARCHAR_CHARACTERS_MAX }
+    }
+
     /// Bytes in the fixed part of a row, or `None` for a type stored in the tail.
     #[inline]
     pub const fn fixed_width(self) -> Option<usize> {

@@ -9,9 +9,9 @@ pub mod number;
 mod order;
 pub mod timestamp;
 
-pub use arithmetic::{ArithmeticError, ArithmeticOp, arithmetic, float};
+pub use arithmetic::{ArithmeticError, ArithmeticOp, arithmetic, float, integer_arithmetic};
 pub use convert::{ConvertError, bytes_of_hex, check_binary_length, check_text_length, convert};
-pub use order::compare;
+pub use order::{compare, compare_floats};
 
 /// Fixed point with 38 digits, 12 of them after the point: the number is `self.0 / 10^12`. `i128::MIN` is
 /// never a value (it is the null).

@@ -1,5 +1,5 @@
-//! Conversions of a datum to another type, and arithmetic. Between the types of columns they are those of
-//! [`tollgate_schema::value`], so that a view and a query compute the same. It never knows rows.
+//! Casts and arithmetic for the types that only queries have. Column types use the implementation in
+//! [`tollgate_schema::expression::scalar`] and [`tollgate_schema::value`], as materialized views do.
 
 use crate::{
     Datum, ErrorKind, Interval, SqlError, SqlType,
@@ -8,9 +8,10 @@ use crate::{
     functions::{check_length, time},
 };
 use tollgate_schema::{
-    timestamp::{MICROS_PER_DAY, parse_moment},
+    expression::scalar,
+    timestamp::MICROS_PER_DAY,
     types::Type,
-    value::{self, ArithmeticError, ArithmeticOp, convert},
+    value::{self, ArithmeticError, ArithmeticOp},
 };
 
 /// The datum as that type, as CAST gives it: a fraction is cut off, a text is read.
@@ -26,17 +27,8 @@ pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
         (datum, SqlType::Vector) => cast(datum, SqlType::BigInt.array())?,
         (Datum::Integer(number), SqlType::Float) => Datum::Float(number as f64),
         (Datum::Integer(number), SqlType::Boolean) => Datum::Boolean(number != 0),
-        (Datum::Float(number), _) if to.is_integer() => converted(&Datum::Float(number.trunc()), to)?,
-        (Datum::Decimal(number), _) if to.is_integer() => converted(&Datum::Decimal(number.truncate(0)), to)?,
         (Datum::Text(text), SqlType::Boolean) => Datum::Boolean(truth_of(&text)?),
         (Datum::Text(text), SqlType::Interval) => Datum::Interval(time::interval_of(&text)?),
-        (Datum::Text(text), SqlType::Timestamp) => match moment_of(text.trim()) {
-            Some(micros) => Datum::Timestamp(micros),
-            None => converted(&Datum::Text(text), to)?,
-        },
-        (Datum::Text(text), SqlType::Binary) if text.starts_with("\\x") => {
-            converted(&Datum::text(&text[2..]), to)?
-        }
         (Datum::Text(text), SqlType::Array(_)) => cast(array_of(&text)?, to)?,
         (Datum::Array(elements), SqlType::Array(element)) => {
             Datum::Array(elements.iter().map(|datum| cast(datum.clone(), *element)).collect::<Result<_>>()?)
@@ -58,18 +50,13 @@ pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
             let message = format!("{} does not convert to {to}", SqlType::of(&datum));
             return Err(SqlError::new(ErrorKind::Type, message));
         }
-        (datum, _) => converted(&datum, to)?,
+        (datum, _) => cast_to_column(&datum, to.column_type())?,
     })
 }
 
-fn converted(datum: &Datum, to: SqlType) -> Result<Datum> {
-    Ok(Datum::from(&convert(&datum.to_value(), to.column_type())?))
-}
-
-/// PostgreSQL's clients write an offset from UTC without its minutes.
-fn moment_of(text: &str) -> Option<i64> {
-    let has_hours = text.len() > 13 && matches!(text.as_bytes()[text.len() - 3], b'+' | b'-');
-    parse_moment(text).or_else(|| parse_moment(&format!("{text}:00")).filter(|_| has_hours))
+/// Casts to a column type, and checks its length.
+pub(crate) fn cast_to_column(datum: &Datum, to: Type) -> Result<Datum> {
+    Ok(Datum::from(&scalar::cast(&datum.to_value(), to)?))
 }
 
 fn truth_of(text: &str) -> Result<bool> {
@@ -111,17 +98,7 @@ fn array_of(text: &str) -> Result<Datum> {
 #[inline]
 pub(crate) fn arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum> {
     if let (Datum::Integer(left), Datum::Integer(right)) = (left, right) {
-        let result = match op {
-            ArithmeticOp::Add => left.checked_add(*right),
-            ArithmeticOp::Subtract => left.checked_sub(*right),
-            ArithmeticOp::Multiply => left.checked_mul(*right),
-            ArithmeticOp::Divide => left.checked_div(*right),
-            ArithmeticOp::Remainder => left.checked_rem(*right),
-        };
-        // The smallest BIGINT is NULL's.
-        if let Some(result) = result.filter(|result| *result != i64::MIN) {
-            return Ok(Datum::Integer(result));
-        }
+        return Ok(Datum::Integer(value::integer_arithmetic(op, *left, *right)?));
     }
     any_arithmetic(op, left, right)
 }

@@ -10,7 +10,7 @@ use std::{
 };
 use tollgate_schema::{
     timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND},
-    value::{Decimal, Value},
+    value::{Decimal, Value, compare_floats},
 };
 
 /// A value or NULL.
@@ -152,8 +152,7 @@ impl Datum {
     fn compare(&self, other: &Datum) -> Ordering {
         match (self, other) {
             (Datum::Boolean(a), Datum::Boolean(b)) => a.cmp(b),
-            // Zeros are equal, and NaN is above all.
-            (Datum::Float(a), Datum::Float(b)) => a.partial_cmp(b).unwrap_or(a.is_nan().cmp(&b.is_nan())),
+            (Datum::Float(a), Datum::Float(b)) => compare_floats(*a, *b),
             (Datum::Decimal(a), Datum::Decimal(b)) => a.cmp(b),
             (Datum::Interval(a), Datum::Interval(b)) => a.length_us().cmp(&b.length_us()),
             (Datum::Text(a), Datum::Text(b)) => a.cmp(b),

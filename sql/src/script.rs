@@ -327,7 +327,7 @@ fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
 }
 
 fn ends_in_varchar(tokens: &[TokenWithSpan]) -> bool {
-    matches!(tokens, [.., name, open] if is_among(&name.token, &["VARCHAR"]) && open.token == Token::LParen)
+    matches!(tokens, [.., name, open] if is_among(&name.token, &["VARCHAR", "CHAR", "CHARACTER", "VARYING"]) && open.token == Token::LParen)
 }
 
 /// The parser tells the place at the end of its message.

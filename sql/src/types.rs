@@ -134,9 +134,8 @@ impl SqlType {
                 SqlType::Timestamp
             }
             "interval" => SqlType::Interval,
-            "varchar" | "text" | "char" | "character" | "character varying" | "bpchar" | "name" => {
-                SqlType::Text
-            }
+            "varchar" | "text" | "string" | "char" | "char varying" | "character" | "character varying"
+            | "bpchar" | "name" => SqlType::Text,
             "int2vector" | "oidvector" => SqlType::Vector,
             "varbinary" | "bytea" => SqlType::Binary,
             _ => return None,

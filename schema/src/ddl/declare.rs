@@ -8,9 +8,7 @@ use super::{
     DdlError,
     check::Builder,
     read,
-    render::{
-        create_topic_key, is_exported, rowless, table_text, whole_table_text,
-    },
+    render::{create_topic_key, is_exported, rowless, table_text, whole_table_text},
     statement::{Column, CreateTable, Name, Statement},
 };
 use crate::catalog::{Catalog, TableDef, TableKind, TopicDef, TopicSource, Ttl};

@@ -1,9 +1,7 @@
 //! The statements that make one catalogue another: what `tollgate schema` shows and sends. Things are known
 //! by their names, so one that is renamed is one that goes and one that comes. It never knows rows.
 
-use super::{
-    render::{column_text, index_texts, key_texts, rowless, table_text, ttl_text, whole_table_text},
-};
+use super::render::{column_text, index_texts, key_texts, rowless, table_text, ttl_text, whole_table_text};
 use crate::catalog::{Catalog, ColumnDef, TableDef, TableKind};
 
 /// How to get from one catalogue to another.

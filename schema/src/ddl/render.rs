@@ -164,10 +164,9 @@ pub fn table_clauses(table: &TableDef) -> Vec<String> {
 /// The name and the clause of each key.
 pub(super) fn key_texts(table: &TableDef) -> Vec<(String, String)> {
     let keys = table.primary_key.iter().map(|key| ("PRIMARY KEY", key));
-    let uniques = table
-        .uniques
-        .iter()
-        .map(|key| (if lacks_partition_column(table, &key.columns) { "ASSUMEUNIQUE" } else { "UNIQUE" }, key));
+    let uniques = table.uniques.iter().map(|key| {
+        (if lacks_partition_column(table, &key.columns) { "ASSUMEUNIQUE" } else { "UNIQUE" }, key)
+    });
     let text =
         |kind, key: &KeyDef| format!("CONSTRAINT {} {kind} ({})", key.name, names(table, &key.columns));
     keys.chain(uniques).map(|(kind, key)| (key.name.clone(), text(kind, key))).collect()

@@ -30,6 +30,10 @@ pub(super) struct Tokens<'a> {
     next: usize,
     warnings: Vec<DdlWarning>,
     copied_bytes: usize,
+    /// Whether the text changes a running server, as opposed to being a schema file or a stored catalog.
+    pub(super) is_live: bool,
+    /// The last construct that a materialized view would evaluate differently from a query.
+    pub(super) query_mismatch: Option<DdlError>,
 }
 
 impl<'a> Tokens<'a> {
@@ -43,7 +47,15 @@ impl<'a> Tokens<'a> {
         }
         let at = locator.position(text.len());
         tokens.push(Spanned { token: Token::EOF, at, start: text.len(), end: text.len() });
-        Ok(Tokens { text, tokens, next: 0, warnings: Vec::new(), copied_bytes: 0 })
+        Ok(Tokens {
+            text,
+            tokens,
+            next: 0,
+            warnings: Vec::new(),
+            copied_bytes: 0,
+            is_live: false,
+            query_mismatch: None,
+        })
     }
 
     /// Accounts for a copy of an operand.

@@ -3,7 +3,10 @@
 use super::time_window::truncate;
 use crate::{
     catalog::TimeUnit,
-    value::{Decimal, Value, timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND, date_of}},
+    value::{
+        Decimal, Value,
+        timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND, date_of},
+    },
 };
 
 /// What EXTRACT takes out of a timestamp.

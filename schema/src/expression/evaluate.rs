@@ -1,16 +1,14 @@
 //! The value of an expression for a row. NULL in, NULL out, but where SQL says otherwise.
 
+use std::cmp::Ordering;
+
 use super::{
-    Condition, Expression, Function,
-    time_window::{add_units, time_window, truncate},
+    Condition, Expression, Function, scalar,
+    time_window::{add_units, time_window, truncate, unit_length},
 };
 use crate::{
-    catalog::TimeUnit,
     types::Type,
-    value::{
-        ArithmeticError, ArithmeticOp, Decimal, NULL_BIGINT, Value, arithmetic, compare, convert,
-        decimal::DECIMAL_ONE,
-    },
+    value::{ArithmeticError, ArithmeticOp, Value, arithmetic, compare, convert},
 };
 
 /// Why an expression has no value for a row.
@@ -18,18 +16,55 @@ use crate::{
 pub enum ExpressionError {
     #[error(transparent)]
     Arithmetic(#[from] ArithmeticError),
-    #[error("a value can't be had as {0}")]
+    #[error("cannot cast the value to {0}")]
     Cast(Type),
 }
 
-/// The row's value in a column.
-pub type Columns<'a> = &'a dyn Fn(usize) -> Value;
+/// The input of an evaluation.
+pub struct RowContext<'a> {
+    /// Returns the row's value in a column.
+    pub column: &'a dyn Fn(usize) -> Value,
+    pub semantics: Semantics,
+}
+
+impl std::fmt::Debug for RowContext<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RowContext").field("semantics", &self.semantics).finish_non_exhaustive()
+    }
+}
+
+/// The rules for comparisons and casts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Semantics {
+    /// The rules of queries.
+    Query,
+    /// The rules under which earlier versions accepted rows, which recovery must still accept: a FLOAT is
+    /// compared exactly with other numbers, and strings are parsed only in VoltDB's formats.
+    Legacy,
+}
+
+impl Semantics {
+    fn compare(self, left: &Value, right: &Value) -> Ordering {
+        match self {
+            Semantics::Query => scalar::compare(left, right),
+            Semantics::Legacy => compare(left, right),
+        }
+    }
+
+    pub(crate) fn cast(self, value: &Value, to: Type) -> Result<Value, ExpressionError> {
+        let result = match (self, value) {
+            (Semantics::Legacy, Value::Varchar(_)) => convert(value, to),
+            _ => scalar::cast(value, to),
+        };
+        result.map_err(|_| ExpressionError::Cast(to))
+    }
+}
 
 impl Expression {
     /// Its value for a row.
-    pub fn value(&self, row: Columns<'_>) -> Result<Value, ExpressionError> {
+    pub fn value(&self, row: &RowContext<'_>) -> Result<Value, ExpressionError> {
         match self {
-            Expression::Column(column) => Ok(row(*column)),
+            Expression::Column(column) => Ok((row.column)(*column)),
             Expression::Literal(value) => Ok(value.clone()),
             Expression::Negate(of) => {
                 Ok(arithmetic(ArithmeticOp::Subtract, &Value::BigInt(0), &of.value(row)?)?)
@@ -46,19 +81,19 @@ impl Expression {
                 }
                 otherwise.as_ref().map_or(Ok(Value::Null), |otherwise| otherwise.value(row))
             }
-            Expression::Cast { of, to } => cast(of.value(row)?, *to),
+            Expression::Cast { of, to } => row.semantics.cast(&of.value(row)?, *to),
         }
     }
 }
 
 impl Condition {
     /// `None` when it is unknown.
-    pub(crate) fn holds(&self, row: Columns<'_>) -> Result<Option<bool>, ExpressionError> {
+    pub(crate) fn holds(&self, row: &RowContext<'_>) -> Result<Option<bool>, ExpressionError> {
         Ok(match self {
             Condition::Compare { op, left, right } => {
                 let (left, right) = (left.value(row)?, right.value(row)?);
                 let is_known = left != Value::Null && right != Value::Null;
-                is_known.then(|| op.holds(compare(&left, &right)))
+                is_known.then(|| op.holds(row.semantics.compare(&left, &right)))
             }
             Condition::IsNull(of) => Some(of.value(row)? == Value::Null),
             Condition::Not(of) => of.holds(row)?.map(|holds| !holds),
@@ -70,7 +105,11 @@ impl Condition {
 
 /// `wanted` once one of the conditions is, else unknown if one is, else the other. Later conditions are not
 /// looked at.
-fn first(conditions: &[Condition], wanted: bool, row: Columns<'_>) -> Result<Option<bool>, ExpressionError> {
+fn first(
+    conditions: &[Condition],
+    wanted: bool,
+    row: &RowContext<'_>,
+) -> Result<Option<bool>, ExpressionError> {
     let mut outcome = Some(!wanted);
     for condition in conditions {
         match condition.holds(row)? {
@@ -82,17 +121,8 @@ fn first(conditions: &[Condition], wanted: bool, row: Columns<'_>) -> Result<Opt
     Ok(outcome)
 }
 
-/// Microseconds of a second, a millisecond or a microsecond.
-fn unit_us(unit: TimeUnit) -> i64 {
-    match unit {
-        TimeUnit::Second => 1_000_000,
-        TimeUnit::Millisecond => 1000,
-        _ => 1,
-    }
-}
-
 impl Function {
-    fn value(self, arguments: &[Expression], row: Columns<'_>) -> Result<Value, ExpressionError> {
+    fn value(self, arguments: &[Expression], row: &RowContext<'_>) -> Result<Value, ExpressionError> {
         let of_time = |result: &dyn Fn(i64) -> Value| {
             Ok(match arguments[0].value(row)? {
                 Value::Timestamp(time_us) => result(time_us),
@@ -100,12 +130,7 @@ impl Function {
             })
         };
         match self {
-            Function::Abs => {
-                let value = arguments[0].value(row)?;
-                let is_negative = value != Value::Null && compare(&value, &Value::BigInt(0)).is_lt();
-                let op = if is_negative { ArithmeticOp::Subtract } else { ArithmeticOp::Add };
-                Ok(arithmetic(op, &Value::BigInt(0), &value)?)
-            }
+            Function::Abs => Ok(scalar::abs(&arguments[0].value(row)?)?),
             Function::Coalesce => {
                 for argument in arguments {
                     let value = argument.value(row)?;
@@ -121,10 +146,12 @@ impl Function {
                 of_time(&|time_us| Value::Timestamp(time_window(unit, count, time_us, end)))
             }
             Function::Extract(part) => of_time(&|time_us| part.of(time_us)),
-            Function::SinceEpoch(unit) => of_time(&|time_us| Value::BigInt(time_us / unit_us(unit))),
+            Function::SinceEpoch(unit) => {
+                of_time(&|time_us| Value::BigInt(scalar::since_epoch(time_us, unit_length(unit).1)))
+            }
             Function::ToTimestamp(unit) => {
                 let Some(count) = arguments[0].value(row)?.as_integer() else { return Ok(Value::Null) };
-                let time_us = count.checked_mul(unit_us(unit)).filter(|time_us| *time_us != NULL_BIGINT);
+                let time_us = scalar::to_timestamp(count, unit_length(unit).1);
                 time_us.map(Value::Timestamp).ok_or(ExpressionError::Cast(Type::Timestamp))
             }
             Function::DateAdd(unit) => {
@@ -153,37 +180,24 @@ impl Function {
             Function::Lower => text(0).map(str::to_lowercase),
             Function::Concat => (0..values.len()).map(text).collect(),
             _ => {
-                let first = values[1].as_integer()?;
-                let count = values.get(2).map_or(Some(i64::MAX), Value::as_integer)?;
-                let wanted = first..first.saturating_add(count);
-                Some(
-                    text(0)?.chars().zip(1..).filter(|(_, at)| wanted.contains(at)).map(|(c, _)| c).collect(),
-                )
+                let length = match values.get(2) {
+                    Some(length) => Some(length.as_integer()?),
+                    None => None,
+                };
+                Some(scalar::substring(text(0)?, values[1].as_integer()?, length).to_owned())
             }
         }
     }
 }
 
-fn decode(arguments: &[Expression], row: Columns<'_>) -> Result<Value, ExpressionError> {
+fn decode(arguments: &[Expression], row: &RowContext<'_>) -> Result<Value, ExpressionError> {
     let (value, choices) = arguments.split_first().expect("DECODE has a value");
     let value = value.value(row)?;
     let mut choices = choices.chunks_exact(2);
     for choice in &mut choices {
-        if compare(&choice[0].value(row)?, &value).is_eq() {
+        if row.semantics.compare(&choice[0].value(row)?, &value).is_eq() {
             return choice[1].value(row);
         }
     }
     choices.remainder().first().map_or(Ok(Value::Null), |default| default.value(row))
-}
-
-/// Fractions are cut off; all else converts as parameters do.
-pub(crate) fn cast(value: Value, to: Type) -> Result<Value, ExpressionError> {
-    let value = match value {
-        Value::Float(number) if to.is_integer() => Value::Float(number.trunc()),
-        Value::Decimal(Decimal(number)) if to.is_integer() => {
-            Value::Decimal(Decimal(number - number % DECIMAL_ONE))
-        }
-        value => value,
-    };
-    convert(&value, to).map_err(|_| ExpressionError::Cast(to))
 }

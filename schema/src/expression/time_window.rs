@@ -1,7 +1,13 @@
 //! `TRUNCATE` and `TIME_WINDOW`: the calendar unit, or the run of units, that a time falls into, in UTC. Pure
 //! arithmetic.
 
-use crate::{catalog::TimeUnit, value::{NULL_BIGINT, timestamp::{Date, MICROS_PER_DAY, MICROS_PER_SECOND, date_of}}};
+use crate::{
+    catalog::TimeUnit,
+    value::{
+        NULL_BIGINT,
+        timestamp::{Date, MICROS_PER_DAY, MICROS_PER_SECOND, date_of},
+    },
+};
 
 const SECOND_US: i128 = MICROS_PER_SECOND as i128;
 const DAY_US: i128 = MICROS_PER_DAY as i128;
@@ -68,8 +74,8 @@ pub fn time_window(unit: TimeUnit, count: u32, time_us: i64, end: bool) -> i64 {
     window.clamp(i128::from(NULL_BIGINT) + 1, i128::from(i64::MAX)) as i64
 }
 
-/// The time so many units later; `None` if no timestamp holds it.
-pub(super) fn add_units(unit: TimeUnit, count: i64, time_us: i64) -> Option<i64> {
+/// Implements `DATEADD`, clamping the day to the length of the target month. Returns `None` on overflow.
+pub fn add_units(unit: TimeUnit, count: i64, time_us: i64) -> Option<i64> {
     let (count, time) = (i128::from(count), i128::from(time_us));
     let later = match length(unit) {
         Length::Fixed { us, .. } => time + count * us,

@@ -16,7 +16,7 @@ use crate::{
         Aggregate, Catalog, CompareOp, Comparison, Computed, GroupExpr, Organisation, TableDef, TableId,
         TableKind, TimeUnit, ViewDef,
     },
-    expression::{ExpressionError, cast, time_window::time_window},
+    expression::{ExpressionError, RowContext, Semantics, time_window::time_window},
     record,
     row::{RowBuf, RowRef, Slot},
     types::Type,
@@ -141,20 +141,34 @@ impl ViewPlan {
         if self.computed.is_empty() {
             return Ok(self.admits(row).then_some(row));
         }
+        // An earlier version may have stored a row that fails only under the current rules.
+        let is_admitted = self
+            .evaluate(row, room, Semantics::Query)
+            .or_else(|error| self.evaluate(row, room, Semantics::Legacy).map_err(|_| error))?;
+        Ok(is_admitted.then_some(room.as_ref()))
+    }
+
+    /// Writes the row and its computed values to `room`, and returns whether it passes the filter.
+    fn evaluate(
+        &self,
+        row: RowRef<'_>,
+        room: &mut RowBuf,
+        semantics: Semantics,
+    ) -> Result<bool, ExpressionError> {
         room.fixed.clear();
         room.fixed.extend_from_slice(row.fixed);
         room.tail.clear();
         room.tail.extend_from_slice(row.tail);
         let mut done = 0;
         for condition in &self.filter {
-            self.compute(done..condition.needs, row, room)?;
+            self.compute(done..condition.needs, row, room, semantics)?;
             done = done.max(condition.needs);
             if !condition.holds(room.as_ref()) {
-                return Ok(None);
+                return Ok(false);
             }
         }
-        self.compute(done..self.computed.len(), row, room)?;
-        Ok(Some(room.as_ref()))
+        self.compute(done..self.computed.len(), row, room, semantics)?;
+        Ok(true)
     }
 
     /// Puts those of the computed values behind the row in `room`.
@@ -163,13 +177,15 @@ impl ViewPlan {
         which: Range<usize>,
         row: RowRef<'_>,
         room: &mut RowBuf,
+        semantics: Semantics,
     ) -> Result<(), ExpressionError> {
         let column = |column: usize| {
             let KeyColumn { slot, column_type } = self.columns[column];
             record::value_at(row, slot, column_type)
         };
+        let context = RowContext { column: &column, semantics };
         for Computed { expression, column_type, .. } in self.computed.get(which).unwrap_or_default() {
-            let value = cast(expression.value(&column)?, *column_type)?;
+            let value = semantics.cast(&expression.value(&context)?, *column_type)?;
             record::write(&value, *column_type, &mut room.fixed, &mut room.tail);
         }
         Ok(())

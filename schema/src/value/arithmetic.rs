@@ -33,7 +33,7 @@ pub fn arithmetic(op: ArithmeticOp, left: &Value, right: &Value) -> Result<Value
         return Ok(Value::Null);
     }
     if let (Some(left), Some(right)) = (left.as_integer(), right.as_integer()) {
-        return integers(op, left, right);
+        return integer_arithmetic(op, left, right).map(Value::BigInt);
     }
     if matches!(left, Value::Float(_)) || matches!(right, Value::Float(_)) {
         return floats(op, float(left), float(right));
@@ -41,7 +41,12 @@ pub fn arithmetic(op: ArithmeticOp, left: &Value, right: &Value) -> Result<Value
     decimals(op, unscaled(left), unscaled(right))
 }
 
-fn integers(op: ArithmeticOp, left: i64, right: i64) -> Result<Value, ArithmeticError> {
+/// Applies an operator to two BIGINT values.
+///
+/// # Errors
+/// Fails on overflow and on division by zero.
+#[inline]
+pub fn integer_arithmetic(op: ArithmeticOp, left: i64, right: i64) -> Result<i64, ArithmeticError> {
     let result = match op {
         ArithmeticOp::Add => left.checked_add(right),
         ArithmeticOp::Subtract => left.checked_sub(right),
@@ -53,8 +58,7 @@ fn integers(op: ArithmeticOp, left: i64, right: i64) -> Result<Value, Arithmetic
         ArithmeticOp::Remainder => left.checked_rem(right),
     };
     // The smallest BIGINT is NULL's.
-    let result = result.filter(|result| *result != i64::MIN).map(Value::BigInt);
-    result.ok_or(ArithmeticError::TooLarge(Type::BigInt))
+    result.filter(|result| *result != i64::MIN).ok_or(ArithmeticError::TooLarge(Type::BigInt))
 }
 
 fn floats(op: ArithmeticOp, left: f64, right: f64) -> Result<Value, ArithmeticError> {

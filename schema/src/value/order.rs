@@ -57,8 +57,9 @@ fn compare_unscaled(left: &Value, right: &Value) -> Ordering {
     unscaled(left).cmp(&unscaled(right))
 }
 
-/// Zeros are equal, NaN is above all.
-fn compare_floats(left: f64, right: f64) -> Ordering {
+/// Compares two FLOAT values. Both zeros are equal, and NaN sorts last.
+#[inline]
+pub fn compare_floats(left: f64, right: f64) -> Ordering {
     left.partial_cmp(&right).unwrap_or_else(|| left.is_nan().cmp(&right.is_nan()))
 }
 

@@ -8,7 +8,7 @@ use tollgate_schema::{
         ViewDef,
     },
     expression::{
-        ExpressionError,
+        ExpressionError, RowContext, Semantics,
         time_window::{time_window, truncate},
     },
     record,
@@ -182,7 +182,8 @@ fn with_computed(view: &ViewDef, mut values: Vec<Value>) -> Result<Option<Vec<Va
     let compute = |count: usize, values: &mut Vec<Value>| {
         while values.len() < count {
             let computed = &view.computed[values.len() - own];
-            let value = computed.expression.value(&|column| values[column].clone())?;
+            let column = &|column: usize| values[column].clone();
+            let value = computed.expression.value(&RowContext { column, semantics: Semantics::Query })?;
             values.push(convert(&value, computed.column_type).expect("its type is known"));
         }
         Ok::<_, ExpressionError>(())

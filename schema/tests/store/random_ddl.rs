@@ -4,7 +4,12 @@
 use std::sync::Arc;
 
 use proptest::{prelude::*, sample::Index};
-use tollgate_schema::{catalog::Catalog, ddl::{difference, parse, render}, store::Store, value::Value};
+use tollgate_schema::{
+    catalog::Catalog,
+    ddl::{difference, parse, render},
+    store::Store,
+    value::Value,
+};
 
 const METRO: &str = include_str!("../../metro.sql");
 

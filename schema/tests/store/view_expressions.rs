@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use tollgate_schema::{ddl, dynamic, record::decode_row, store::Store, timestamp::parse_timestamp, value::Value};
+use tollgate_schema::{
+    ddl, dynamic, record::decode_row, store::Store, timestamp::parse_timestamp, value::Value,
+};
 
 /// Inserts rows into the first table of a schema, and returns the rows of its last table or view.
 fn rows_after(schema: &str, rows: &[&[Value]]) -> Vec<Vec<Value>> {

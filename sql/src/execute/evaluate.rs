@@ -125,6 +125,9 @@ impl Expr {
             }
             Expr::IsNull(of) => Some(of.value(context)?.is_null()),
             Expr::Identical(sides) => Some(with_both(sides, context, |left, right| left == right)?),
+            Expr::Any(op, sides) if let Expr::Array(list) = &sides[1] => {
+                any_of_list(*op, &sides[0].value(context)?, list, context)?
+            }
             Expr::Any(op, sides) => with_both(sides, context, |value, array| any(*op, value, array))?,
             Expr::In(value, sorted) => {
                 let value = value.value(context)?;
@@ -177,6 +180,24 @@ fn any(op: CompareOp, value: &Datum, array: &Datum) -> Option<bool> {
         }
     }
     outcome
+}
+
+/// Evaluates a list only up to the first match, as a chain of ORs would.
+fn any_of_list(
+    op: CompareOp,
+    value: &Datum,
+    list: &[Expr],
+    context: &mut Context<'_>,
+) -> Result<Option<bool>> {
+    let mut outcome = Some(false);
+    for item in list {
+        match holds(op, value, &item.value(context)?) {
+            Some(true) => return Ok(Some(true)),
+            Some(false) => {}
+            None => outcome = None,
+        }
+    }
+    Ok(outcome)
 }
 
 /// What IN says of a list that is not empty.

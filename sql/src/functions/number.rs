@@ -4,12 +4,13 @@ use super::Entry;
 use crate::{Datum, SqlError, cast::arithmetic, error::Result};
 use std::f64::consts::PI;
 use tollgate_schema::{
+    expression::scalar,
     types::Type,
     value::{ArithmeticError, ArithmeticOp, Decimal, NULL_FLOAT},
 };
 
 pub(super) const ENTRIES: &[Entry] = &[
-    ("abs", "number -> same", |a| if a[0].float() < 0.0 { negate(&a[0]) } else { Ok(a[0].clone()) }),
+    ("abs", "number -> same", |a| Ok(Datum::from(&scalar::abs(&a[0].to_value())?))),
     ("sign", "number -> integer", |a| {
         Ok((i64::from(a[0].float() > 0.0) - i64::from(a[0].float() < 0.0)).into())
     }),
@@ -50,10 +51,6 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("bit_shift_left", "bigint, bigint -> bigint", |a| shift(a, u64::checked_shl)),
     ("bit_shift_right", "bigint, bigint -> bigint", |a| shift(a, u64::checked_shr)),
 ];
-
-fn negate(number: &Datum) -> Result<Datum> {
-    arithmetic(ArithmeticOp::Subtract, &Datum::Integer(0), number)
-}
 
 fn float(number: f64) -> Result<Datum> {
     if number.is_finite() && number > NULL_FLOAT {

@@ -5,7 +5,7 @@ use super::{
     number::{Rounding, round},
 };
 use crate::{Datum, SqlError, error::Result};
-use tollgate_schema::types::VALUE_BYTES_MAX;
+use tollgate_schema::{expression::scalar::substring, types::VALUE_BYTES_MAX};
 
 pub(super) const ENTRIES: &[Entry] = &[
     ("char_length character_length length", "text -> bigint", |a| Ok(length(a[0].as_str()).into())),
@@ -21,7 +21,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         if a[0].is_null() { Ok(Datum::Null) } else { join(&a[1..], a[0].as_str()) }
     }),
     ("substring substr", "text, bigint, bigint? -> text", |a| {
-        text(substring(a[0].as_str(), a[1].integer(), a.get(2).map(count).transpose()?))
+        text(substring(a[0].as_str(), a[1].integer(), a.get(2).map(Datum::integer)))
     }),
     ("left", "text, bigint -> text", |a| text(substring(a[0].as_str(), 1, Some(count(&a[1])?)))),
     ("right", "text, bigint -> text", |a| {
@@ -107,15 +107,6 @@ pub(super) fn join(parts: &[Datum], separator: &str) -> Result<Datum> {
         check_length(joined.len())?;
     }
     text(&joined)
-}
-
-/// Positions before the first character count for the length.
-fn substring(text: &str, from: i64, length: Option<i64>) -> &str {
-    let byte_at = |position: i64| {
-        let place = usize::try_from(position.saturating_sub(1)).unwrap_or(0);
-        text.char_indices().nth(place).map_or(text.len(), |(byte, _)| byte)
-    };
-    &text[byte_at(from)..length.map_or(text.len(), |length| byte_at(from.saturating_add(length)))]
 }
 
 fn overlay(arguments: &[Datum]) -> Result<Datum> {

@@ -7,22 +7,23 @@ use tollgate_schema::{
     catalog::TimeUnit,
     expression::{
         DatePart,
-        time_window::{time_window, truncate},
+        scalar::{since_epoch, to_timestamp},
+        time_window::{add_units, time_window, truncate, unit_length},
     },
-    timestamp::{Date, MICROS_PER_DAY, MICROS_PER_SECOND, date_of},
+    timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND, date_of},
     types::Type,
     value::{ArithmeticError, Decimal},
 };
 
 pub(super) const ENTRIES: &[Entry] = &[
     ("truncate date_trunc", "unit, timestamp -> timestamp", |a| {
-        moment(Some(truncate(unit(&a[0])?, valid(&a[1])?)))
+        moment(Some(truncate(unit(&a[0])?, a[1].integer())))
     }),
     ("time_window", "unit, bigint, timestamp, unit? -> timestamp", |a| {
         let count = u32::try_from(a[1].integer()).ok().filter(|count| *count > 0);
         let count = count.ok_or_else(|| SqlError::value("a window has a number of units from 1"))?;
         let is_end = a.get(3).is_some_and(|word| word_of(word).0 == "end");
-        moment(Some(time_window(unit(&a[0])?, count, valid(&a[2])?, is_end)))
+        moment(Some(time_window(unit(&a[0])?, count, a[2].integer(), is_end)))
     }),
     ("date_bin", "interval, timestamp, timestamp -> timestamp", |a| {
         let step = i64::try_from(interval(&a[0]).length_us()).ok().filter(|step| *step > 0);
@@ -30,22 +31,26 @@ pub(super) const ENTRIES: &[Entry] = &[
         moment(valid(&a[1])?.checked_sub((a[1].integer() - valid(&a[2])?).rem_euclid(step)))
     }),
     ("dateadd", "unit, bigint, timestamp -> timestamp", |a| {
-        add(a[2].integer(), scale(one(unit(&a[0])?), a[1].float()).ok_or_else(too_large)?)
+        moment(add_units(unit(&a[0])?, a[1].integer(), a[2].integer()))
     }),
     ("datediff", "unit, timestamp, timestamp -> bigint", |a| {
         let (unit, from, to) = (unit(&a[0])?, valid(&a[1])?, valid(&a[2])?);
         let (from, to, Interval { months, micros }) = (truncate(unit, from), truncate(unit, to), one(unit));
         Ok(if months > 0 {
-            (month_of(to) - month_of(from)) / i64::from(months)
+            (date_of(to).to_months() - date_of(from).to_months()) / i64::from(months)
         } else {
             (to - from) / micros
         }
         .into())
     }),
-    ("since_epoch", "unit, timestamp -> bigint", |a| Ok((a[1].integer() / fixed_us(&a[0])?).into())),
-    ("to_timestamp", "unit, bigint -> timestamp", |a| moment(a[1].integer().checked_mul(fixed_us(&a[0])?))),
+    (
+        "since_epoch",
+        "unit, timestamp -> bigint",
+        |a| Ok(since_epoch(a[1].integer(), fixed_us(&a[0])?).into()),
+    ),
+    ("to_timestamp", "unit, bigint -> timestamp", |a| moment(to_timestamp(a[1].integer(), fixed_us(&a[0])?))),
     ("to_timestamp from_unixtime", "bigint -> timestamp", |a| {
-        moment(a[0].integer().checked_mul(MICROS_PER_SECOND))
+        moment(to_timestamp(a[0].integer(), MICROS_PER_SECOND))
     }),
     ("to_timestamp", "float -> timestamp", |a| {
         moment(
@@ -61,10 +66,10 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("year", "timestamp -> integer", |a| part(DatePart::Year, &a[0])),
     ("quarter", "timestamp -> integer", |a| part(DatePart::Quarter, &a[0])),
     ("month", "timestamp -> integer", |a| part(DatePart::Month, &a[0])),
-    ("week weekofyear", "timestamp -> integer", |a| part(DatePart::Week, &a[0])),
-    ("day dayofmonth", "timestamp -> integer", |a| part(DatePart::Day, &a[0])),
-    ("dayofweek", "timestamp -> integer", |a| part(DatePart::DayOfWeek, &a[0])),
-    ("dayofyear", "timestamp -> integer", |a| part(DatePart::DayOfYear, &a[0])),
+    ("week weekofyear week_of_year", "timestamp -> integer", |a| part(DatePart::Week, &a[0])),
+    ("day dayofmonth day_of_month", "timestamp -> integer", |a| part(DatePart::Day, &a[0])),
+    ("dayofweek day_of_week", "timestamp -> integer", |a| part(DatePart::DayOfWeek, &a[0])),
+    ("dayofyear day_of_year", "timestamp -> integer", |a| part(DatePart::DayOfYear, &a[0])),
     ("weekday", "timestamp -> integer", |a| part(DatePart::Weekday, &a[0])),
     ("hour", "timestamp -> integer", |a| part(DatePart::Hour, &a[0])),
     ("minute", "timestamp -> integer", |a| part(DatePart::Minute, &a[0])),
@@ -104,7 +109,7 @@ pub(crate) const UNITS: &[Word] = &[
     ("quarter quarters", Some(TimeUnit::Quarter), Some(DatePart::Quarter)),
     ("month months mon mons", Some(TimeUnit::Month), Some(DatePart::Month)),
     ("week weeks w week_of_year", Some(TimeUnit::Week), Some(DatePart::Week)),
-    ("day days d day_of_month", Some(TimeUnit::Day), Some(DatePart::Day)),
+    ("day days d day_of_month dayofmonth", Some(TimeUnit::Day), Some(DatePart::Day)),
     ("hour hours h hr hrs", Some(TimeUnit::Hour), Some(DatePart::Hour)),
     ("minute minutes m min mins", Some(TimeUnit::Minute), Some(DatePart::Minute)),
     ("second seconds s sec secs", Some(TimeUnit::Second), Some(DatePart::Second)),
@@ -151,18 +156,7 @@ fn fixed_us(position: &Datum) -> Result<i64> {
 }
 
 fn one(unit: TimeUnit) -> Interval {
-    let (months, micros) = match unit {
-        TimeUnit::Microsecond => (0, 1),
-        TimeUnit::Millisecond => (0, 1_000),
-        TimeUnit::Second => (0, MICROS_PER_SECOND),
-        TimeUnit::Minute => (0, 60 * MICROS_PER_SECOND),
-        TimeUnit::Hour => (0, 3_600 * MICROS_PER_SECOND),
-        TimeUnit::Day => (0, MICROS_PER_DAY),
-        TimeUnit::Week => (0, 7 * MICROS_PER_DAY),
-        TimeUnit::Month => (1, 0),
-        TimeUnit::Quarter => (3, 0),
-        TimeUnit::Year => (12, 0),
-    };
+    let (months, micros) = unit_length(unit);
     Interval { months, micros }
 }
 
@@ -184,28 +178,18 @@ fn valid(moment: &Datum) -> Result<i64> {
     micros.ok_or_else(|| SqlError::value("a timestamp is outside of the years from 1583 to 9999"))
 }
 
-/// Months since the year 0.
-fn month_of(micros: i64) -> i64 {
-    let date = date_of(micros);
-    i64::from(date.year) * 12 + i64::from(date.month) - 1
-}
-
 /// A day that the new month lacks becomes its last one.
 pub(crate) fn add(mut micros: i64, interval: Interval) -> Result<Datum> {
     if interval.months != 0 {
-        let month = month_of(valid(&Datum::Timestamp(micros))?) + i64::from(interval.months);
-        let (year, month) = (month.div_euclid(12) as i32, month.rem_euclid(12) as u32 + 1);
-        let mut days = (1..=date_of(micros).day).rev().map(|day| Date { year, month, day });
-        let date = days.find(|date| date.exists()).ok_or_else(too_large)?;
-        let midnight = date.to_days().checked_mul(MICROS_PER_DAY).ok_or_else(too_large)?;
-        micros = midnight.saturating_add(micros.rem_euclid(MICROS_PER_DAY));
+        let start = valid(&Datum::Timestamp(micros))?;
+        micros = add_units(TimeUnit::Month, interval.months.into(), start).ok_or_else(too_large)?;
     }
     let sum = moment(micros.checked_add(interval.micros))?;
     valid(&sum).map(|_| sum)
 }
 
 fn part(part: DatePart, moment: &Datum) -> Result<Datum> {
-    Ok(Datum::from(&part.of(valid(moment)?)))
+    Ok(Datum::from(&part.of(moment.integer())))
 }
 
 fn seconds(micros: i128) -> Datum {

@@ -75,7 +75,7 @@ impl<'a> Planner<'a> {
             ) => Ok(now),
             ("current_date", 0) => Ok(Typed::new(self.convert(now, SqlType::Date)?, SqlType::Date)),
             ("date", 1) => Ok(Typed::new(self.convert(arguments.remove(0), SqlType::Date)?, SqlType::Date)),
-            ("coalesce", 1..) | ("ifnull" | "nvl", 2) => self
+            ("coalesce" | "ifnull" | "nvl", 1..) => self
                 .unify(arguments, "choose between")
                 .map(|(all, sql_type)| Typed::new(Expr::Coalesce(all), sql_type)),
             ("nullif", 2) => {

@@ -265,7 +265,7 @@ fn number_of(digits: &str) -> Result<Datum> {
     let datum =
         datum.ok_or_else(|| SqlError::value(format!("{digits:.40} is beyond every type of numbers")))?;
     match datum {
-        _ if digits.contains(['e', 'E']) => crate::cast(datum, SqlType::Float),
+        _ if digits.contains(['e', 'E']) => crate::cast(Datum::text(digits), SqlType::Float),
         Datum::Integer(_) if digits.contains('.') => crate::cast(datum, SqlType::Decimal),
         _ => Ok(datum),
     }

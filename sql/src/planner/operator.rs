@@ -7,12 +7,13 @@ use super::{
     settled, size_of_node, type_error,
 };
 use crate::{
-    Datum, Interval, SqlError, SqlType,
+    Datum, Function, Interval, SqlError, SqlType,
+    cast::cast_to_column,
     error::Result,
     expression::{Expr, SubqueryUse},
 };
 use sqlparser::ast::{self, BinaryOperator as Op, Expr as E};
-use tollgate_schema::{catalog::CompareOp, timestamp::MICROS_PER_DAY, value::ArithmeticOp};
+use tollgate_schema::{catalog::CompareOp, timestamp::MICROS_PER_DAY, types::Type, value::ArithmeticOp};
 
 impl<'a> Planner<'a> {
     /// What is true or false.
@@ -57,6 +58,10 @@ impl<'a> Planner<'a> {
         match expr {
             E::UnaryOp { op: op @ (ast::UnaryOperator::Minus | ast::UnaryOperator::Plus), expr } => {
                 let (sign, of) = (if *op == ast::UnaryOperator::Minus { -1 } else { 1 }, self.expr(expr)?);
+                // As in materialized views, only a literal can be a negative zero.
+                if sign < 0 && of.sql_type == SqlType::Float && !matches!(**expr, E::Value(_)) {
+                    return self.arithmetic(ArithmeticOp::Subtract, Typed::literal(0), of);
+                }
                 self.arithmetic(ArithmeticOp::Multiply, of, Typed::literal(sign))
             }
             E::Cast {
@@ -371,11 +376,16 @@ impl<'a> Planner<'a> {
         let to = SqlType::named(&name).ok_or_else(|| type_error(format!("there is no type {name}")))?;
         let from = of.sql_type;
         of = Typed::new(self.convert(of, to)?, to);
-        match (from, to, sizes.split_once(',').and_then(|(_, places)| places.trim().parse::<i64>().ok())) {
-            (_, SqlType::Decimal, Some(places)) => self.apply("round", vec![of, Typed::literal(places)]),
-            (SqlType::Date, SqlType::Text, _) => self.apply("left", vec![of, Typed::literal(10)]),
-            _ => Ok(of),
-        }
+        of = match (from, to, sizes.split_once(',').and_then(|(_, places)| places.trim().parse::<i64>().ok()))
+        {
+            (_, SqlType::Decimal, Some(places)) => self.apply("round", vec![of, Typed::literal(places)])?,
+            (SqlType::Date, SqlType::Text, _) => self.apply("left", vec![of, Typed::literal(10)])?,
+            _ => of,
+        };
+        let Some(sized) = sized_type(to, sizes) else { return Ok(of) };
+        let check =
+            Function::metered(&sized.to_string(), "any -> same", move |a, _| cast_to_column(&a[0], sized));
+        self.invoke(check, vec![of])
     }
 
     /// `array[n]`, where the array may be `table.column`.
@@ -396,6 +406,17 @@ impl<'a> Planner<'a> {
         };
         let index = self.expr(index)?;
         self.apply("_element", vec![array, index])
+    }
+}
+
+/// Returns the string or binary type with the length written in a cast, such as `3` or `3 octets`.
+fn sized_type(to: SqlType, length: &str) -> Option<Type> {
+    let (max, unit) = length.split_once(' ').unwrap_or((length, ""));
+    let max = max.parse().ok()?;
+    match to {
+        SqlType::Text => Some(Type::varchar(max, unit == "octets")),
+        SqlType::Binary => Some(Type::Varbinary { max }),
+        _ => None,
     }
 }
 

@@ -9,6 +9,7 @@
 mod bounds;
 mod masking;
 mod model;
+mod views;
 
 use crate::*;
 use std::{fmt::Write as _, path::Path, sync::Arc};

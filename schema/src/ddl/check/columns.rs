@@ -1,7 +1,8 @@
 //! Columns, their defaults, and the rules on keys.
 
 use super::super::{
-    DdlError, Position, keys::lacks_partition_column,
+    DdlError, Position,
+    keys::lacks_partition_column,
     statement::{Column, Default, Literal, LiteralKind, Name},
     tokens::NAME_BYTES_MAX,
 };

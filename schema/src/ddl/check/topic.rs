@@ -2,7 +2,8 @@
 
 use super::{
     super::{
-        DdlError, keys::is_key_property, Position,
+        DdlError, Position,
+        keys::is_key_property,
         statement::{CreateTopic, Name},
     },
     Builder, find_columns,

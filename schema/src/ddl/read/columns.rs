@@ -8,13 +8,9 @@ use super::super::{
     tokens::Tokens,
 };
 use crate::{
-    types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
+    types::{Type, VALUE_BYTES_MAX, VARCHAR_CHARACTERS_MAX, VARCHAR_DEFAULT},
     value::bytes_of_hex,
 };
-
-/// The longest VARCHAR that counts characters: each may take four bytes. A longer one counts bytes, as VoltDB
-/// has it.
-const VARCHAR_CHARACTERS_MAX: u32 = VALUE_BYTES_MAX / 4;
 
 /// One column; the keys it declares inline go to `keys`.
 pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Column, DdlError> {
@@ -153,8 +149,7 @@ fn varchar_length(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     if !tokens.accept(&Token::RParen) {
         return Err(tokens.expected(if in_bytes { "`)`" } else { "BYTES or `)`" }));
     }
-    let is_long = max > VARCHAR_CHARACTERS_MAX;
-    if is_long && !in_bytes {
+    if max > VARCHAR_CHARACTERS_MAX && !in_bytes {
         tokens.warn(
             at,
             format!(
@@ -163,7 +158,7 @@ fn varchar_length(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
             ),
         );
     }
-    Ok(Type::Varchar { max, in_bytes: in_bytes || is_long })
+    Ok(Type::varchar(max, in_bytes))
 }
 
 fn length(tokens: &mut Tokens<'_>, max: u32) -> Result<u32, DdlError> {

@@ -14,7 +14,7 @@ use crate::{
     catalog::{CompareOp, TimeUnit},
     expression::{DatePart, Function},
     types::{Type, VALUE_BYTES_MAX},
-    value::ArithmeticOp,
+    value::{ArithmeticOp, decimal::DECIMAL_SCALE},
 };
 
 /// Parentheses, functions and the like are nested at most this deep.
@@ -226,7 +226,15 @@ fn primary(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
 }
 
 fn literal(tokens: &mut Tokens<'_>) -> Result<ExprKind, DdlError> {
-    let Literal { kind, .. } = columns::literal(tokens)?;
+    let Literal { kind, at } = columns::literal(tokens)?;
+    if let LiteralKind::Number(digits) = &kind
+        && let Some((_, fraction)) = digits.split_once('.')
+        && !fraction.contains(['e', 'E'])
+        && fraction.trim_end_matches('0').len() > DECIMAL_SCALE as usize
+    {
+        let message = format!("a materialized view rounds {digits:.40} to 12 places: append e0 for a FLOAT");
+        tokens.query_mismatch = Some(DdlError::at(at, message));
+    }
     Ok(ExprKind::Literal(kind))
 }
 
@@ -418,6 +426,16 @@ fn substring(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError
 /// A text is as long as it comes, unless its type says a length.
 fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     let is_plain = *tokens.peek_second() != Token::LParen;
+    let at = tokens.at();
+    let rounds = !is_plain
+        && matches!(
+            tokens.statement().skip(3).take(2).collect::<Vec<_>>()[..],
+            [Token::Comma, Token::Number(scale, _)] if scale.parse().is_ok_and(|scale: u32| scale < DECIMAL_SCALE)
+        );
+    if rounds {
+        tokens.query_mismatch =
+            Some(DdlError::at(at, "a materialized view ignores the scale in a CAST to DECIMAL"));
+    }
     Ok(match columns::column_type(tokens)? {
         Type::Varchar { .. } if is_plain => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
         Type::Varbinary { .. } if is_plain => Type::Varbinary { max: VALUE_BYTES_MAX },

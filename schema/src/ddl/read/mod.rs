@@ -38,6 +38,7 @@ pub(super) fn script(text: &str, is_script: bool) -> Result<(Vec<Statement>, Vec
     }
     let text = foreign.passed.ddl_of(text, is_script);
     let mut tokens = Tokens::new(&text)?;
+    tokens.is_live = !is_script;
     let statements = read(&mut tokens, Some(&mut foreign))?;
     let mut warnings = tokens.into_warnings();
     warnings.extend(foreign.passed.into_warnings());
@@ -179,4 +180,3 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
         }
     }
 }
-

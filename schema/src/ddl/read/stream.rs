@@ -6,7 +6,8 @@ use super::{
         statement::{CreateStream, ExportTopic, Statement},
         tokens::Tokens,
     },
-    names::column_names, table,
+    names::column_names,
+    table,
 };
 
 /// `name [PARTITION ON COLUMN c] [EXPORT TO {TOPIC t [WITH KEY (…)] [VALUE (…)] | TARGET t}] (columns)`.

@@ -8,7 +8,8 @@ use super::{
         statement::{Column, CreateTable, Key, Name, Statement, TtlClause},
         tokens::Tokens,
     },
-    names::column_names, columns,
+    columns,
+    names::column_names,
 };
 use crate::catalog::Ttl;
 

@@ -8,8 +8,8 @@ use super::{
         statement::{CreateQueryView, CreateView, Expr, ExprKind, Item, Name, Statement},
         tokens::Tokens,
     },
-    names::column_names,
     expression::expression,
+    names::column_names,
     table,
 };
 
@@ -37,6 +37,7 @@ pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<S
 /// `SELECT items FROM source [WHERE …] [GROUP BY groups]`.
 fn stored_view(tokens: &mut Tokens<'_>, name: Name, column_names: Vec<Name>) -> Result<CreateView, DdlError> {
     let start = tokens.start_byte();
+    tokens.query_mismatch = None;
     tokens.expect_word("SELECT")?;
     if tokens.peek_word("DISTINCT") {
         return Err(tokens
@@ -62,6 +63,12 @@ fn stored_view(tokens: &mut Tokens<'_>, name: Name, column_names: Vec<Name>) -> 
     }
     if !matches!(tokens.peek(), Token::SemiColon | Token::EOF) {
         return Err(tokens.unsupported(&format!("{} in a stored view", tokens.found())));
+    }
+    match tokens.query_mismatch.take() {
+        Some(mismatch) if tokens.is_live => return Err(mismatch),
+        // Schema files are read again at every start, and their existing views must stay materialized.
+        Some(mismatch) => tokens.warn(name.at, mismatch.message),
+        None => {}
     }
     Ok(CreateView { name, column_names, items, source, source_alias, filter, groups, sql })
 }

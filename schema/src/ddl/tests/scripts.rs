@@ -274,3 +274,16 @@ fn a_migration_leads_from_each_schema_to_each_other() {
     let drops: Vec<_> = statements.iter().filter(|statement| statement.contains("DROP")).collect();
     assert_eq!(drops, ["DROP VIEW V CASCADE;"], "without leave only what is counted again goes");
 }
+
+#[test]
+fn views_that_would_round_differently_from_queries_are_materialized_only_by_schema_files() {
+    for expression in ["CAST(id / 3.0 AS DECIMAL(9, 2))", "id * 0.1234567890123"] {
+        let view = format!("CREATE VIEW v AS SELECT SUM({expression}) FROM shops");
+        let [mut live, mut file] = [(); 2].map(|()| parse(SHOPS).unwrap());
+        for warnings in [change(&mut live, &view), extend(&mut file, &view)] {
+            assert!(warnings.unwrap().iter().any(|warning| warning.message.contains("a materialized view")));
+        }
+        assert!(live.find("V").is_none() && live.query_view("V").is_some());
+        assert!(file.find("V").is_some());
+    }
+}
