@@ -1,57 +1,39 @@
-//! The requests that the program makes of other services over HTTP and HTTPS: a schema registry, an object
-//! store, a collector of traces. A request has a connection of its own, a time limit and a bound on its
-//! answer, for the other side may be away or hostile. Redirections are not followed. Never knows what is
-//! asked, and puts neither a header nor a query into an error: they may hold secrets.
+//! Outgoing HTTP and HTTPS requests, built on reqwest.
+//!
+//! [`Client`] calls external services, such as object stores and identity providers, with a timeout and a
+//! response size limit. [`blocking_client`] serves the command-line tools. Errors never include headers or
+//! query strings, which may contain secrets.
 
+mod builder;
 mod url;
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
+pub(crate) use builder::blocking_client;
 pub(crate) use url::Url;
 
 use crate::tls::{self, TlsError};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{HeaderMap, client::conn::http1, header};
-use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, pki_types::ServerName};
-use std::{
-    path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
-use tokio_rustls::TlsConnector;
+use reqwest::header::{self, HeaderMap};
+use rustls::ClientConfig;
+use std::{error::Error, path::Path, sync::Arc, time::Duration};
 
-/// A host that drops packets is given up on long before a large request's own limit.
-const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// Where Debian, Red Hat, SUSE and Alpine keep the authorities that the system trusts.
-const SYSTEM_AUTHORITIES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
-/// What is asked. `Host` and `Content-Length` are added.
+/// An HTTP request. `Host` and `Content-Length` are added when it is sent.
 #[derive(Clone)]
 pub(crate) struct Request {
     pub method: String,
     pub url: Url,
     pub headers: Vec<(String, String)>,
     pub body: Bytes,
-    /// From the first byte to the last.
+    /// Timeout for the whole exchange.
     pub time_max: Duration,
-    /// A longer answer is refused.
+    /// Size limit of the response body.
     pub answer_bytes_max: usize,
 }
 
 impl Request {
-    /// Without headers and body, with limits that suit a small document.
+    /// Creates a request without headers or body, with limits suitable for a small response.
     pub(crate) fn new(method: &str, url: Url) -> Request {
         Request {
             method: method.to_string(),
@@ -73,7 +55,7 @@ impl Request {
     }
 }
 
-/// What was answered, with any status.
+/// An HTTP response with any status.
 #[derive(Debug)]
 pub(crate) struct Response {
     pub status: u16,
@@ -81,115 +63,89 @@ pub(crate) struct Response {
     pub body: Bytes,
 }
 
-/// Why there is no answer. The caller says who was asked.
+/// The reason a request failed. The caller adds the service's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct NoAnswer(String);
 
-type Cause = Box<dyn std::error::Error + Send + Sync>;
+impl From<reqwest::Error> for NoAnswer {
+    fn from(error: reqwest::Error) -> NoAnswer {
+        let error = error.without_url();
+        let cause = match error.is_connect() && error.is_timeout() {
+            true => "the connection attempt timed out".to_string(),
+            false => root_cause(&error),
+        };
+        match error.proxy_url() {
+            Some(proxy) => NoAnswer(format!("proxy {}: {cause}", proxy.origin().ascii_serialization())),
+            None => NoAnswer(cause),
+        }
+    }
+}
 
-/// Knows whom to trust. It works on any runtime with IO and time.
+/// Returns the message of the innermost error. The outer ones only name layers of the HTTP stack.
+pub(crate) fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}
+
+/// A client for an external service, usable from any Tokio runtime with IO and time enabled.
+///
+/// Each request opens its own connection. A pooled connection makes progress only while the runtime that
+/// opened it is running, and several callers run theirs only for the duration of a call.
 pub(crate) struct Client {
-    tls: OnceLock<Arc<ClientConfig>>,
+    tls: Option<Arc<ClientConfig>>,
 }
 
 impl Client {
-    /// `authorities`: a PEM file of those that a server's certificate may be of. Without it they are the
-    /// system's, or those of `SSL_CERT_FILE`, read when `https` is first asked for.
+    /// Creates a client that trusts only the CA certificates in the PEM file `authorities`, or the system's
+    /// if no file is given.
     pub(crate) fn new(authorities: Option<&Path>) -> Result<Client, TlsError> {
-        let tls = authorities.map(tls::client_config).transpose()?;
-        Ok(Client { tls: tls.map_or_else(OnceLock::new, OnceLock::from) })
+        Ok(Client { tls: authorities.map(tls::client_config).transpose()? })
     }
 
+    /// Sends the request once and reads the whole response.
     pub(crate) async fn send(&self, request: Request) -> Result<Response, NoAnswer> {
         let time_max = request.time_max;
-        match tokio::time::timeout(time_max, self.connect_and_ask(request)).await {
-            Ok(response) => response.map_err(|cause| NoAnswer(chain(&*cause))),
-            Err(_) => Err(NoAnswer(format!("it did not answer within {} s", time_max.as_secs()))),
-        }
+        let response = tokio::time::timeout(time_max, self.exchange(request)).await;
+        response.map_err(|_| NoAnswer(format!("it did not answer within {} s", time_max.as_secs())))?
     }
 
-    /// For threads without a runtime; any number of them may call it at once.
+    /// Like [`Client::send`], for threads without a runtime.
     pub(crate) fn send_blocking(&self, request: Request) -> Result<Response, NoAnswer> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| NoAnswer(error.to_string()))?;
         let response = runtime.block_on(self.send(request));
-        // A name server that is silent is not waited for.
+        // Dropping the runtime would wait for a stalled DNS lookup.
         runtime.shutdown_background();
         response
     }
 
-    async fn connect_and_ask(&self, request: Request) -> Result<Response, Cause> {
-        let host = request.url.host.trim_matches(['[', ']']).to_string();
-        let connecting = TcpStream::connect((host.as_str(), request.url.port));
-        let stream = tokio::time::timeout(CONNECT_MAX, connecting)
-            .await
-            .map_err(|_| format!("no connection within {} s", CONNECT_MAX.as_secs()))??;
-        stream.set_nodelay(true)?;
-        if !request.url.is_https {
-            return exchange(stream, request).await;
+    async fn exchange(&self, request: Request) -> Result<Response, NoAnswer> {
+        let Request { method, url, headers, body, answer_bytes_max, .. } = request;
+        let client = builder::builder(&url, self.tls.as_deref());
+        let client =
+            client.map_err(|error| NoAnswer(error.to_string()))?.pool_max_idle_per_host(0).build()?;
+        let target = url.to_reqwest().map_err(|error| NoAnswer(format!("the URL {error}")))?;
+        let verb = method.parse().map_err(|_| NoAnswer(format!("invalid HTTP method {method:?}")))?;
+        // S3 signatures cover the host as it was configured, before normalization.
+        let mut request = client.request(verb, target).header(header::HOST, url.authority());
+        // hyper omits the length of an empty body, but some servers require it for these methods.
+        if body.is_empty() && ["POST", "PUT"].contains(&method.as_str()) {
+            request = request.header(header::CONTENT_LENGTH, "0");
         }
-        let connector = TlsConnector::from(self.tls()?);
-        exchange(connector.connect(ServerName::try_from(host)?, stream).await?, request).await
-    }
-
-    fn tls(&self) -> Result<Arc<ClientConfig>, Cause> {
-        if let Some(config) = self.tls.get() {
-            return Ok(config.clone());
+        for (name, value) in headers {
+            request = request.header(name, value);
         }
-        let named = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()).map(PathBuf::from);
-        let file = named.or_else(|| SYSTEM_AUTHORITIES.iter().map(PathBuf::from).find(|file| file.exists()));
-        let file = file.ok_or(
-            "this system has no file of authorities: install ca-certificates, or name one in SSL_CERT_FILE",
-        )?;
-        let config = tls::client_config(&file)?;
-        Ok(self.tls.get_or_init(|| config).clone())
-    }
-}
-
-async fn exchange<S>(stream: S, request: Request) -> Result<Response, Cause>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let Request { method, url, headers, body, answer_bytes_max, .. } = request;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let mut builder = hyper::Request::builder()
-        .method(method.as_str())
-        .uri(url.target())
-        .header(header::HOST, url.authority());
-    // hyper says nothing of an empty body, which some servers refuse where a body is usual.
-    if body.is_empty() && ["POST", "PUT"].contains(&method.as_str()) {
-        builder = builder.header(header::CONTENT_LENGTH, "0");
-    }
-    for (name, value) in headers {
-        builder = builder.header(name, value);
-    }
-    let request = builder.body(Full::new(body))?;
-    let exchange = async {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, answer_bytes_max).collect().await?.to_bytes();
-        Ok::<Response, Cause>(Response { status: head.status.as_u16(), headers: head.headers, body })
-    };
-    // The connection moves while the answer is waited for, and ends with it.
-    let mut exchange = std::pin::pin!(exchange);
-    tokio::select! {
-        biased;
-        response = &mut exchange => response,
-        ended = connection => {
-            ended?;
-            exchange.await
+        let mut response = request.body(body).send().await?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await? {
+            if body.len() + chunk.len() > answer_bytes_max {
+                return Err(NoAnswer(format!(
+                    "the response exceeds the length limit of {answer_bytes_max} bytes"
+                )));
+            }
+            body.extend_from_slice(&chunk);
         }
+        let headers = std::mem::take(response.headers_mut());
+        Ok(Response { status: response.status().as_u16(), headers, body: body.into() })
     }
-}
-
-/// An error with what it comes from.
-fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
-        source = error.source();
-    }
-    text
 }

@@ -4,26 +4,26 @@ use super::{url::UrlError, *};
 use rcgen::{CertificateParams, KeyPair};
 use std::net::SocketAddr;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpListener,
 };
 use tokio_rustls::TlsAcceptor;
 
-pub(crate) const OK: &[u8] = b"HTTP/1.1 200 OK\r\nETag: x\r\nContent-Length: 2\r\n\r\n{}";
+const OK: &[u8] = b"HTTP/1.1 200 OK\r\nETag: x\r\nContent-Length: 2\r\n\r\n{}";
 
-pub(crate) fn run<F: Future>(future: F) -> F::Output {
+fn run<F: Future>(future: F) -> F::Output {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(future)
 }
 
-pub(crate) async fn listen() -> (TcpListener, SocketAddr) {
+async fn listen() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     (listener, address)
 }
 
 /// Answers one request, which ends in `body`, with some bytes and closes; what was asked.
-pub(crate) async fn answer_once(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: &[u8]) -> String {
+async fn answer_once(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: &[u8]) -> String {
     let mut asked = Vec::new();
     while !asked.ends_with(b"body") {
         assert_ne!(stream.read_buf(&mut asked).await.expect("it can be read"), 0, "the request is cut");
@@ -66,6 +66,7 @@ fn answers_that_are_none() {
     {
         let text = asked(answer).0.unwrap_err().to_string();
         assert!(text.contains(part), "{part}: {text}");
+        assert!(!text.contains("x=1") && !text.contains("secret"), "{text}");
     }
 }
 
@@ -109,9 +110,9 @@ fn urls() {
     let url: Url = "https://[::1]:9000/base/?key=secret".parse().unwrap();
     assert_eq!((url.host.as_str(), url.port, url.query.as_str()), ("[::1]", 9000, "key=secret"));
     assert_eq!(url.to_string(), "https://[::1]:9000/base");
-    assert_eq!(url.join("/a", "b=c").target(), "/base/a?b=c");
+    assert_eq!(url.join("/a", "b=c").to_reqwest().unwrap().as_str(), "https://[::1]:9000/base/a?b=c");
     let usual: Url = "https://host:443".parse().unwrap();
-    assert_eq!((usual.authority(), usual.target()), ("host".to_string(), "/".to_string()));
+    assert_eq!((usual.authority().as_str(), usual.to_reqwest().unwrap().path()), ("host", "/"));
     for (text, error) in [
         ("host:80", UrlError::Scheme),
         ("ftp://host", UrlError::Scheme),
@@ -121,4 +122,26 @@ fn urls() {
     ] {
         assert_eq!(text.parse::<Url>(), Err(error), "{text}");
     }
+}
+
+#[test]
+fn redirects_are_not_followed() {
+    let redirect = b"HTTP/1.1 307 Moved\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n";
+    assert_eq!(asked(redirect).0.unwrap().status, 307);
+}
+
+#[test]
+fn paths_cannot_escape_the_base_url() {
+    let base: Url = "http://host/base".parse().unwrap();
+    for path in ["/../admin", "/%2E%2e/admin", "/a/.", "/..\\admin"] {
+        assert_eq!(base.join(path, "").to_reqwest(), Err(UrlError::Traversal), "{path}");
+    }
+    assert_eq!(base.join("/a..b/", "").to_reqwest().unwrap().path(), "/base/a..b/");
+}
+
+#[test]
+fn local_hosts_are_recognized() {
+    let is_local = |host: &str| format!("http://{host}").parse::<Url>().unwrap().is_local();
+    assert_eq!(["LocalHost", "127.0.0.2", "[::1]", "0.0.0.0"].map(is_local), [true; 4]);
+    assert_eq!(["localhost.example.com", "10.0.0.1"].map(is_local), [false; 2]);
 }

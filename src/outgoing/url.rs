@@ -1,7 +1,7 @@
-//! Where a request goes. Pure.
+//! Validated URLs of outgoing requests.
 
 use hyper::Uri;
-use std::{fmt, str::FromStr};
+use std::{fmt, net::IpAddr, str::FromStr};
 
 /// An `http` or `https` URL without a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub(crate) enum UrlError {
     Malformed,
     #[error("may not have a user or a password in it")]
     User,
+    #[error("must not contain a backslash, or `.` or `..` as a path segment")]
+    Traversal,
 }
 
 impl FromStr for Url {
@@ -75,9 +77,27 @@ impl Url {
         }
     }
 
-    /// What the request's first line says.
-    pub(super) fn target(&self) -> String {
-        if self.query.is_empty() { self.path.clone() } else { format!("{}?{}", self.path, self.query) }
+    /// Returns whether the host is a loopback or wildcard address, which a proxy would resolve to itself.
+    pub(super) fn is_local(&self) -> bool {
+        match self.host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),
+            Err(_) => self.host.trim_end_matches('.').eq_ignore_ascii_case("localhost"),
+        }
+    }
+
+    /// Converts to reqwest's URL type.
+    ///
+    /// # Errors
+    /// Rejects paths that reqwest would normalize to another resource, since segments can be user input.
+    pub(crate) fn to_reqwest(&self) -> Result<reqwest::Url, UrlError> {
+        let path = self.path.to_ascii_lowercase().replace("%2e", ".");
+        if path.contains('\\') || path.split('/').any(|segment| matches!(segment, "." | "..")) {
+            return Err(UrlError::Traversal);
+        }
+        let scheme = if self.is_https { "https" } else { "http" };
+        let separator = if self.query.is_empty() { "" } else { "?" };
+        let text = format!("{scheme}://{}{}{separator}{}", self.authority(), self.path, self.query);
+        text.parse().map_err(|_| UrlError::Malformed)
     }
 }
 

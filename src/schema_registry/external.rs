@@ -52,15 +52,29 @@ impl External {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outgoing::tests::{OK, answer_once, listen, run};
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpListener,
+    };
+
+    const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}";
 
     /// What became of a request that is answered so, what was asked, and where.
     fn asked(keys: &str, answer: &[u8]) -> (Result<Answer, SchemasError>, String, String) {
-        run(async {
-            let (listener, at) = listen().await;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let at = listener.local_addr().unwrap();
             let config = toml::from_str(&format!("url = 'http://{at}/base/'\n{keys}")).unwrap();
             let external = External::new(&config).unwrap().expect("it is elsewhere");
-            let serve = async { answer_once(listener.accept().await.unwrap().0, answer).await };
+            let serve = async {
+                let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+                while !request.ends_with(b"body") {
+                    assert_ne!(stream.read_buf(&mut request).await.unwrap(), 0);
+                }
+                stream.write_all(answer).await.unwrap();
+                String::from_utf8(request).unwrap()
+            };
             let (method, path, query) = ("POST".into(), "/subjects/a%2Fb".into(), "x=1".into());
             let request = Request { method, path, query, body: b"body".to_vec() };
             let (answer, asked) = tokio::join!(external.answer(request), serve);

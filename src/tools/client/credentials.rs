@@ -3,7 +3,6 @@
 
 use super::ClientError;
 use crate::{os::password::Password, tls};
-use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{env, path::PathBuf, sync::Arc};
 
 /// By default nobody, and no TLS.
@@ -49,12 +48,5 @@ impl Credentials {
             None => tls::client_config(authorities),
         });
         config.transpose().map_err(|error| ClientError::Credentials(error.to_string()))
-    }
-
-    /// A header of HTTP with the end of its line, or nothing.
-    pub(super) fn authorization(&self) -> String {
-        let Credentials { user, password, .. } = self;
-        let header = || format!("Authorization: Basic {}\r\n", STANDARD.encode(format!("{user}:{password}")));
-        if user.is_empty() { String::new() } else { header() }
     }
 }

@@ -18,6 +18,8 @@ pub enum ClientError {
     Unreachable { server: ServerAddress, error: io::Error },
     #[error("{0}")]
     Credentials(String),
+    #[error("invalid request: {0}")]
+    InvalidRequest(String),
     #[error(
         "TLS with {server} failed: {error}; it needs [tls], and a certificate for that name that an authority of TOLLGATE_CA_FILE has signed, not the authority's own (docs/SECURITY.md)"
     )]

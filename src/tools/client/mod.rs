@@ -8,7 +8,7 @@
 //! - [`pipeline`]: many calls under way on one connection; [`slots`]: which call a reply belongs to.
 //! - [`pacer`]: when calls are due at a rate; [`latency`]: how long they took.
 //! - [`declared`]: what the server says of its tables and procedures.
-//! - [`http`]: the requests over HTTP that our tools need; [`http_connection`]: one after another.
+//! - [`http`]: the client of the HTTP API; [`testing`]: mock servers.
 
 pub mod address;
 pub mod answer;
@@ -18,7 +18,6 @@ mod credentials;
 pub mod declared;
 pub mod error;
 pub mod http;
-pub mod http_connection;
 pub mod latency;
 pub mod pacer;
 pub mod pipeline;

@@ -1,10 +1,7 @@
 //! Connecting and logging in; reading frames from a blocking socket.
 
 use super::{
-    ClientError, Credentials, ServerAddress,
-    address::{HTTP_PORT, VOLT_PORT},
-    channel::Channel,
-    error::Malformed,
+    ClientError, Credentials, ServerAddress, address::VOLT_PORT, channel::Channel, error::Malformed,
 };
 use crate::wire::volt::login::{LoginReply, LoginRequest};
 use std::{
@@ -21,48 +18,18 @@ const LOGIN_MAX: Duration = Duration::from_secs(10);
 /// A login reply is about fifty bytes; what claims more is another protocol.
 const LOGIN_REPLY_BYTES_MAX: usize = 4096;
 
-/// A port that tools speak to.
-#[derive(Clone, Copy)]
-pub(super) enum Port {
-    Volt,
-    Http,
-}
-
-impl Port {
-    fn default_number(self) -> u16 {
-        match self {
-            Port::Volt => VOLT_PORT,
-            Port::Http => HTTP_PORT,
-        }
-    }
-
-    /// The option of our tools that names another server.
-    fn option(self) -> &'static str {
-        match self {
-            Port::Volt => "--server",
-            Port::Http => "--http",
-        }
-    }
-}
-
-/// A connection whose reads wait no longer than `read_max`, with TLS if the credentials say so.
-pub(super) fn connect(
-    server: &ServerAddress,
-    port: Port,
-    credentials: &Credentials,
-    read_max: Duration,
-) -> Result<Channel, ClientError> {
-    let (tls, socket) = (credentials.tls()?, dial(server, port)?);
-    let server = server.with_default_port(port.default_number());
-    let tuned = socket.set_nodelay(true).and_then(|()| socket.set_read_timeout(Some(read_max)));
+/// Connects to the VoltDB port, using TLS if the credentials include a CA file.
+fn connect(server: &ServerAddress, credentials: &Credentials) -> Result<Channel, ClientError> {
+    let (tls, socket) = (credentials.tls()?, dial(server)?);
+    let server = server.with_default_port(VOLT_PORT);
+    let tuned = socket.set_nodelay(true).and_then(|()| socket.set_read_timeout(Some(LOGIN_MAX)));
     tuned.map_err(|error| ClientError::Lost { server: server.clone(), error })?;
     Channel::new(socket, tls, server.host()).map_err(|error| ClientError::Tls { server, error })
 }
 
 /// A connection over TCP to the first address of the host that answers.
-fn dial(server: &ServerAddress, port: Port) -> Result<TcpStream, ClientError> {
-    let default_port = port.default_number();
-    let addresses = (server.host(), server.port_or(default_port))
+fn dial(server: &ServerAddress) -> Result<TcpStream, ClientError> {
+    let addresses = (server.host(), server.port_or(VOLT_PORT))
         .to_socket_addrs()
         .map_err(|error| ClientError::UnknownHost { server: server.clone(), error })?;
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
@@ -72,9 +39,9 @@ fn dial(server: &ServerAddress, port: Port) -> Result<TcpStream, ClientError> {
             Err(error) => last = error,
         }
     }
-    let server = server.with_default_port(default_port);
+    let server = server.with_default_port(VOLT_PORT);
     Err(match last.kind() {
-        io::ErrorKind::ConnectionRefused => ClientError::NothingListens { server, option: port.option() },
+        io::ErrorKind::ConnectionRefused => ClientError::NothingListens { server, option: "--server" },
         _ => ClientError::Unreachable { server, error: last },
     })
 }
@@ -84,7 +51,7 @@ pub(super) fn log_in(
     server: &ServerAddress,
     credentials: &Credentials,
 ) -> Result<(Channel, ServerAddress), ClientError> {
-    let mut stream = connect(server, Port::Volt, credentials, LOGIN_MAX)?;
+    let mut stream = connect(server, credentials)?;
     let server = server.with_default_port(VOLT_PORT);
     match exchange_login(&mut stream, &server, credentials) {
         Ok(()) => Ok((stream, server)),

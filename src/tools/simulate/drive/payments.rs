@@ -7,7 +7,8 @@ use crate::{
     os::clock,
     tools::{
         client::{
-            ClientError, Pipeline, ServerAddress, http::HttpAnswer, http_connection::HttpConnection,
+            ClientError, Credentials, Pipeline, ServerAddress,
+            http::{HttpAnswer, HttpClient},
             pacer::Pacer,
         },
         simulate::{
@@ -67,7 +68,8 @@ pub(crate) fn make_past(server: &ServerAddress, http: &ServerAddress, pack: &str
 }
 
 fn post(http: &ServerAddress, path: &str, body: &Json) -> Result<()> {
-    let answer = HttpConnection::open(http)?.post(path, body.to_string().as_bytes())?;
+    let client = HttpClient::new(http, &Credentials::of_environment()?)?;
+    let answer = client.request("POST", path, body.to_string().as_bytes())?;
     ensure!(answer.status == 200, "{}", String::from_utf8_lossy(&answer.body));
     Ok(())
 }
@@ -105,7 +107,8 @@ pub(crate) fn payments(
         Rate::Max => None,
     };
     let schedule = Mutex::new(Schedule { payments, pacer, watch: Stopwatch::start() });
-    let sender = Sender { drive, http, schedule, tally };
+    let client = HttpClient::new(http, &Credentials::of_environment()?)?;
+    let sender = Sender { drive, client, schedule, tally };
     std::thread::scope(|scope| {
         for number in 0..CONNECTIONS {
             let thread = std::thread::Builder::new().name(format!("payments-{number}"));
@@ -146,56 +149,38 @@ impl Schedule {
 /// What all threads that send payments have in common.
 struct Sender<'a> {
     drive: &'a Drive,
-    http: &'a ServerAddress,
+    client: HttpClient,
     schedule: Mutex<Schedule>,
     tally: &'a Mutex<AssessmentTally>,
 }
 
 impl Sender<'_> {
     fn work(&self) {
-        let mut connection = None;
         loop {
             let next = self.schedule.lock().next(self.drive);
             let Some((payment, due)) = next else { return };
             self.tally.lock().sent += 1;
             let body = serde_json::to_vec(&payment).expect("a payment is JSON");
-            let answer = self.send(&mut connection, &body).map_err(|error| error.to_string());
+            let answer = self.send(&body).map_err(|error| error.to_string());
             let outcome = answer.and_then(|answer| Assessment::of(&answer));
             self.tally.lock().add(outcome, due.elapsed());
         }
     }
 
-    fn send(&self, connection: &mut Option<HttpConnection>, body: &[u8]) -> Result<HttpAnswer, ClientError> {
+    fn send(&self, body: &[u8]) -> Result<HttpAnswer, ClientError> {
         let end = clock::now() + REPEAT_MAX;
         loop {
-            let was_open = connection.is_some();
-            let answer = self.send_once(connection, body);
+            let answer = self.client.request("POST", ASSESS, body);
             let is_final = match &answer {
                 Ok(answer) => answer.status != UNAVAILABLE,
                 Err(error) => matches!(error, ClientError::NotAServer { .. }),
             };
-            // A connection that was kept may have been closed by a server that is well.
-            let is_at_once = was_open && answer.is_err();
             let gives_up = || clock::now() >= end || self.drive.stop.wait_until(clock::now() + REPEAT_AFTER);
-            if is_final || !is_at_once && gives_up() {
+            if is_final || gives_up() {
                 return answer;
             }
             self.tally.lock().repeated += 1;
         }
-    }
-
-    fn send_once(
-        &self,
-        connection: &mut Option<HttpConnection>,
-        body: &[u8],
-    ) -> Result<HttpAnswer, ClientError> {
-        let mut open = match connection.take() {
-            Some(open) => open,
-            None => HttpConnection::open(self.http)?,
-        };
-        let answer = open.post(ASSESS, body)?;
-        *connection = Some(open);
-        Ok(answer)
     }
 }
 
