@@ -176,12 +176,8 @@ impl Node {
         // Startup warnings are visible by the time the node reports that it is healthy.
         logging::flush();
         let net = start_net(listeners, core.clone(), services.clone(), &threads, duties.clone(), relays)?;
-        let Addresses {
-            volt: volt_address,
-            http: http_address,
-            kafka: kafka_address,
-            postgres: postgres_address,
-        } = addresses;
+        let (volt_address, http_address, kafka_address, postgres_address) =
+            (addresses.volt, addresses.http, addresses.kafka, addresses.postgres);
         let recovery_ms = started.elapsed().as_millis() as u64;
         core.board.recovery.lock().ms = recovery_ms;
         tracing::info!(%volt_address, %http_address, %kafka_address, %postgres_address, recovery_ms, "serving");

@@ -1,8 +1,12 @@
 //! The built-in Avro schema registry.
 
 use std::sync::Arc;
-use tollgate::schema_registry::{Schemas, SchemasError};
-use tollgate::{calls::own, config::Config, server::Node};
+use tollgate::{
+    calls::own,
+    config::Config,
+    schema_registry::{Schemas, SchemasError},
+    server::Node,
+};
 use tollgate_procedures::builtin::registry::SchemaKeep;
 
 fn node(directory: &std::path::Path) -> Node {
