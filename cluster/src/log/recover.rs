@@ -268,7 +268,7 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
         }
     }
     while spares.ready_count() < config.spares_at_open {
-        spares.begin(config.segment_bytes, config.is_cached)?.fill()?;
+        spares.begin(config.segment_bytes)?.fill()?;
     }
     let writer = LogWriter::new(config, ledger, spares, receipt);
     Ok(OpenedLog { writer, report, groups, index })

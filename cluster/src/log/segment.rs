@@ -215,11 +215,11 @@ mod tests {
         let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new("/log"));
         disk.create_dir(directory).unwrap();
         let pool = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
-        let half = pool.begin(1 << 20, true).unwrap().fill_step().unwrap();
+        let half = pool.begin(1 << 20).unwrap().fill_step().unwrap();
         assert!(half.is_some() && pool.ready_count() == 0);
         drop(half);
         assert_eq!(disk.list(directory).unwrap(), Vec::<String>::new());
-        pool.begin(1 << 20, true).unwrap().fill().unwrap();
+        pool.begin(1 << 20).unwrap().fill().unwrap();
         assert_eq!((disk.list(directory).unwrap().len(), pool.ready_count()), (1, 1));
     }
 
