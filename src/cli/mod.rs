@@ -7,6 +7,7 @@ mod audit;
 mod backup;
 mod call;
 mod cluster;
+mod csv_reader;
 #[cfg(feature = "demo")]
 mod demo;
 mod explain;

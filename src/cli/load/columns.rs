@@ -1,7 +1,9 @@
 //! Which field of a line is which column, and a line's fields as the columns' values. Pure.
 
-use super::records;
-use crate::tools::client::declared::{Declared, DeclaredTable};
+use crate::{
+    cli::csv_reader,
+    tools::client::declared::{Declared, DeclaredTable},
+};
 use anyhow::{Result, bail, ensure};
 use csv::StringRecord;
 use tollgate_schema::{
@@ -43,7 +45,7 @@ fn position(columns: &[Declared], field: &str) -> Option<usize> {
 /// columns, or else has fields at all.
 pub(super) fn separator_of(beginning: &[u8], columns: &[Declared]) -> u8 {
     let likeness = |separator: u8| {
-        let first = records::first_of(beginning, separator);
+        let first = csv_reader::first_of(beginning, separator);
         let named = first.iter().filter(|field| position(columns, field).is_some()).count();
         (named, first.len() == columns.len(), first.len() > 1)
     };

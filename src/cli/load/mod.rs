@@ -4,10 +4,10 @@
 mod columns;
 mod parquet;
 mod progress;
-mod records;
 mod rejects;
 
 use super::{
+    csv_reader::{ReadError, Records},
     options::{self, Server},
     output::{grouped, print_line, shown},
     source::Source,
@@ -27,7 +27,6 @@ use csv::StringRecord;
 use parking_lot::Mutex;
 use parquet::{ParquetInput, is_parquet};
 use progress::Progress;
-use records::{ReadError, Records};
 use rejects::Rejects;
 use std::{
     io::{self, BufRead, Read},

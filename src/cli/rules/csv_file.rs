@@ -1,8 +1,8 @@
-//! CSV files as banks write them, read in pieces. Only blank lines are passed over without a word.
-//! Never knows: where the lines go.
+//! Selects and validates the columns of uploaded list and label files, and batches their rows.
 
 use super::api::progress_bar;
-use anyhow::{Context, Result, ensure};
+use crate::cli::csv_reader::{self, Record, Records};
+use anyhow::{Context, Result, bail, ensure};
 use csv::ByteRecord;
 use std::{
     fs::File,
@@ -32,8 +32,7 @@ impl Columns {
     fn separator(&self, beginning: &[u8]) -> u8 {
         let first = first_separator(beginning);
         let fits = |separator: &u8| {
-            let mut reader = csv::ReaderBuilder::new().delimiter(*separator).from_reader(beginning);
-            reader.byte_headers().is_ok_and(|line| self.places(line).is_ok())
+            self.places(csv_reader::first_of(beginning, *separator).as_byte_record()).is_ok()
         };
         match self {
             Columns::Headings(_) => [first].into_iter().chain(SEPARATORS).find(fits).unwrap_or(first),
@@ -93,19 +92,17 @@ fn read(
     mut send: impl FnMut(&[Line]) -> Result<()>,
 ) -> Result<bool> {
     let has_headings = matches!(columns, Columns::Headings(_));
-    let mut reader = csv::ReaderBuilder::new()
-        .delimiter(columns.separator(file.fill_buf()?))
-        .has_headers(has_headings)
-        .flexible(true)
-        .from_reader(file);
-    let first_line = reader.byte_headers()?.clone();
-    check_quotes(&first_line).context("line 1")?;
-    let (places, width) = (columns.places(&first_line)?, first_line.len());
+    csv_reader::skip_byte_order_mark(&mut file)?;
+    let separator = columns.separator(file.fill_buf()?);
+    let mut reader = Records::new(file, separator);
+    let first = next_line(&mut reader)?.unwrap_or_default();
+    let (places, width) = (columns.places(&first.fields)?, first.fields.len());
     let (mut piece, mut has_footer) = (Vec::new(), false);
-    let mut records = reader.byte_records().zip(1 + u64::from(has_headings)..).peekable();
-    while let Some((record, number)) = records.next() {
-        let (record, place) = (record?, || format!("line {number}"));
-        check_quotes(&record).with_context(place)?;
+    let rest = std::iter::from_fn(|| next_line(&mut reader).transpose());
+    let mut records = std::iter::once(Ok(first)).chain(rest).skip(usize::from(has_headings)).peekable();
+    while let Some(record) = records.next() {
+        let Record { line: number, fields: record, .. } = record?;
+        let place = || format!("line {number}");
         if record.as_slice().trim_ascii().is_empty() {
             continue;
         }
@@ -138,11 +135,17 @@ fn check_label(label: &str) -> Result<()> {
     Ok(())
 }
 
-/// CSV allows line breaks in quotes, but then one stray quote swallows the lines after it.
-fn check_quotes(record: &ByteRecord) -> Result<()> {
-    let is_one_line = !record.as_slice().iter().any(|byte| b"\r\n".contains(byte));
-    ensure!(is_one_line, "a quote is not closed on its line: close it, or take it out");
-    Ok(())
+/// Returns the next well-formed record. Line breaks in quoted fields are rejected, because two stray quotes
+/// would hide the rows between them.
+fn next_line(reader: &mut Records<impl BufRead>) -> Result<Option<Record<ByteRecord>>> {
+    let Some(record) = reader.next_raw_record()? else { return Ok(None) };
+    let line = record.line;
+    let is_one_line = !record.fields.as_slice().iter().any(|byte| b"\r\n".contains(byte));
+    ensure!(is_one_line, "line {line}: a quote is not closed on its line: close it, or take it out");
+    if let Some((field, reason)) = &record.wrong {
+        bail!("line {line}: column {}: {reason}", field + 1);
+    }
+    Ok(Some(record))
 }
 
 fn cells(record: &ByteRecord, places: &[usize], width: usize) -> Result<Line> {
@@ -202,6 +205,7 @@ mod tests {
         assert_eq!(sent(b"j1, fraud\nj2,", &Columns::IdAndLabel), "j1=fraud j2=");
         assert_eq!(sent("\nk1;x\n;\n \n\u{feff}k2;y\n".as_bytes(), &Columns::First), "k1 k2");
         assert_eq!(sent(b"Sum, EUR;Ref;Kind\n1,5;j1;fraud", named), "j1=fraud");
+        assert_eq!(sent("\u{feff}\"Ref\",Kind\nj1,x".as_bytes(), named), "j1=x");
         assert_eq!(sent(b"", &Columns::IdAndLabel), "");
         assert_eq!(sent(&b"j,1\n".repeat(801), &Columns::First).matches('j').count(), 801);
         for (file, columns, error) in [
@@ -218,6 +222,8 @@ mod tests {
             (b"u1,why\nu2\n", &Columns::First, "line 2: it has 1 columns"),
             (b"d1\nd2;stolen\n", &Columns::First, "line 2: it has 2 columns"),
             (b"j1, \"fraud\"", &Columns::IdAndLabel, "line 1: column 2 has a space"),
+            (b"j1\n\n\"j\"2\n", &Columns::First, "line 3: column 1: text follows"),
+            (b"\"j1\nj2\"\n", &Columns::First, "line 1: a quote"),
             (b"Ref\nj1\n", named, "the first line has no Kind"),
         ] {
             assert!(sent(file, columns).starts_with(error), "{error}: {}", sent(file, columns));

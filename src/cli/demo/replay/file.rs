@@ -1,8 +1,11 @@
 //! The lines of a file of taps, and the names in a file of stations.
 
-use crate::cli::source::Source;
-use anyhow::{Context, Result, ensure};
-use csv::{ByteRecord, ReaderBuilder, StringRecord};
+use crate::cli::{
+    csv_reader::{ReadError, Records, skip_byte_order_mark},
+    source::Source,
+};
+use anyhow::{Context, Result, bail, ensure};
+use csv::StringRecord;
 use std::{collections::BTreeSet, io, path::Path};
 
 /// Gives each line's number and fields to `each` until that says no. Returns why the file's end is missing,
@@ -11,39 +14,36 @@ pub(super) fn each_line(
     path: &Path,
     mut each: impl FnMut(u64, &StringRecord) -> Result<bool>,
 ) -> Result<Option<String>> {
-    let lines = Source::open(path)?.skip_lines(0)?;
-    // Names have quotes in them that quote nothing.
-    let mut reader = ReaderBuilder::new().has_headers(false).flexible(true).quoting(false).from_reader(lines);
-    let mut record = ByteRecord::new();
+    // Station names contain literal quotes.
+    let mut records = open(path)?.without_quoting();
     loop {
-        match reader.read_byte_record(&mut record) {
-            Ok(true) => {
-                let line = record.position().map_or(0, csv::Position::line);
-                let fields = StringRecord::from_byte_record_lossy(std::mem::take(&mut record));
-                if !each(line, &fields)? {
-                    return Ok(None);
-                }
-                record = fields.into_byte_record();
+        match records.next_record() {
+            Ok(Some(record)) if each(record.line, &record.fields)? => {}
+            Ok(_) => return Ok(None),
+            Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return Ok(Some(error.to_string()));
             }
-            Ok(false) => return Ok(None),
-            Err(error) if is_cut(&error) => return Ok(Some(error.to_string())),
-            Err(error) => return Err(error).with_context(|| format!("{} cannot be read", path.display())),
+            Err(error) => bail!("{}: {error}", path.display()),
         }
     }
 }
 
-fn is_cut(error: &csv::Error) -> bool {
-    matches!(error.kind(), csv::ErrorKind::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof)
+fn open(path: &Path) -> Result<Records<impl io::BufRead>> {
+    let mut file = Source::open(path)?.skip_lines(0)?;
+    skip_byte_order_mark(&mut file).with_context(|| format!("{} cannot be read", path.display()))?;
+    Ok(Records::new(file, b','))
 }
 
 /// The first field of each line but the first, which names the columns.
 pub(super) fn station_names(path: &Path) -> Result<BTreeSet<String>> {
-    let lines = Source::open(path)?.skip_lines(0)?;
-    let mut reader = ReaderBuilder::new().has_headers(true).flexible(true).from_reader(lines);
-    let mut names = BTreeSet::new();
-    for record in reader.records() {
-        let record = record.with_context(|| format!("{} cannot be read", path.display()))?;
-        if let Some(name) = record.get(0).map(str::trim).filter(|name| !name.is_empty()) {
+    let (mut records, mut names) = (open(path)?, BTreeSet::new());
+    let mut next = || records.next_record().with_context(|| path.display().to_string());
+    let _header = next()?;
+    while let Some(record) = next()? {
+        if let Some((0, reason)) = &record.wrong {
+            bail!("{}, line {}: {reason}", path.display(), record.line);
+        }
+        if let Some(name) = record.fields.get(0).map(str::trim).filter(|name| !name.is_empty()) {
             names.insert(name.to_string());
         }
     }

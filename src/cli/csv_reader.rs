@@ -1,25 +1,38 @@
-//! The records of a CSV file, each with the line it begins on. Stricter than what spreadsheets read: a quote
-//! that is missing would take the rows behind it into one value, so such a file is not read on. Never knows:
-//! tables.
+//! The CSV reader for all commands that read data files. It is stricter than a spreadsheet: an unclosed quote
+//! is a fatal error, because it would silently merge the following rows into one value.
 
 use crate::limits::FRAME_BYTES_MAX;
 use csv::{ByteRecord, StringRecord};
 use std::io::BufRead;
 use tollgate_schema::types::VALUE_BYTES_MAX;
 
-/// What a record may have: no table has so many columns.
+/// Limit on the fields of a record, above the column count of any table.
 const FIELDS_MAX: usize = 4096;
 
-/// A record, and what is wrong with it if it is none: the number of the field, and the reason.
+/// A record whose fields are text or raw bytes.
 #[derive(Debug, Default)]
-pub(super) struct Record {
-    /// From 1.
+pub(super) struct Record<Fields = StringRecord> {
+    /// The line on which the record begins, counted from 1.
     pub(super) line: u64,
-    pub(super) fields: StringRecord,
+    pub(super) fields: Fields,
+    /// The index of the offending field and the reason, if the record is malformed.
     pub(super) wrong: Option<(usize, String)>,
 }
 
-/// Why a file is not read on.
+impl Record<ByteRecord> {
+    /// Decodes the fields. Invalid UTF-8 is replaced and marks the record as malformed.
+    fn decode(self) -> Record {
+        let Record { line, fields, mut wrong } = self;
+        let fields = StringRecord::from_byte_record(fields).unwrap_or_else(|error| {
+            let reason = "it is not UTF-8; `iconv -f latin1 -t utf-8` converts older files";
+            wrong.get_or_insert((error.utf8_error().field(), reason.to_string()));
+            StringRecord::from_byte_record_lossy(error.into_byte_record())
+        });
+        Record { line, fields, wrong }
+    }
+}
+
+/// An error after which the rest of the file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
     #[error("the file cannot be read: {0}")]
@@ -28,7 +41,7 @@ pub(super) enum ReadError {
     OpenQuote { line: u64, field: usize, how: &'static str },
 }
 
-/// Reads one record after the other, and nothing behind one that is malformed.
+/// A streaming reader of records.
 pub(super) struct Records<R> {
     input: R,
     splitter: Splitter,
@@ -40,8 +53,20 @@ impl<R: BufRead> Records<R> {
         Records { input, splitter: Splitter::new(separator), ended: false }
     }
 
-    /// The next record that is not blank; `None` at the end.
+    /// Treats quotes as ordinary characters.
+    #[cfg(feature = "demo")]
+    pub(super) fn without_quoting(mut self) -> Records<R> {
+        self.splitter.quoting = false;
+        self
+    }
+
+    /// Returns the next record, skipping empty lines, or `None` at the end of the file.
     pub(super) fn next_record(&mut self) -> Result<Option<Record>, ReadError> {
+        Ok(self.next_raw_record()?.map(Record::decode))
+    }
+
+    /// Like [`Records::next_record`], without UTF-8 validation.
+    pub(super) fn next_raw_record(&mut self) -> Result<Option<Record<ByteRecord>>, ReadError> {
         while !self.ended {
             let bytes = self.input.fill_buf()?;
             if bytes.is_empty() {
@@ -58,7 +83,16 @@ impl<R: BufRead> Records<R> {
     }
 }
 
-/// The first record of these bytes, for a look at it.
+/// Skips the UTF-8 byte order mark at the start of a file, if there is one.
+pub(super) fn skip_byte_order_mark(file: &mut impl BufRead) -> std::io::Result<()> {
+    const MARK: &[u8] = "\u{feff}".as_bytes();
+    if file.fill_buf()?.starts_with(MARK) {
+        file.consume(MARK.len());
+    }
+    Ok(())
+}
+
+/// Returns the first record, or an empty one if it cannot be read. Used to detect the separator.
 pub(super) fn first_of(bytes: &[u8], separator: u8) -> StringRecord {
     let first = Records::new(bytes, separator).next_record().ok().flatten();
     first.map_or_else(StringRecord::new, |record| record.fields)
@@ -69,23 +103,24 @@ enum State {
     FieldStart,
     Plain,
     Quoted,
-    /// Behind a quote within quotes: it closes the field, unless another follows.
+    /// After a quote in a quoted field, which closes the field unless another quote follows.
     Closed,
-    /// The rest of a line whose record is wrong.
+    /// Skipping the rest of a malformed line.
     Skipping,
 }
 
-/// Takes the file apart, byte by byte. No IO.
+/// The parser's state machine. It performs no IO.
 struct Splitter {
     separator: u8,
+    quoting: bool,
     state: State,
-    /// The one that is read.
+    /// The current line.
     line: u64,
-    /// Where the record began.
+    /// The first line of the current record.
     record_line: u64,
-    /// Where the last quoted field began.
+    /// The first line of the last quoted field.
     quote_line: u64,
-    /// The last byte was CR: LF behind it ends no other line.
+    /// Whether the last byte was CR, so that CRLF counts as one line break.
     after_return: bool,
     field: Vec<u8>,
     fields: ByteRecord,
@@ -96,6 +131,7 @@ impl Splitter {
     fn new(separator: u8) -> Splitter {
         Splitter {
             separator,
+            quoting: true,
             state: State::FieldStart,
             line: 1,
             record_line: 1,
@@ -107,8 +143,8 @@ impl Splitter {
         }
     }
 
-    /// How many bytes were taken, and the record that they end.
-    fn take_from(&mut self, bytes: &[u8]) -> Result<(usize, Option<Record>), ReadError> {
+    /// Returns the number of bytes consumed and the record they complete, if any.
+    fn take_from(&mut self, bytes: &[u8]) -> Result<(usize, Option<Record<ByteRecord>>), ReadError> {
         for (at, &byte) in bytes.iter().enumerate() {
             if self.take(byte)? {
                 return Ok((at + 1, Some(self.record())));
@@ -117,7 +153,7 @@ impl Splitter {
         Ok((bytes.len(), None))
     }
 
-    /// Whether the byte ends a record.
+    /// Returns whether the byte ends a record.
     fn take(&mut self, byte: u8) -> Result<bool, ReadError> {
         let is_second_of_line_end = std::mem::replace(&mut self.after_return, byte == b'\r') && byte == b'\n';
         if is_second_of_line_end && self.state != State::Quoted {
@@ -130,7 +166,9 @@ impl Splitter {
             return Ok(self.end_line());
         }
         match self.state {
-            State::FieldStart if byte == b'"' => (self.state, self.quote_line) = (State::Quoted, self.line),
+            State::FieldStart if self.quoting && byte == b'"' => {
+                (self.state, self.quote_line) = (State::Quoted, self.line)
+            }
             State::Closed if byte == b'"' => {
                 self.field.push(byte);
                 self.state = State::Quoted;
@@ -169,7 +207,7 @@ impl Splitter {
         ReadError::OpenQuote { line: self.quote_line, field: self.fields.len(), how }
     }
 
-    /// The record is wrong, and the rest of its line does not matter.
+    /// Marks the record as malformed and skips the rest of its line.
     fn skip(&mut self, reason: &str) {
         self.wrong = Some((self.fields.len(), reason.to_string()));
         self.end_field();
@@ -186,7 +224,7 @@ impl Splitter {
         }
     }
 
-    /// Whether there was a record on the line.
+    /// Returns whether the line contained a record.
     fn end_line(&mut self) -> bool {
         self.line += 1;
         let is_blank = self.state == State::FieldStart && self.fields.is_empty();
@@ -198,22 +236,18 @@ impl Splitter {
         !is_blank
     }
 
-    /// At the end of the file: what its last line has, if it is not ended.
-    fn end(&mut self) -> Result<Option<Record>, ReadError> {
+    /// Returns the last record of a file that does not end with a line break.
+    fn end(&mut self) -> Result<Option<Record<ByteRecord>>, ReadError> {
         if self.state == State::Quoted {
             return Err(self.open_quote("is never closed"));
         }
         Ok(self.end_line().then(|| self.record()))
     }
 
-    fn record(&mut self) -> Record {
-        let fields = StringRecord::from_byte_record(std::mem::take(&mut self.fields));
-        let mut wrong = self.wrong.take();
-        let fields = fields.unwrap_or_else(|error| {
-            let reason = "it is not UTF-8; `iconv -f latin1 -t utf-8` converts older files";
-            wrong.get_or_insert((error.utf8_error().field(), reason.to_string()));
-            StringRecord::from_byte_record_lossy(error.into_byte_record())
-        });
+    fn record(&mut self) -> Record<ByteRecord> {
+        // Consecutive records usually have similar sizes.
+        let next = ByteRecord::with_capacity(self.fields.as_slice().len(), self.fields.len());
+        let (fields, wrong) = (std::mem::replace(&mut self.fields, next), self.wrong.take());
         let line = std::mem::replace(&mut self.record_line, self.line);
         self.state = State::FieldStart;
         Record { line, fields, wrong }
