@@ -1,4 +1,4 @@
-//! What is written as Parquet is read back. Other programs' readers and writers are in `tests/lake`.
+//! Parquet round trips. `tests/compat/lake` tests third-party readers and writers.
 
 use super::*;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-"""Reads and writes files with pyarrow, for tests/lake.
+"""Reads and writes files with pyarrow, for tests/compat/lake.
 
 read PLACE...   prints, for each Parquet file, folder or s3:// URL, a line of JSON with its types and rows;
                 a file that ends in .arrow is Arrow's stream

@@ -1,4 +1,4 @@
-//! The console's files as a browser gets them. What is on its pages is looked at in tests/console.rs.
+//! Serving the console's files. `tests/compat/console.rs` tests the pages in a browser.
 
 use super::Server;
 
