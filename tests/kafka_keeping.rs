@@ -8,9 +8,7 @@ use rdkafka::{
     consumer::{BaseConsumer, Consumer as _},
     producer::{BaseProducer, BaseRecord, Producer as _},
 };
-use std::{collections::BTreeMap, time::Duration};
-
-const LONGEST: Duration = Duration::from_secs(20);
+use std::collections::BTreeMap;
 
 fn client(server: &Server) -> ClientConfig {
     let mut config = ClientConfig::new();
@@ -40,12 +38,12 @@ fn send(server: &Server, topic: &str, records: &[(String, Option<Vec<u8>>)]) {
         record.payload = value.as_ref();
         producer.send(record).map_err(|(error, _)| error).expect("it is taken");
     }
-    producer.flush(LONGEST).expect("they arrive");
+    producer.flush(wait::PATIENCE).expect("they arrive");
 }
 
 fn bounds(server: &Server, topic: &str) -> (i64, i64) {
     let consumer: BaseConsumer = client(server).create().expect("a client");
-    consumer.fetch_watermarks(topic, 0, LONGEST).expect("an answer")
+    consumer.fetch_watermarks(topic, 0, wait::PATIENCE).expect("an answer")
 }
 
 #[test]
@@ -79,7 +77,7 @@ fn read(server: &Server, topic: &str) -> BTreeMap<i64, (String, Option<Vec<u8>>)
     let (_, end) = bounds(server, topic);
     let mut all = BTreeMap::new();
     while all.last_key_value().is_none_or(|(&offset, _)| offset + 1 < end) {
-        let message = consumer.poll(LONGEST).expect("a record in time").expect("a record");
+        let message = consumer.poll(wait::PATIENCE).expect("a record in time").expect("a record");
         let key = String::from_utf8(message.key().expect("a key").to_vec()).expect("a text");
         all.insert(message.offset(), (key, message.payload().map(<[u8]>::to_vec)));
     }

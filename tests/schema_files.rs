@@ -97,7 +97,7 @@ fn the_rows_of_a_file_for_sqlcmd_are_written_once() {
     server.restart();
     let takings = |server: &Server| sql(&mut server.connect(), "SELECT * FROM takings");
     assert_eq!(takings(&server), [["Graz".into(), Value::BigInt(110)]]);
-    assert!(server.log().contains("EXEC Audit is passed over"), "{}", server.log());
+    server.wait_for_log("EXEC Audit is passed over");
     sql(&mut server.connect(), "DELETE FROM tills WHERE nr = 3");
     server.kill();
     write("tills.sql", &format!("CREATE TABLE more (a INTEGER);\n{TILLS}"));

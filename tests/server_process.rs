@@ -136,5 +136,5 @@ fn its_net_thread_may_have_a_core_for_itself() {
 #[test]
 fn a_removed_configuration_key_logs_a_warning() {
     let server = Server::with(&Settings { keys: "idle_poll = true", ..Settings::default() });
-    assert!(server.log().contains("`idle_poll` was removed and is ignored"), "{}", server.log());
+    server.wait_for_log("`idle_poll` was removed and is ignored");
 }

@@ -1,7 +1,7 @@
 //! Snapshots of a running server: the newest is found damaged when the server starts again, and nothing that
 //! was acknowledged is missing; and they let the log go.
 
-use crate::support::{Server, http, line};
+use crate::support::{Server, http, line, wait};
 use std::{
     collections::BTreeMap,
     fs,
@@ -82,11 +82,12 @@ fn a_damaged_newest_snapshot_costs_nothing() {
 
     server.restart();
     assert_eq!(sums(&server), before);
-    let said = server.log();
     for path in [flipped, truncated, emptied] {
         let name = path.file_name().unwrap().to_str().unwrap();
-        let line = said.lines().find(|line| line.contains("a snapshot is damaged") && line.contains(name));
-        assert!(line.is_some_and(|line| line.contains("ERROR")), "{name} in {said}");
+        let is_report =
+            |line: &str| ["ERROR", "a snapshot is damaged", name].iter().all(|part| line.contains(part));
+        let reported = wait::until(|| server.log().lines().any(is_report).then_some(()));
+        assert!(reported.is_some(), "{name} in {}", server.log());
     }
     let metrics = http::get(server.http, "/metrics").unwrap().body;
     assert!(metrics.contains("\ntollgate_recovery_snapshots_refused 3\n"), "{metrics}");

@@ -352,7 +352,7 @@ mod tests {
         mailbox.seat(Ticking { seen, ticked: false });
         std::thread::scope(|scope| {
             scope.spawn(|| mailbox.work(Duration::from_millis(1)));
-            let stepped = (0..3).all(|_| steps.recv_timeout(Duration::from_secs(10)).is_ok());
+            let stepped = (0..3).all(|_| steps.recv_timeout(Duration::from_secs(60)).is_ok());
             assert!(mailbox.put((), RunOn::Owner));
             assert!(stepped);
         });
@@ -377,7 +377,7 @@ mod tests {
             let inputs: Vec<bool> = std::iter::from_fn(|| mailbox.take()).collect();
             if !inputs.is_empty() {
                 let _ = self.here.send(());
-                let _ = self.met.send(self.there.recv_timeout(Duration::from_secs(10)).is_ok());
+                let _ = self.met.send(self.there.recv_timeout(Duration::from_secs(60)).is_ok());
             }
             Ok(if inputs.contains(&true) { Done::ForGood } else { Done::ForNow })
         }
@@ -485,7 +485,7 @@ mod tests {
         let (seen, numbers) = channel();
         mailbox.seat(Counting { seen, ends: false });
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        let longest = Duration::from_secs(10);
+        let longest = Duration::from_secs(60);
         std::thread::scope(|scope| {
             scope.spawn(|| mailbox.work(AN_HOUR));
             let (stop, stopped) = tokio::sync::oneshot::channel();

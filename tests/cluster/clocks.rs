@@ -71,7 +71,8 @@ fn a_restart_does_not_accept_a_jump() {
     node.restart();
     wait_for_jump(&node, -172_800);
     assert_eq!(http::get(node.http, "/api/v1/health").unwrap().json()["status"], "degraded");
-    assert!(insert(&node) > before_us && node.log().contains("jumped by -172800 s"));
+    assert!(insert(&node) > before_us);
+    node.wait_for_log("jumped by -172800 s");
     faults::set(&node, Fault::ClockAhead);
     wait_for_jump(&node, 0);
 }

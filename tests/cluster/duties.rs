@@ -135,7 +135,9 @@ fn files_that_wait_for_their_node_to_lead_replace_no_later_deployment() {
     assert!(deployed.status.success(), "{deployed:?}");
     // Only a leader with older files warns, and a busy machine may have elected another.
     let is_warned = String::from_utf8_lossy(&deployed.stderr).contains("started with newer schemas");
-    assert!(is_warned || cluster.nodes[1].log().contains("replace ruleset"), "{deployed:?}");
+    if !is_warned {
+        cluster.nodes[1].wait_for_log("replace ruleset");
+    }
     // The same files are no newer for coming to another node, or for being read again.
     give(&mut cluster, 2, "REVIEW");
     cluster.leader();

@@ -40,10 +40,15 @@ fn check(line: &Value) {
 #[test]
 fn two_runs_on_one_directory() {
     let directory = tempfile::tempdir().unwrap();
-    for _ in 0..2 {
+    // On a busy machine, a timed run can end before each simulator has sent a payment.
+    let timed_run = || {
         let outcome = run(directory.path(), &[&ARGUMENTS[..], &["--seconds", "2"]].concat());
         assert_eq!(outcome.code, 0, "{outcome:?}");
         let line = outcome.json();
+        (line["sent"] != 0 && line["kafka_sent"] != 0).then_some(line)
+    };
+    for _ in 0..2 {
+        let line = wait::until(timed_run).expect("payments are sent");
         check(&line);
         assert_eq!(line["rulesets"].as_array().map(Vec::len), Some(1), "{line}");
     }

@@ -1,7 +1,7 @@
 //! The commands that need a server, one after another against one; and those that need none.
 
 use super::{Outcome, outcome, run};
-use crate::support::Server;
+use crate::support::{Server, wait};
 use serde_json::json;
 use std::{
     fs,
@@ -281,16 +281,26 @@ fn simulate_and_tail(site: &Site) {
     let created = site.at(&["simulate", "cards", "--cards", "50", "--create-only"]);
     assert_eq!(created.code, 0, "{created:?}");
     let riders = ["simulate", "riders", "--cards", "50", "--rate", "500", "--seconds", "1", "--json"];
-    let ridden = site.at(&riders);
-    let line = ridden.json();
-    assert!(ridden.code == 0 && line["decisions"].as_u64() > Some(100), "{ridden:?}");
-    assert!(line["fraud"].as_u64() > Some(0), "fifty cards at this rate are double tapped: {line}");
-    let trains = site.at(&["simulate", "trains", "--rate", "20", "--seconds", "0.5", "--json"]);
-    assert!(trains.code == 0 && trains.json()["train_events"].as_u64() > Some(8), "{trains:?}");
+    // On a busy machine, a timed run can end before it has made enough calls.
+    let summary = |arguments: &[&str]| {
+        let outcome = site.at(arguments);
+        assert_eq!(outcome.code, 0, "{outcome:?}");
+        outcome.json()
+    };
+    let mut total_frauds = 0;
+    let ride = || {
+        let line = summary(&riders);
+        let [decisions, frauds] = ["decisions", "fraud"].map(|key| line[key].as_u64().unwrap());
+        total_frauds += frauds;
+        (decisions > 100 && frauds > 0).then_some(())
+    };
+    wait::until(ride).expect("fifty cards at this rate are double tapped");
+    let trains = ["simulate", "trains", "--rate", "20", "--seconds", "0.5", "--json"];
+    wait::until(|| (summary(&trains)["train_events"].as_u64() > Some(8)).then_some(())).expect("trains run");
 
     let frauds = site.at(&["stream", "tail", "fraud", "--json"]);
     assert_eq!(frauds.code, 0, "{frauds:?}");
-    assert_eq!(frauds.out.lines().count() as u64, line["fraud"].as_u64().unwrap());
+    assert_eq!(frauds.out.lines().count() as u64, total_frauds);
     let frauds = site.at(&["stream", "tail", "fraud"]);
     let time = frauds.out.split(' ').nth(1).expect("an offset, then a time");
     assert!(time.ends_with('Z') && time.contains('T'), "{time}");

@@ -248,8 +248,8 @@ fn the_store_is_away_and_refuses(store: &Store) {
     wait_for_backup(&server);
     wait::until(|| metric(&server, "tollgate_backup_failing").filter(|is| *is == 0.0)).expect("all is well");
     assert_eq!([Some(moment_us), None].map(|until_us| store.restored_rows("away", until_us)), [1, 2]);
-    let log = server.log();
-    assert!(log.contains("there is no new backup") && !log.contains("hidden"), "{log}");
+    let log = server.wait_for_log("there is no new backup");
+    assert!(!log.contains("hidden"), "{log}");
     assert!(!log.contains(&store.service.words[1]), "{log}");
 
     let other = Server::with(&store.settings("away", "1h"));

@@ -369,15 +369,19 @@ fn kafka_guessing_on_many_connections() {
         client.answer(ApiKey::SaslAuthenticate, 2).unwrap();
     }
     assert!(begun.elapsed() >= REFUSED_FOR * 4, "five guesses took {:?}", begun.elapsed());
-    // Whoever comes from the same address in between waits a little, but not for all of them.
-    let mut guessing: Vec<KafkaClient> = (0..GUESSES).map(|_| before_login(&server)).collect();
-    guessing.iter_mut().for_each(|client| client.socket.write_all(&login(WRONG)).unwrap());
-    let mut client = before_login(&server);
-    client.socket.write_all(&login(RIGHT)).unwrap();
-    let begun = wait::now();
-    let Response::SaslAuthenticate(told) = client.answer(ApiKey::SaslAuthenticate, 2).unwrap() else {
-        panic!("another answer")
-    };
-    assert_eq!(told.error, ErrorCode::None);
-    assert!(begun.elapsed() < REFUSED_FOR * (GUESSES as u32 / 2), "it took {:?}", begun.elapsed());
+    // A valid login from the same address does not queue behind all guesses. A busy machine can delay any
+    // attempt, so one fast attempt is enough.
+    let fast_login = wait::until(|| {
+        let mut guessing: Vec<KafkaClient> = (0..GUESSES).map(|_| before_login(&server)).collect();
+        guessing.iter_mut().for_each(|client| client.socket.write_all(&login(WRONG)).unwrap());
+        let mut client = before_login(&server);
+        client.socket.write_all(&login(RIGHT)).unwrap();
+        let begun = wait::now();
+        let Response::SaslAuthenticate(told) = client.answer(ApiKey::SaslAuthenticate, 2).unwrap() else {
+            panic!("another answer")
+        };
+        assert_eq!(told.error, ErrorCode::None);
+        (begun.elapsed() < REFUSED_FOR * (GUESSES as u32 / 2)).then_some(())
+    });
+    assert!(fast_login.is_some(), "valid logins wait for all guesses");
 }

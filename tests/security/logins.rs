@@ -21,7 +21,7 @@ fn a_node_that_strangers_reach_does_not_start_without_a_user() {
     // Data without a user does not help; data with one does.
     server.change_config("[listen]", "insecure = true\n[security]\nbehind_tls_proxy = true\n[listen]");
     server.restart();
-    assert!(server.log().contains("everyone who reaches it, without a login"), "{}", server.log());
+    server.wait_for_log("everyone who reaches it, without a login");
     server.stop();
     server.change_config("insecure = true", "insecure = false");
     assert!(refusal(&mut server).contains("add [[users]]"));

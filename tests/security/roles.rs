@@ -32,7 +32,7 @@ fn a_role_of_the_schema_allows_what_it_says_while_it_is_there() {
         !mona.call("@SystemCatalog", &["SCHEMA".into()]).unwrap().is_success(),
         "the role that is built in holds"
     );
-    assert!(server.log().contains("CREATE ROLE monitor is passed over"));
+    server.wait_for_log("CREATE ROLE monitor is passed over");
 
     run_sql(
         &server,

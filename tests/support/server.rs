@@ -200,12 +200,7 @@ postgres = \"{postgres}\"
     /// Asks it to stop, as systemd would, and waits until it has.
     pub(crate) fn stop(&mut self) -> ExitStatus {
         programs::signal(self.process_id(), libc::SIGTERM);
-        let mut process = self.process.take().expect("the server runs");
-        let status = wait::until(|| process.try_wait().expect("a child of ours"));
-        status.unwrap_or_else(|| {
-            process.kill().expect("a child of ours");
-            panic!("the server did not stop:\n{}", self.log())
-        })
+        self.end()
     }
 
     /// Stops the process, and returns when its last thread stands. A signal alone is not enough: the kernel
@@ -236,8 +231,10 @@ postgres = \"{postgres}\"
 
     /// Waits until it ends by itself.
     pub(crate) fn end(&mut self) -> ExitStatus {
-        let mut process = self.process.take().expect("the server runs");
-        process.wait().expect("a child of ours")
+        let process = self.process.as_mut().expect("the server runs");
+        let status = wait::until(|| process.try_wait().unwrap()).expect("the server did not exit");
+        self.process = None;
+        status
     }
 
     pub(crate) fn process_id(&self) -> u32 {
@@ -253,7 +250,16 @@ postgres = \"{postgres}\"
         self.directory.path().join("server.log")
     }
 
-    /// Everything it printed, over all its starts.
+    /// Waits until the log contains `text`, and returns the whole log.
+    #[track_caller]
+    pub(crate) fn wait_for_log(&self, text: &str) -> String {
+        let log = wait::until(|| Some(self.log()).filter(|log| log.contains(text)));
+        let Some(log) = log else { panic!("{text:?} was not logged:\n{}", self.log()) };
+        log
+    }
+
+    /// Returns the output of all runs so far. Logging is asynchronous, so the latest lines of a running
+    /// server may be missing: see [`Server::wait_for_log`].
     pub(crate) fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).into_owned()
     }

@@ -1,9 +1,9 @@
 //! A connection that can send what the product's own client never does: calls with options, many at once.
 
+use crate::support::wait::PATIENCE;
 use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
-    time::Duration,
 };
 use tollgate::{
     tools::client::Answer,
@@ -22,7 +22,7 @@ pub(crate) struct RawConnection {
 impl RawConnection {
     pub(crate) fn open(address: SocketAddr) -> RawConnection {
         let mut stream = TcpStream::connect(address).expect("the server takes connections");
-        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a limit that is not zero");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a limit that is not zero");
         let mut login = Vec::new();
         LoginRequest::write(&mut login, "", "");
         stream.write_all(&login).expect("the server reads");

@@ -120,10 +120,7 @@ const CALL_HEAD_BYTES_MAX: usize = 64;
 #[cfg(test)]
 mod tests {
     use super::{super::testing, *};
-    use std::{
-        io::Read,
-        net::{TcpListener, TcpStream},
-    };
+    use std::{io::Read, net::TcpStream};
     use tollgate_schema::codec::{
         ParamReader,
         response::{self, Tables},
@@ -153,7 +150,8 @@ mod tests {
 
     #[test]
     fn nothing_listens() {
-        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        // A released ephemeral port could be taken by another test.
+        let free = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
         let text = message(Connection::open(&free.into()));
         assert_eq!(
             text,
