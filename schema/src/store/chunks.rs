@@ -8,11 +8,11 @@
 use std::{ops::Range, sync::Arc};
 
 use super::{
+    PageVisitor,
     cow::{CowPages, DIRECTORY_PAGES, page_bytes},
+    cpu_cache::{LINE, pages_ahead, prefetch_line, prefetch_lines, prefetch_many_lines},
     free_slots::FreeSlots,
     id_table::{ID_BITS, Id},
-    pages::PageVisitor,
-    prefetch::{LINE, pages_ahead, prefetch_line, prefetch_lines, prefetch_many_lines},
     tails::Tails,
 };
 use crate::{

@@ -16,7 +16,7 @@ use std::{
     },
 };
 
-use super::prefetch::prefetch_line;
+use super::cpu_cache::prefetch_line;
 
 pub(crate) const DIRECTORY_PAGES: usize = 256;
 

@@ -142,7 +142,7 @@ impl Effect<'_> {
     /// Appends the effect's bytes.
     #[inline(always)]
     pub(crate) fn push(&self, out: &mut Vec<u8>) {
-        super::prefetch::prefetch_behind(out);
+        super::cpu_cache::prefetch_behind(out);
         push_head(self, out);
         match *self {
             Effect::Put { row, .. } | Effect::DeleteEqual { row, .. } => push_row(row, out),

@@ -5,10 +5,10 @@ mod searches;
 
 use super::{
     chunks::{Chunk, ChunkId, ChunkPages, Chunks, FEW_ROWS, NO_CHUNK},
+    cpu_cache::prefetch_many_lines,
     directories::{Directories, Directory},
     id_table::IdTable,
     keying::{Keying, Probe},
-    prefetch::prefetch_many_lines,
 };
 use crate::row::RowRef;
 

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use smallvec::{SmallVec, smallvec};
 
-use super::{history::ScanEnd, timeline::LocalTimeline, totals::Measure};
+use super::{history::ScanEnd, local_timeline::LocalTimeline, totals::Measure};
 use crate::row::RowRef;
 
 /// A cursor reads the rows of so many times before its edge comes to them. To look for many rows at once

@@ -10,7 +10,7 @@ use std::{
     ops::Bound,
 };
 
-use super::prefetch::{LINE, prefetch_line};
+use super::cpu_cache::{LINE, prefetch_line};
 
 /// The widest entry.
 pub(crate) const ENTRY_MAX: usize = 39;

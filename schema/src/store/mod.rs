@@ -7,6 +7,7 @@ mod catalog_change;
 mod chunks;
 mod conversion;
 mod cow;
+mod cpu_cache;
 mod differences;
 mod digest;
 mod directories;
@@ -27,6 +28,7 @@ mod key_totals;
 mod keying;
 mod leaves;
 mod load;
+mod local_timeline;
 mod pages;
 mod partition;
 mod prefetch;
@@ -49,17 +51,19 @@ mod values;
 mod view;
 mod view_plan;
 mod view_row;
+mod watch;
 mod write;
 mod written;
 
 pub use catalog_change::{CatalogChangeError, NextCatalog, ReplacedTables};
+pub use cpu_cache::{prefetch_behind, prefetch_bytes, prefetch_line};
 pub use effect::{EffectError, Malformed};
 pub use frozen::Frozen;
 pub use guard::{Scope, TokenColumns};
 pub use history::History;
-pub use pages::{PageNumber, PageVisitor, TablePages};
+pub use pages::{PageNumber, TablePages};
 pub use partition::{IndexRange, Store};
-pub use prefetch::{Extent, GroupAhead, KeyTag, RowPrefetch, prefetch_behind, prefetch_bytes, prefetch_line};
+pub use prefetch::{Extent, GroupAhead, KeyTag, RowPrefetch};
 pub use preparation::Preparation;
 pub use slices::{HistorySlice, SlicePlace};
 pub use stream::StreamSlice;
@@ -79,6 +83,9 @@ use crate::{
 /// Where a row of a keyed table or a heap is, until it is deleted. Differs from replica to replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowId(pub(crate) u32);
+
+/// A callback that receives the rows of one page. It may modify the vector.
+pub type PageVisitor<'v, 'a, E> = &'v mut dyn FnMut(&mut Vec<RowRef<'a>>) -> Result<(), E>;
 
 /// A point between two changes, to roll back to or to forget undo before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,7 @@
 //! them are still there as they were, and where he has to look again.
 
 use super::{
-    Frozen, Store,
+    Frozen, PageVisitor, Store,
     chunks::ChunkPages,
     frozen::Contents,
     history::TimeColumn,
@@ -105,9 +105,6 @@ impl TablePages<'_> {
         }
     }
 }
-
-/// Takes the rows of one page, and may use their vector as it likes.
-pub type PageVisitor<'v, 'a, E> = &'v mut dyn FnMut(&mut Vec<RowRef<'a>>) -> Result<(), E>;
 
 impl<'a> TablePages<'a> {
     /// Shows the rows of one page after the other, until `visit` fails. For a history that is several times

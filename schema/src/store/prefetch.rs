@@ -1,13 +1,12 @@
-//! Asking the processor for memory before it is needed. Never changes what a program does.
-
-use std::ops::Range;
+//! Prefetching of rows and view groups by key. It affects speed only, never results.
 
 use super::{
     RowId, Store,
     chunks::ChunkId,
+    cpu_cache::{BATCH_KEYS, prefetch_bytes, prefetch_entry},
     found_rows::FoundRows,
     history::HistoryRows,
-    id_table::{Id, IdTable, NEAR, bytes_tag, integer_tag},
+    id_table::{IdTable, bytes_tag, integer_tag},
     table::Body,
     view::View,
 };
@@ -65,8 +64,8 @@ impl Default for RowPrefetch<'_> {
 }
 
 impl<'a> RowPrefetch<'a> {
-    /// So many keys keep memory busy, and their rows stay in the cache until their turn.
-    pub const KEYS: usize = 32;
+    /// Recommended number of keys per batch.
+    pub const KEYS: usize = BATCH_KEYS;
 
     /// Adds a key of a table, if there is such a table.
     #[inline]
@@ -114,21 +113,6 @@ impl<'a> RowPrefetch<'a> {
         }
     }
 }
-
-#[inline]
-pub(super) fn prefetch_entry(ids: &IdTable<impl Id>, tag: u32) {
-    if let Some(address) = ids.address(tag) {
-        prefetch_line(address);
-        // A search may go on in the next line.
-        prefetch_line(address.wrapping_add(NEAR - 1));
-    }
-}
-
-/// Bytes of a cache line.
-pub(super) const LINE: usize = 64;
-
-/// Lines of a row's strings that are asked for.
-const STRING_LINES_MAX: usize = 4;
 
 impl Store {
     /// Asks for the place where a keyed table looks for a key, or adds it.
@@ -179,87 +163,6 @@ impl Store {
     fn stored_view(&self, view: TableId) -> Option<&View> {
         matches!(self.table(view).body, Body::View).then(|| self.view(view))
     }
-}
-
-/// Asks for the beginning of these bytes.
-#[inline]
-pub fn prefetch_bytes(bytes: &[u8]) {
-    bytes.chunks(LINE).take(STRING_LINES_MAX).for_each(|line| prefetch_line(line.as_ptr()));
-    // They may begin in the middle of a line and end on one more.
-    bytes.last().into_iter().for_each(|last| prefetch_line(&raw const *last));
-}
-
-/// Asks for each line that has some of the bytes between two addresses.
-#[inline(always)]
-pub(super) fn prefetch_lines(bytes: Range<*const u8>) {
-    for_each_line(bytes, prefetch_line);
-}
-
-/// The same for the second cache: the windows of a group of calls would push all else out of the first.
-#[inline(always)]
-pub(super) fn prefetch_many_lines(bytes: Range<*const u8>) {
-    for_each_line(bytes, prefetch::<SECOND_CACHE>);
-}
-
-#[inline(always)]
-fn for_each_line(Range { start, end }: Range<*const u8>, ask: impl Fn(*const u8)) {
-    let mut line = start.map_addr(|address| address & !(LINE - 1));
-    while line < end {
-        ask(line);
-        line = line.wrapping_add(LINE);
-    }
-}
-
-/// Gives one page after the other, and asks for the next one meanwhile: pages lie
-/// anywhere, so the processor can't guess it.
-#[inline]
-pub(super) fn pages_ahead<'a, const BYTES: usize>(
-    pages: impl Iterator<Item = (u32, &'a [u8; BYTES])>,
-) -> impl Iterator<Item = &'a [u8; BYTES]> {
-    let mut pages = pages.map(|(_, page)| page).peekable();
-    std::iter::from_fn(move || {
-        let page = pages.next()?;
-        pages
-            .peek()
-            .into_iter()
-            .flat_map(|next| next.chunks(LINE))
-            .for_each(|line| prefetch_line(line.as_ptr()));
-        Some(page)
-    })
-}
-
-/// Asks for memory that a buffer will grow into some calls from now. A write that misses the cache holds up
-/// all writes after it.
-#[inline]
-pub fn prefetch_behind(buffer: &[u8]) {
-    for ahead in [512, 576] {
-        prefetch_line(buffer.as_ptr_range().end.wrapping_add(ahead));
-    }
-}
-
-/// Asks for the cache line at that address.
-#[inline]
-pub fn prefetch_line<T>(address: *const T) {
-    prefetch::<FIRST_CACHE>(address.cast());
-}
-
-/// How near a line is brought, as `_MM_HINT_T0` and `_MM_HINT_T1` say it.
-const FIRST_CACHE: i32 = 3;
-const SECOND_CACHE: i32 = 2;
-
-#[inline(always)]
-fn prefetch<const CACHE: i32>(address: *const u8) {
-    #[cfg(target_arch = "x86_64")]
-    {
-        #[allow(unsafe_code, reason = "the intrinsic takes any address")]
-        // SAFETY: a prefetch reads nothing the program sees and does not fault, whatever the address; every
-        // x86_64 has it.
-        unsafe {
-            std::arch::x86_64::_mm_prefetch::<CACHE>(address.cast());
-        }
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    let _ = address;
 }
 
 #[cfg(test)]

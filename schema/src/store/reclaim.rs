@@ -1,13 +1,6 @@
 //! Returns the memory of deleted rows to the allocator. The contents of the store do not change.
 
-use super::{Store, table::Body};
-
-/// Capacity that the undo and effect buffers keep after a large transaction.
-const BUFFER_BYTES_RETAINED: usize = 256 << 10;
-
-pub(super) fn shrink(buffer: &mut Vec<u8>) {
-    buffer.shrink_to(BUFFER_BYTES_RETAINED.max(2 * buffer.len()));
-}
+use super::{Store, table::Body, undo::shrink};
 
 impl Store {
     /// Frees empty pages and oversized buffers. The work is proportional to the deletes since the last call.

@@ -2,10 +2,10 @@
 //! wide for a page is elsewhere altogether, in front of its strings. Knows nothing of columns.
 
 use super::{
+    PageVisitor,
     cow::{CowPages, page_bytes},
+    cpu_cache::{pages_ahead, prefetch_bytes, prefetch_line},
     free_slots::FreeSlots,
-    pages::PageVisitor,
-    prefetch::{pages_ahead, prefetch_bytes, prefetch_line},
     tails::Tails,
     written::{WrittenRow, WrittenRows},
 };

@@ -5,11 +5,11 @@
 //! added since. It can't go on once a row was deleted or has moved. It never knows what is done with rows.
 
 use super::{
-    Frozen, Store, TablePages,
+    Frozen, PageVisitor, Store, TablePages,
     chunks::{Arrangement, ChunkPages, DirectoryNumber},
     frozen::Contents,
     history::TimeColumn,
-    pages::{PageVisitor, Pages},
+    pages::Pages,
     table::Body,
 };
 use crate::catalog::TableId;

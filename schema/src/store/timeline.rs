@@ -1,23 +1,16 @@
 //! The rows of one key in the order of their time, whether they lie together or an index leads to them, in
 //! one partition or in all. Knows nothing of what is computed of them.
 
-use arrayvec::ArrayVec;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
-    History, RowPrefetch, Store,
-    history::{ScanEnd, TimeColumn},
+    History, Store,
     index::{EntriesBack, Index},
-    key::{self, KeyColumn},
-    table::{Body, Table},
-    totals::{Measure, TimelineColumns},
+    key,
+    local_timeline::{LocalTimeline, with_time},
+    totals::Measure,
 };
-use crate::{
-    catalog::TableId,
-    row::{RowRef, Slot},
-    types::Type,
-    value::Value,
-};
+use crate::{catalog::TableId, row::RowRef, value::Value};
 
 /// The rows of a key in some partitions, all of one catalogue.
 #[derive(Clone, Copy, Debug)]
@@ -28,15 +21,6 @@ pub struct Timeline<'a> {
     pub index: Option<usize>,
     /// An integer or a text.
     pub key: &'a Value,
-}
-
-/// The part of a timeline that one partition has.
-#[derive(Clone, Copy)]
-pub(super) struct LocalTimeline<'a, 'k> {
-    table: &'a Table,
-    index: Option<&'a Index>,
-    /// In the encoding of [`key`].
-    pub(super) key: &'k [u8],
 }
 
 /// To find more rows through an index takes longer than to read their totals, in one partition.
@@ -124,86 +108,6 @@ impl<'a> Timeline<'a> {
     }
 }
 
-impl<'a> LocalTimeline<'a, '_> {
-    pub(super) fn columns(&self) -> TimelineColumns {
-        let Some(index) = self.index else {
-            let history = self.table.history();
-            return TimelineColumns { key: history.keying.columns()[0], time: history.time };
-        };
-        let [key, KeyColumn { slot: Slot::Fixed { offset }, .. }, ..] = *index.columns() else {
-            panic!("the index does not begin with a key and a time")
-        };
-        TimelineColumns { key, time: TimeColumn { offset: offset as usize } }
-    }
-
-    /// Whether each row has to be looked for on its own.
-    pub(super) fn is_scattered(&self) -> bool {
-        self.index.is_some()
-    }
-
-    pub(super) fn table_rows(&self) -> usize {
-        self.table.body.stored_rows()
-    }
-
-    /// Shows the rows after a time with their times, by rising time. Answers the time of the next row, or
-    /// `i64::MAX`. `finger` is a guess at the chunk of a history or the leaf of an index, and is left for a
-    /// scan that goes on where this one has ended.
-    pub(super) fn scan(
-        &self,
-        after_us: i64,
-        mut end: ScanEnd,
-        finger: &mut usize,
-        mut visit: impl FnMut(i64, RowRef<'a>),
-    ) -> i64 {
-        let Some(index) = self.index else {
-            let history = self.table.history();
-            return history.scan(history.keying.probe_encoded(self.key), after_us, end, finger, visit);
-        };
-        let Some(first_us) = after_us.checked_add(1) else { return i64::MAX };
-        let mut entries = index.entries_from(&with_time(self.key, first_us), finger);
-        let mut next_entries = ArrayVec::<_, { RowPrefetch::KEYS }>::new();
-        loop {
-            let mut next_us = None;
-            while next_us.is_none() && !next_entries.is_full() {
-                match entries.next().and_then(|entry| Some((self.time_of(entry)?, entry))) {
-                    Some((time_us, entry)) if end.admits(time_us) => next_entries.push((time_us, entry)),
-                    beyond => next_us = Some(beyond.map_or(i64::MAX, |(time_us, _)| time_us)),
-                }
-            }
-            self.visit_entries(index, &next_entries, &mut visit);
-            next_entries.clear();
-            if let Some(next_us) = next_us {
-                return next_us;
-            }
-        }
-    }
-
-    /// Shows the rows of entries, each with the entry's time. They lie anywhere and are asked for together,
-    /// for one by one each takes several waits.
-    fn visit_entries(&self, index: &Index, entries: &[(i64, &[u8])], mut visit: impl FnMut(i64, RowRef<'a>)) {
-        let Body::History(history) = &self.table.body else {
-            let pages = &self.table.rows().rows.pages;
-            let ids = entries.iter().filter_map(|(time_us, entry)| Some((*time_us, index.row_id(entry)?)));
-            ids.clone().for_each(|(_, id)| pages.prefetch(id));
-            return ids.for_each(|(time_us, id)| visit(time_us, pages.row(id)));
-        };
-        let clusterings = entries.iter().map(|(_, entry)| index.clustering_of(entry));
-        let wanted: ArrayVec<_, { RowPrefetch::KEYS }> =
-            clusterings.map(|(key, time_us)| (history.keying.probe_encoded(key), time_us)).collect();
-        for ((rows, (_, wanted_us)), (time_us, entry)) in
-            history.up_to_each(&wanted).into_iter().zip(&wanted).zip(entries)
-        {
-            index.rows_among(rows.of_time(*wanted_us), entry).for_each(|row| visit(*time_us, row));
-        }
-    }
-
-    /// `None` for an entry of another key.
-    #[inline]
-    fn time_of(&self, entry: &[u8]) -> Option<i64> {
-        Some(i64::from_be_bytes(*entry.strip_prefix(self.key)?.first_chunk()?) ^ i64::MIN)
-    }
-}
-
 /// Reads a partition backwards. An entry tells its time, so a row is only looked for when its turn has come.
 struct Reader<'a, 'k> {
     local: LocalTimeline<'a, 'k>,
@@ -254,13 +158,6 @@ impl<'a, 'k> Reader<'a, 'k> {
             },
         }
     }
-}
-
-fn with_time(key: &[u8], time_us: i64) -> Vec<u8> {
-    let mut bound = Vec::with_capacity(key.len() + 8);
-    bound.extend_from_slice(key);
-    key::push_integer(time_us, Type::Timestamp, &mut bound);
-    bound
 }
 
 /// The least bytes above all that begin with these, if there are any.

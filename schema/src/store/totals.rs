@@ -17,8 +17,8 @@ use super::{
     history::TimeColumn,
     key::{self, KeyColumn},
     key_totals::KeyTotals,
+    local_timeline::LocalTimeline,
     table::Body,
-    timeline::LocalTimeline,
 };
 use crate::row::RowRef;
 

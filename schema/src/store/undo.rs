@@ -1,8 +1,15 @@
 //! The log of inverse changes, in one arena: added at the end, taken from the end by a rollback, forgotten
 //! from the front when a block is committed. Knows nothing of how a change is undone.
 
-use super::prefetch::prefetch_behind;
+use super::cpu_cache::prefetch_behind;
 use crate::{catalog::TableId, short_copy};
+
+/// Capacity that the undo and effect buffers keep after a large transaction.
+const BUFFER_BYTES_RETAINED: usize = 256 << 10;
+
+pub(super) fn shrink(buffer: &mut Vec<u8>) {
+    buffer.shrink_to(BUFFER_BYTES_RETAINED.max(2 * buffer.len()));
+}
 
 /// What undoes a change; the payload of each in brackets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +108,7 @@ impl Undo {
     }
 
     pub(crate) fn shrink(&mut self) {
-        super::reclaim::shrink(&mut self.bytes);
+        shrink(&mut self.bytes);
     }
 
     /// Forgets the changes before that position.

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use super::{
     WriteError,
+    cpu_cache::{prefetch_bytes, prefetch_entry},
     exact_sum::Overflow,
     id_table::IdTable,
     keying::Keying,
-    prefetch::{prefetch_bytes, prefetch_entry},
     rows::{RowPages, Rows},
     values::StoredValues,
     view_plan::{AggregateKind, ViewPlan},

@@ -9,15 +9,15 @@ use arrayvec::ArrayVec;
 use super::{History, HistoryRows};
 use crate::store::{
     chunks::{Chunk, ChunkId, NO_CHUNK},
+    cpu_cache::{BATCH_KEYS, prefetch_entry, prefetch_lines},
     keying::Probe,
-    prefetch::{RowPrefetch, prefetch_entry, prefetch_lines},
 };
 
 /// Something for each search.
-type Each<T> = ArrayVec<T, { RowPrefetch::KEYS }>;
+type Each<T> = ArrayVec<T, BATCH_KEYS>;
 
 impl HistoryRows {
-    /// [`HistoryRows::up_to`] for up to [`RowPrefetch::KEYS`] keys and times.
+    /// [`HistoryRows::up_to`] for up to [`BATCH_KEYS`] keys and times.
     pub(crate) fn up_to_each(&self, wanted: &[(Probe<'_>, i64)]) -> Each<History<'_>> {
         let (pages, width) = (&self.chunks.pages, self.chunks.pages.row_width());
         wanted.iter().for_each(|(probe, _)| prefetch_entry(&self.heads, probe.tag));
