@@ -8,15 +8,31 @@ use tollgate_schema::{row::Slot, types::Type, value::Decimal};
 
 use super::{
     calendar::{Unit, Zone},
-    functions::{Function, Network},
+    network::Network,
     scalar::{Kind, Scalar},
-    scores::ModelCall,
+    signatures::Function,
     syntax::{Operator, Span},
 };
+use crate::rules::models::Model;
 
 /// Position of a node in [`Code`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct NodeId(pub(super) u32);
+
+/// A subexpression whose value appears in explanations: a variable or an observation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Seen {
+    pub(super) origin: Origin,
+    pub(super) node: NodeId,
+}
+
+/// A model and its input expressions.
+#[derive(Clone, Debug)]
+pub(super) struct ModelCall {
+    pub(super) name: String,
+    pub(super) model: Arc<Model>,
+    pub(super) inputs: Vec<Seen>,
+}
 
 /// Position of an observation in [`Code::questions`] and in what was observed.
 pub(super) type QuestionId = u16;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::{
-    check::{Checker, Seen},
-    code::{NodeId, Origin},
+    check::Checker,
+    code::{ModelCall, NodeId, Origin, Seen},
     error::ExpressionError,
     names::Names,
     parser::{self, Piece},
     program::{ConditionPart, Expression, Program, Template},
     scalar::Kind,
-    scores::{ModelCall, ModelInput},
+    scores::ModelInput,
     syntax::{Form, Syntax},
 };
 use crate::rules::models::Model;

@@ -10,9 +10,9 @@ use super::{
     code::{Aggregate, Code, End, LEVELS_MAX, Node, NodeId, Place, reached},
     evaluate::{Absence, Scope},
     facts::NoFacts,
-    functions::{Function, SIGNATURES},
     program::Program,
     scalar::Scalar,
+    signatures::{Function, SIGNATURES},
     spans,
     syntax::Operator,
 };

@@ -8,8 +8,7 @@ use tollgate_schema::{short_copy::append_text, value::Value};
 
 use super::{
     budget,
-    check::Seen,
-    code::{Code, Node, NodeId, Origin},
+    code::{Code, Node, NodeId, Origin, Seen},
     compiler::ExpressionId,
     evaluate::{Absence, Scope},
     facts::{Facts, NoFacts},

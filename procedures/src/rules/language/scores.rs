@@ -1,31 +1,19 @@
 //! The scores of models in a program. A score is an observation: it is computed once for an event, however
 //! many rules ask, and kept with the decision, so an explanation never runs the model again.
 
-use std::sync::Arc;
-
 use tollgate_schema::value::Value;
 
 use super::{
-    check::Seen,
-    code::NodeId,
+    code::{ModelCall, NodeId, Seen},
     evaluate::Scope,
     observations::Observations,
     program::{Program, shown},
     scalar::Scalar,
 };
-use crate::rules::models::Model;
 
 /// An expression that a model can take: a number, or true or false.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::rules) struct ModelInput(pub(super) Seen);
-
-/// A model with the expressions that it is given.
-#[derive(Clone, Debug)]
-pub(super) struct ModelCall {
-    pub(super) name: String,
-    pub(super) model: Arc<Model>,
-    pub(super) inputs: Vec<Seen>,
-}
 
 impl ModelCall {
     // The model's numbers stay out of the frames of the evaluation, which recurses.

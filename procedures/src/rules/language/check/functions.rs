@@ -7,9 +7,10 @@ use crate::rules::language::{
     budget::MeteredRegex,
     calendar::Zone,
     code::{Node, NodeId, Resource},
-    functions::{Function, Network, Parameter, SIGNATURES, Signature},
     names::find_file,
+    network::Network,
     scalar::{Kind, Scalar},
+    signatures::{Function, Parameter, SIGNATURES, Signature},
     syntax::{Form, Name, Span, Syntax},
     timetable::Timetable,
 };

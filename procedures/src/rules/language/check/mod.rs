@@ -20,7 +20,7 @@ use rustc_hash::FxHashMap;
 use functions::PATTERNS_BYTES_MAX;
 
 use super::{
-    code::{Code, CodeBuilder, Node, NodeId, Origin, TooLarge},
+    code::{Code, CodeBuilder, Node, NodeId, Origin, Seen, TooLarge},
     error::ExpressionError,
     evaluate::Scope,
     facts::NoFacts,
@@ -67,13 +67,6 @@ struct Definition {
     meaning: Meaning,
     /// What it looks at, for explanations.
     seen: Vec<Seen>,
-}
-
-/// A part of an expression that has a value of its own which people want to see: a variable, an observation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
-    pub(super) origin: Origin,
-    pub(super) node: NodeId,
 }
 
 /// Everything that was compiled so far, and the text that is being read.

@@ -1,10 +1,10 @@
 //! The inputs of a model, and the name of its score.
 
-use super::{Checked, Checker, Definition, Meaning, Seen};
+use super::{Checked, Checker, Definition, Meaning};
 use crate::rules::language::{
-    code::Node,
+    code::{ModelCall, Node, Seen},
     scalar::Kind,
-    scores::{ModelCall, ModelInput},
+    scores::ModelInput,
     syntax::{Span, Syntax},
 };
 

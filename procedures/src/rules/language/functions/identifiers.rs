@@ -1,7 +1,5 @@
 //! What identifies people and machines: e-mail addresses, card numbers, network addresses.
 
-use core::net::IpAddr;
-
 use super::{Arguments, Function};
 use crate::rules::language::{code::Resource, evaluate::Outcome, scalar::Scalar};
 
@@ -35,13 +33,6 @@ const SAME_MAILBOX: [(&str, &str); 3] =
 
 /// Digits of a card number that say who issued it.
 const BIN_DIGITS: usize = 6;
-
-/// Addresses that begin with the same bits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::rules::language) struct Network {
-    address: IpAddr,
-    bits: u32,
-}
 
 pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
     let text = arguments.scalar(0)?.to_string();
@@ -91,48 +82,9 @@ fn first_digits(text: &str, count: usize) -> Option<String> {
     (is_number && count > 0 && digits.len() == count).then_some(digits)
 }
 
-impl Network {
-    /// `10.0.0.0/8`, `2001:db8::/32`, or a single address.
-    pub(in crate::rules::language) fn parse(text: &str) -> Option<Network> {
-        let (address, bits) = match text.split_once('/') {
-            Some((address, bits)) => (address, Some(bits.parse().ok()?)),
-            None => (text, None),
-        };
-        let address: IpAddr = address.parse().ok()?;
-        let bits_max = if address.is_ipv4() { 32 } else { 128 };
-        let bits = bits.unwrap_or(bits_max);
-        let network = match address.to_canonical() {
-            mapped if mapped != address && bits >= 96 => Network { address: mapped, bits: bits - 96 },
-            _ => Network { address, bits },
-        };
-        (bits <= bits_max).then_some(network)
-    }
-
-    fn contains(&self, address: IpAddr) -> bool {
-        // An IPv4 address may come in the clothes of IPv6.
-        match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                (own.to_bits() ^ other.to_bits()).checked_shr(32 - self.bits).unwrap_or(0) == 0
-            }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                (own.to_bits() ^ other.to_bits()).checked_shr(128 - self.bits).unwrap_or(0) == 0
-            }
-            _ => false,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_network_of_ipv4_may_be_written_as_ipv6() {
-        let has =
-            |network, address: &str| Network::parse(network).unwrap().contains(address.parse().unwrap());
-        assert!(has("::ffff:10.0.0.0/104", "::ffff:10.1.2.3") && has("::ffff:10.1.2.3", "10.1.2.3"));
-        assert!(!has("::ffff:10.0.0.0/104", "11.1.2.3"));
-    }
 
     #[test]
     fn addresses_have_one_form() {
@@ -149,26 +101,6 @@ mod tests {
         }
         for text in ["", "@", "joe", "joe@", "@gmail.com"] {
             assert_eq!(normal_address(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn networks_hold_the_addresses_that_begin_like_them() {
-        let check = |network: &str, address: &str, expected: bool| {
-            let found = Network::parse(network).unwrap().contains(address.parse().unwrap());
-            assert_eq!(found, expected, "{address} in {network}");
-        };
-        check("10.0.0.0/8", "10.255.0.1", true);
-        check("10.0.0.0/8", "11.0.0.1", false);
-        check("0.0.0.0/0", "11.0.0.1", true);
-        check("10.0.0.1", "10.0.0.1", true);
-        check("10.0.0.1", "10.0.0.2", false);
-        check("10.0.0.0/8", "::ffff:10.0.0.1", true);
-        check("2001:db8::/32", "2001:db8:1::1", true);
-        check("::/0", "2001:db8:1::1", true);
-        check("::/0", "1.2.3.4", false);
-        for text in ["", "10.0.0/8", "10.0.0.0/33", "10.0.0.0/-1", "::/129", "example.com"] {
-            assert_eq!(Network::parse(text), None, "{text}");
         }
     }
 

@@ -6,7 +6,7 @@ use super::{
     meaning::{policy, truth},
     support::SECOND,
 };
-use crate::rules::language::{Truth, functions::SIGNATURES};
+use crate::rules::language::{Truth, signatures::SIGNATURES};
 
 const HOLDING: &str = r#"
 size(country) == 2 && "né".size() == 2 && size(b"\xff\x00") == 2

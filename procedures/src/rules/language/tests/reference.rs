@@ -13,7 +13,7 @@ use super::support::{Policy, World};
 use crate::rules::language::{
     calendar::UNITS,
     check::{MATHEMATICS, METHODS},
-    functions::SIGNATURES,
+    signatures::SIGNATURES,
 };
 
 const PAGE: &str = include_str!("../../../../../docs/RULES_REFERENCE.md");
