@@ -5,8 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{LogStatus, Scrub};
-use crate::replica::{MessageError, RaftMessage};
+use crate::replica::{MessageError, Position, RaftMessage};
 
 /// A message between two members.
 #[derive(Debug, Clone, PartialEq)]
@@ -18,6 +17,26 @@ pub enum Frame {
     Beat(Beat),
     /// What the sender's copy of a partition held at a position.
     Digest(Digest),
+}
+
+/// The state of a member's log, as reported in its beats.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogStatus {
+    /// The durable term. The member accepts no more entries from leaders of earlier terms.
+    pub(super) term: u64,
+    pub(super) last: Position,
+    /// The last term that the member has led since it started.
+    pub(super) led_term: u64,
+    pub(super) is_recovering: bool,
+}
+
+/// A node's progress in removing deleted rows from its files.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scrub {
+    /// Rows deleted up to this log index must be removed.
+    pub wanted_index: u64,
+    /// Rows deleted up to this log index have been removed.
+    pub done_index: u64,
 }
 
 /// How a member is, told to all others ten times a second. Fields that a version does not know are ignored.

@@ -39,12 +39,11 @@ use crate::replica::{
 use peer::{Peer, RecentCommits};
 
 pub use copy::CopyAge;
-pub use frame::{Beat, Digest, Frame, FrameError, Impediment, Pause};
+pub use frame::{Beat, Digest, Frame, FrameError, Impediment, LogStatus, Pause, Scrub};
 pub use leadership::LeaderChange;
 pub use members::{ChangeRefusal, check_removal};
 pub use progress::{Component, Outage, PROGRESS_CHECK_MS};
-pub use recovery::LogStatus;
-pub use scrub::{Scrub, ScrubDebtor};
+pub use scrub::ScrubDebtor;
 pub use view::{ClusterView, MemberView, Role};
 
 /// The raft group of all partitions. The numbers below it were those of single partitions in the first

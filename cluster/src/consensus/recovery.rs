@@ -5,26 +5,13 @@
 //! replication has passed it. A power cut can leave every member with a floor that no log reaches, so the
 //! floor is lowered when the other voters prove that no better log exists.
 
-use serde::{Deserialize, Serialize};
-
-use super::{Beat, Consensus, Frame};
+use super::{Beat, Consensus, Frame, LogStatus};
 use crate::planted_bug::PlantedBug;
 use crate::replica::{Position, RaftMessage};
 
 const WARNING: &str = "the end of this node's log was torn or corrupt and may have held acknowledged entries: \
     until it has caught up, it votes only for a node known to have them. If no leader is elected, start all \
     other nodes; start a node that is permanently lost under its old name with an empty data directory";
-
-/// The state of a member's log, as reported in its beats.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogStatus {
-    /// The durable term. The member accepts no more entries from leaders of earlier terms.
-    term: u64,
-    last: Position,
-    /// The last term that the member has led since it started.
-    led_term: u64,
-    is_recovering: bool,
-}
 
 impl Consensus {
     /// Returns whether this member may still lack entries that it acknowledged before it restarted.

@@ -2,18 +2,7 @@
 //! Each node does that for itself and remembers it. Beats carry the wish, so a node that was away learns of
 //! it from any other.
 
-use serde::{Deserialize, Serialize};
-
-use super::Consensus;
-
-/// How far one node's files are scrubbed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scrub {
-    /// What was deleted up to this entry has to leave the files.
-    pub wanted_index: u64,
-    /// What was deleted up to this entry has left them.
-    pub done_index: u64,
-}
+use super::{Consensus, Scrub};
 
 /// A member whose files may still hold what was deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
