@@ -28,6 +28,9 @@ const AT_ONCE: usize = 4;
 /// A test that takes longer is named as slow.
 const SLOW_S: f64 = 20.0;
 
+/// The subscriptions of test 0033 that also match the topics of earlier rounds.
+const UNSCOPED_PATTERNS: [&str; 2] = ["^.*regex_subscribe_to.*", "^.*regex_subscribe_TOO.*"];
+
 /// How a test went, and after how many seconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Outcome {
@@ -42,9 +45,9 @@ pub(crate) fn install(steps: &mut Steps<'_>) {
     steps.step("librdkafka's tests", |workspace, _| build(workspace));
 }
 
-/// Runs the tests with these numbers, or all of the list in tests/kafka/librdkafka, against the server at an
-/// address. `prepare_retry` is called before a test has its second chance.
-pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String], prepare_retry: impl FnMut() -> Result<()>) {
+/// Runs the given tests, or all of those in tests/kafka/librdkafka/tests.txt. The first argument is the
+/// address of the server.
+pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
     install(steps);
     steps.step("librdkafka's tests against a server", |workspace, failures| {
         let (address, numbers) = arguments.split_first().context("the server's address is missing")?;
@@ -53,7 +56,7 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String], prepare_retry: im
         let logs = workspace.tools().join("librdkafka-logs");
         fs::create_dir_all(&logs).with_context(|| format!("making {}", logs.display()))?;
         let (mut passed, mut skipped, mut slow) = (0, 0, Vec::new());
-        for (number, outcome) in outcomes(workspace, &numbers, &logs, prepare_retry)? {
+        for (number, outcome) in outcomes(workspace, &numbers, &logs)? {
             match outcome {
                 Outcome::Passed(_) => passed += 1,
                 Outcome::Skipped => skipped += 1,
@@ -72,13 +75,11 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String], prepare_retry: im
     });
 }
 
-/// Runs tests, several at once, for they mostly wait. One that fails has a second chance when no other runs:
-/// many of them measure time.
+/// Runs each test once. They are mostly idle, so several run concurrently.
 fn outcomes<'a>(
     workspace: &Workspace,
     numbers: &'a [String],
     logs: &Path,
-    mut prepare_retry: impl FnMut() -> Result<()>,
 ) -> Result<Vec<(&'a str, Outcome)>> {
     let next = AtomicUsize::new(0);
     let work = || -> Result<Vec<(&'a str, Outcome)>> {
@@ -94,35 +95,15 @@ fn outcomes<'a>(
         let workers: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(work)).collect();
         workers.into_iter().map(|worker| worker.join().expect("a worker does not panic")).collect()
     });
-    let mut outcomes = parts.into_iter().collect::<Result<Vec<_>>>()?.concat();
-    for (number, outcome) in outcomes.iter_mut().filter(|(_, outcome)| *outcome == Outcome::Failed) {
-        prepare_retry()?;
-        fs::rename(log_of(logs, number), logs.join(format!("{number}.first.log")))?;
-        *outcome = run_one(workspace, number, logs)?;
-        println!("    {number} alone: {}", shown(*outcome));
-    }
-    Ok(outcomes)
+    Ok(parts.into_iter().collect::<Result<Vec<_>>>()?.concat())
 }
 
-/// Runs those of the list against a server of the built program, started for them. `wait_for_quiet` returns
-/// when nothing else runs on the machine.
-pub(crate) fn run_on_own_server(steps: &mut Steps<'_>, wait_for_quiet: impl Fn()) {
-    let workspace = steps.workspace;
-    let first = || {
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
-        start_server(workspace, "librdkafka-server", address)
-    };
-    let (address, mut server) = match first() {
-        Ok(server) => (server.address.clone(), Some(server)),
-        Err(error) => return steps.step("a server for librdkafka's tests", |_, _| Err(error)),
-    };
-    // A test that has failed leaves its topics behind, and some subscribe to all of their kind.
-    run(steps, std::slice::from_ref(&address), || {
-        wait_for_quiet();
-        drop(server.take());
-        server = Some(start_server(workspace, "librdkafka-retry-server", address.clone())?);
-        Ok(())
-    });
+/// Starts a server and runs the listed tests against it.
+pub(crate) fn run_on_own_server(steps: &mut Steps<'_>) {
+    match start_server(steps.workspace) {
+        Ok(server) => run(steps, std::slice::from_ref(&server.address)),
+        Err(error) => steps.step("a server for librdkafka's tests", |_, _| Err(error)),
+    }
 }
 
 /// A server that is ended when it is dropped.
@@ -139,9 +120,10 @@ impl Drop for Server {
     }
 }
 
-/// A server without data, in the directory of that name among the tools.
-fn start_server(workspace: &Workspace, name: &str, address: String) -> Result<Server> {
-    let directory = &workspace.tools().join(name);
+/// Starts a server with an empty data directory.
+fn start_server(workspace: &Workspace) -> Result<Server> {
+    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+    let directory = &workspace.tools().join("librdkafka-server");
     if directory.exists() {
         fs::remove_dir_all(directory).with_context(|| format!("emptying {}", directory.display()))?;
     }
@@ -197,10 +179,12 @@ fn numbers(list: &str) -> Vec<String> {
 fn build(workspace: &Workspace) -> Result<()> {
     let origin = registry_source(workspace)?;
     let directory = source(workspace);
-    once(&directory, &origin.display().to_string(), || {
+    once(&directory, &format!("{} {UNSCOPED_PATTERNS:?}", origin.display()), || {
         let from = origin.join(".");
         succeed(Command::new("cp").arg("-r").arg(from).arg(&directory))?;
         succeed(Command::new("chmod").args(["-R", "u+w"]).arg(&directory))?;
+        let test = directory.join("tests/0033-regex_subscribe.c");
+        fs::write(&test, scope_patterns(fs::read_to_string(&test)?)?)?;
         // A crate keeps no file's permission to be run.
         let modules = "chmod +x configure lds-gen.py mklove/modules/*";
         succeed(Command::new("sh").args(["-c", modules]).current_dir(&directory))?;
@@ -213,6 +197,23 @@ fn build(workspace: &Workspace) -> Result<()> {
         quietly(&directory, &["make", "-j", &processors, "libs"])?;
         quietly(&directory, &["make", "-j", &processors, "-C", "tests", "build"])
     })
+}
+
+/// Fixes a race in test 0033 by limiting [`UNSCOPED_PATTERNS`] to the current round, like its other patterns.
+///
+/// Each round closes its consumer and then uses it to delete the round's topics. The consumer still requests
+/// their metadata with automatic creation enabled: once after closing, and every five seconds. A request that
+/// arrives after a deletion recreates the topic, and the next round fails with "unexpected topic match".
+fn scope_patterns(mut source: String) -> Result<String> {
+    for pattern in UNSCOPED_PATTERNS {
+        let literal = format!("\"{pattern}\"");
+        ensure!(
+            source.contains(&literal),
+            "test 0033 no longer contains {literal}; update or remove the patch"
+        );
+        source = source.replace(&literal, &format!("rd_strdup(tsprintf(\"{pattern}_%s\", groupid))"));
+    }
+    Ok(source)
 }
 
 /// Where cargo keeps the source: beside the manifest of the crate that brings it.
@@ -322,6 +323,13 @@ mod tests {
         assert_eq!(outcome("0008", true, PASSED), Outcome::Failed);
         let skipped: String = PASSED.lines().filter(|line| !line.contains("0.138s")).collect();
         assert_eq!(outcome("0045", true, &skipped.replace("||", "|\n|")), Outcome::Skipped);
+    }
+
+    #[test]
+    fn patch_scopes_both_patterns_and_rejects_changed_source() {
+        let patched = scope_patterns(format!("{UNSCOPED_PATTERNS:?}")).unwrap();
+        assert_eq!(patched.matches(r#".*_%s", groupid"#).count(), 2);
+        assert!(scope_patterns(patched).is_err());
     }
 
     #[test]

@@ -9,7 +9,7 @@ mod tools;
 mod tools_kafka;
 mod tools_packages;
 
-use std::{convert::Infallible, process::ExitCode, sync::mpsc};
+use std::process::ExitCode;
 use steps::{FULL, Steps, Workspace};
 
 const USAGE: &str = "\
@@ -43,7 +43,7 @@ fn main() -> ExitCode {
             compat(&mut steps, &arguments);
         }
         "tools" => tools::install(&mut steps),
-        "librdkafka" => librdkafka::run(&mut steps, &arguments, || Ok(())),
+        "librdkafka" => librdkafka::run(&mut steps, &arguments),
         "simulate" => {
             let seeds = format!("env.TOLLGATE_SEEDS='{}'", arguments.first().map_or("10000", String::as_str));
             steps.cargo(
@@ -109,16 +109,9 @@ fn compat(steps: &mut Steps<'_>, filter: &[String]) {
         return;
     }
     arguments.extend(filter.iter().map(String::as_str));
-    if !filter.is_empty() {
-        return cargo_test::run(steps, "compatibility tests", &arguments);
+    cargo_test::run(steps, "compatibility tests", &arguments);
+    if filter.is_empty() {
+        // Several of librdkafka's tests assert latencies, so they must not compete with ours for CPU.
+        librdkafka::run_on_own_server(steps);
     }
-    // librdkafka's tests are mostly idle, so they run concurrently with ours.
-    let (running, end) = mpsc::channel::<Infallible>();
-    steps.side_by_side(
-        move |steps| librdkafka::run_on_own_server(steps, || _ = end.recv()),
-        move |steps| {
-            cargo_test::run(steps, "compatibility tests", &arguments);
-            drop(running);
-        },
-    );
 }
