@@ -119,6 +119,8 @@ const checks = {
     const status = { ...(await node.get("/api/v1/status")), exports: [] };
     const nodes = [member(1, "leader"), member(2, "follower"), member(3, "follower")];
     status.cluster = { id: "c1", term: 2, nodes, leader_changes: [] };
+    // The page receives this status repeatedly, so a transient stall captured in it would never end.
+    Object.assign(status.service, { long_calls: [], outage: null, writes_refused: null });
     Object.assign(status.machine, { disk_free_bytes: 412e9, memory_bytes: 64e9 });
     const { page, close } = await open(
       `${node.base}/console/cluster`,

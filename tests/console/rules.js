@@ -9,7 +9,7 @@ const path = require("node:path");
 const support = require("./support");
 
 const { BUSY, FORBIDDEN, atEnd, checkAccessibility, checkLooks, checkTree, heading } = support;
-const { open, press, run, tabTo, tollgate, until, write } = support;
+const { choose, open, press, run, tollgate, until, write } = support;
 
 const PACK = "/api/v1/packs/wallet";
 const REVIEWS = `${PACK}/policies/spends/reviews`;
@@ -86,7 +86,7 @@ async function answer(page, fields, shown) {
   for (const [label, value] of Object.entries(fields)) {
     const field = dialog.getByLabel(label).first();
     if (value.buffer) await field.setInputFiles(value);
-    else if (value.option) await tabTo(page, field).then(() => page.keyboard.type(value.option));
+    else if (value.option) await choose(page, field, value.option);
     else await write(page, field, value);
   }
   if (shown) assert.equal(await dialog.locator(".shell").textContent(), `tollgate rules ${shown}`);
@@ -166,6 +166,7 @@ const checks = {
     await press(page, linkOf(page, /^ben-4/));
     await told(page, "eve has taken this review.");
     assert.equal(await buttonOf(page, "Fraud").count(), 0);
+    await until(async () => (await reviews("open")).length >= 3);
     const free = (await reviews("open")).map(({ decision }) => decision.event);
     assert.deepEqual(free, ["cem-4", "emil-4", "finn-4"], "what was put off or left is free again");
 

@@ -11,7 +11,6 @@ const assert = require("node:assert/strict");
 const { execFile, spawn } = require("node:child_process");
 const { once } = require("node:events");
 const fs = require("node:fs");
-const net = require("node:net");
 const os = require("node:os");
 const path = require("node:path");
 const { setTimeout: sleep } = require("node:timers/promises");
@@ -33,12 +32,14 @@ const QUIET = [
   "--disable-component-update",
   "--disable-sync",
 ];
+const PORTS = ["volt", "http", "kafka", "postgres"];
 const WIDE = { width: 1280, height: 860 };
 const PHONE = { width: 390, height: 800 };
 const VIEW = { viewport: WIDE, timezoneId: "Europe/Berlin", locale: "en-GB" };
 
 let browser;
 const endings = [];
+const serverLogs = [];
 
 /** What is to be done when all checks have run. */
 const atEnd = (ending) => endings.push(ending);
@@ -50,6 +51,11 @@ function fromDisk(route) {
   return route.fulfill({ headers, body: zlib.gunzipSync(found.body) });
 }
 
+/** Runs in the page. The console abandons a request after ten seconds, which a busy machine can exceed. */
+function extendRequestTimeouts(ms) {
+  AbortSignal.timeout = AbortSignal.timeout.bind(AbortSignal, ms);
+}
+
 /**
  * A new window. `close` fails if anything was written to its console but what has one of the `expected` texts
  * in it. `now` stops the page's clock at that moment; `prepare(page)` comes before the page is loaded.
@@ -57,6 +63,7 @@ function fromDisk(route) {
 async function open(address, { now, prepare, ...options } = {}) {
   const context = await browser.newContext({ ...VIEW, ...options });
   context.setDefaultTimeout(PATIENCE_MS);
+  await context.addInitScript(extendRequestTimeouts, PATIENCE_MS);
   if (process.env.FROM_DISK) await context.route((url) => url.pathname.startsWith("/console/"), fromDisk);
   const page = await context.newPage();
   const complaints = [];
@@ -85,9 +92,10 @@ const heading2 = (page, name) => page.getByRole("heading", { level: 2, name }).w
 
 /** Presses Tab until the keyboard is at the element, which shows that it can be reached so. */
 async function tabTo(page, locator) {
-  const element = await locator.elementHandle();
+  let element = await locator.elementHandle();
   const place = () =>
     element.evaluate((wanted) => {
+      if (!wanted.isConnected) return "replaced";
       if (wanted === document.activeElement) return "here";
       const isBefore =
         wanted.compareDocumentPosition(document.activeElement) & Node.DOCUMENT_POSITION_FOLLOWING;
@@ -96,7 +104,8 @@ async function tabTo(page, locator) {
   for (let presses = 0; presses < 200; presses += 1) {
     const key = await place();
     if (key === "here") return;
-    await page.keyboard.press(key);
+    if (key === "replaced") element = await locator.elementHandle();
+    else await page.keyboard.press(key);
   }
   assert.fail(`the keyboard does not reach ${locator}`);
 }
@@ -112,6 +121,16 @@ async function write(page, locator, text) {
   await tabTo(page, locator);
   await page.keyboard.press("Control+a");
   await page.keyboard.insertText(text);
+}
+
+/** Selects the option that starts with `prefix`. Uses arrow keys, because type-ahead resets after a second. */
+async function choose(page, locator, prefix) {
+  await tabTo(page, locator);
+  const labels = await locator.locator("option").allTextContents();
+  const index = labels.findIndex((label) => label.toLowerCase().startsWith(prefix.toLowerCase()));
+  assert(index >= 0, `no option starts with "${prefix}": ${labels}`);
+  await page.keyboard.press("Home");
+  for (let step = 0; step < index; step += 1) await page.keyboard.press("ArrowDown");
 }
 
 async function checkAccessibility(page) {
@@ -194,19 +213,13 @@ async function until(ask) {
   assert.fail(`waited in vain for ${ask}`);
 }
 
-async function freePorts(number) {
-  const listeners = Array.from({ length: number }, () => net.createServer().listen(0, "127.0.0.1"));
-  await Promise.all(listeners.map((listener) => once(listener, "listening")));
-  const ports = listeners.map((listener) => listener.address().port);
-  await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
-  return ports;
-}
-
 const newDirectory = () => fs.mkdtempSync(path.join(os.tmpdir(), "tollgate-console-"));
 
 /** Runs the program in a directory, both of which go when the script ends. */
 function start(directory, ...words) {
-  const child = spawn(program, words, { cwd: directory, stdio: ["ignore", "ignore", "pipe"] });
+  // Addresses are read from the log, so it must have its default level.
+  const env = { ...process.env, RUST_LOG: undefined };
+  const child = spawn(program, words, { cwd: directory, env, stdio: ["ignore", "ignore", "pipe"] });
   let log = "";
   child.stderr.on("data", (text) => (log += text));
   const ended = once(child, "exit");
@@ -215,17 +228,20 @@ function start(directory, ...words) {
     await kill();
     fs.rmSync(directory, { recursive: true });
   });
-  return { child, log: () => log, kill };
+  serverLogs.push(() => log);
+  const whileRunning = (condition) =>
+    until(() => {
+      assert.equal(child.exitCode ?? child.signalCode, null, `the server exited: ${log.slice(-500)}`);
+      return condition(log);
+    });
+  return { whileRunning, kill };
 }
 
 /** `tollgate demo`, once it has said where its console is. */
 async function demo(...options) {
-  const ports = ["volt", "http", "kafka"].flatMap((name) => [`--${name}-port`, "0"]);
-  const { child, log, kill } = start(newDirectory(), "demo", ...ports, ...options);
-  const [, base] = await until(() => {
-    assert.equal(child.exitCode, null, log());
-    return /the console is at (http:[^ ]+?)\/:/.exec(log());
-  });
+  const ports = PORTS.flatMap((name) => [`--${name}-port`, "0"]);
+  const { whileRunning, kill } = start(newDirectory(), "demo", ...ports, ...options);
+  const [, base] = await whileRunning((log) => /the console is at (http:[^ ]+?)\/:/.exec(log));
   return { base, kill };
 }
 
@@ -235,17 +251,16 @@ async function demo(...options) {
  */
 async function tollgate({ keys = "", tables = "" } = {}) {
   const directory = newDirectory();
-  const [volt, http, kafka] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
-  const listen = `[listen]\nvolt = "${volt}"\nhttp = "${http}"\nkafka = "${kafka}"`;
-  const small = '[log]\nsegment_bytes = "4MiB"';
+  const listen = ["[listen]", ...PORTS.map((name) => `${name} = "127.0.0.1:0"`)].join("\n");
+  // With a disk limit, a nearly full host would add a warning to the pages.
+  const small = '[log]\nsegment_bytes = "4MiB"\n[limits]\ndisk_free_bytes = 0';
   const config = ['data_dir = "data"', "partitions = 2", keys, listen, small, tables].join("\n");
   fs.writeFileSync(path.join(directory, "tollgate.toml"), config);
-  const { child, log, kill } = start(directory, "serve", "--config", "tollgate.toml");
+  const { whileRunning, kill } = start(directory, "serve", "--config", "tollgate.toml");
+  const addresses = /volt_address=(\S+) http_address=(\S+) kafka_address=(\S+) /;
+  const [, volt, http, kafka] = await whileRunning((log) => addresses.exec(log));
   const base = `http://${http}`;
-  await until(async () => {
-    assert.equal(child.exitCode, null, log());
-    return (await fetch(`${base}/api/v1/health`).catch(() => null))?.ok;
-  });
+  await whileRunning(async () => (await fetch(`${base}/api/v1/health`).catch(() => null))?.ok);
   const send = async (address, options) => {
     const response = await fetch(base + address, options);
     const text = await response.text();
@@ -279,11 +294,21 @@ async function run(checks, prepare) {
     for (const [name, check] of Object.entries(checks)) {
       if (name.includes(process.env.ONLY ?? "") && !(await passes(name, check))) failures += 1;
     }
+  } catch (error) {
+    reportFailure("test harness", error);
+    failures += 1;
   } finally {
     for (const ending of endings) await ending();
   }
   console.log(failures > 0 ? `${failures} failed` : "done");
   process.exitCode = failures > 0 ? 1 : 0;
+}
+
+function reportFailure(name, error) {
+  console.log(`FAILED: ${name}\n${error.stack}`);
+  for (const log of serverLogs) console.log(`server log:\n${log().slice(-4000)}`);
+  // The test summary shows only the last line of stderr.
+  console.error(`${name}: ${error.stack.replaceAll(/\s+/g, " ").slice(0, 700)}`);
 }
 
 async function passes(name, check) {
@@ -293,12 +318,11 @@ async function passes(name, check) {
     console.log(`ok: ${name} (${Date.now() - start} ms)`);
     return true;
   } catch (error) {
-    console.log(`FAILED: ${name}\n${error.stack}`);
-    // The summary of a test run has only the last line of the errors.
-    console.error(`${name}: ${error.stack.replaceAll(/\s+/g, " ").slice(0, 700)}`);
+    reportFailure(name, error);
     for (const context of browser.contexts()) {
       console.log(context.complaints.join("\n"));
-      await picture(context.pages()[0], `failed-${name.replaceAll(/\W+/g, "-")}`, true);
+      const screenshot = `failed-${name.replaceAll(/\W+/g, "-")}`;
+      for (const page of context.pages()) await picture(page, screenshot, true).catch(console.log);
       await context.close();
     }
     return false;
@@ -314,6 +338,7 @@ module.exports = {
   checkLooks,
   checkStates,
   checkTree,
+  choose,
   demo,
   heading,
   heading2,
