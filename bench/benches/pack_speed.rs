@@ -2,7 +2,7 @@
 //! `cargo bench --profile dist -p bench --bench pack_speed`
 
 use std::{hint::black_box, time::Instant};
-use tollgate_procedures::{Registry, rules, schema_change::SchemaChange};
+use tollgate_procedures::{Registry, registry::check_pack, rules, schema_change::SchemaChange};
 use tollgate_testkit::many_rules;
 
 const RULES: usize = 1_000;
@@ -32,5 +32,5 @@ fn main() {
         let (change, _) = SchemaChange::by_pack(&registry, &pack, 0).expect("a sound pack");
         registry.over(change.after().clone())
     });
-    measure("check", || rules::check(&registry, &pack).expect("a sound pack"));
+    measure("check", || check_pack(&registry, &pack).expect("a sound pack"));
 }

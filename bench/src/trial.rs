@@ -49,7 +49,7 @@ impl Trial {
     }
 
     pub(crate) fn policy(&self) -> anyhow::Result<&Policy> {
-        self.registry.get(self.procedure).procedure.policy.as_deref().context("it has no policy")
+        self.registry.get(self.procedure).policy.as_deref().context("it has no policy")
     }
 
     /// Decides so many more events, and answers how many nanoseconds that took.

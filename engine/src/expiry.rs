@@ -221,7 +221,10 @@ impl Expiring {
                 Vec::new()
             }
             None => {
-                let (lifetimes, column) = (Lifetimes::of(self.table, store, registry), self.ttl.column);
+                let (lifetimes, column) = (
+                    Lifetimes::of(self.table, store, registry.policies(), registry.catalog()),
+                    self.ttl.column,
+                );
                 self.through_walk(store, batch, |row| match &lifetimes {
                     Some(lifetimes) => lifetimes.has_expired(row, cutoff_us),
                     None => counted(&column_value(&def, row, column)).is_some_and(|value| value < cutoff),

@@ -28,7 +28,7 @@ impl ShortProcedures {
         let known = registry
             .procedures()
             .iter()
-            .map(|known| known.is_own() || known.procedure.is_bounded || known.procedure.policy.is_some());
+            .map(|known| known.is_own() || known.procedure.is_bounded || known.policy.is_some());
         let all = known.chain(std::iter::repeat(true)).take(usize::from(ProcedureId::MAX) + 1);
         ShortProcedures(all.map(AtomicBool::new).collect())
     }

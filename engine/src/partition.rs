@@ -333,7 +333,7 @@ impl Partition {
         let number = running.begin(Some(self.id), registered.id);
         let tx = Tx::new(&mut self.store, &registered.tables, timestamp_us, timestamp_us as u64)
             .in_partition(self.id.into());
-        let mut tx = tx.interrupted_by(&running.interrupt, number).asking(registered.asked.as_deref());
+        let mut tx = tx.interrupted_by(&running.interrupt, number).asking(registered.rule_evaluator());
         let mut results = Results::new(&mut self.open.replies.bytes);
         // A panic is a bug of one procedure: it must not take the partition down with it.
         let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));

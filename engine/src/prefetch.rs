@@ -137,7 +137,7 @@ fn prefetch_rows<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) {
     for (call, store) in group.iter().filter_map(|call| Some((call, stores.store(call.partition?)?))) {
         let Some(key) = call.key(&mut scratch) else { continue };
         let procedure = &call.registered.procedure;
-        let newest_rows = if procedure.policy.is_some() { POLICY_ROWS } else { PROCEDURE_ROWS };
+        let newest_rows = if call.registered.policy.is_some() { POLICY_ROWS } else { PROCEDURE_ROWS };
         let extent = Extent { newest_rows, has_strings: procedure.reads_strings };
         call.registered.reads_tables.iter().for_each(|table| rows.add(store, *table, key, extent));
     }

@@ -249,7 +249,7 @@ impl Task {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Registry, parameter::CSV_NULL};
+    use crate::parameter::CSV_NULL;
     use tollgate_schema::{codec::ParamWriter, store::Store};
 
     const DDL: &str = "
@@ -258,7 +258,7 @@ mod tests {
         PARTITION TABLE visit ON COLUMN visit_id;";
 
     struct World {
-        registry: Registry,
+        procedures: Vec<Procedure>,
         store: Store,
     }
 
@@ -267,9 +267,9 @@ mod tests {
 
     impl World {
         fn new() -> World {
-            let registry = Registry::new().schema("test", DDL, []).expect("the schema is valid");
-            let store = Store::new(registry.catalog().clone());
-            World { registry, store }
+            let catalog = tollgate_schema::ddl::parse(DDL).expect("the schema is valid");
+            let store = Store::new(std::sync::Arc::new(catalog));
+            World { procedures: of_table(store.catalog(), 0), store }
         }
 
         /// The reason for a refusal.
@@ -283,16 +283,18 @@ mod tests {
                 };
             }
             writer.finish();
-            let id = self.registry.find(&format!("VISIT.{action}")).expect("a procedure of the table");
-            let Code::Single(code) = &self.registry.get(id).procedure.code else {
-                panic!("it is partitioned")
-            };
+            let procedure = self
+                .procedures
+                .iter()
+                .find(|it| it.name == format!("VISIT.{action}"))
+                .expect("a procedure of the table");
+            let Code::Single(code) = &procedure.code else { panic!("it is partitioned") };
             let mut tx = Tx::new(&mut self.store, &[], now_us, 0);
             code(&mut tx, &bytes, &mut Results::new(&mut Vec::new())).map_err(|abort| abort.to_string())
         }
 
         fn row(&self, id: i32) -> Vec<Value> {
-            let table = self.registry.catalog().find("VISIT").expect("the table is there");
+            let table = self.store.catalog().find("VISIT").expect("the table is there");
             dynamic::find(&self.store, table, &[Value::Integer(id)])
                 .expect("a key")
                 .expect("the row is there")

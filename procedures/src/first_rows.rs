@@ -71,7 +71,7 @@ impl Writer<'_, '_> {
         }
         let (name, values) = ddl::call_of(statement.rest()).map_err(Abort::Row)?;
         // A policy's parameters may have to become tokens, which only a front end does.
-        let is_plain = |found: &&Registered| !found.procedure.internal && found.procedure.policy.is_none();
+        let is_plain = |found: &&Registered| !found.procedure.internal && found.policy.is_none();
         let found = registry.find(name).map(|id| registry.get(id));
         match found.filter(is_plain) {
             Some(found) => return self.call(&found.procedure, Some(found), &values),
@@ -127,7 +127,7 @@ impl Writer<'_, '_> {
             // It would else be free to write a replicated table in its partition alone.
             let scope = store.narrow_guard();
             let tx = Tx::new(store, tables, now_us, seed).in_partition(partition);
-            let mut tx = tx.asking(registered.and_then(|registered| registered.asked.as_deref()));
+            let mut tx = tx.asking(registered.and_then(|registered| registered.rule_evaluator()));
             let outcome = code(&mut tx, &parameters, &mut Results::new(&mut answer));
             scope.into_iter().for_each(|scope| store.guard(scope));
             outcome?;

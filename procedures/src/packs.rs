@@ -23,18 +23,3 @@ pub const PAYMENTS: PackFiles = files_of![
 
 /// What taps at the metro's gates are fraud.
 pub const TRANSIT: PackFiles = files_of!["transit", "entry.toml"];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::rules::tests::pack;
-
-    #[test]
-    fn no_file_of_a_pack_is_forgotten() {
-        for (name, files) in [("payments", PAYMENTS), ("transit", TRANSIT)] {
-            let brought: Vec<(String, String)> =
-                files.iter().map(|(name, text)| (name.to_string(), text.to_string())).collect();
-            assert_eq!(brought, pack(name).files);
-        }
-    }
-}

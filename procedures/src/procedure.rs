@@ -9,10 +9,8 @@ use crate::{
     abort::Abort,
     parameter::{FromParameter, Parameter, ParameterError},
     results::{Results, ToResults},
-    rules::{Policy, histories::EventReader},
     transaction::{MultiTx, RULES_MAX, Tx},
 };
-use std::sync::Arc;
 use tollgate_schema::{
     catalog::TableId,
     codec::params::{ParamError, ParamReader},
@@ -70,12 +68,8 @@ pub struct Procedure {
     pub reads_strings: bool,
     /// What else a call will look at, seen from those rows.
     pub prefetch_hint: Option<Foresee>,
-    /// The policy that it decides by, if users brought it.
-    pub policy: Option<Arc<Policy>>,
     /// Names of its rules: bit n of [`Decision::hits`](crate::transaction::Decision) is the n-th.
     pub rules: Vec<String>,
-    /// What its rows mean, if it asks rules and keeps its events itself.
-    pub(crate) event_reader: Option<&'static dyn EventReader>,
     pub code: Code,
 }
 
@@ -93,9 +87,7 @@ impl Procedure {
             reads_tables: Vec::new(),
             reads_strings: false,
             prefetch_hint: None,
-            policy: None,
             rules: Vec::new(),
-            event_reader: None,
             code,
         }
     }
@@ -159,12 +151,6 @@ impl Procedure {
     pub fn deciding_by<const N: usize>(mut self, rules: [&str; N]) -> Procedure {
         assert!(N <= RULES_MAX, "{} has {N} rules, a decision tells {RULES_MAX} apart", self.name);
         self.rules = rules.map(str::to_string).to_vec();
-        self
-    }
-
-    /// Has its decisions shown and explained like those of a policy.
-    pub(crate) fn read_by(mut self, reader: &'static dyn EventReader) -> Procedure {
-        self.event_reader = Some(reader);
         self
     }
 

@@ -3,18 +3,26 @@
 //! [`SharedRegistry`] follows them.
 
 pub(crate) mod compiled;
+mod pack_check;
 mod shared;
 
+pub use pack_check::check_pack;
 pub use shared::SharedRegistry;
 
 use crate::{
     builtin, defaults, loaders,
     procedure::Procedure,
     rights::Permission,
-    rules::{self, CompiledCatalog, Finding, Policies, Policy, conflicts::Conflict, pack_schema},
+    rules::{
+        self, CompiledCatalog, PackError, Policies, Policy,
+        conflicts::Conflict,
+        histories::{EventReader, EventReaders},
+        masking::MaskContext,
+        pack_schema,
+    },
     sql,
     tasks::{self, Tasks},
-    transaction::RULES_MAX,
+    transaction::{RULES_MAX, RuleEvaluator},
 };
 use rustc_hash::FxHashMap;
 use std::{
@@ -45,9 +53,8 @@ pub enum RegistryError {
     DuplicateProcedure(String),
     #[error("schema {schema}: {table} is a name of the server's own tables")]
     Reserved { schema: String, table: String },
-    /// All that was found.
-    #[error("pack {pack}: {}", findings(.found))]
-    Pack { pack: String, found: Vec<Finding> },
+    #[error(transparent)]
+    Pack(#[from] PackError),
     #[error("{procedures} needs {table} as it was compiled with it: {reason}")]
     Needed { procedures: String, table: String, reason: String },
     /// A procedure or a view that is written in SQL would break.
@@ -55,12 +62,6 @@ pub enum RegistryError {
     Sql(String),
     #[error("the tables have changed too often since the server started: restart it")]
     TooManyProcedures,
-}
-
-/// Errors, one a line.
-fn findings(found: &[Finding]) -> String {
-    let errors = found.iter().filter(|finding| finding.is_error);
-    errors.map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 /// A procedure with the tables it works on.
@@ -73,7 +74,9 @@ pub struct Registered {
     pub tables: Arc<[TableId]>,
     /// [`Procedure::reads_tables`], found.
     pub reads_tables: Vec<TableId>,
-    /// The policy that its code asks.
+    /// The policy that defines this procedure, if it is the decision procedure of a pack.
+    pub policy: Option<Arc<Policy>>,
+    /// The policy that its compiled code evaluates.
     pub asked: Option<Arc<Policy>>,
     /// What it must not write in clear. A pack's own procedures see to that themselves.
     pub token_columns: Option<Arc<TokenColumns>>,
@@ -100,7 +103,16 @@ enum Origin {
     Former,
 }
 
+/// A procedure derived from the catalog, with its origin and its [`Registered::policy`].
+type Derived = (Arc<Procedure>, Origin, Option<Arc<Policy>>);
+
 impl Registered {
+    /// Returns the rules to attach to this procedure's transactions.
+    #[inline]
+    pub fn rule_evaluator(&self) -> Option<&dyn RuleEvaluator> {
+        self.asked.as_deref().map(|policy| policy as &dyn RuleEvaluator)
+    }
+
     /// The permission that lets a client call it without a grant of its own.
     #[inline]
     pub fn permission(&self) -> Permission {
@@ -121,7 +133,7 @@ impl Registered {
         !self.procedure.read_only
             && match self.origin {
                 Origin::Schema(_) => self.procedure.name.starts_with('@'),
-                Origin::Pack => self.procedure.policy.is_none(),
+                Origin::Pack => self.policy.is_none(),
                 Origin::Table | Origin::Sql => true,
                 Origin::Former => false,
             }
@@ -176,6 +188,7 @@ pub struct Registry {
     /// Policies that compiled procedures ask, by the procedures' names.
     asked: FxHashMap<String, Arc<Policy>>,
     policies: Policies,
+    event_readers: EventReaders,
     token_columns: Option<Arc<TokenColumns>>,
     /// Why procedures in SQL can't run, by their names: every caller of one is told.
     sql_faults: FxHashMap<String, String>,
@@ -223,6 +236,7 @@ impl Registry {
             paths: FxHashMap::default(),
             asked: FxHashMap::default(),
             policies: Policies::default(),
+            event_readers: EventReaders::new(),
             token_columns: None,
             sql_faults: FxHashMap::default(),
             tasks: Arc::default(),
@@ -282,8 +296,11 @@ impl Registry {
         }
         for pack in &self.catalog.clone().packs[packs..] {
             let of_pack = rules::procedures(&self.catalog, pack)
-                .map_err(|found| RegistryError::Pack { pack: pack.name.clone(), found })?;
-            of_pack.procedures.iter().cloned().try_for_each(|procedure| self.add(procedure, Origin::Pack))?;
+                .map_err(|found| PackError::Invalid { pack: pack.name.clone(), found })?;
+            for (procedure, policy) in &of_pack.procedures {
+                self.check_new(procedure)?;
+                self.push(procedure.clone(), Origin::Pack, policy.clone());
+            }
             for (name, policy) in of_pack.asked() {
                 if let Some(id) = self.find(&name) {
                     self.procedures[usize::from(id)].asked = Some(policy.clone());
@@ -293,7 +310,7 @@ impl Registry {
         }
         // A later schema may have the tables that an earlier one's SQL lacked.
         for procedure in self.plan_sql(|registry, name| registry.find(name).is_some()) {
-            self.push(procedure, Origin::Sql);
+            self.push(procedure, Origin::Sql, None);
         }
         Ok(self)
     }
@@ -311,6 +328,12 @@ impl Registry {
         }
         self.sql_faults = faults;
         procedures
+    }
+
+    /// Registers the reader that displays and explains the events of a compiled procedure.
+    pub(crate) fn event_reader(mut self, procedure: &str, reader: &'static dyn EventReader) -> Registry {
+        self.event_readers.insert(procedure.to_string(), reader);
+        self
     }
 
     /// Adds a pack of rules: the tables of its `schema.sql`, and a procedure for each policy.
@@ -337,8 +360,14 @@ impl Registry {
         sources
     }
 
-    fn add(&mut self, procedure: impl Into<Arc<Procedure>>, origin: Origin) -> Result<(), RegistryError> {
-        let procedure = procedure.into();
+    fn add(&mut self, procedure: Procedure, origin: Origin) -> Result<(), RegistryError> {
+        self.check_new(&procedure)?;
+        self.push(Arc::new(procedure), origin, None);
+        Ok(())
+    }
+
+    /// Checks that the procedure's name is unused and that the tables it reads exist.
+    fn check_new(&self, procedure: &Procedure) -> Result<(), RegistryError> {
         if self.folded.contains_key(&procedure.name.to_ascii_lowercase()) {
             return Err(RegistryError::DuplicateProcedure(procedure.name.clone()));
         }
@@ -346,14 +375,13 @@ impl Registry {
             let (procedure, table) = (procedure.name.clone(), table.clone());
             return Err(RegistryError::UnknownTable { procedure, table });
         }
-        self.push(procedure, origin);
         Ok(())
     }
 
-    fn push(&mut self, procedure: Arc<Procedure>, origin: Origin) {
+    fn push(&mut self, procedure: Arc<Procedure>, origin: Origin, policy: Option<Arc<Policy>>) {
         let id = self.procedures.len() as ProcedureId;
         if origin != Origin::Former {
-            let http = procedure.policy.as_ref().and_then(|policy| policy.http.as_ref());
+            let http = policy.as_ref().and_then(|policy| policy.http.as_ref());
             self.paths.extend(http.map(|http| (http.path.clone(), id)));
             self.folded.insert(procedure.name.to_ascii_lowercase(), id);
             self.exact.insert(procedure.name.clone(), id);
@@ -375,6 +403,7 @@ impl Registry {
             procedure,
             tables,
             reads_tables,
+            policy,
             asked,
             token_columns,
             origin,
@@ -399,13 +428,14 @@ impl Registry {
     pub fn without_tables(&self) -> Registry {
         let mut next = self.with_tables(Arc::default());
         for registered in self.procedures.iter().filter(|known| matches!(known.origin, Origin::Schema(_))) {
-            next.push(registered.procedure.clone(), registered.origin);
+            next.push(registered.procedure.clone(), registered.origin, None);
         }
         next
     }
 
     fn with_tables(&self, catalog: Arc<Catalog>) -> Registry {
         let mut next = Registry::empty(catalog);
+        next.event_readers = self.event_readers.clone();
         (next.schemas, next.declared) = (self.schemas.clone(), self.declared.clone());
         (next.tasks, next.warnings) = (self.tasks.clone(), self.warnings.clone());
         next.lacks_compiled_schemas = self.lacks_compiled_schemas;
@@ -417,83 +447,77 @@ impl Registry {
     pub fn over(&self, data: impl Into<CompiledCatalog>) -> Registry {
         let data = data.into();
         let mut next = self.with_tables(Arc::clone(&data));
-        let all = self.procedures.iter().map(|registered| &registered.procedure);
-        let readers = all.filter_map(|procedure| Some((procedure.name.clone(), procedure.event_reader?)));
-        let mut of_data = next.procedures_of_data(&data, readers.collect());
+        let mut of_data = next.procedures_of_data(&data);
         let of_sql = next.plan_sql(|_, name| {
             let is_compiled =
                 self.find(name).is_some_and(|id| matches!(self.get(id).origin, Origin::Schema(_)));
             is_compiled || of_data.keys().any(|known| known.eq_ignore_ascii_case(name))
         });
-        of_data
-            .extend(of_sql.into_iter().map(|procedure| (procedure.name.clone(), (procedure, Origin::Sql))));
+        of_data.extend(
+            of_sql.into_iter().map(|procedure| (procedure.name.clone(), (procedure, Origin::Sql, None))),
+        );
         for registered in &self.procedures {
             let known = &registered.procedure;
-            let goes_on = |now: &Procedure| {
+            let goes_on = |(now, _, policy): &Derived| {
                 // Whoever calls it as it was leaves out what was added.
                 let added = now.parameters.strip_prefix(&known.parameters[..]);
                 // An event that was read when a number was no token yet would be kept as a dead letter, in
                 // clear.
-                let tokens =
-                    |procedure: &Procedure| procedure.policy.as_ref().map(|it| it.event.tokens.clone());
+                let tokens = |policy: &Option<Arc<Policy>>| policy.as_ref().map(|it| it.event.tokens.clone());
                 now.kind == known.kind
-                    && tokens(now) == tokens(known)
+                    && tokens(policy) == tokens(&registered.policy)
                     && added.is_some_and(|added| added.iter().all(|new| new.omittable))
             };
             match registered.origin {
-                Origin::Schema(_) => next.push(known.clone(), registered.origin),
+                Origin::Schema(_) => next.push(known.clone(), registered.origin, None),
                 Origin::Table | Origin::Pack | Origin::Sql
-                    if of_data.get(&known.name).is_some_and(|(now, _)| goes_on(now)) =>
+                    if of_data.get(&known.name).is_some_and(goes_on) =>
                 {
-                    let (procedure, origin) = of_data.remove(&known.name).expect("it was just seen");
-                    next.push(procedure, origin);
+                    let (procedure, origin, policy) = of_data.remove(&known.name).expect("it was just seen");
+                    next.push(procedure, origin, policy);
                 }
                 // Calls that are under way may still name it.
                 Origin::Table | Origin::Pack | Origin::Sql => {
-                    next.push(Arc::new(defaults::of_former_table(known)), Origin::Former);
+                    next.push(Arc::new(defaults::of_former_table(known)), Origin::Former, None);
                 }
-                Origin::Former => next.push(known.clone(), Origin::Former),
+                Origin::Former => next.push(known.clone(), Origin::Former, None),
             }
         }
-        for (procedure, origin) in of_data.into_values() {
-            next.push(procedure, origin);
+        for (procedure, origin, policy) in of_data.into_values() {
+            next.push(procedure, origin, policy);
         }
         next
     }
 
     /// The procedures that the data's tables and packs have by themselves, by their names. A pack that this
     /// version can't run is left out, with a warning.
-    fn procedures_of_data(
-        &mut self,
-        catalog: &CompiledCatalog,
-        readers: rules::histories::EventReaders,
-    ) -> BTreeMap<String, (Arc<Procedure>, Origin)> {
+    fn procedures_of_data(&mut self, catalog: &CompiledCatalog) -> BTreeMap<String, Derived> {
         let tables = 0..catalog.tables.len() as TableId;
         let of_tables = tables.filter(|&table| !catalog.table(table).is_internal());
         let of_tables = of_tables.flat_map(|table| defaults::of_table(catalog, table));
-        let of_tables = of_tables.map(|procedure| (Arc::new(procedure.bounded()), Origin::Table));
-        let mut procedures: BTreeMap<String, (Arc<Procedure>, Origin)> =
-            of_tables.map(|(procedure, origin)| (procedure.name.clone(), (procedure, origin))).collect();
+        let of_tables = of_tables.map(|procedure| Arc::new(procedure.bounded()));
+        let mut procedures: BTreeMap<String, Derived> =
+            of_tables.map(|procedure| (procedure.name.clone(), (procedure, Origin::Table, None))).collect();
         for (pack, compiled) in catalog.packs() {
             match compiled {
                 Ok(of_pack) => {
                     self.pack_warnings.extend(of_pack.warning_lines(pack));
                     self.asked.extend(of_pack.asked());
-                    let own = of_pack.procedures.iter().cloned();
-                    let named = own.map(|procedure| (procedure.name.clone(), procedure));
-                    procedures.extend(named.map(|(name, procedure)| (name, (procedure, Origin::Pack))));
+                    for (procedure, policy) in of_pack.procedures.iter().cloned() {
+                        procedures.insert(procedure.name.clone(), (procedure, Origin::Pack, policy));
+                    }
                 }
                 Err(found) => {
-                    let errors = findings(found);
+                    let errors = rules::error_lines(found);
                     self.pack_warnings.push(format!("pack {} does not run: {errors}", pack.name));
                 }
             }
         }
         self.policies = catalog.policies();
         self.token_columns = rules::tokens::columns(&self.policies, catalog);
-        let histories = rules::histories::procedures(&self.policies, readers);
+        let histories = rules::histories::procedures(&self.policies, self.event_readers.clone());
         for procedure in self.policies.procedures().into_iter().chain(histories) {
-            procedures.insert(procedure.name.clone(), (Arc::new(procedure.bounded()), Origin::Pack));
+            procedures.insert(procedure.name.clone(), (Arc::new(procedure.bounded()), Origin::Pack, None));
         }
         procedures
     }
@@ -501,6 +525,17 @@ impl Registry {
     /// The policies of the data's packs: see [`Registry::over`].
     pub fn policies(&self) -> &Policies {
         &self.policies
+    }
+
+    /// Returns the policies of the decision procedures. Unlike [`Registry::policies`], they are available
+    /// before the registry is bound to a stored catalog.
+    pub fn decision_policies(&self) -> Policies {
+        self.named().filter_map(|registered| registered.policy.clone()).collect()
+    }
+
+    /// Returns the definitions that determine which values are masked as personal.
+    pub fn mask_context(&self) -> MaskContext<'_> {
+        MaskContext { policies: &self.policies, catalog: &self.catalog, event_readers: &self.event_readers }
     }
 
     /// Whether every compiled procedure and every pack can go on over the tables of that catalogue.
@@ -552,21 +587,21 @@ impl Registry {
         for (pack, compiled) in catalog.packs() {
             let of_pack = compiled
                 .as_ref()
-                .map_err(|found| RegistryError::Pack { pack: pack.name.clone(), found: found.clone() })?;
-            for procedure in &of_pack.procedures {
+                .map_err(|found| PackError::Invalid { pack: pack.name.clone(), found: found.clone() })?;
+            for (procedure, policy) in &of_pack.procedures {
                 let name = procedure.name.as_str();
                 let known = self.find(name).map(|id| self.get(id).origin);
                 let is_taken = known.is_some_and(|origin| origin != Origin::Pack);
                 let rival = names.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
                 if is_taken || rival.is_some() {
                     let error = RegistryError::DuplicateProcedure(name.to_string());
-                    let Some(policy) = &procedure.policy else { return Err(error) };
+                    let Some(policy) = policy else { return Err(error) };
                     let other = rival.map(|(_, owner)| owner).filter(|owner| **owner != pack.name);
                     let other =
                         other.map(|owner| format!(", or take the pack that has it out by DROP PACK {owner}"));
                     let message =
                         format!("{error}: give this policy another `procedure`{}", other.unwrap_or_default());
-                    return Err(Conflict { about: name, message }.error(pack, policy));
+                    return Err(Conflict { about: name, message }.error(pack, policy).into());
                 }
                 names.push((name, &pack.name));
             }
@@ -582,10 +617,10 @@ impl Registry {
     /// What the server's log says of policies that nobody reaches, since another one has the same path: older
     /// versions let them.
     pub fn path_warnings(&self) -> impl Iterator<Item = String> {
-        let policies = self.named().filter_map(|registered| registered.procedure.policy.as_ref());
+        let policies = self.named().filter_map(|registered| registered.policy.as_ref());
         policies.filter_map(|policy| {
             let path = &policy.http.as_ref()?.path;
-            let asked = self.get(self.find_path(path)?).procedure.policy.as_ref()?;
+            let asked = self.get(self.find_path(path)?).policy.as_ref()?;
             let warning = || {
                 format!(
                     "{path} never leads to policy {} of pack {}: {} of pack {} has it, too; give one another path",
@@ -673,99 +708,5 @@ impl Registry {
 impl Default for Registry {
     fn default() -> Registry {
         Registry::new()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::transit;
-    use expect_test::{Expect, expect};
-
-    fn registry(ddl: &str) -> Registry {
-        Registry::new().schema("test", ddl, []).expect("a schema")
-    }
-
-    #[test]
-    fn procedures_follow_their_tables() {
-        let registry =
-            registry("CREATE TABLE a (k INTEGER NOT NULL, PRIMARY KEY (k)); CREATE TABLE b (x FLOAT);");
-        let mut catalog = (**registry.catalog()).clone();
-        let change =
-            "DROP TABLE b; CREATE TABLE c (x FLOAT); ALTER TABLE a ADD COLUMN n INTEGER DEFAULT 1 NOT NULL";
-        ddl::change(&mut catalog, change).expect("a change");
-        let next = registry.over(Arc::new(catalog));
-        let id = |registry: &Registry, name: &str| registry.find(name).unwrap_or_else(|| panic!("no {name}"));
-        assert_eq!(id(&next, "A.delete"), id(&registry, "a.DELETE"), "nothing about it changed");
-        assert_eq!(id(&next, "A.insert"), id(&registry, "A.insert"), "what it takes more may be left out");
-        assert_ne!(id(&next, "A.update"), id(&registry, "A.update"), "it takes other parameters");
-        assert!(next.find("B.insert").is_none() && next.find("C.insert").is_some());
-        // Who still has the old number of a procedure names the same one.
-        for old in registry.procedures() {
-            assert_eq!(next.get(old.id).procedure.name, old.procedure.name);
-        }
-        let back = next.over(registry.catalog().clone());
-        assert_eq!(back.get(id(&back, "B.insert")).procedure.parameters.len(), 1);
-    }
-
-    #[test]
-    fn what_compiled_procedures_need_stays() {
-        let registry = transit::registry();
-        let check = |change: &str, expected: Expect| {
-            let mut catalog = (**registry.catalog()).clone();
-            ddl::change(&mut catalog, change).unwrap_or_else(|error| panic!("{error}: {change}"));
-            let error = registry.check(&Arc::new(catalog).into()).err().map(|error| error.to_string());
-            expected.assert_eq(&error.unwrap_or_default());
-        };
-        check(
-            "ALTER TABLE cards ADD COLUMN country VARCHAR(2); ALTER TABLE cards ALTER COLUMN name VARCHAR(80)",
-            expect![""],
-        );
-        check(
-            "DROP VIEW card_export_stats; CREATE TABLE more (a INTEGER)",
-            expect![
-                "ValidateEntry, ProcessExit, RechargeCard needs CARD_EXPORT_STATS as it was compiled with it: it would be gone"
-            ],
-        );
-        check(
-            "ALTER TABLE cards DROP COLUMN balance",
-            expect![
-                "ValidateEntry, ProcessExit, RechargeCard needs CARDS as it was compiled with it: column BALANCE would be gone"
-            ],
-        );
-        check(
-            "ALTER TABLE cards ALTER COLUMN balance BIGINT DEFAULT 0 NOT NULL",
-            expect![
-                "ValidateEntry, ProcessExit, RechargeCard needs CARDS as it was compiled with it: column BALANCE would not be INTEGER NOT NULL any more"
-            ],
-        );
-        check(
-            "DROP TABLE stations",
-            expect![
-                "ValidateEntry, ProcessExit, RechargeCard needs STATIONS as it was compiled with it: it would be gone"
-            ],
-        );
-        check(
-            "DROP INDEX card_events_by_card",
-            expect![
-                "ValidateEntry, ProcessExit, RechargeCard needs CARD_EVENTS as it was compiled with it: its rows would be kept in another way"
-            ],
-        );
-    }
-
-    #[test]
-    fn what_the_schema_says_and_the_server_does_not_do_is_told() {
-        let registry = transit::registry();
-        assert_eq!(registry.warnings(), Vec::<String>::new());
-        let ddl = "CREATE TABLE t (a VARCHAR(300000)); CREATE PROCEDURE Count AS SELECT COUNT(b) FROM t;
-            CREATE PROCEDURE FROM CLASS com.example.Judge; CREATE PROCEDURE Named;";
-        let registry = registry.schema("test", ddl, []).unwrap();
-        expect![[r#"
-            schema test, line 1, column 27: VARCHAR(300000) holds 300000 bytes, not characters: write VARCHAR(300000 BYTES), or at most 262144 characters
-            the SQL of procedure Count can't run: line 1, column 14: T has no column b
-            procedure Judge is declared from class com.example.Judge, and the server was built without a procedure Judge: write it in Rust, and register it with its schema
-            procedure Named is declared, and the server was built without it: write it in Rust, and register it with its schema"#]].assert_eq(&registry.warnings().join("\n"));
-        assert_eq!(registry.missing("COUNT").as_ref(), registry.warnings().get(1));
-        assert_eq!(registry.missing("Unknown"), None);
     }
 }

@@ -131,6 +131,9 @@ impl From<Grant> for String {
     }
 }
 
+/// The number of procedures whose authorization [`Rights`] caches.
+pub(crate) const CALL_CACHE_SLOTS: usize = 32;
+
 /// All that some roles may do together; by default, nothing.
 #[derive(Debug, Default)]
 pub struct Rights {
@@ -141,7 +144,7 @@ pub struct Rights {
     writable: Vec<String>,
     /// The serials of procedures that were found allowed, each at a place that its id chooses. Names are
     /// compared only at a procedure's first call, however many grants there are.
-    allowed: [AtomicU64; 32],
+    allowed: [AtomicU64; CALL_CACHE_SLOTS],
 }
 
 #[inline]
@@ -264,29 +267,5 @@ impl Rights {
     #[inline]
     fn is_allowed(&self, roles: &[String]) -> bool {
         roles.iter().any(|role| is_among(&self.roles, role))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::transit;
-    use std::sync::Arc;
-
-    #[test]
-    fn what_was_allowed_allows_no_other_procedure_and_ends_with_its_allow() {
-        let first = transit::registry();
-        let mut catalog = (**first.catalog()).clone();
-        let declared = catalog.procedures.iter_mut().find(|declared| declared.name == "ProcessExit");
-        declared.unwrap().allow = vec!["gates".to_string()];
-        let with_allow = first.over(Arc::new(catalog));
-        let without = with_allow.over(first.catalog().clone());
-        let rights = Rights::new(vec!["gates".to_string()], [Grant::Call("validateentry".to_string())]);
-        let both = ["ValidateEntry", "ProcessExit"];
-        for (registry, expected) in [(&with_allow, &both[..]), (&with_allow, &both), (&without, &both[..1])] {
-            assert!(registry.procedures().len() > rights.allowed.len(), "some share a place");
-            let allowed = registry.named().filter(|known| rights.may_call(registry.catalog(), known));
-            assert_eq!(Vec::from_iter(allowed.map(|known| known.procedure.name.as_str())), expected);
-        }
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     registry::{Registry, RegistryError},
     rights::Grant,
     rules::{
-        self, CompiledCatalog, conflicts,
+        self, CompiledCatalog, PackError, conflicts,
         deployments::{self, Deployment, DeploymentKind},
         lists, pack_schema, paths,
         policy::{ListUse, Ruleset},
@@ -73,6 +73,12 @@ pub enum SchemaChangeError {
     /// It names the task, the role or the table.
     #[error("{0}")]
     Declaration(String),
+}
+
+impl From<PackError> for SchemaChangeError {
+    fn from(error: PackError) -> SchemaChangeError {
+        SchemaChangeError::Registry(error.into())
+    }
 }
 
 /// The table of what was declared last.

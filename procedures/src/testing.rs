@@ -257,7 +257,7 @@ impl Database {
         let outcome = catch_unwind(AssertUnwindSafe(|| match &procedure.code {
             Code::Single(code) => {
                 let tx = Tx::new(&mut stores[0], &registered.tables, now_us, seed);
-                code(&mut tx.asking(registered.asked.as_deref()), parameters, &mut results)
+                code(&mut tx.asking(registered.rule_evaluator()), parameters, &mut results)
             }
             Code::Multi(code) => {
                 let stores = stores.iter_mut().collect();

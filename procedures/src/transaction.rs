@@ -3,7 +3,6 @@
 use crate::{
     abort::Abort,
     interrupt::{Checkpoint, Interrupt, NEVER},
-    rules::Policy,
 };
 use tollgate_schema::{
     catalog::TableId,
@@ -56,6 +55,25 @@ impl Outcome {
         [Outcome::None, Outcome::Accept, Outcome::Review, Outcome::Reject, Outcome::Block];
 }
 
+/// Deployed rules that a compiled procedure evaluates through [`Tx::policy`].
+pub trait RuleEvaluator: Sync {
+    /// Returns the first rule that matches an event, without writing anything. `event` holds the event's
+    /// values in column order.
+    ///
+    /// # Errors
+    /// Fails if evaluation exceeds its budget.
+    fn first_hit(&self, tx: &Tx<'_>, event: &[Value], at_us: i64) -> Result<Option<RuleHit>, Abort>;
+}
+
+/// A rule that matched an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RuleHit {
+    /// The rule's index in its policy.
+    pub rule: usize,
+    /// The outcome of the rule's action, or [`Outcome::None`] if it has no action.
+    pub outcome: Outcome,
+}
+
 /// A transaction in one partition.
 pub struct Tx<'a> {
     store: &'a mut Store,
@@ -67,7 +85,7 @@ pub struct Tx<'a> {
     /// For that.
     number: u64,
     /// The rules that its procedure asks.
-    policy: Option<&'a Policy>,
+    policy: Option<&'a dyn RuleEvaluator>,
 }
 
 impl<'a> Tx<'a> {
@@ -90,12 +108,12 @@ impl<'a> Tx<'a> {
     }
 
     /// Lets its procedure ask these rules.
-    pub fn asking(self, policy: Option<&'a Policy>) -> Tx<'a> {
+    pub fn asking(self, policy: Option<&'a dyn RuleEvaluator>) -> Tx<'a> {
         Tx { policy, ..self }
     }
 
     /// The rules that users brought for the procedure, if they did.
-    pub fn policy(&self) -> Option<&'a Policy> {
+    pub fn policy(&self) -> Option<&'a dyn RuleEvaluator> {
         self.policy
     }
 

@@ -190,7 +190,7 @@ impl Real {
         });
         let mark = self.store.mark();
         let tx = Tx::new(&mut self.store, &registered.tables, self.now_us, 7);
-        let mut tx = tx.asking(registered.asked.as_deref());
+        let mut tx = tx.asking(registered.rule_evaluator());
         if let Err(abort) = code(&mut tx, &bytes, &mut Results::new(&mut reply)) {
             self.store.rollback_to(mark);
             return Err(abort.to_string());

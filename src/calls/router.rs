@@ -23,7 +23,7 @@ use tollgate_procedures::{
     Kind, Procedure, Registry, SharedRegistry,
     parameter::{ParameterError, partition_of},
     registry::ProcedureId,
-    rules::tokens::TokenKey,
+    rules::{Policy, tokens::TokenKey},
 };
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
@@ -204,8 +204,8 @@ impl CallRouter {
     /// The parameters with tokens for numbers, if the procedure keeps any. It comes before
     /// [`CallRouter::target`], because a token has another partition than its number.
     #[inline]
-    pub fn tokenize(&self, procedure: &Procedure, parameters: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
-        match &procedure.policy {
+    pub fn tokenize(&self, policy: Option<&Policy>, parameters: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+        match policy {
             Some(policy) if policy.has_tokens() => Ok(Some(policy.tokenize(self.token_key(), parameters)?)),
             _ => Ok(None),
         }
@@ -213,7 +213,7 @@ impl CallRouter {
 
     /// The same, for whoever knows the procedure by its id.
     pub fn tokenize_for(&self, id: ProcedureId, parameters: Vec<u8>) -> Result<Vec<u8>, Refusal> {
-        Ok(self.tokenize(&self.registry.get().get(id).procedure, &parameters)?.unwrap_or(parameters))
+        Ok(self.tokenize(self.registry.get().get(id).policy.as_deref(), &parameters)?.unwrap_or(parameters))
     }
 
     /// Where a call runs. `destination`: the partition the caller names.

@@ -53,7 +53,7 @@ pub(crate) trait SchemaUser: Send + Sync {
 /// The router has the key that a pack's tokens need.
 impl SchemaUser for CallRouter {
     fn check(&self, registry: &Registry) -> Result<(), String> {
-        rules::tokens::check(registry, self.token_key())
+        rules::tokens::check(&registry.decision_policies(), self.token_key())
     }
 
     fn follow(&self, _: &Registry) {}

@@ -8,7 +8,7 @@ use crate::{
 };
 use std::sync::Arc;
 use tollgate_engine::failure::{FailedCall, Failure, FailureKind};
-use tollgate_procedures::{Procedure, registry::ProcedureId};
+use tollgate_procedures::{Procedure, registry::ProcedureId, rules::Policy};
 use tollgate_schema::codec::{response, status::Status};
 
 /// A failed call, as a VoltDB status and a message.
@@ -31,11 +31,12 @@ pub(crate) fn admit(
     router: &CallRouter,
     caller: &Caller,
     name: &str,
-) -> Result<(ProcedureId, Arc<Procedure>), SystemError> {
+) -> Result<(ProcedureId, Arc<Procedure>, Option<Arc<Policy>>), SystemError> {
     let id = router.admit(name).map_err(|refusal| SystemError::from(&refusal))?;
     let registry = router.registry();
     caller.check_call(&registry, id)?;
-    Ok((id, registry.get(id).procedure.clone()))
+    let registered = registry.get(id);
+    Ok((id, registered.procedure.clone(), registered.policy.clone()))
 }
 
 /// Appends a response frame for each failed call.

@@ -8,14 +8,7 @@ use super::{
     options::{Format, Options},
     parameter::Wanted,
 };
-use std::sync::Arc;
-use tollgate_procedures::{
-    parameter::Parameter,
-    rules::{
-        Policy,
-        message::{self, MessageError},
-    },
-};
+use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::codec::ParamWriter;
 
 /// A parameter set counts its parameters in an int16.
@@ -50,8 +43,6 @@ enum Reader {
     Csv(CsvReader),
     Json(JsonReader),
     Avro(AvroReader),
-    /// As a policy describes its events.
-    Event(Arc<Policy>),
 }
 
 impl Decoder {
@@ -80,11 +71,6 @@ impl Decoder {
         Ok(Decoder { of_key, of_value, reader })
     }
 
-    /// Reads the events of a policy, where it says that they are.
-    pub(crate) fn of_policy(policy: Arc<Policy>) -> Decoder {
-        Decoder { of_key: None, of_value: Vec::new(), reader: Reader::Event(policy) }
-    }
-
     /// Tells the schema that a number stands for, which [`DecodeError::UnknownSchema`] asked for. What is
     /// wrong with it is said of each message that has it. Only Avro has schemas.
     pub(crate) fn learn_schema(&mut self, id: u32, text: &str) {
@@ -101,9 +87,6 @@ impl Decoder {
         value: Option<&[u8]>,
         out: &mut Vec<u8>,
     ) -> Result<(), DecodeError> {
-        if let Reader::Event(policy) = &self.reader {
-            return event(policy, value, out);
-        }
         let start = out.len();
         let mut writer = ParamWriter::new(out);
         match self.read(key, value, &mut writer) {
@@ -138,25 +121,6 @@ impl Decoder {
             Reader::Csv(reader) => reader.record(value, &self.of_value, writer),
             Reader::Json(reader) => reader.value(value, &self.of_value, self.of_key.as_ref(), writer),
             Reader::Avro(reader) => reader.record(value, &self.of_value, writer),
-            Reader::Event(_) => unreachable!("an event is read whole"),
-        }
-    }
-}
-
-/// Appends the parameters that an event has; nothing on an error.
-fn event(policy: &Policy, value: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), DecodeError> {
-    let parameters = &policy.event.parameters;
-    let value = value.ok_or_else(|| DecodeError::Malformed { reason: "the record has none".to_string() })?;
-    let inputs = policy.kafka.as_ref().map_or(&[][..], |kafka| &kafka.inputs);
-    let start = out.len();
-    Ok(message::read(value, inputs, parameters, out).inspect_err(|_| out.truncate(start))?)
-}
-
-impl From<MessageError> for DecodeError {
-    fn from(error: MessageError) -> DecodeError {
-        match error {
-            MessageError::Malformed(reason) => DecodeError::Malformed { reason },
-            MessageError::Member { member, reason } => DecodeError::Member { member, reason },
         }
     }
 }

@@ -118,7 +118,7 @@ impl Node {
         config.check_cluster()?;
         config.export.iter().try_for_each(crate::export::check_features)?;
         let token_key = config.token_key()?;
-        tokens::check(&registry, token_key.as_ref()).map_err(anyhow::Error::msg)?;
+        tokens::check(&registry.decision_policies(), token_key.as_ref()).map_err(anyhow::Error::msg)?;
         open_files::allow_all(config.limits.connections, limits::EXTRA_CONNECTIONS);
         open_files::keep_private();
         let directory = DataDirectory::open(&config)?;
@@ -164,7 +164,8 @@ impl Node {
                 duties.begin(None).await
             })?;
             // The data may have packs that the configuration does not name.
-            tokens::check(&core.router.registry(), core.router.token_key()).map_err(anyhow::Error::msg)?;
+            tokens::check(&core.router.registry().decision_policies(), core.router.token_key())
+                .map_err(anyhow::Error::msg)?;
         } else if directory.member.is_none() {
             tracing::warn!(
                 "this node has data of its own and serves alone: `tollgate cluster init` lets others join it"

@@ -148,7 +148,7 @@ fn procedure(registered: &Registered, counted: &ProcedureCounters, is_short: boo
         failed: failures,
         repeated: repeats,
         is_short,
-        rules: match &registered.procedure.policy {
+        rules: match &registered.policy {
             Some(policy) => rules_of_policy(policy),
             None => rules_by_number(&registered.rules(), counted),
         },
@@ -265,7 +265,7 @@ mod tests {
         let mut counters = Counters::new(registry.procedures().len());
         // The first rule hit while another one was the first.
         counters.procedures[usize::from(id)].rules.get_or_insert_default()[2] = 5;
-        let policy = registry.get(id).procedure.policy.as_ref().expect("it is a policy's");
+        let policy = registry.get(id).policy.as_ref().expect("it is a policy's");
         (0..7).for_each(|_| policy.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[3]));
         let found = procedures(&registry, &counters, &ShortProcedures::new(&registry));
         let found = found.iter().find(|status| status.name == "AssessPayment").expect("it has rules");

@@ -38,7 +38,7 @@ fn compare(answer: &Json, published: &Assessment) -> Result<(), String> {
 fn answer_in_process(seed: u64, requests: u32) {
     let registry = Registry::new().pack(&payments()).expect("a sound pack");
     let procedure = registry.find("AssessPayment").expect("the policy's procedure");
-    let policy = registry.get(procedure).procedure.policy.clone().expect("it is a policy's");
+    let policy = registry.get(procedure).policy.clone().expect("it is a policy's");
     let inputs = &policy.http.as_ref().expect("it has a path").inputs;
     let mut database = Database::new(registry);
     for (list, entry) in [("blocked_users", BLOCKED_USER), ("blocked_merchants", BLOCKED_MERCHANT)] {

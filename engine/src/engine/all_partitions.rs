@@ -189,7 +189,7 @@ impl Engine {
     /// Where the reply to a call over all partitions is kept. A policy's is in the partition of its event: it
     /// may run there alone when the call comes again, after a deployment or the end of a shadow.
     fn session_partition(&self, registered: &Registered, batch: &Batch, call: &Call) -> PartitionId {
-        let policy = registered.procedure.policy.as_ref().filter(|_| batch.identity(call).is_some());
+        let policy = registered.policy.as_ref().filter(|_| batch.identity(call).is_some());
         policy.and_then(|policy| policy.partition_of(&self.ring, batch.parameters(call))).unwrap_or(0)
     }
 

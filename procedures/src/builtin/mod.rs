@@ -75,17 +75,3 @@ pub fn procedures() -> Vec<Procedure> {
     ];
     all.into_iter().flatten().collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Registry;
-
-    #[test]
-    fn its_tables_are_the_server_s_own() {
-        let registry = Registry::new().schema("test", "CREATE TABLE t (a INTEGER);", []).expect("a schema");
-        assert_eq!(registry.catalog().table(SESSIONS).name, "TOLLGATE_SESSIONS");
-        assert!(registry.find("TOLLGATE_SESSIONS.insert").is_none());
-        assert!(registry.find("T.insert").is_some());
-    }
-}

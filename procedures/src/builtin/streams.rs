@@ -251,32 +251,26 @@ fn put_bounds(row: &mut RowWriter<'_>, first: u64, next: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Registry;
-    use tollgate_schema::{dynamic, value::Value};
+    use std::sync::Arc;
+    use tollgate_schema::{ddl, dynamic, value::Value};
 
     const STREAMS: &str =
         "CREATE STREAM s (id INTEGER NOT NULL, note VARCHAR(9)); CREATE TABLE t (a INTEGER);";
 
-    fn store(rows: i32) -> (Registry, Store) {
-        let registry = Registry::new().schema("test", STREAMS, []).unwrap();
-        let mut store = Store::new(registry.catalog().clone());
-        let stream = registry.catalog().find("S").unwrap();
+    fn store(rows: i32) -> Store {
+        let mut store = Store::new(Arc::new(ddl::parse(STREAMS).unwrap()));
+        let stream = store.catalog().find("S").unwrap();
         for n in 0..rows {
             dynamic::insert(&mut store, stream, &[Value::Integer(n), Value::Null], i64::from(n) * 10)
                 .unwrap();
         }
-        (registry, store)
+        store
     }
 
     /// The result tables' rows.
-    fn call(
-        registry: &Registry,
-        store: &mut Store,
-        name: &str,
-        parameters: &[Value],
-    ) -> Result<Vec<Vec<Vec<Value>>>, Abort> {
-        let registered = registry.get(registry.find(name).unwrap());
-        let Code::Single(code) = &registered.procedure.code else { panic!("runs in one partition") };
+    fn call(store: &mut Store, name: &str, parameters: &[Value]) -> Result<Vec<Vec<Vec<Value>>>, Abort> {
+        let procedure = procedures().into_iter().find(|procedure| procedure.name == name).unwrap();
+        let Code::Single(code) = &procedure.code else { panic!("runs in one partition") };
         let mut bytes = Vec::new();
         let mut writer = ParamWriter::new(&mut bytes);
         parameters.iter().for_each(|value| {
@@ -284,7 +278,7 @@ mod tests {
         });
         writer.finish();
         let mut out = Vec::new();
-        code(&mut Tx::new(store, &registered.tables, 1, 1), &bytes, &mut Results::new(&mut out))?;
+        code(&mut Tx::new(store, &[], 1, 1), &bytes, &mut Results::new(&mut out))?;
         let mut tables = Vec::new();
         let mut rest = &out[..];
         while let Some((length, after)) = rest.split_first_chunk() {
@@ -301,26 +295,26 @@ mod tests {
 
     #[test]
     fn a_stream_is_read_from_an_offset_on() {
-        let (registry, mut store) = store(5);
-        let stream = registry.catalog().find("S").unwrap();
+        let mut store = store(5);
+        let stream = store.catalog().find("S").unwrap();
         store.trim_stream(stream, 1);
-        let tables = call(&registry, &mut store, "@StreamRead", &read(0, 2)).unwrap();
+        let tables = call(&mut store, "@StreamRead", &read(0, 2)).unwrap();
         assert_eq!(tables[0], [[Value::BigInt(1), Value::BigInt(5)]]);
         let row = |n: i32| {
             vec![Value::BigInt(n.into()), Value::Timestamp(i64::from(n) * 10), Value::Integer(n), Value::Null]
         };
         assert_eq!(tables[1], [row(1), row(2)]);
-        assert_eq!(call(&registry, &mut store, "@StreamRead", &read(4, 9)).unwrap()[1], [row(4)]);
-        assert!(call(&registry, &mut store, "@StreamRead", &read(9, 9)).unwrap()[1].is_empty());
-        let bounds = call(&registry, &mut store, "@StreamBounds", &[]).unwrap();
+        assert_eq!(call(&mut store, "@StreamRead", &read(4, 9)).unwrap()[1], [row(4)]);
+        assert!(call(&mut store, "@StreamRead", &read(9, 9)).unwrap()[1].is_empty());
+        let bounds = call(&mut store, "@StreamBounds", &[]).unwrap();
         assert_eq!(bounds, [[[Value::Varchar("S".to_string()), Value::BigInt(1), Value::BigInt(5)]]]);
     }
 
     #[test]
     fn what_is_no_stream_or_offset_is_named() {
-        let (registry, mut store) = store(1);
+        let mut store = store(1);
         let mut check = |parameters: [Value; 3], text: &str| {
-            let error = call(&registry, &mut store, "@StreamRead", &parameters).unwrap_err();
+            let error = call(&mut store, "@StreamRead", &parameters).unwrap_err();
             assert_eq!(error.to_string(), text);
         };
         let [_, offset, limit] = read(0, 1);

@@ -120,7 +120,7 @@ pub fn run(registry: &Registry, pack: &PackDef) -> Result<Vec<CaseOutcome>, Case
 fn policy_of(registry: &Registry, pack: &PackDef, file: &str) -> Option<Arc<Policy>> {
     let text = pack.text(file)?;
     let name = toml::from_str::<toml::Table>(text).ok()?.get("policy")?.as_str()?.to_string();
-    let policies = registry.named().filter_map(|registered| registered.procedure.policy.clone());
+    let policies = registry.named().filter_map(|registered| registered.policy.clone());
     policies.into_iter().find(|policy| policy.name == name && policy.pack == pack.name)
 }
 

@@ -1,7 +1,8 @@
 //! A catalogue with what its packs are compiled to. They are compiled here, once, for all who need it then:
 //! the check of a schema change, what is said of its rules, and the registry that runs them.
 
-use super::{Finding, PackProcedures, Policies, procedures};
+use super::{CompiledPack, Finding, Policies, Policy, compile};
+use crate::procedure::Procedure;
 use std::{ops::Deref, sync::Arc};
 use tollgate_schema::catalog::{Catalog, PackDef};
 
@@ -38,4 +39,39 @@ impl Deref for CompiledCatalog {
     fn deref(&self) -> &Arc<Catalog> {
         &self.catalog
     }
+}
+
+/// The compiled policies and procedures of a pack.
+pub(crate) struct PackProcedures {
+    pub(crate) policies: Vec<Arc<Policy>>,
+    /// Each procedure, with its policy if it is a decision procedure.
+    pub(crate) procedures: Vec<(Arc<Procedure>, Option<Arc<Policy>>)>,
+    /// Compiler warnings.
+    pub(crate) warnings: Vec<Finding>,
+}
+
+impl PackProcedures {
+    /// Policies that compiled procedures ask, by the procedures' names.
+    pub(crate) fn asked(&self) -> impl Iterator<Item = (String, Arc<Policy>)> {
+        let asked = self.policies.iter().filter(|policy| policy.is_asked);
+        asked.map(|policy| (policy.procedure.clone(), policy.clone()))
+    }
+
+    /// Its warnings as the server's log has them.
+    pub(crate) fn warning_lines(&self, pack: &PackDef) -> impl Iterator<Item = String> {
+        self.warnings.iter().map(|warning| format!("pack {}, {warning}", pack.name))
+    }
+}
+
+/// Compiles a pack and builds the procedures of its policies.
+pub(crate) fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProcedures, Vec<Finding>> {
+    let CompiledPack { policies, warnings, .. } = compile(catalog, pack)?;
+    let policies: Vec<_> = policies.into_iter().map(Arc::new).collect();
+    let own = policies.iter().filter(|policy| policy.keeps_decisions());
+    let procedures = own.flat_map(|policy| {
+        let label = policy.label_procedure().map(|procedure| (Arc::new(procedure), None));
+        [Some((Arc::new(policy.procedure()), Some(policy.clone()))), label]
+    });
+    let procedures = procedures.flatten().collect();
+    Ok(PackProcedures { policies, procedures, warnings })
 }

@@ -3,7 +3,7 @@
 //! Only a new pack with a mistake is refused at a start, too.
 
 use super::{
-    CompiledCatalog, Finding, PackProcedures, Policies, Policy, SCHEMA_FILE,
+    CompiledCatalog, Finding, PackError, PackProcedures, Policies, Policy, SCHEMA_FILE,
     compile::{definitions_of, fit::ordering_time},
     finding::Findings,
     lists::Matching,
@@ -11,7 +11,6 @@ use super::{
     policy::{EntityPath, Fill, ListUse, NO_LEVEL, Told},
     shadow, tokens,
 };
-use crate::registry::RegistryError;
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicSource},
@@ -21,7 +20,7 @@ use tollgate_schema::{
 
 /// Refuses a table, a topic or a procedure that another pack's schema declares, too: a start with both would,
 /// and a deployment of either would change the other's. Packs that shared one before go on.
-pub(crate) fn check_namesakes(before: &Catalog, pack: &PackDef) -> Result<(), RegistryError> {
+pub(crate) fn check_namesakes(before: &Catalog, pack: &PackDef) -> Result<(), PackError> {
     let schemas = before.packs.iter().filter_map(|known| {
         let schema = ddl::parse(schema_of(known)).ok()?;
         Some((&known.name, BTreeSet::from_iter(declared_names(&schema).map(|(key, ..)| key))))
@@ -55,7 +54,7 @@ pub(crate) fn about_topic(
     topic: &str,
     message: String,
     after: &CompiledCatalog,
-) -> RegistryError {
+) -> PackError {
     let names_it = |policy: &&Arc<Policy>| {
         policy.kafka.as_ref().is_some_and(|door| door.topic.eq_ignore_ascii_case(topic))
     };
@@ -65,19 +64,19 @@ pub(crate) fn about_topic(
     }
 }
 
-fn of_schema(pack: &PackDef, message: String) -> RegistryError {
-    RegistryError::Pack { pack: pack.name.clone(), found: vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)] }
+fn of_schema(pack: &PackDef, message: String) -> PackError {
+    PackError::Invalid { pack: pack.name.clone(), found: vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)] }
 }
 
 /// Refuses a change of a running server after which a policy could not do its work as it did.
-pub(crate) fn check_change(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), RegistryError> {
+pub(crate) fn check_change(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), PackError> {
     check_diversions(before, after)?;
     check_policies(after)?;
     check_bystanders(before, after)
 }
 
 /// Refuses a change that gives a policy's topic to something else. Where that was so before, it goes on.
-fn check_diversions(before: &Catalog, after: &CompiledCatalog) -> Result<(), RegistryError> {
+fn check_diversions(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError> {
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
             let conflict = diverted_topic(policy, after).filter(|_| diverted_topic(policy, before).is_none());
@@ -91,7 +90,7 @@ fn check_diversions(before: &Catalog, after: &CompiledCatalog) -> Result<(), Reg
 pub(crate) fn check_mistakes(
     after: &CompiledCatalog,
     is_new: impl Fn(&PackDef) -> bool,
-) -> Result<(), RegistryError> {
+) -> Result<(), PackError> {
     let all = after.policies();
     for (pack, compiled) in after.packs() {
         refuse(pack, mistakes(compiled).filter(|_| is_new(pack)).collect())?;
@@ -109,7 +108,7 @@ pub(crate) fn check_mistakes(
 
 /// Refuses the shadow of a pack if it has a mistake: a day of watching it would end in a refused deployment.
 /// Those of the rules in force are no reason, for the shadow may be what mends them.
-pub(crate) fn check_shadow(after: &CompiledCatalog, name: &str) -> Result<(), RegistryError> {
+pub(crate) fn check_shadow(after: &CompiledCatalog, name: &str) -> Result<(), PackError> {
     let mut packs = after.packs().filter(|(pack, _)| pack.name == name);
     packs.try_for_each(|(pack, compiled)| {
         refuse(pack, mistakes(compiled).filter(shadow::is_about_it).collect())
@@ -118,7 +117,7 @@ pub(crate) fn check_shadow(after: &CompiledCatalog, name: &str) -> Result<(), Re
 
 /// Refuses a change of tables after which a pack that stays as it is has a mistake that it did not have,
 /// or whose windows go by another time.
-fn check_bystanders(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), RegistryError> {
+fn check_bystanders(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<(), PackError> {
     // Few packs have any, so this is hardly ever compiled.
     let earlier = LazyCell::new(|| CompiledCatalog::from(before.clone()));
     for (pack, compiled) in after.packs().filter(|(pack, _)| has_pack(before, pack)) {
@@ -141,12 +140,12 @@ fn mistakes(compiled: &Result<PackProcedures, Vec<Finding>>) -> impl Iterator<It
     mistakes.map(|mistake| Finding { is_error: true, ..mistake.clone() })
 }
 
-fn refuse(pack: &PackDef, found: Vec<Finding>) -> Result<(), RegistryError> {
-    if found.is_empty() { Ok(()) } else { Err(RegistryError::Pack { pack: pack.name.clone(), found }) }
+fn refuse(pack: &PackDef, found: Vec<Finding>) -> Result<(), PackError> {
+    if found.is_empty() { Ok(()) } else { Err(PackError::Invalid { pack: pack.name.clone(), found }) }
 }
 
 /// Refuses a catalogue in which a policy could not do its work.
-fn check_policies(after: &CompiledCatalog) -> Result<(), RegistryError> {
+fn check_policies(after: &CompiledCatalog) -> Result<(), PackError> {
     let (mut asked, all) = (Vec::<&Policy>::new(), after.policies());
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
@@ -171,7 +170,7 @@ pub(crate) struct Conflict<'a> {
 
 impl Conflict<'_> {
     /// It points at the value, or at the policy's name if another file has that.
-    pub(crate) fn error(&self, pack: &PackDef, policy: &Policy) -> RegistryError {
+    pub(crate) fn error(&self, pack: &PackDef, policy: &Policy) -> PackError {
         let mut found = Vec::new();
         for (file, text, definition) in definitions_of(pack) {
             if *definition.policy.get_ref() == policy.name {
@@ -180,7 +179,7 @@ impl Conflict<'_> {
                 Findings::new(file, text, &mut found).error(at, &self.message);
             }
         }
-        RegistryError::Pack { pack: pack.name.clone(), found }
+        PackError::Invalid { pack: pack.name.clone(), found }
     }
 }
 

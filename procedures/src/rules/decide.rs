@@ -7,10 +7,7 @@ use super::{
     cells::{Cell, ListForm, push_hex},
     event_time::UNIT_HINT,
     facts::{StoredFacts, Stores},
-    language::{
-        Facts,
-        budget::{self, BudgetExceeded},
-    },
+    language::{Facts, budget},
     lifetimes::NEVER_US,
     message::YEARS_US,
     own_tables::Partitions,
@@ -23,7 +20,7 @@ use crate::{
     parameter::{ParameterError, value_of},
     procedure::{Code, Kind, Procedure},
     results::{Results, TableHeader},
-    transaction::{Decision, MultiTx, Outcome, RULES_MAX, Tx},
+    transaction::{Decision, MultiTx, Outcome, RULES_MAX, RuleEvaluator, RuleHit, Tx},
 };
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
@@ -77,25 +74,9 @@ impl Policy {
         let mut procedure = Procedure::new(&self.procedure, self.event.parameters.clone(), kind, code);
         procedure.rules = self.rules.iter().take(RULES_MAX).map(|rule| rule.name.clone()).collect();
         procedure.reads_tables = vec![self.event.table_name.clone()];
-        procedure.policy = Some(self.clone());
         // A call over all partitions has nobody to make way for: wherever it runs, it has them all.
         procedure.is_bounded = !self.is_local;
         procedure
-    }
-
-    /// The position of the first rule that hits, for a compiled procedure that asks: it does what follows,
-    /// and keeps what it likes. `event`: the values of the event's columns, in the table's order.
-    pub fn first_hit(
-        &self,
-        tx: &Tx<'_>,
-        event: &[Value],
-        at_us: i64,
-    ) -> Result<Option<usize>, BudgetExceeded> {
-        let facts = StoredFacts::new(self, Stores::of(tx), event);
-        if !self.program.may_hit(at_us, &facts) {
-            return Ok(None);
-        }
-        budget::limit(budget::EVENT_STEPS, || self.judge_first_hit(event, at_us, &facts))
     }
 
     /// Most events do not come so far.
@@ -359,7 +340,7 @@ impl Policy {
         event: Event,
         counted: &mut Positions,
         buffers: &mut Buffers,
-    ) -> Result<StoredDecision<'_>, BudgetExceeded> {
+    ) -> Result<StoredDecision<'_>, Abort> {
         let (facts, Stores { home, now_us, .. }) = (StoredFacts::new(self, stores, &event.values), stores);
         let is_muted = self.muting(home, &event.values, now_us);
         let (judgement, hits) = self.evaluate(&event.values, event.at_us, &facts, is_muted, buffers)?;
@@ -578,4 +559,18 @@ pub fn hex(id: &DecisionId) -> String {
     let mut text = String::new();
     push_hex(id, &mut text);
     text
+}
+
+impl RuleEvaluator for Policy {
+    fn first_hit(&self, tx: &Tx<'_>, event: &[Value], at_us: i64) -> Result<Option<RuleHit>, Abort> {
+        let facts = StoredFacts::new(self, Stores::of(tx), event);
+        if !self.program.may_hit(at_us, &facts) {
+            return Ok(None);
+        }
+        let first = budget::limit(budget::EVENT_STEPS, || self.judge_first_hit(event, at_us, &facts));
+        Ok(first.map_err(|error| Abort::User(error.to_string()))?.map(|rule| {
+            let action = self.rules[rule].action.as_ref();
+            RuleHit { rule, outcome: action.map_or(Outcome::None, |action| self.outcome(action)) }
+        }))
+    }
 }

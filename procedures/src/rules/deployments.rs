@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn no_flood_of_proposals_hides_a_deployment() {
-        let mut store = Store::new(crate::Registry::new().catalog().clone());
+        let mut store = Store::new(std::sync::Arc::new(crate::builtin::catalog()));
         let pack = PackDef { name: "wallet".to_string(), files: Vec::new() };
         for kind in
             [DeploymentKind::Deployment].into_iter().chain([DeploymentKind::Proposal; HISTORY_MAX + 1])

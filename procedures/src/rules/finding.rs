@@ -115,6 +115,23 @@ impl<'a> Findings<'a> {
     }
 }
 
+/// The reason a pack was rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum PackError {
+    /// The pack's files contain errors. `found` also includes the warnings.
+    #[error("pack {pack}: {}", error_lines(.found))]
+    Invalid { pack: String, found: Vec<Finding> },
+    /// The pack declares a table whose name is reserved for system tables.
+    #[error("schema {pack}: {table} is a name of the server's own tables")]
+    ReservedTable { pack: String, table: String },
+}
+
+/// Formats the errors in `found`, one per line.
+pub(crate) fn error_lines(found: &[Finding]) -> String {
+    let errors = found.iter().filter(|finding| finding.is_error);
+    errors.map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

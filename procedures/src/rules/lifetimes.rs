@@ -3,21 +3,18 @@
 //! policy knows the event any more. Never knows: who deletes the rows, and at what pace.
 
 use super::{
-    Policy,
+    Policies, Policy,
     own_tables::{IndexKey, OwnTables},
     policy::Fill,
     stored::{DecisionHead, StoredDecision},
 };
-use crate::{
-    Registry,
-    builtin::tables::{
-        TollgateDecisions, TollgateDecisionsRef, TollgateLabels, TollgateLabelsRef, TollgateReviews,
-        TollgateReviewsRef,
-    },
+use crate::builtin::tables::{
+    TollgateDecisions, TollgateDecisionsRef, TollgateLabels, TollgateLabelsRef, TollgateReviews,
+    TollgateReviewsRef,
 };
 use std::sync::Arc;
 use tollgate_schema::{
-    catalog::{TableId, Ttl},
+    catalog::{Catalog, TableId, Ttl},
     row::RowRef,
     store::Store,
     value::Value,
@@ -105,8 +102,14 @@ pub struct Lifetimes<'a> {
 }
 
 impl<'a> Lifetimes<'a> {
-    /// `None` for any other table: its TTL says it all.
-    pub fn of(table: TableId, store: &'a Store, registry: &'a Registry) -> Option<Lifetimes<'a>> {
+    /// Returns `None` for other tables, whose rows expire by their TTL alone. `compiled_for` is the catalog
+    /// that `policies` were compiled against.
+    pub fn of(
+        table: TableId,
+        store: &'a Store,
+        policies: &'a Policies,
+        compiled_for: &Arc<Catalog>,
+    ) -> Option<Lifetimes<'a>> {
         let catalog = store.catalog();
         let tables = catalog.table(table).is_internal().then(|| OwnTables::new(catalog))?;
         let kinds = [
@@ -115,8 +118,8 @@ impl<'a> Lifetimes<'a> {
             (TollgateReviews::ID, Kept::Review),
         ];
         let (_, kept) = kinds.into_iter().find(|(id, _)| tables.number(*id) == table)?;
-        let is_current = Arc::ptr_eq(catalog, registry.catalog()) || catalog == registry.catalog();
-        let policies = registry.policies().iter().filter(|policy| policy.keeps_decisions());
+        let is_current = Arc::ptr_eq(catalog, compiled_for) || catalog == compiled_for;
+        let policies = policies.iter().filter(|policy| policy.keeps_decisions());
         let shortest_us =
             policies.clone().filter_map(|policy| Some(policy.event.ttl.as_ref()?.period_us)).min();
         Some(Lifetimes {

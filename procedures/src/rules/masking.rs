@@ -3,11 +3,12 @@
 //! that. Each decision is masked by the [`Exposure`] of the rules that made it. It never knows who reads.
 
 use super::{
+    Policies,
     exposure::{Exposure, PersonalNames, tables_of},
+    histories::EventReaders,
     lists,
     policy::{Fill, Policy, Ruleset, Told},
 };
-use crate::Registry;
 use serde_json::{Map, Value as Json};
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 use tollgate_schema::{
@@ -62,14 +63,21 @@ pub(super) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
     found
 }
 
+/// The active definitions that determine which values are personal.
+#[derive(Clone, Copy)]
+pub struct MaskContext<'a> {
+    pub(crate) policies: &'a Policies,
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) event_readers: &'a EventReaders,
+}
+
 /// Whether a ledger of a pack is of an entity whose keys are personal.
-pub fn has_personal_holders(registry: &Registry, pack: &str, ledger: &str) -> bool {
-    let mut policies = registry.policies().iter().filter(|policy| policy.pack.eq_ignore_ascii_case(pack));
+pub fn has_personal_holders(context: MaskContext<'_>, pack: &str, ledger: &str) -> bool {
+    let mut policies = context.policies.iter().filter(|policy| policy.pack.eq_ignore_ascii_case(pack));
     policies.any(|policy| {
         let mut ledgers = policy.entities.iter().flat_map(|entity| &entity.ledgers);
         ledgers.any(|known| {
-            known.name.eq_ignore_ascii_case(ledger)
-                && is_personal_key(policy, registry.catalog(), &known.entity)
+            known.name.eq_ignore_ascii_case(ledger) && is_personal_key(policy, context.catalog, &known.entity)
         })
     })
 }
@@ -97,8 +105,8 @@ pub fn has_personal_key_or_id(policy: &Policy, catalog: &Catalog) -> bool {
 }
 
 /// The packs and rulesets that have made decisions of an answer and are in force no more, in its order.
-pub fn former_rulesets(registry: &Registry, answer: &Json) -> Vec<(String, Ruleset)> {
-    let mut walk = Walk::new(registry, &[]);
+pub fn former_rulesets(context: MaskContext<'_>, answer: &Json) -> Vec<(String, Ruleset)> {
+    let mut walk = Walk::new(context, &[]);
     walk.value(&mut answer.clone(), &Rc::default());
     walk.unknown_rulesets
 }
@@ -106,17 +114,21 @@ pub fn former_rulesets(registry: &Registry, answer: &Json) -> Vec<(String, Rules
 /// Puts stars in place of all that is personal in an answer, and returns whether there was anything.
 /// `former`: those of its [`former_rulesets`], as far as they are kept; the texts and values of others are
 /// all masked.
-pub fn mask(registry: &Registry, former: &[Arc<Exposure>], answer: &mut Json) -> bool {
-    let mut walk = Walk::new(registry, former);
+pub fn mask(context: MaskContext<'_>, former: &[Arc<Exposure>], answer: &mut Json) -> bool {
+    let mut walk = Walk::new(context, former);
     walk.value(answer, &Rc::default());
     walk.has_masked
 }
 
 /// The same for the entries of ledgers or lists that those policies write. One that a rule has made keeps its
 /// reason, whatever has become of that rule. Without any such policy, it may be about any table.
-pub fn mask_entries<'a>(registry: &'a Registry, writes: impl Fn(&Policy) -> bool, answer: &mut Json) -> bool {
-    let (catalog, mut walk) = (registry.catalog(), Walk::new(registry, &[]));
-    let writers = registry.policies().iter().filter(|policy| writes(policy));
+pub fn mask_entries<'a>(
+    context: MaskContext<'a>,
+    writes: impl Fn(&Policy) -> bool,
+    answer: &mut Json,
+) -> bool {
+    let (catalog, mut walk) = (context.catalog, Walk::new(context, &[]));
+    let writers = context.policies.iter().filter(|policy| writes(policy));
     // The rule that has read a history may be gone, so all count that it could have.
     let tables_in_reach = |policy: &'a Arc<Policy>| {
         let histories = policy.entities.iter().flat_map(|entity| &entity.histories);
@@ -142,7 +154,7 @@ struct Scope {
 }
 
 struct Walk<'a> {
-    registry: &'a Registry,
+    context: MaskContext<'a>,
     former: &'a [Arc<Exposure>],
     /// Those that were met so far. An answer has hundreds of decisions, and few of these.
     scopes: Vec<Rc<Scope>>,
@@ -151,8 +163,8 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    fn new(registry: &'a Registry, former: &'a [Arc<Exposure>]) -> Walk<'a> {
-        Walk { registry, former, scopes: Vec::new(), unknown_rulesets: Vec::new(), has_masked: false }
+    fn new(context: MaskContext<'a>, former: &'a [Arc<Exposure>]) -> Walk<'a> {
+        Walk { context, former, scopes: Vec::new(), unknown_rulesets: Vec::new(), has_masked: false }
     }
 
     fn value(&mut self, json: &mut Json, around: &Rc<Scope>) {
@@ -219,8 +231,8 @@ impl<'a> Walk<'a> {
     }
 
     fn personal_names(&mut self, pack: &str, policy: &str, ruleset: Option<Ruleset>) -> PersonalNames {
-        let today = self.registry.catalog();
-        let in_force = self.registry.policies().get(pack, policy).map(|policy| Exposure::of(policy, today));
+        let today = self.context.catalog;
+        let in_force = self.context.policies.get(pack, policy).map(|policy| Exposure::of(policy, today));
         let Some(ruleset) = ruleset.filter(|its| in_force.as_ref().is_none_or(|now| now.ruleset != *its))
         else {
             return in_force.map(|now| now.personal_names(today)).unwrap_or_default();
@@ -237,9 +249,8 @@ impl<'a> Walk<'a> {
 
     /// Whether a compiled procedure that asks the policy tells of its events by a personal column.
     fn has_personal_records(&self, pack: &str, policy: &str) -> bool {
-        let (registry, catalog) = (self.registry, self.registry.catalog());
-        let procedure = registry.policies().get(pack, policy).and_then(|it| registry.find(&it.procedure));
-        let reader = procedure.and_then(|id| registry.get(id).procedure.event_reader);
+        let MaskContext { policies, catalog, event_readers } = self.context;
+        let reader = policies.get(pack, policy).and_then(|it| event_readers.get(&it.procedure));
         reader.iter().flat_map(|reader| reader.columns_shown()).any(|(table, column)| {
             let table = catalog.find(table).map(|id| catalog.table(id));
             table.is_some_and(|table| table.column(column).is_some_and(|at| table.columns[at].personal))

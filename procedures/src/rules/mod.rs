@@ -81,16 +81,18 @@ pub mod texts;
 pub mod timers;
 pub mod tokens;
 mod uncomputable;
-mod warnings;
+pub(crate) mod warnings;
 
 pub use compile::{
     CompiledPack, NAME_RULE, TEST_SUFFIX, compile, is_name, length_us, model_files, ruleset, sha256,
 };
 pub use compiled_catalog::CompiledCatalog;
+pub(crate) use compiled_catalog::{PackProcedures, procedures};
 pub use costs::Cost;
 pub use decide::{decision_id, hex, parse_id};
 pub use exposure::Exposure;
-pub use finding::Finding;
+pub(crate) use finding::error_lines;
+pub use finding::{Finding, PackError};
 pub use former_pack::FormerPack;
 pub use input::OnError;
 pub use lifetimes::Lifetimes;
@@ -99,70 +101,8 @@ pub use pack_schema::{SCHEMA_FILE, rollback_warnings};
 pub use policies::{Policies, PolicyName};
 pub use policy::Policy;
 
-use crate::{
-    Registry,
-    procedure::Procedure,
-    registry::RegistryError,
-    schema_change::{SchemaChange, SchemaChangeError},
-};
-use std::sync::Arc;
-use tollgate_schema::{
-    catalog::{Catalog, PackDef},
-    ddl::DdlError,
-};
-
-/// What a pack gives a server.
-pub(crate) struct PackProcedures {
-    pub(crate) policies: Vec<Arc<Policy>>,
-    pub(crate) procedures: Vec<Arc<Procedure>>,
-    /// What is probably not meant as it stands.
-    pub(crate) warnings: Vec<Finding>,
-}
-
-impl PackProcedures {
-    /// Policies that compiled procedures ask, by the procedures' names.
-    pub(crate) fn asked(&self) -> impl Iterator<Item = (String, Arc<Policy>)> {
-        let asked = self.policies.iter().filter(|policy| policy.is_asked);
-        asked.map(|policy| (policy.procedure.clone(), policy.clone()))
-    }
-
-    /// Its warnings as the server's log has them.
-    pub(crate) fn warning_lines(&self, pack: &PackDef) -> impl Iterator<Item = String> {
-        self.warnings.iter().map(|warning| format!("pack {}, {warning}", pack.name))
-    }
-}
-
-/// The procedures of a pack's policies.
-pub(crate) fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProcedures, Vec<Finding>> {
-    let CompiledPack { policies, warnings, .. } = compile(catalog, pack)?;
-    let policies: Vec<_> = policies.into_iter().map(Arc::new).collect();
-    let own = policies.iter().filter(|policy| policy.keeps_decisions());
-    let procedures = own.flat_map(|policy| [Some(policy.procedure()), policy.label_procedure()]);
-    let procedures = procedures.flatten().map(Arc::new).collect();
-    Ok(PackProcedures { policies, procedures, warnings })
-}
-
-/// A registry with the pack in the place of the one it had of that name, and what is probably not meant as it
-/// stands. An error: all that was found.
-pub fn check(registry: &Registry, pack: &PackDef) -> Result<(Registry, Vec<Finding>), Vec<Finding>> {
-    match SchemaChange::by_pack(registry, pack, 0) {
-        Ok((change, _)) => {
-            let after = change.after();
-            let compiled = after.packs().find(|(known, _)| known.name == pack.name);
-            let compiled = compiled.expect("the change brings the pack").1.as_ref().map_err(Vec::clone)?;
-            let mut found = compiled.warnings.clone();
-            found.extend(warnings::find(after, pack, &compiled.policies));
-            Ok((registry.over(after.clone()), found))
-        }
-        Err(SchemaChangeError::Registry(RegistryError::Pack { found, .. })) => Err(found),
-        Err(SchemaChangeError::Ddl(DdlError { message, .. }) | SchemaChangeError::Declaration(message)) => {
-            Err(vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)])
-        }
-        Err(SchemaChangeError::Registry(error)) => {
-            Err(vec![Finding::of_file(SCHEMA_FILE, 1, 1, error.to_string())])
-        }
-    }
-}
+use crate::procedure::Procedure;
+use tollgate_schema::catalog::Catalog;
 
 /// Whether the server has put a file into a pack: it keeps the [`shadow`], the [`guards`], the schema of
 /// its tables and the list of its topics there, so that they change at one position of the log like the rules
@@ -182,4 +122,4 @@ pub(crate) fn lists_of(catalog: &Catalog) -> Vec<policy::ListUse> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

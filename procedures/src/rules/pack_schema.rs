@@ -2,8 +2,7 @@
 //! a rollback or a start does again, and its record of the topics that it owns. Never knows: rows, or what
 //! rules say.
 
-use super::{Finding, TEST_SUFFIX, compile};
-use crate::registry::RegistryError;
+use super::{Finding, PackError, TEST_SUFFIX, compile};
 use std::{cell::LazyCell, collections::BTreeSet};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicDef, TopicSource},
@@ -18,8 +17,8 @@ pub(crate) const NO_ROWS: &str =
     "the rows in a pack's schema are passed over: write them by `tollgate load` or SQL";
 
 /// The catalogue that a pack would make alone, and what its DDL says in vain.
-pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), RegistryError> {
-    let wrong = |found| RegistryError::Pack { pack: pack.name.clone(), found };
+pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), PackError> {
+    let wrong = |found| PackError::Invalid { pack: pack.name.clone(), found };
     let misnamed = compile::misnamed(pack);
     if !misnamed.is_empty() {
         return Err(wrong(misnamed));
@@ -42,7 +41,7 @@ pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), Regi
     }
     warnings.extend(ddl::extend(&mut declared, &ddl_of_rules(pack)).map_err(unreadable)?);
     if let Some(table) = declared.tables.iter().find(|table| table.is_internal()) {
-        return Err(RegistryError::Reserved { schema: pack.name.clone(), table: table.name.clone() });
+        return Err(PackError::ReservedTable { pack: pack.name.clone(), table: table.name.clone() });
     }
     let first_row = ddl::Source::new(SCHEMA_FILE, schema_of(pack)).row_statements().first().map(|row| row.at);
     warnings.extend(first_row.map(|at| DdlWarning { at, message: NO_ROWS.to_string() }));

@@ -1,16 +1,15 @@
 //! Paths of the HTTP port that policies of two packs claim. Within one pack, its compilation finds them.
 
 use super::{
-    CompiledCatalog, Policy,
+    CompiledCatalog, PackError, Policy,
     compile::definitions_of,
     finding::{Finding, Findings},
 };
-use crate::registry::RegistryError;
 use tollgate_schema::catalog::{Catalog, PackDef};
 
 /// Refuses a path that policies of two packs claim. Two that had it in the catalogue before go on: a server
 /// has to start over the data of a version that let them.
-pub(crate) fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), RegistryError> {
+pub(crate) fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError> {
     let mut claims: Vec<(&str, &Policy)> = Vec::new();
     let compiled = after.packs().filter_map(|(_, compiled)| compiled.as_ref().ok());
     for policy in compiled.flat_map(|compiled| &compiled.policies) {
@@ -35,7 +34,7 @@ pub(crate) fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), Reg
         let pack = after.packs.iter().find(|pack| pack.name == newcomer.pack);
         let found = pack.and_then(|pack| claim(pack, path, &message));
         let found = found.expect("its policy was compiled from it");
-        return Err(RegistryError::Pack { pack: newcomer.pack.clone(), found: vec![found] });
+        return Err(PackError::Invalid { pack: newcomer.pack.clone(), found: vec![found] });
     }
     Ok(())
 }

@@ -10,10 +10,7 @@ use super::{
     formats::Format,
     guards::{Declines, Guard},
     input::{Input, InputBounds, OnError},
-    language::{
-        self, ExpressionId, Facts, Observations, Operand, Program, Truth,
-        budget::{self, BudgetExceeded},
-    },
+    language::{self, ExpressionId, Facts, Observations, Operand, Program, Truth, budget},
     ledgers::Ledger,
     lists::Matching,
     own_tables::OwnTables,
@@ -467,12 +464,6 @@ pub(super) struct Case<'a> {
     pub(super) seen: &'a Observations,
 }
 
-impl From<BudgetExceeded> for Abort {
-    fn from(error: BudgetExceeded) -> Abort {
-        Abort::User(error.to_string())
-    }
-}
-
 impl Policy {
     /// Observes and judges: what decisions, shadows, back-tests and timers have in common. Answers what comes
     /// of the event and the rules that hit; what they saw is left in the buffers.
@@ -484,8 +475,9 @@ impl Policy {
         facts: &impl Facts,
         is_muted: impl FnMut(&Rule) -> bool,
         buffers: &mut Buffers,
-    ) -> Result<(Judgement<'_>, Hits), BudgetExceeded> {
+    ) -> Result<(Judgement<'_>, Hits), Abort> {
         budget::limit(budget::EVENT_STEPS, || self.evaluate_rules(event, at_us, facts, is_muted, buffers))
+            .map_err(|error| Abort::User(error.to_string()))
     }
 
     #[inline(always)]

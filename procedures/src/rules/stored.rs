@@ -450,11 +450,11 @@ impl<'a> Values<'a> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    pub(in super::super) fn decision() -> StoredDecision<'static> {
+    fn decision() -> StoredDecision<'static> {
         StoredDecision {
             policy: "assess".into(),
             pack: "payments".into(),

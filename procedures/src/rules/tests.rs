@@ -4,9 +4,12 @@ mod behind;
 mod budget;
 mod erasure;
 mod event_time;
+mod formats;
 mod lifecycle;
 mod lifetimes;
+mod models;
 mod noon;
+mod registry;
 mod shapes;
 mod surprises;
 mod verdicts;
@@ -14,11 +17,15 @@ mod warnings;
 mod windows;
 
 use super::{cases, *};
-use crate::{Registry, testing::Database};
-use tollgate_schema::value::{Decimal, Value};
+use crate::{Registry, registry::check_pack, testing::Database};
+use std::sync::Arc;
+use tollgate_schema::{
+    catalog::PackDef,
+    value::{Decimal, Value},
+};
 
 /// The files of a pack below `procedures/packs`.
-pub(crate) fn pack(name: &str) -> PackDef {
+fn pack(name: &str) -> PackDef {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("packs").join(name);
     let files = std::fs::read_dir(folder).expect("the pack is there").map(|entry| {
         let path = entry.expect("an entry").path();
@@ -39,7 +46,7 @@ fn the_test_cases_of_the_packs_pass() {
     for name in ["wallet", "payments", "bonus", "cards", "cards_tuned", "catalogue"] {
         let outcomes = {
             let (pack, registry) = (pack(name), Registry::new());
-            let (registry, found) = check(&registry, &pack).expect("the pack is sound");
+            let (registry, found) = check_pack(&registry, &pack).expect("the pack is sound");
             assert_eq!(found, []);
             cases::run(&registry, &pack).unwrap_or_else(|error| panic!("{error}"))
         };
@@ -55,12 +62,7 @@ fn an_answer_belongs_to_the_version_that_gave_it() {
     let policy = |more: &str| {
         let pack = changed("assess.toml", "reasons = \"decision.reasons\"\n", more);
         let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
-        registry
-            .get(registry.find("AssessPayment").expect("a policy"))
-            .procedure
-            .policy
-            .clone()
-            .expect("its own")
+        registry.get(registry.find("AssessPayment").expect("a policy")).policy.clone().expect("its own")
     };
     let names = |policy: &Policy| {
         let told = policy.answer.iter().filter(|(_, told)| *told != policy::Told::ReplyMillis);
@@ -156,7 +158,25 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
     let decision = stored::StoredDecision {
         event: event.clone(),
         columns: before.columns.clone().into(),
-        ..stored::tests::decision()
+        policy: "assess".into(),
+        pack: "payments".into(),
+        ruleset: policy::Ruleset(-7),
+        decided_us: 2,
+        at_us: 1,
+        seen: vec![1, 2, 3].into(),
+        circumstances: stored::Circumstances::default(),
+        judgement: policy::Judgement {
+            outcome: crate::transaction::Outcome::Block,
+            action: "REJECT".into(),
+            score: None,
+            level: None,
+            severity: None,
+            coverage: 100,
+            rules: Vec::new(),
+            reasons: texts::Texts::default(),
+            advice: texts::Texts::default(),
+            customer: None,
+        },
     };
     assert_eq!(decision.event_for(&before), event);
     assert_eq!(decision.event_for(&now), [vec![Value::Null], event].concat());
@@ -200,7 +220,7 @@ fn events_that_were_read_without_tokens_do_not_reach_rules_that_have_them() {
     };
     let before = Registry::new().pack(&version("")).expect("a sound pack");
     let is_replaced = |pack: PackDef| {
-        let (after, _) = check(&before, &pack).expect("a sound pack");
+        let (after, _) = check_pack(&before, &pack).expect("a sound pack");
         after.get(before.find("things").expect("its procedure")).is_former()
     };
     assert_eq!([version(" "), version("'kind'")].map(is_replaced), [false, true]);
@@ -228,7 +248,7 @@ fn pack_of(conditions: &[&str]) -> PackDef {
 
 fn warnings_of(conditions: &[&str]) -> Vec<String> {
     let pack = pack_of(conditions);
-    let (_, found) = check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
+    let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
     found.into_iter().map(|finding| finding.message).collect()
 }
 
@@ -271,7 +291,7 @@ fn milliseconds_without_their_seconds_and_braces_in_an_advice_are_told() {
     assert!(warnings_of(&[&format!("{gap}.getSeconds() * 1000 + {gap}.getMilliseconds() < 500")]).is_empty());
     let mut pack = pack_of(&["size > 5"]);
     pack.files[1].1 += "advise = 'Ask about {size}'";
-    let (_, found) = check(&Registry::new(), &pack).expect("it may run");
+    let (_, found) = check_pack(&Registry::new(), &pack).expect("it may run");
     assert!(found[0].message.contains("told with its braces"), "{found:?}");
 }
 
@@ -283,7 +303,7 @@ fn a_set_that_seems_to_copy_a_value_is_told() {
             PARTITION TABLE owners ON COLUMN owner_id;";
         pack.files[1].1 = pack.files[1].1.replace("'owner_id'", "{ column = 'owner_id', row = 'owners' }");
         pack.files[1].1 += &format!("set = {{ 'owner.note' = '{value}' }}");
-        let (_, found) = check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
+        let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
         found.iter().any(|finding| finding.message.contains("constants only"))
     };
     assert_eq!(["kind", "{size}", "large"].map(is_told), [true, true, false]);
@@ -294,7 +314,7 @@ fn an_action_that_is_nearly_a_usual_word_is_told() {
     let warnings = |action: &str, more: &str| {
         let mut pack = pack_of(&["size > 5"]);
         pack.files[1].1 = pack.files[1].1.replace("STOP", action) + more;
-        let (_, found) = check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
+        let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
         Vec::from_iter(found.into_iter().map(|finding| finding.message))
     };
     let told = "callers will be told REFUES; did you mean REFUSE? If not, say in [actions] what it means";
@@ -316,7 +336,7 @@ fn a_number_beyond_its_bounds_is_refused_and_not_kept() {
         assert_eq!(error.as_ref().and_then(|error| Some(error.split_once("must be ")?.1)), told, "{error:?}");
     }
     assert_eq!(database.table("risk_assessments").rows.len(), 2);
-    let found = check(&Registry::new(), &changed("assess.toml", "above = 0", "above = 5, below = 5"));
+    let found = check_pack(&Registry::new(), &changed("assess.toml", "above = 0", "above = 5, below = 5"));
     assert!(found.map(drop).expect_err("nothing passes")[0].message.starts_with("no amount can pass"));
 }
 
@@ -420,7 +440,7 @@ fn windows_that_are_longer_than_events_are_kept_are_told() {
         );
         *text = text.replace(r#"device.spends.within("1h")"#, r#"device.spends.within("900d")"#);
     }
-    let (_, found) = check(&Registry::new(), &wallet).expect("the pack is sound");
+    let (_, found) = check_pack(&Registry::new(), &wallet).expect("the pack is sound");
     let is_of_later_rule = |message: &str| message.contains("900d") && message.contains("looks further back");
     assert!(found.iter().any(|finding| is_of_later_rule(&finding.message)), "{found:?}");
 }
@@ -428,7 +448,7 @@ fn windows_that_are_longer_than_events_are_kept_are_told() {
 #[test]
 fn rows_that_never_count_are_told_at_their_place() {
     let pack = changed("amount.csv", "> 50000,", "> 1000,");
-    let (_, found) = check(&Registry::new(), &pack).expect("the pack is sound");
+    let (_, found) = check_pack(&Registry::new(), &pack).expect("the pack is sound");
     let told = "amount.csv:3:1: warning: amount_2 never counts: amount_1 hits before it";
     assert!(found.iter().any(|finding| finding.to_string() == told), "{found:?}");
 }
@@ -437,7 +457,7 @@ fn rows_that_never_count_are_told_at_their_place() {
 fn a_policy_has_no_path_of_the_server() {
     let answer = |path: &str| {
         let pack = changed("assess.toml", "/api/v1/risk/assess", path);
-        check(&Registry::new(), &pack).map(|_| ()).map_err(|found| found[0].message.clone())
+        check_pack(&Registry::new(), &pack).map(|_| ()).map_err(|found| found[0].message.clone())
     };
     let refused = |path: &str| Err(format!("the server itself answers at {path}; choose another path"));
     assert_eq!(answer("/api/v1/packs/mine"), refused("/api/v1/packs/mine"));
@@ -491,7 +511,7 @@ fn a_deployment_changes_only_what_its_schema_says_anew() {
     let registry =
         registry.over(SchemaChange::by_ddl(&registry, by_hand, 0).expect("sound").0.after().clone());
     let after = |from: &str, to: &str| {
-        let (registry, _) = check(&registry, &changed("schema.sql", from, to)).expect("a sound pack");
+        let (registry, _) = check_pack(&registry, &changed("schema.sql", from, to)).expect("a sound pack");
         let table = registry.catalog().table(registry.catalog().find("transactions").expect("its table"));
         let label = table.columns[table.column("label").expect("its column")].column_type;
         let kept = language::span_text(table.ttl.as_ref().expect("its TTL").period_us);
@@ -517,9 +537,9 @@ fn what_would_keep_a_policy_from_its_work_is_refused() {
         assert!(error.contains(told), "{error}");
     }
     let rival = PackDef { name: "metro".to_string(), ..pack("transit") };
-    let found = check(&registry, &rival).map(drop).expect_err("only one is asked");
+    let found = check_pack(&registry, &rival).map(drop).expect_err("only one is asked");
     assert!(found[0].message.starts_with("ValidateEntry asks the rules of pack transit"), "{found:?}");
-    assert!(check(&registry, &pack("transit")).is_ok());
+    assert!(check_pack(&registry, &pack("transit")).is_ok());
 }
 
 #[test]
@@ -530,4 +550,13 @@ fn reasons_are_cut_to_their_column() {
     let answer = database.call("DecideTransaction", ("tx1", "a", 12_000)).expect("a decision");
     let reasons: Vec<String> = serde_json::from_str(&answer.get::<String>("reasons")).expect("a list");
     assert_eq!(database.table("decisions").rows[0][4], Value::from(&reasons[0][..5]));
+}
+
+#[test]
+fn no_file_of_a_pack_is_forgotten() {
+    for (name, files) in [("payments", crate::packs::PAYMENTS), ("transit", crate::packs::TRANSIT)] {
+        let brought: Vec<(String, String)> =
+            files.iter().map(|(name, text)| (name.to_string(), text.to_string())).collect();
+        assert_eq!(brought, pack(name).files);
+    }
 }

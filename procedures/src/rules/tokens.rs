@@ -8,10 +8,7 @@ use super::{
     Policies, Policy, hex,
     policy::{EventTable, Fill},
 };
-use crate::{
-    Registry,
-    parameter::{ParameterError, is_null},
-};
+use crate::parameter::{ParameterError, is_null};
 use hmac::{Hmac, Mac};
 use regex::{Captures, Regex};
 use sha2::Sha256;
@@ -204,14 +201,12 @@ pub(crate) fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<Toke
 
 /// Why a server must not run these policies: it has no key, or one of them would store in clear what another
 /// keeps as a token.
-pub fn check(registry: &Registry, key: Option<&TokenKey>) -> Result<(), String> {
-    // A registry that a server starts with has procedures, and no catalogue in force yet.
-    let policies: Policies = registry.named().filter_map(|it| it.procedure.policy.clone()).collect();
+pub fn check(policies: &Policies, key: Option<&TokenKey>) -> Result<(), String> {
     for policy in policies.iter() {
         if let (None, Some(value)) = (key, policy.event.tokens.first()) {
             return Err(format!("{}, and {NO_KEY}", claim(policy, *value)));
         }
-        clear_column(policy, &policies).map_or(Ok(()), Err)?;
+        clear_column(policy, policies).map_or(Ok(()), Err)?;
     }
     Ok(())
 }

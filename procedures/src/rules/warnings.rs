@@ -36,7 +36,7 @@ const ACTIONS_MAX: usize = 100;
 type Place<'a> = (&'a str, &'a str, usize);
 
 /// `policies`: what the pack was compiled to, over that catalogue.
-pub(super) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<Finding> {
+pub(crate) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<Finding> {
     let mut found = Vec::new();
     for (file, text, definition) in compile::definitions_of(pack) {
         let name = &definition.policy;

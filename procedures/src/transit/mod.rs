@@ -28,6 +28,7 @@ pub fn registry() -> Registry {
     registry
         .and_then(|registry| registry.pack(&pack()))
         .expect("the product's own schemas and rules are sound")
+        .event_reader("ValidateEntry", &tap_reader::TapReader)
 }
 
 /// What taps are fraud. Its rules can be changed while a server runs.
@@ -42,8 +43,7 @@ pub fn procedures() -> Vec<Procedure> {
         Procedure::single("ValidateEntry", TAP, validate_entry::validate_entry)
             .bounded()
             .touching(["cards", "card_events"])
-            .foreseeing(validate_entry::prefetch_hint)
-            .read_by(&tap_reader::TapReader),
+            .foreseeing(validate_entry::prefetch_hint),
         Procedure::single("ProcessExit", TAP, process_exit::process_exit).bounded().touching(["card_events"]),
         Procedure::single("RechargeCard", ["card_id", "amount", "station_id"], recharge_card::recharge_card)
             .bounded()

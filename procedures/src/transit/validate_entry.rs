@@ -106,9 +106,8 @@ fn fraud(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Result<Option<usize>, Abort> 
         Value::Integer(amount),
         Value::Null,
     ];
-    let is_fraud = |action: &String| matches!(policy.outcome(action), Outcome::Block | Outcome::Reject);
-    let rule = policy.first_hit(tx, &event, tap.at_us)?;
-    Ok(rule.filter(|rule| policy.rules[*rule].action.as_ref().is_some_and(is_fraud)))
+    let hit = policy.first_hit(tx, &event, tap.at_us)?;
+    Ok(hit.filter(|hit| matches!(hit.outcome, Outcome::Block | Outcome::Reject)).map(|hit| hit.rule))
 }
 
 /// An alert takes the card's strings and is counted for the card and the station.

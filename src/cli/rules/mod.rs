@@ -23,7 +23,8 @@ use std::{
 };
 use tollgate_procedures::{
     Registry,
-    rules::{self, Finding, cases},
+    registry::check_pack,
+    rules::{Finding, cases},
 };
 use tollgate_schema::catalog::PackDef;
 
@@ -112,7 +113,7 @@ fn print_costs(registry: &Registry, pack: &PackDef) -> Result<()> {
 /// Tells what is found. `None`: there is an error among it.
 fn check(registry: &Registry, folder: &Path) -> Result<Option<(Registry, PackDef)>> {
     let pack = packs::read(folder)?;
-    let (checked, found) = match rules::check(registry, &pack) {
+    let (checked, found) = match check_pack(registry, &pack) {
         Ok((registry, warnings)) => (Some(registry), warnings),
         Err(found) => (None, found),
     };

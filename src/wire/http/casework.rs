@@ -81,7 +81,8 @@ async fn answer_about_ledger(
 ) -> Result<Response, ApiError> {
     let entries = own::call(&context.router, None, call).await?;
     let writes = |policy: &Policy| policy.pack.eq_ignore_ascii_case(pack);
-    let mask = |answer: &mut Json| masking::mask_entries(&context.router.registry(), writes, answer);
+    let mask =
+        |answer: &mut Json| masking::mask_entries(context.router.registry().mask_context(), writes, answer);
     ok(&caller.view_of(mask, entries, "the reasons of a ledger's entries"))
 }
 
@@ -92,7 +93,7 @@ async fn answer_about_holding<C: OwnCall<Answer = Json>>(
     call: impl FnOnce(Holding) -> C,
 ) -> Result<Response, ApiError> {
     let (pack, ledger) = (holding.pack.clone(), &holding.ledger);
-    if masking::has_personal_holders(&node.router.registry(), &pack, ledger) {
+    if masking::has_personal_holders(node.router.registry().mask_context(), &pack, ledger) {
         require_personal(caller, "name", &format!("a holder of {pack}.{ledger}"))?;
     }
     answer_about_ledger(node, caller, &pack, call(holding)).await

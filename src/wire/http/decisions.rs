@@ -250,10 +250,10 @@ pub(super) async fn masked_for(
         return Ok(answer);
     }
     let mut former = Vec::new();
-    for version in masking::former_rulesets(registry, &answer) {
+    for version in masking::former_rulesets(registry.mask_context(), &answer) {
         former.extend(context.former_exposures.get(&context.router, version).await?);
     }
-    Ok(caller.view_of(|answer| masking::mask(registry, &former, answer), answer, source))
+    Ok(caller.view_of(|answer| masking::mask(registry.mask_context(), &former, answer), answer, source))
 }
 
 type Found = (DecisionId, StoredDecision<'static>);
@@ -323,7 +323,7 @@ async fn former_policy(
 /// What was decided since the server has the policies as they are.
 pub(super) async fn summary(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
     let registry = context.router.registry();
-    let policies = registry.named().filter_map(|registered| registered.procedure.policy.as_ref());
+    let policies = registry.named().filter_map(|registered| registered.policy.as_ref());
     let shown = policies.map(|policy| totals(policy, policy.counters.outcomes(), policy.counters.hits()));
     let policies: Vec<Json> = shown.chain(totals_of_compiled(&context, &registry)).collect();
     let total: u64 = policies.iter().filter_map(|policy| policy["decisions_total"].as_u64()).sum();

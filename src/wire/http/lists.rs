@@ -60,7 +60,8 @@ pub(super) async fn entries(
     });
     let answer = json!({ "list": list, "entries": shown.collect::<Vec<_>>() });
     let writes = |policy: &Policy| policy.lists.iter().any(|known| known.name == list);
-    let mask = |answer: &mut Json| masking::mask_entries(&context.router.registry(), writes, answer);
+    let mask =
+        |answer: &mut Json| masking::mask_entries(context.router.registry().mask_context(), writes, answer);
     ok(&caller.view_of(mask, answer, "the reasons of a list's entries"))
 }
 

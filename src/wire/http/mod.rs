@@ -160,6 +160,6 @@ async fn wrong_method(method: Method, uri: Uri) -> ApiError {
 pub fn parameters_of_body(body: &[u8], procedure: &Procedure) -> Result<Vec<u8>, String> {
     let mut parameters = Vec::new();
     let given = parameters::Given::of_body(body);
-    let written = given.and_then(|given| given.write(procedure, &mut parameters));
+    let written = given.and_then(|given| given.write(procedure, None, &mut parameters));
     written.map(|()| parameters).map_err(|error| error.message)
 }

@@ -29,9 +29,9 @@ use serde_json::{Value as Json, json};
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_procedures::{
     Registry,
-    registry::RegistryError,
+    registry::{RegistryError, check_pack},
     rules::{
-        self,
+        self, PackError,
         answer::iso,
         deployments::{DeploymentTerms, DeploymentsRead, common_base},
         guards::{self, ByRule, Guard, GuardRequest},
@@ -254,7 +254,7 @@ async fn check(
         (context.router.registry(), candidate(known(&context, &name)?.name, wanted.files)?);
     let checked = analyze(move || {
         let mut costs: Vec<Json> = Vec::new();
-        let findings = match rules::check(&registry, &pack) {
+        let findings = match check_pack(&registry, &pack) {
             Ok((after, warnings)) => {
                 for policy in after.policies().of_pack(&pack.name) {
                     for cost in policy.costs() {
@@ -358,9 +358,9 @@ impl From<SchemaRefusal> for ApiError {
             SchemaRefusal::RulesetChanged { .. } => {
                 ApiError::new(StatusCode::PRECONDITION_FAILED, "ruleset_changed", text)
             }
-            SchemaRefusal::Change(SchemaChangeError::Registry(RegistryError::Pack { .. })) => {
-                ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_rules", text)
-            }
+            SchemaRefusal::Change(SchemaChangeError::Registry(RegistryError::Pack(PackError::Invalid {
+                ..
+            }))) => ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_rules", text),
             SchemaRefusal::Change(_) | SchemaRefusal::User(_) => {
                 ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_schema", text)
             }

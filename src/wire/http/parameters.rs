@@ -8,7 +8,7 @@ use serde::{
 };
 use serde_json::value::RawValue;
 use std::fmt;
-use tollgate_procedures::{Procedure, json, parameter::Parameter};
+use tollgate_procedures::{Procedure, json, parameter::Parameter, rules::Policy};
 use tollgate_schema::{codec::ParamWriter, nearest::did_you_mean, value::Value};
 
 /// The body of a call.
@@ -67,8 +67,13 @@ impl<'a> Given<'a> {
     }
 
     /// Appends the parameter set that the procedure takes.
-    pub(super) fn write(&self, procedure: &Procedure, out: &mut Vec<u8>) -> Result<(), ApiError> {
-        self.write_values(procedure, out).map_err(|error| match &procedure.policy {
+    pub(super) fn write(
+        &self,
+        procedure: &Procedure,
+        policy: Option<&Policy>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ApiError> {
+        self.write_values(procedure, out).map_err(|error| match policy {
             Some(policy) => ApiError { message: policy.masked(error.message), ..error },
             None => error,
         })
@@ -211,7 +216,7 @@ mod tests {
 
     fn written(json: &str) -> Result<Vec<Value>, ApiError> {
         let mut out = Vec::new();
-        Given::of_body(json.as_bytes())?.write(&procedure(), &mut out)?;
+        Given::of_body(json.as_bytes())?.write(&procedure(), None, &mut out)?;
         let reader = ParamReader::new(&out).unwrap();
         Ok(reader.map(|param| param.unwrap().to_value().unwrap()).collect())
     }
@@ -303,7 +308,7 @@ mod tests {
         let omitted = |name: &str, json: &str| {
             let mut out = Vec::new();
             let procedure = &registry.get(registry.find(name).unwrap()).procedure;
-            Given::of_json(json).unwrap().write(procedure, &mut out)?;
+            Given::of_json(json).unwrap().write(procedure, None, &mut out)?;
             let params = ParamReader::new(&out).unwrap();
             Ok(params.map(|param| param.unwrap() == RawParam::Omitted).collect::<Vec<_>>())
         };

@@ -125,7 +125,7 @@ pub(super) fn policy_at(context: &HttpContext, uri: &Uri) -> Result<(ProcedureId
     let Some(procedure) = registry.find_path(uri.path()) else {
         return Err(nothing_at(uri));
     };
-    let policy = registry.get(procedure).procedure.policy.clone();
+    let policy = registry.get(procedure).policy.clone();
     Ok((procedure, policy.expect("a path leads to a policy")))
 }
 

@@ -41,7 +41,11 @@ pub(super) async fn call(
     let identity = identity(&headers)?;
     let body = body::read(body).await?;
     let mut parameters = Vec::with_capacity(body.len() + 16);
-    Given::of_body(&body)?.write(&context.router.registry().get(procedure).procedure, &mut parameters)?;
+    {
+        let registry = context.router.registry();
+        let registered = registry.get(procedure);
+        Given::of_body(&body)?.write(&registered.procedure, registered.policy.as_deref(), &mut parameters)?;
+    }
     budget::set_read_only(context.router.registry().get(procedure).procedure.read_only);
     let destination = destination.partition;
     let reply = call::run(&context, OneCall { procedure, parameters, destination, identity }).await?;

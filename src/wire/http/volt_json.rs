@@ -170,10 +170,10 @@ async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Re
     if is_system {
         return system(api, caller, fields).await.map_err(refused);
     }
-    let (procedure, declared) = admit(router, caller, &fields.procedure)?;
+    let (procedure, declared, policy) = admit(router, caller, &fields.procedure)?;
     let mut parameters = Vec::new();
     Given::of_json(&fields.parameters)
-        .and_then(|given| given.write(&declared, &mut parameters))
+        .and_then(|given| given.write(&declared, policy.as_deref(), &mut parameters))
         .map_err(refused)?;
     let call = OneCall { procedure, parameters, destination: None, identity: None };
     match call::run(context, call).await {

@@ -4,12 +4,10 @@ use super::{ACCEPTED, Decoder, text};
 use std::sync::OnceLock;
 use tollgate_procedures::{
     Registry,
-    rules::{
-        self,
-        language::{
-            Compiler, Entity, EventHistory, ExpressionError, ExpressionId, Facts, Names, Observations,
-            Program, Truth, Variable,
-        },
+    registry::check_pack,
+    rules::language::{
+        Compiler, Entity, EventHistory, ExpressionError, ExpressionId, Facts, Names, Observations, Program,
+        Truth, Variable,
     },
     testing::Database,
 };
@@ -312,11 +310,11 @@ fn pack(bytes: &[u8]) -> String {
     let files = text.split(FILE).skip(1).filter_map(|file| file.split_once('\n'));
     let files = files.map(|(name, text)| (name.trim().to_string(), text.to_string()));
     let pack = PackDef { name: "fuzzed".to_string(), files: files.collect() };
-    let (registry, _) = match rules::check(&Registry::new(), &pack) {
+    let (registry, _) = match check_pack(&Registry::new(), &pack) {
         Ok(checked) => checked,
         Err(found) => return found.first().map(ToString::to_string).expect("an error is told"),
     };
-    let policies = registry.named().filter(|registered| registered.procedure.policy.is_some());
+    let policies = registry.named().filter(|registered| registered.policy.is_some());
     let calls = policies.map(|registered| {
         let parameters = &registered.procedure.parameters;
         (registered.procedure.name.clone(), parameters.iter().map(|p| value_of(p.column_type)).collect())

@@ -5,8 +5,6 @@
 
 pub mod iso20022;
 pub mod iso8583;
-#[cfg(test)]
-mod tests;
 
 use super::{
     Policy, answer,

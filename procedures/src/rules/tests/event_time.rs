@@ -83,7 +83,7 @@ fn callers_cannot_move_the_windows_of_shipped_limits() {
 #[test]
 fn check_warns_when_callers_control_windows_by_default() {
     let pack = wallet_with(&[("time_mode = 'replay'", "")]);
-    let (_, found) = check(&Registry::new(), &pack).unwrap();
+    let (_, found) = check_pack(&Registry::new(), &pack).unwrap();
     assert!(
         matches!(&found[..], [one] if one.to_string().contains("a backdated event can evade")),
         "{found:?}"
@@ -119,6 +119,6 @@ expect = { action = "PASS" }
 "#;
     let mut pack = wallet_with(&[]);
     pack.files.push(("spends.test.toml".to_string(), case.to_string()));
-    let (registry, _) = check(&Registry::new(), &pack).unwrap();
+    let (registry, _) = check_pack(&Registry::new(), &pack).unwrap();
     assert_eq!(cases::run(&registry, &pack).unwrap()[0].failure, None);
 }

@@ -213,7 +213,7 @@ fn a_shadow_is_refused_for_what_its_deployment_would_be() {
     let (first, mut mistaken) = (version(5, 30, "Judge"), version(5, 30, "Judge"));
     mistaken.files[1].1 = mistaken.files[1].1.replace("size > 5", "at > now - duration('1y')");
     let told = Node::with(&first).shadow(&mistaken).expect_err("it has a mistake").to_string();
-    let deployed = check(&Registry::new(), &mistaken).map(drop).expect_err("so it has").remove(0);
+    let deployed = check_pack(&Registry::new(), &mistaken).map(drop).expect_err("so it has").remove(0);
     assert!(told.contains(&format!("@shadow/{deployed}")), "{told}");
 }
 
@@ -257,7 +257,7 @@ fn a_schema_reaches_neither_other_packs_nor_the_files_behind_it() {
         let mut pack = version(5, 30, "Judge");
         pack.files[0].1 += end;
         pack.files.push(("z.txt".to_string(), "*/ \"; CREATE ROLE boss WITH ADMIN; SELECT \"".to_string()));
-        check(&Registry::new(), &pack).map(|(registry, _)| (registry.catalog().clone(), pack))
+        check_pack(&Registry::new(), &pack).map(|(registry, _)| (registry.catalog().clone(), pack))
     };
     let found = with_end(&ddl::pack_text(&other)).map(drop).expect_err("it is refused");
     assert!(found[0].message.contains("nor other packs"), "{found:?}");
@@ -349,7 +349,7 @@ fn to_name_a_compiled_procedure_gives_a_pack_no_right_to_its_topic() {
         edited("event =", "asked_by = 'RechargeCard'\nevent =", ""),
     ] {
         pack.files[0].1 += "CREATE OPAQUE TOPIC RECHARGE;";
-        let found = check(&server, &pack).map(drop).expect_err("the topic is the server's");
+        let found = check_pack(&server, &pack).map(drop).expect_err("the topic is the server's");
         assert!(found[0].message.contains("is not this pack's"), "{found:?}");
     }
 }

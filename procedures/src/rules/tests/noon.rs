@@ -4,6 +4,7 @@
 use super::pack;
 use crate::{
     Abort, Registry,
+    registry::check_pack,
     rules::{
         self, PolicyName,
         analysis::{Past, Progress, backtest::Backtest, report},
@@ -609,7 +610,7 @@ fn what_could_not_work_is_refused() {
         ("match = \"network\"", "match = \"network\", first = [\"10.0.0.0/33\"]", "no network"),
     ];
     for (from, to, expected) in mistakes {
-        let found = rules::check(&Registry::new(), &wallet_with(&[(from, to)])).err().unwrap_or_default();
+        let found = check_pack(&Registry::new(), &wallet_with(&[(from, to)])).err().unwrap_or_default();
         assert!(found.iter().any(|finding| finding.message.contains(expected)), "{to}: {found:?}");
     }
 }

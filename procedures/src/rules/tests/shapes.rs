@@ -26,12 +26,12 @@ const EVENTS: &str = "CREATE TABLE e (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, 
     PARTITION TABLE e ON COLUMN k; CREATE INDEX e_of_k ON e (k, at);";
 
 fn running(pack: &PackDef) -> Database {
-    let (registry, _) = check(&Registry::new(), pack).unwrap_or_else(|found| panic!("{found:?}"));
+    let (registry, _) = check_pack(&Registry::new(), pack).unwrap_or_else(|found| panic!("{found:?}"));
     Database::new(registry)
 }
 
 fn refusal(pack: &PackDef) -> String {
-    check(&Registry::new(), pack).map(drop).expect_err("it is refused").remove(0).message
+    check_pack(&Registry::new(), pack).map(drop).expect_err("it is refused").remove(0).message
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn what_would_fail_an_event_or_miss_a_row_is_refused() {
             "late events would be missed",
         ),
     ] {
-        let found = check(&Registry::new(), &pack).map(drop).expect_err(told);
+        let found = check_pack(&Registry::new(), &pack).map(drop).expect_err(told);
         assert!(matches!(&found[..], [only] if only.message.contains(told)), "{told}: {found:?}");
         // One that is in force goes on, and keeps no other change from being made.
         let in_force = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));

@@ -255,7 +255,7 @@ fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
         (with_second_policy("others", "history = 'things'"), "rules would find the rows of OTHERS as things"),
         (publishing("size INTEGER"), "make it BIGINT"),
     ] {
-        let found = check(&Registry::new(), &pack).map(drop).expect_err(told);
+        let found = check_pack(&Registry::new(), &pack).map(drop).expect_err(told);
         assert!(matches!(&found[..], [only] if only.is_error && only.message.contains(told)), "{found:?}");
         // As the data of an earlier version has it.
         let registry = Registry::new().pack(&pack).expect("it compiles");
@@ -270,7 +270,7 @@ fn a_new_pack_that_would_not_do_what_it_says_is_refused() {
         edited("size > 5", "deep.size() > 0", DEEP),
         edited("", "", &format!("{NESTED_BODY}[kafka]\ntopic = 'things_in'\nrecord = {{}}")),
     ] {
-        check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
+        check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
     }
 }
 
@@ -295,7 +295,7 @@ fn what_may_keep_rules_from_counting_is_warned_of() {
             "a short one",
         ),
     ] {
-        let (_, found) = check(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
+        let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
         assert!(matches!(&found[..], [only] if only.message.contains(told)), "{found:?}");
     }
 }
@@ -387,7 +387,7 @@ fn an_action_that_is_renamed_in_decisions_and_rules_alike_is_warned_of() {
 #[test]
 fn a_name_whose_expression_is_wrong_is_not_called_unknown() {
     let pack = edited("size > 5", "twice > 5", "\n[let]\ntwice = 'szie * 2'");
-    let found = check(&Registry::new(), &pack).map(drop).expect_err("it has a typing error");
+    let found = check_pack(&Registry::new(), &pack).map(drop).expect_err("it has a typing error");
     let messages = std::collections::BTreeSet::from_iter(found.iter().map(|finding| &*finding.message));
     let told = ["`szie` is not known; did you mean size?", "`twice` has an error where it is defined"];
     assert_eq!(messages, told.into());
@@ -552,14 +552,14 @@ fn an_action_that_only_sounds_like_a_usual_one_has_to_be_explained() {
     let is_refused = |action: &str, more: &str| {
         let mut pack = edited("'STOP'", &format!("'{action}'"), more);
         pack.files[0].1 = pack.files[0].1.replace("VARCHAR(8)", "VARCHAR(20)");
-        let refusal = check(&Registry::new(), &pack).err();
+        let refusal = check_pack(&Registry::new(), &pack).err();
         refusal.inspect(|found| assert!(found[0].message.contains("say in [actions]"), "{found:?}")).is_some()
     };
     for action in ["NO_PAY", "DISALLOW", "REVOKE", "PASS_LATER", "UNBLOCK", "NOT_FRAUD", "THRESHOLD"] {
         assert!(is_refused(action, ""), "{action}");
         assert!(!is_refused(action, &format!("\n[actions]\n{action} = 'reject'")), "{action}");
     }
-    assert!(check(&Registry::new(), &edited("'STOP'", "''", "")).is_err(), "an action has a name");
+    assert!(check_pack(&Registry::new(), &edited("'STOP'", "''", "")).is_err(), "an action has a name");
     for action in ["STOP", "approved", "ALLOWED", "PAY_WITH_FEE", "BLOCK_CARD", "SOFT_DECLINE", "STEP_UP"] {
         assert!(!is_refused(action, ""), "{action}");
     }
@@ -575,7 +575,7 @@ fn nobody_travels_faster_than_the_timetable_of_his_pack() {
         decide(&mut database, station).0
     };
     assert_eq!([(0, 1), (9, 3), (6, 2), (1, 9)].map(&mut tap), ["PASS", "STOP", "PASS", "PASS"]);
-    let told = |pack: PackDef| check(&Registry::new(), &pack).map(drop).unwrap_err().remove(0).message;
+    let told = |pack: PackDef| check_pack(&Registry::new(), &pack).map(drop).unwrap_err().remove(0).message;
     let of_names = "from,to,time\nHarvard,Porter,2m";
     assert!(
         told(with("hops.csv", of_names)).contains("is an integer, and the timetable's stations have names")
@@ -609,7 +609,7 @@ fn a_conflict_is_told_where_its_value_stands() {
     let line_of = |from: &str, to: &str| {
         let mut pack = pack_of(&["size > 5"]);
         pack.files[1].1 = pack.files[1].1.replace(from, to);
-        let found = check(&crate::transit::registry(), &pack).map(drop).expect_err(to);
+        let found = check_pack(&crate::transit::registry(), &pack).map(drop).expect_err(to);
         assert_eq!(found[0].file, "things.toml");
         pack.files[1].1.lines().nth(found[0].line as usize - 1).map(str::to_string)
     };
@@ -679,7 +679,8 @@ fn an_explanation_shows_the_limit_behind_a_name() {
 #[test]
 fn seconds_since_1970_are_for_a_timestamp() {
     let body = "[http]\npath = '/things'\nbody = { owner_id = 'owner', size = 'seconds(length)' }\n";
-    let found = check(&Registry::new(), &edited("size > 5", "size > 5", body)).map(drop).expect_err("no");
+    let found =
+        check_pack(&Registry::new(), &edited("size > 5", "size > 5", body)).map(drop).expect_err("no");
     assert!(found[0].message.ends_with("size is no TIMESTAMP: for a number write \"length\""), "{found:?}");
 }
 
@@ -701,7 +702,7 @@ fn a_list_whose_entries_are_read_in_another_way_is_warned_of() {
 fn a_topic_that_executes_another_procedure_is_no_policy_s() {
     let pack = edited("", "", "[kafka]\ntopic = 'taken'");
     let pack = with_ddl(pack, "CREATE TOPIC taken EXECUTE PROCEDURE things.insert;");
-    let found = check(&Registry::new(), &pack).map(drop).expect_err("it would judge no record");
+    let found = check_pack(&Registry::new(), &pack).map(drop).expect_err("it would judge no record");
     assert!(found[0].message.starts_with("the topic taken does not execute things"), "{found:?}");
 }
 
@@ -717,25 +718,25 @@ fn a_pack_takes_no_topic_of_somebody_else_s() {
     let note = "CREATE PROCEDURE FROM CLASS notes.Note;";
     let first =
         with_ddl(edited("", "", "[kafka]\ntopic = 'own'"), &format!("CREATE OPAQUE TOPIC side; {note}"));
-    let (registry, _) = check(&Registry::new(), &first).expect("it may run");
+    let (registry, _) = check_pack(&Registry::new(), &first).expect("it may run");
     let by_schema = with_ddl(other_pack(""), "CREATE OPAQUE TOPIC own;");
     let by_policy = |topic: &str| other_pack(&format!("[kafka]\ntopic = '{topic}'"));
     for (pack, file) in [(by_policy("own"), ".toml"), (by_policy("side"), ".toml"), (by_schema, ".sql")] {
-        let found = check(&registry, &pack).map(drop).expect_err("the topic is taken");
+        let found = check_pack(&registry, &pack).map(drop).expect_err("the topic is taken");
         assert!(
             found[0].file.ends_with(file) && found[0].message.contains("is not this pack's"),
             "{found:?}"
         );
     }
-    assert!(check(&registry, &by_policy("free")).is_ok());
+    assert!(check_pack(&registry, &by_policy("free")).is_ok());
     for ddl in ["CREATE OPAQUE TOPIC side;", note] {
-        let found = check(&registry, &with_ddl(other_pack(""), ddl)).map(drop).expect_err(ddl);
+        let found = check_pack(&registry, &with_ddl(other_pack(""), ddl)).map(drop).expect_err(ddl);
         assert!(found[0].message.starts_with("pack things declares the"), "{found:?}");
     }
     let of_server = Registry::new().schema("server", "CREATE OPAQUE TOPIC side;", []).expect("a schema");
-    assert!(check(&of_server, &by_policy("side")).is_err(), "no pack has it");
+    assert!(check_pack(&of_server, &by_policy("side")).is_err(), "no pack has it");
     let renamed = edited("event =", "procedure = 'Judge'\nevent =", "[kafka]\ntopic = 'own'");
-    assert!(check(&registry, &renamed).is_ok(), "its own topic may execute another procedure");
+    assert!(check_pack(&registry, &renamed).is_ok(), "its own topic may execute another procedure");
 }
 
 #[test]
@@ -745,25 +746,26 @@ fn a_pack_owns_the_topics_that_it_has_made_and_none_that_it_only_declares() {
     let of_server = "CREATE TOPIC notes_in EXECUTE PROCEDURE Note;";
     let server = Registry::new().schema("server", &format!("{ddl}{of_server}"), []).expect("a schema");
     let (declaring, _) =
-        check(&server, &with_ddl(edited("", "", ""), of_server)).expect("it changes nothing");
-    let found = check(&declaring, &with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC notes_in;"));
+        check_pack(&server, &with_ddl(edited("", "", ""), of_server)).expect("it changes nothing");
+    let found = check_pack(&declaring, &with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC notes_in;"));
     let found = found.map(drop).expect_err("it is still the server's");
     assert!(found[0].message.contains("is not this pack's"), "{found:?}");
-    let (first, _) = check(&server, &with_ddl(edited("", "", ""), own)).expect("it may run");
-    let (second, _) = check(&first, &edited("", "", "")).expect("it leaves the topic behind");
+    let (first, _) = check_pack(&server, &with_ddl(edited("", "", ""), own)).expect("it may run");
+    let (second, _) = check_pack(&first, &edited("", "", "")).expect("it leaves the topic behind");
     assert!(second.catalog().topics.iter().any(|topic| topic.name == "rows_in"));
-    assert!(check(&second, &other_pack("[kafka]\ntopic = 'rows_in'")).is_err());
-    assert!(check(&second, &edited("", "", "[kafka]\ntopic = 'rows_in'")).is_ok());
+    assert!(check_pack(&second, &other_pack("[kafka]\ntopic = 'rows_in'")).is_err());
+    assert!(check_pack(&second, &edited("", "", "[kafka]\ntopic = 'rows_in'")).is_ok());
 }
 
 #[test]
 fn a_list_has_networks_for_all_policies_or_for_none() {
     let lists = |matching: &str| format!("[lists]\nbad = {{ of = 'kind', match = '{matching}' }}");
-    let (registry, _) = check(&Registry::new(), &edited("", "", &lists("exact"))).expect("it may run");
-    let found = check(&registry, &other_pack(&lists("network"))).map(drop).expect_err("entries are lost");
+    let (registry, _) = check_pack(&Registry::new(), &edited("", "", &lists("exact"))).expect("it may run");
+    let found =
+        check_pack(&registry, &other_pack(&lists("network"))).map(drop).expect_err("entries are lost");
     assert!(found[0].message.contains("things.things takes the list bad for networks"), "{found:?}");
-    assert!(check(&registry, &other_pack(&lists("prefix"))).is_ok());
-    assert!(check(&registry, &edited("", "", &lists("network"))).is_ok(), "it is the only one");
+    assert!(check_pack(&registry, &other_pack(&lists("prefix"))).is_ok());
+    assert!(check_pack(&registry, &edited("", "", &lists("network"))).is_ok(), "it is the only one");
 }
 
 #[test]
@@ -772,7 +774,7 @@ fn columns_that_nothing_fills_are_warned_of() {
         "CREATE STREAM told PARTITION ON COLUMN owner_id (owner_id BIGINT NOT NULL, kinds VARCHAR(8));";
     let mut pack = with_ddl(edited("", "", "[publish]\nstream = 'told'"), stream);
     pack.files[0].1 = pack.files[0].1.replace("price DECIMAL", "level VARCHAR(8)");
-    let (_, found) = check(&Registry::new(), &pack).expect("it may run");
+    let (_, found) = check_pack(&Registry::new(), &pack).expect("it may run");
     let [of_level, of_stream] = &found[..] else { panic!("{found:?}") };
     assert!(of_level.message.starts_with("level stays empty"), "{of_level}");
     assert!(of_stream.message.ends_with("fills TOLD.kinds; did you mean kind?"), "{of_stream}");

@@ -27,7 +27,7 @@ fn points_that_are_not_the_score_are_explained_and_a_level_beyond_them_is_warned
     let remark = "The rules that hit have 150 points, which [score] makes 100.";
     assert_eq!(decide(&mut running(&with(150)), 6), ("STOP".to_string(), json!([remark])));
     let warnings = |points| {
-        let (_, found) = check(&Registry::new(), &with(points)).expect("it may run");
+        let (_, found) = check_pack(&Registry::new(), &with(points)).expect("it may run");
         Vec::from_iter(found.into_iter().map(|found| found.message))
     };
     assert_eq!(warnings(69), ["no event is HIGH: the rules give a score of at most 69"]);
@@ -37,7 +37,7 @@ fn points_that_are_not_the_score_are_explained_and_a_level_beyond_them_is_warned
 #[test]
 fn a_level_beyond_the_limit_of_a_group_or_any_one_row_of_a_table_is_warned_of() {
     let warnings = |pack: &PackDef| {
-        let (_, found) = check(&Registry::new(), pack).expect("it may run");
+        let (_, found) = check_pack(&Registry::new(), pack).expect("it may run");
         Vec::from_iter(found.into_iter().map(|found| found.message))
     };
     let grouped = edited(
@@ -85,7 +85,7 @@ fn points_that_stand_for_trust_are_warned_of() {
     let is_told = |points: i64| {
         let trust = format!("[score]\nvalue = '50 + math.abs(points)'\n{LEVELS}").replace("PASS", "BLOCK");
         let pack = edited("action = 'STOP'", &format!("points = {points}"), &trust.replace("STOP", "PASS"));
-        let (_, found) = check(&Registry::new(), &pack).expect("it may run");
+        let (_, found) = check_pack(&Registry::new(), &pack).expect("it may run");
         found.iter().any(|found| found.message.starts_with("more points turn BLOCK into PASS"))
     };
     assert_eq!([30, -30].map(is_told), [true, false]);

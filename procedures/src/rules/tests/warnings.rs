@@ -11,7 +11,7 @@ const STREAM: &str = "CREATE STREAM told PARTITION ON COLUMN owner_id
 
 /// All warnings, or all errors.
 fn told(pack: &PackDef) -> String {
-    let found = check(&Registry::new(), pack).map_or_else(|errors| errors, |(_, warnings)| warnings);
+    let found = check_pack(&Registry::new(), pack).map_or_else(|errors| errors, |(_, warnings)| warnings);
     Vec::from_iter(found.iter().map(ToString::to_string)).join("\n")
 }
 

@@ -36,7 +36,7 @@ impl RulesInForce {
 
     /// Takes in what is in force now.
     pub(super) fn look(&mut self, registry: &Registry, now: Instant) {
-        let policies = registry.named().filter_map(|registered| registered.procedure.policy.as_ref());
+        let policies = registry.named().filter_map(|registered| registered.policy.as_ref());
         for policy in policies.filter(|policy| policy.pack == self.pack) {
             if !self.versions.iter().any(|known| Arc::ptr_eq(known, policy)) {
                 self.versions.push(policy.clone());
@@ -103,7 +103,7 @@ mod tests {
         let mut rules = RulesInForce::new("shop");
         let hit = |registry: &Registry, rule: u16| {
             let id = registry.find("AssessPayment").expect("the pack has it");
-            let policy = registry.get(id).procedure.policy.clone().expect("it is a policy's");
+            let policy = registry.get(id).policy.clone().expect("it is a policy's");
             policy.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[rule]);
         };
         let first = registry(("", ""));

@@ -26,7 +26,13 @@ use tollgate_procedures::{
     Kind, Procedure,
     builtin::logs::Appended,
     parameter::ParameterError,
-    rules::{OnError, Policy, formats::Format, tokens},
+    registry::Registered,
+    rules::{
+        OnError, Policy,
+        formats::Format,
+        message::{self, MessageError},
+        tokens,
+    },
 };
 
 /// Records that a refusal names.
@@ -126,9 +132,10 @@ impl Inbound<'_> {
     ) -> Result<Added, Refused> {
         let (context, home) = (&self.front.context, self.front.home(self.part));
         let registry = context.router.registry();
-        let procedure = &registry.get(self.procedure.procedure).procedure;
-        let reader = RecordReader::new(&context.router, self.procedure, procedure)?;
-        let mut batches = IngestBatches::new(self.head(home), procedure.kind, context.config.partitions);
+        let registered = registry.get(self.procedure.procedure);
+        let reader = RecordReader::new(&context.router, self.procedure, registered)?;
+        let mut batches =
+            IngestBatches::new(self.head(home), registered.procedure.kind, context.config.partitions);
         let unknown_schemas = self.sort(&reader, &mut batches, calls.record_count(), budget).await?;
         if !unknown_schemas.is_empty() {
             return Ok(Added::UnknownSchemas(unknown_schemas));
@@ -199,7 +206,7 @@ impl Inbound<'_> {
             let offset_delta = record.offset_delta;
             let timestamp_ms = self.batch.head.time_ms(record.timestamp_delta_ms);
             let read = match reader.translating_policy {
-                None => reader.decoder.decode(record.key, record.value, &mut set),
+                None => reader.decode(record.key, record.value, &mut set),
                 Some(policy) => match reader.events(policy, record.key, record.value) {
                     Ok(events) => {
                         for (partition, set) in events {
@@ -263,17 +270,38 @@ impl<'a> RecordReader<'a> {
     fn new(
         router: &'a CallRouter,
         topic: &'a ProcedureTopic,
-        procedure: &'a Procedure,
+        registered: &'a Registered,
     ) -> Result<RecordReader<'a>, Refused> {
         // A procedure that a deployment has just replaced has none, and its batch is refused.
-        let policy = procedure.policy.as_deref().or(topic.policy.as_deref());
+        let policy = registered.policy.as_deref().or(topic.policy.as_deref());
         if policy.is_some_and(Policy::has_tokens) && router.token_key().is_none() {
             return Err(Refused::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
         }
         let translating_policy = policy.filter(|policy| {
             policy.has_tokens() || policy.kafka.iter().any(|door| !matches!(door.format, Format::Json))
         });
-        Ok(RecordReader { router, procedure, decoder: topic.decoder(), policy, translating_policy })
+        Ok(RecordReader {
+            router,
+            procedure: &registered.procedure,
+            decoder: topic.decoder(),
+            policy,
+            translating_policy,
+        })
+    }
+
+    /// Appends the parameter set of a record, using the policy's field mapping if it has one. Appends nothing
+    /// on error.
+    fn decode(&self, key: Option<&[u8]>, value: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), DecodeError> {
+        let Some((policy, endpoint)) = self.policy.and_then(|policy| Some((policy, policy.kafka.as_ref()?)))
+        else {
+            return self.decoder.decode(key, value, out);
+        };
+        let value =
+            value.ok_or_else(|| DecodeError::Malformed { reason: "the record has none".to_string() })?;
+        let start = out.len();
+        message::read(value, &endpoint.inputs, &policy.event.parameters, out)
+            .inspect_err(|_| out.truncate(start))
+            .map_err(decode_error)
     }
 
     /// All events of a record, with tokens for numbers.
@@ -288,7 +316,7 @@ impl<'a> RecordReader<'a> {
             Some(door) => {
                 let message =
                     door.format.read(value.unwrap_or_default(), &door.inputs, &policy.event.parameters);
-                message?.events_for(policy, token_key, crate::os::clock::wall_us())
+                message.map_err(decode_error)?.events_for(policy, token_key, crate::os::clock::wall_us())
             }
             None => {
                 let mut set = Vec::new();
@@ -326,5 +354,12 @@ impl<'a> RecordReader<'a> {
             Some(policy) => policy.masked(error.to_string()),
             None => error.to_string(),
         }
+    }
+}
+
+fn decode_error(error: MessageError) -> DecodeError {
+    match error {
+        MessageError::Malformed(reason) => DecodeError::Malformed { reason },
+        MessageError::Member { member, reason } => DecodeError::Member { member, reason },
     }
 }

@@ -304,7 +304,8 @@ impl Topics {
                 }
                 Content::Procedure(topic) => {
                     let procedure = &registry.get(topic.procedure).procedure;
-                    let events = procedure
+                    let events = registry
+                        .get(topic.procedure)
                         .policy
                         .as_ref()
                         .map(|policy| (&policy.kafka, &policy.event.parameters, &policy.event.tokens));
@@ -426,14 +427,11 @@ impl Topics {
                     format!("there is no procedure {name} to execute{}", registry.did_you_mean(name))
                 })?;
                 let registered = &registry.get(procedure).procedure;
-                let policy = registered.policy.as_ref();
+                let policy = registry.get(procedure).policy.as_ref();
                 if policy.is_none() && !matches!(registered.kind, Kind::Single { .. } | Kind::Anywhere) {
                     return Err(format!("{name} does not run in the partition of one of its parameters"));
                 }
-                let decoder = match policy.filter(|policy| policy.kafka.is_some()) {
-                    Some(policy) => Decoder::of_policy(policy.clone()),
-                    None => Decoder::new(&registered.parameters, &options).map_err(wrong)?,
-                };
+                let decoder = Decoder::new(&registered.parameters, &options).map_err(wrong)?;
                 let dead_letters = number_of(&declared_id(&dead_letters_of(&def.name)));
                 let door = policy.and_then(|policy| policy.kafka.as_ref());
                 let own_door = door.filter(|door| door.topic.eq_ignore_ascii_case(&def.name));

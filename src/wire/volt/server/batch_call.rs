@@ -56,7 +56,7 @@ pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
     };
     let router = &sink.context.router;
     let id = match dispatch::admit(router, caller, call.name) {
-        Ok((id, _)) => id,
+        Ok((id, ..)) => id,
         Err(error) => return sink.refuse(vec![(call.handle, error)]),
     };
     // The rows are copied into parameter sets, and then into the executors' batches.
@@ -141,7 +141,9 @@ fn sort(
     for (mut set, handle) in rows.into_iter().zip(0..) {
         // The key in each row is the row's own: none is given another.
         let one = Invocation { params: &set, all_partitions: false, ..*batch };
-        match parameters::adapt(router, &router.registry().get(id).procedure, &one) {
+        let registry = router.registry();
+        let registered = registry.get(id);
+        match parameters::adapt(router, &registered.procedure, registered.policy.as_deref(), &one) {
             Err(refusal) => gather.take(&[], [(handle, (&refusal).into())]),
             Ok((target, adapted)) => {
                 if let Adapted::From { bytes, count } = adapted {

@@ -21,7 +21,7 @@ use crate::{
 use bytes::BytesMut;
 use std::{io, ops::Range, sync::Arc};
 use tollgate_engine::call::{Batch, Call, Form};
-use tollgate_procedures::{Procedure, registry::ProcedureId};
+use tollgate_procedures::{Procedure, registry::ProcedureId, rules::Policy};
 use tollgate_schema::codec::{
     frame::{self, Frame},
     status::Status,
@@ -41,7 +41,7 @@ pub(super) struct Dispatcher {
 
 /// The name that was looked up last, and what it stands for: a connection mostly calls one procedure. It is
 /// kept for one read only, because a schema change may give the name to another.
-type Lookup<'a> = Option<(&'a str, ProcedureId, Arc<Procedure>)>;
+type Lookup<'a> = Option<(&'a str, ProcedureId, Arc<Procedure>, Option<Arc<Policy>>)>;
 
 impl Dispatcher {
     pub(super) fn new(
@@ -155,10 +155,10 @@ impl Dispatcher {
         sorted: &mut Sorted,
     ) {
         let router = &self.context.router;
-        let (_, id, procedure) = match last {
+        let (_, id, procedure, policy) = match last {
             Some(last) if last.0 == call.name && !router.is_paused() => last,
             _ => match admit(router, &self.caller, call.name) {
-                Ok((id, procedure)) => last.insert((call.name, id, procedure)),
+                Ok((id, procedure, policy)) => last.insert((call.name, id, procedure, policy)),
                 Err(error) => return sorted.refusals.push((call.handle, error)),
             },
         };
@@ -167,21 +167,22 @@ impl Dispatcher {
             self.caller.note_bulk_load(call.params);
         }
         let mut parameters = range_in(bytes, call.params);
-        let target = parameters::adapt(router, procedure, call).map(|(target, adapted)| {
-            match adapted {
-                Adapted::AsSent => {}
-                Adapted::From { bytes, count } => {
-                    parameters.start += bytes;
-                    sorted.counts.push((parameters.start as usize, count));
+        let target =
+            parameters::adapt(router, procedure, policy.as_deref(), call).map(|(target, adapted)| {
+                match adapted {
+                    Adapted::AsSent => {}
+                    Adapted::From { bytes, count } => {
+                        parameters.start += bytes;
+                        sorted.counts.push((parameters.start as usize, count));
+                    }
+                    Adapted::Replaced(set) => {
+                        let start = (bytes.len() + sorted.appended.len()) as u32;
+                        parameters = start..start + set.len() as u32;
+                        sorted.appended.extend_from_slice(&set);
+                    }
                 }
-                Adapted::Replaced(set) => {
-                    let start = (bytes.len() + sorted.appended.len()) as u32;
-                    parameters = start..start + set.len() as u32;
-                    sorted.appended.extend_from_slice(&set);
-                }
-            }
-            target
-        });
+                target
+            });
         match target {
             Err(refusal) => {
                 self.call_sink.facts.initiated.turned_away(id);

@@ -10,6 +10,7 @@ use tollgate_engine::call::Target;
 use tollgate_procedures::{
     Kind, Procedure,
     parameter::{Parameter, ParameterError, partition_of},
+    rules::Policy,
 };
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter},
@@ -34,9 +35,10 @@ pub(super) enum Adapted {
 pub(super) fn adapt(
     router: &CallRouter,
     procedure: &Procedure,
+    policy: Option<&Policy>,
     call: &Invocation<'_>,
 ) -> Result<(Target, Adapted), Refusal> {
-    if let Some(set) = router.tokenize(procedure, call.params)? {
+    if let Some(set) = router.tokenize(policy, call.params)? {
         return Ok((router.target_of(procedure, &set, call.destination)?, Adapted::Replaced(set)));
     }
     match (procedure.kind, call.destination) {

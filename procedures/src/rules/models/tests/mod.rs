@@ -1,7 +1,6 @@
 //! Models against what their own libraries scored: `procedures/tests/models/train.py` made both.
 
 mod hostile;
-mod policies;
 mod trees;
 
 use super::*;

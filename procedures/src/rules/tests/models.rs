@@ -1,13 +1,15 @@
 //! Models in packs: from the policy's text to the decision and its explanation.
 
-use super::*;
 use crate::{
     Registry,
-    rules::{self, decisions::KeptRuleset, explanation, stored::StoredDecision},
+    registry::check_pack,
+    rules::{self, decisions::KeptRuleset, explanation, model_text, stored::StoredDecision},
     testing::Database,
 };
 use expect_test::expect;
+use serde::Deserialize;
 use serde_json::{Value as Json, json};
+use std::{collections::BTreeMap, path::Path};
 use tollgate_schema::{catalog::PackDef, ddl, value::Value};
 
 const SCHEMA: &str = "CREATE TABLE payments (customer_id BIGINT NOT NULL, cents BIGINT, drift DECIMAL,
@@ -28,6 +30,29 @@ name = "likely"
 when = "fraud > 0.4"
 action = "REVIEW"
 "#;
+
+fn fixture(file: &str) -> Vec<u8> {
+    std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/models").join(file)).unwrap()
+}
+
+fn text(file: &str) -> String {
+    model_text(file, &fixture(file))
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    inputs: Vec<[Option<f32>; 4]>,
+    /// By file, one for each row of inputs.
+    scores: BTreeMap<String, Vec<Option<f64>>>,
+}
+
+fn reference() -> Reference {
+    serde_json::from_slice(&fixture("scores.json")).unwrap()
+}
+
+fn is_close(found: Option<f64>, expected: Option<f64>) -> bool {
+    found.zip(expected).map_or(found == expected, |(found, expected)| (found - expected).abs() < 2e-6)
+}
 
 fn pack(file: &str, policy: &str) -> PackDef {
     let files =
@@ -116,7 +141,7 @@ fn a_personal_input_is_masked() {
     // Without the rules at hand, nothing says which input is harmless.
     for (registry, size) in [(registry.over(registry.catalog().clone()), "0"), (Registry::new(), "****")] {
         let mut explained = explanations(&database, &pack).remove(0);
-        assert!(rules::masking::mask(&registry, &[], &mut explained));
+        assert!(rules::masking::mask(registry.mask_context(), &[], &mut explained));
         let inputs = &explained["models"][0]["inputs"];
         assert_eq!([&inputs[0], &inputs[1]], [&json!(["cents", "****"]), &json!(["past.size()", size])]);
     }
@@ -150,7 +175,7 @@ fn mistakes_are_told_with_their_place() {
     ];
     let told = changes.map(|(from, to)| {
         let pack = pack("xgboost_named.json", &POLICY.replace(from, to));
-        let (Ok((_, found)) | Err(found)) = rules::check(&Registry::new(), &pack);
+        let (Ok((_, found)) | Err(found)) = check_pack(&Registry::new(), &pack);
         format!("{}\n", found[0])
     });
     expect![[r#"

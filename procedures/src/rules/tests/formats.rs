@@ -1,15 +1,13 @@
 //! Messages that other implementations wrote, through the pack `bank`. The programs beside them in
 //! `tests/messages` read the answers that are kept there.
 
-use super::{
-    iso8583::{Dialect, Encoding},
-    *,
-};
+use super::pack;
 use crate::{
     Registry,
+    registry::check_pack,
     rules::{
-        self, cases,
-        tests::pack,
+        self, Policy, cases,
+        formats::iso8583::{Dialect, Encoding},
         tokens::{self, TokenKey},
     },
     testing::Database,
@@ -17,7 +15,10 @@ use crate::{
 use expect_test::expect_file;
 use proptest::prelude::*;
 use std::{collections::BTreeMap, sync::Arc};
-use tollgate_schema::{catalog::PackDef, value::Decimal};
+use tollgate_schema::{
+    catalog::PackDef,
+    value::{Decimal, Value},
+};
 
 const PAN: &str = "4111111111111111";
 const NOW_US: i64 = 1_772_445_600_000_000;
@@ -61,7 +62,7 @@ struct Bank {
 impl Bank {
     fn new(pack: &PackDef, procedure: &str) -> Bank {
         let registry = Registry::new().pack(pack).unwrap_or_else(|error| panic!("{error}"));
-        let policy = registry.get(registry.find(procedure).unwrap()).procedure.policy.clone().unwrap();
+        let policy = registry.get(registry.find(procedure).unwrap()).policy.clone().unwrap();
         Bank { database: Database::new(registry), policy }
     }
 
@@ -241,17 +242,22 @@ fn what_would_store_a_number_or_fail_later_is_no_pack() {
         ("stolen_cards = \"pan\"", "stolen_cards = { of = 'pan', match = 'prefix' }", "no prefix"),
         ("[lists]", "[iso8583.fields]\n41 = 'x'\n[lists]", "no layout"),
     ] {
-        let found = rules::check(&Registry::new(), &changed(from, to)).err().unwrap_or_default();
+        let found = check_pack(&Registry::new(), &changed(from, to)).err().unwrap_or_default();
         assert!(found.iter().any(|finding| finding.message.contains(expected)), "{to}: {found:?}");
     }
     let mut pack = pack("bank");
-    assert!(tokens::check(&Registry::new().pack(&pack).unwrap(), None).unwrap_err().contains(tokens::NO_KEY));
+    assert!(
+        tokens::check(&Registry::new().pack(&pack).unwrap().decision_policies(), None)
+            .unwrap_err()
+            .contains(tokens::NO_KEY)
+    );
     let second = "policy = 'second'\nevent = { table = 'authorizations', time = 'at' }\n\
                   entities.card = 'pan'\notherwise.action = 'PASS'";
     pack.files.push(("second.toml".to_string(), second.to_string()));
-    let refusal = tokens::check(&Registry::new().pack(&pack).unwrap(), Some(&TokenKey::of_cases()));
+    let refusal =
+        tokens::check(&Registry::new().pack(&pack).unwrap().decision_policies(), Some(&TokenKey::of_cases()));
     assert!(refusal.unwrap_err().contains("second of pack bank would not"));
-    let [found] = &rules::check(&Registry::new(), &pack).err().unwrap_or_default()[..] else { panic!() };
+    let [found] = &check_pack(&Registry::new(), &pack).err().unwrap_or_default()[..] else { panic!() };
     assert!(
         found.file == "second.toml" && found.message.contains("second of pack bank would not"),
         "{found}"
@@ -261,7 +267,7 @@ fn what_would_store_a_number_or_fail_later_is_no_pack() {
 #[test]
 fn a_rule_that_looks_into_a_token_is_warned_of() {
     for when in ["pan == \"4111\"", "pan.startsWith(\"4\")", "card.messages.exists(m, m.pan == \"4111\")"] {
-        let (_, found) = rules::check(&Registry::new(), &changed("pan in lists.stolen_cards", when)).unwrap();
+        let (_, found) = check_pack(&Registry::new(), &changed("pan in lists.stolen_cards", when)).unwrap();
         assert!(found.iter().any(|finding| finding.message.contains("sees a token")), "{when}: {found:?}");
     }
 }
@@ -297,7 +303,7 @@ fn a_case_makes_tokens_of_its_entries_and_takes_no_row_in_clear() {
 
 #[test]
 fn the_cases_of_the_pack_pass_and_its_procedure_takes_only_tokens() {
-    let (registry, found) = rules::check(&Registry::new(), &pack("bank")).unwrap();
+    let (registry, found) = check_pack(&Registry::new(), &pack("bank")).unwrap();
     assert!(found.is_empty(), "{found:?}");
     let failures = cases::run(&registry, &pack("bank")).unwrap().into_iter().map(|case| case.failure);
     assert_eq!(failures.collect::<Vec<_>>(), [const { None }; 5]);
