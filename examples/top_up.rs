@@ -2,7 +2,7 @@
 //! procedure in SQL beside it.
 
 use tollgate::prelude::*;
-use tollgate_procedures::transit::{self, metro, metro::Tables};
+use tollgate_procedures::transit::{self, metro::Tables};
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator::new();
@@ -17,9 +17,6 @@ fn top_up(tx: &mut Tx<'_>, card_id: i32, amount: i32) -> Result<i32, Abort> {
 }
 
 fn main() -> std::process::ExitCode {
-    let mut procedures = transit::procedures();
-    procedures.push(Procedure::single("TopUp", ["card_id", "amount"], top_up).bounded().touching(["cards"]));
-    let registry = Registry::new().schema("metro", metro::DDL, procedures);
-    let registry = registry.and_then(|registry| registry.pack(&transit::pack()));
-    tollgate::main(registry.expect("the metro's schema and rules are sound"))
+    let procedure = Procedure::single("TopUp", ["card_id", "amount"], top_up).bounded().touching(["cards"]);
+    tollgate::main(transit::registry_with([procedure]))
 }

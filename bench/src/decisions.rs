@@ -42,7 +42,7 @@ pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
     trials.iter_mut().for_each(|trial| _ = trial.decide(calls));
     let times_ns = take_turns(&mut trials, calls);
     let figure = |((title, trial), decision_ns): ((&str, &Trial), f64)| {
-        let counters = &trial.policy()?.counters;
+        let counters = &trial.policy()?.stats.counters;
         let decided = counters.decisions();
         ensure!(decided == 2 * u64::from(calls), "{title}: only {decided} events were decided");
         let hits = counters.hits().sum::<u64>() as f64 / decided as f64;

@@ -85,7 +85,7 @@ fn round(entity: Entity, sizes: &[u32], calls: u32) -> anyhow::Result<Vec<f64>> 
     let mut trials = sizes.iter().map(|events| trial(entity, *events)).collect::<anyhow::Result<Vec<_>>>()?;
     let times_ns = take_turns(&mut trials, calls);
     for (trial, events) in trials.iter().zip(sizes) {
-        let full = trial.policy()?.counters.hits().next().context("it has no rule")?;
+        let full = trial.policy()?.stats.counters.hits().next().context("it has no rule")?;
         ensure!(full == u64::from(calls), "{}: {full} of {calls} decisions saw {events} events", entity.name);
     }
     Ok(times_ns)

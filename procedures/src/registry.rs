@@ -148,7 +148,9 @@ impl Registered {
     /// Names of the rules it decides by: bit n of a decision's hits is the n-th.
     pub fn rules(&self) -> Vec<&str> {
         match &self.asked {
-            Some(policy) => policy.rules.iter().take(RULES_MAX).map(|rule| rule.name.as_str()).collect(),
+            Some(policy) => {
+                policy.logic.rules.iter().take(RULES_MAX).map(|rule| rule.name.as_str()).collect()
+            }
             None => self.procedure.rules.iter().map(String::as_str).collect(),
         }
     }
@@ -381,7 +383,7 @@ impl Registry {
     fn push(&mut self, procedure: Arc<Procedure>, origin: Origin, policy: Option<Arc<Policy>>) {
         let id = self.procedures.len() as ProcedureId;
         if origin != Origin::Former {
-            let http = policy.as_ref().and_then(|policy| policy.http.as_ref());
+            let http = policy.as_ref().and_then(|policy| policy.trigger.http.as_ref());
             self.paths.extend(http.map(|http| (http.path.clone(), id)));
             self.folded.insert(procedure.name.to_ascii_lowercase(), id);
             self.exact.insert(procedure.name.clone(), id);
@@ -516,7 +518,7 @@ impl Registry {
         self.policies = catalog.policies();
         self.token_columns = rules::tokens::columns(&self.policies, catalog);
         let histories = rules::histories::procedures(&self.policies, self.event_readers.clone());
-        for procedure in self.policies.procedures().into_iter().chain(histories) {
+        for procedure in rules::policy_procedures(&self.policies).into_iter().chain(histories) {
             procedures.insert(procedure.name.clone(), (Arc::new(procedure.bounded()), Origin::Pack, None));
         }
         procedures
@@ -619,12 +621,12 @@ impl Registry {
     pub fn path_warnings(&self) -> impl Iterator<Item = String> {
         let policies = self.named().filter_map(|registered| registered.policy.as_ref());
         policies.filter_map(|policy| {
-            let path = &policy.http.as_ref()?.path;
+            let path = &policy.trigger.http.as_ref()?.path;
             let asked = self.get(self.find_path(path)?).policy.as_ref()?;
             let warning = || {
                 format!(
                     "{path} never leads to policy {} of pack {}: {} of pack {} has it, too; give one another path",
-                    policy.name, policy.pack, asked.name, asked.pack
+                    policy.id.name, policy.id.pack, asked.id.name, asked.id.pack
                 )
             };
             (!Arc::ptr_eq(policy, asked)).then(warning)

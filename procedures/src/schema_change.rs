@@ -14,9 +14,9 @@ use crate::{
     rules::{
         self, CompiledCatalog, PackError, conflicts,
         deployments::{self, Deployment, DeploymentKind},
-        lists, pack_schema, paths,
-        policy::{ListUse, Ruleset},
-        shadow,
+        lists,
+        model::{ListUse, Ruleset},
+        pack_schema, paths, shadow,
     },
     tasks::Task,
 };

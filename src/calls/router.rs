@@ -23,7 +23,10 @@ use tollgate_procedures::{
     Kind, Procedure, Registry, SharedRegistry,
     parameter::{ParameterError, partition_of},
     registry::ProcedureId,
-    rules::{Policy, tokens::TokenKey},
+    rules::{
+        Policy,
+        tokens::{self, TokenKey},
+    },
 };
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
@@ -206,7 +209,9 @@ impl CallRouter {
     #[inline]
     pub fn tokenize(&self, policy: Option<&Policy>, parameters: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
         match policy {
-            Some(policy) if policy.has_tokens() => Ok(Some(policy.tokenize(self.token_key(), parameters)?)),
+            Some(policy) if policy.has_tokens() => {
+                Ok(Some(tokens::tokenize(&policy.event, &policy.trigger, self.token_key(), parameters)?))
+            }
             _ => Ok(None),
         }
     }

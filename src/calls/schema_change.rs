@@ -31,7 +31,7 @@ use tollgate_engine::{
 };
 use tollgate_procedures::{
     Abort, Registry, first_rows,
-    rules::{self, CompiledCatalog},
+    rules::{self, CompiledCatalog, change_warnings},
     schema_change::{GIVEN_AT_START, PreparationStep, Replaced, SchemaChange, SchemaChangeError},
     tasks::{RunShortTaskEverywhere, RunTaskInPartition, Task},
 };
@@ -338,7 +338,9 @@ impl SchemaChanges {
         }
         if before.packs != catalog.packs {
             let (former, now) = (CompiledCatalog::from(before.clone()).policies(), self.router.registry());
-            former.change_warnings(now.policies()).iter().for_each(|warning| tracing::warn!("{warning}"));
+            change_warnings::find(&former, now.policies())
+                .iter()
+                .for_each(|warning| tracing::warn!("{warning}"));
         }
         ddl::change_warnings(&before, &catalog).for_each(|warning| tracing::warn!("{warning}"));
         let is_declared = |name: &str| registry.declared().find(name).is_some();

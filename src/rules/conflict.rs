@@ -3,10 +3,9 @@
 use super::{RulesService, deployment::version};
 use crate::calls::schema_change::{SchemaRefusal, beside};
 use tollgate_procedures::rules::{
-    answer::iso,
     deployments::{self, Deployment},
     diff::{self, Difference},
-    policy::Ruleset,
+    model::{Ruleset, iso},
 };
 use tollgate_schema::catalog::PackDef;
 

@@ -13,11 +13,11 @@ use tollgate_procedures::{
     Registry,
     rights::Permission,
     rules::{
-        self, Policies, Policy,
+        self, Policies, Policy, change_warnings,
         decisions::RulesetFind,
         deployments::{self, Deployment, DeploymentKind, DeploymentTerms, DeploymentsRead, Propose},
-        guards::{self, Breach, ByRule, Guard},
-        policy::Ruleset,
+        guards::{self, Breach, ByRule},
+        model::{Guard, Ruleset},
         shadow,
     },
     schema_change::SchemaChange,
@@ -97,7 +97,7 @@ pub(crate) fn ruleset_in_force(registry: &Registry, pack: &PackDef) -> Ruleset {
         .policies()
         .of_pack(&pack.name)
         .next()
-        .map_or_else(|| rules::ruleset(pack), |policy| policy.ruleset)
+        .map_or_else(|| rules::ruleset(pack), |policy| policy.id.ruleset)
 }
 
 /// Hashes a new pack where no call waits for that.
@@ -208,14 +208,17 @@ impl Order {
             let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).chain(overwritten).collect();
             self.check_schema(registry.catalog(), change.after(), &pack.name)?;
             let policies = change.after().policies();
-            if is_rollback && let Some(column) = registry.policies().tokens_lacking_in(&policies).first() {
+            if is_rollback
+                && let Some(column) =
+                    change_warnings::tokens_lacking_in(registry.policies(), &policies).first()
+            {
                 return Err(SchemaRefusal::User(format!(
                     "those rules would keep {column} in clear, which is a token now. Deploy them with that token"
                 )));
             }
             warnings.extend(ddl::change_warnings(registry.catalog(), change.after()));
             warnings.extend(rules::rollback_warnings(change.after(), &pack.name));
-            warnings.extend(registry.policies().change_warnings(&policies));
+            warnings.extend(change_warnings::find(registry.policies(), &policies));
             warnings.extend(has_older_files.then(|| NEWER_FILES.to_string()));
             if !other_keys.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens()) {
                 // After a failover every card would be a new one, and none would be on a list.
@@ -363,7 +366,7 @@ impl Order {
         };
         service.schema_changes.by_plan(plan).await?;
         let after = service.router.registry();
-        let warnings = before.policies().slower_in(after.policies());
+        let warnings = change_warnings::slower_in(before.policies(), after.policies());
         Ok(Receipt { ruleset, is_proposal: false, warnings: warnings.collect() })
     }
 }
@@ -374,8 +377,9 @@ pub(super) async fn demote(
     policy: &Policy,
     Breach { rule, reason }: Breach,
 ) -> Result<(), SchemaRefusal> {
-    let order = Order { note: Some(reason), only_over: Some(policy.ruleset.to_string()), ..Order::default() };
-    let (pack, policy) = (policy.pack.clone(), policy.name.clone());
+    let order =
+        Order { note: Some(reason), only_over: Some(policy.id.ruleset.to_string()), ..Order::default() };
+    let (pack, policy) = (policy.id.pack.clone(), policy.id.name.clone());
     let plan = move |registry: &Registry, now_us| {
         order.check(registry, &pack)?;
         let pack = in_force(registry, &pack)?;

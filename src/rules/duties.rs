@@ -61,7 +61,7 @@ async fn fire_timers(service: &RulesService) {
             _ => policies_now(service, Policy::has_follow_ups),
         };
         // Only decisions set timers, so the partitions are left alone while there are none.
-        let count = |policy: Arc<Policy>| (policy.counters.decisions(), policy);
+        let count = |policy: Arc<Policy>| (policy.stats.counters.decisions(), policy);
         let counts = Vec::from_iter(setting.into_iter().map(count));
         let is_same =
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
@@ -96,11 +96,12 @@ async fn fire_timers(service: &RulesService) {
 async fn watch_guards(service: &RulesService) {
     let mut watches: FxHashMap<String, Watch> = FxHashMap::default();
     loop {
-        for policy in policies_with(service, |policy| policy.is_guarded(clock::wall_us())).await {
-            let watch = watches.entry(policy.full_name.clone()).or_insert_with(|| Watch::new(policy.clone()));
+        for policy in policies_with(service, |policy| policy.logic.is_guarded(clock::wall_us())).await {
+            let watch =
+                watches.entry(policy.id.full_name.clone()).or_insert_with(|| Watch::new(policy.clone()));
             watch.follow(policy.clone());
             if let Some(breach) = watch.look(clock::wall_us()) {
-                tracing::warn!(pack = policy.pack, "a guard demotes a rule: {}", breach.reason);
+                tracing::warn!(pack = policy.id.pack, "a guard demotes a rule: {}", breach.reason);
                 if let Err(error) = deployment::demote(service, &policy, breach).await {
                     tracing::warn!(%error, "the rule was not demoted this time");
                     sleep(SCHEDULE_TICK).await;
@@ -115,18 +116,18 @@ async fn run_schedules(service: &Arc<RulesService>) {
     let mut done = FxHashMap::default();
     loop {
         let mut pause = SCHEDULE_TICK;
-        for policy in policies_with(service, |policy| policy.schedule.is_some()).await {
-            let schedule = policy.schedule.as_ref().expect("it was chosen for that");
+        for policy in policies_with(service, |policy| policy.trigger.schedule.is_some()).await {
+            let schedule = policy.trigger.schedule.as_ref().expect("it was chosen for that");
             let period_us = schedule.period_us(clock::wall_us());
             // New times have to be recorded at once, also if their period is that of the former ones.
             let run = (schedule.times.clone(), period_us);
-            if done.get(&policy.full_name) == Some(&run) || service.router.is_refusing() {
+            if done.get(&policy.id.full_name) == Some(&run) || service.router.is_refusing() {
                 continue;
             }
             match run_if_due(service, PolicyName::from(&*policy), period_us).await {
-                Ok(()) => _ = done.insert(policy.full_name.clone(), run),
+                Ok(()) => _ = done.insert(policy.id.full_name.clone(), run),
                 Err(error) => {
-                    tracing::warn!(policy = policy.full_name, "a scheduled run will begin again: {error}");
+                    tracing::warn!(policy = policy.id.full_name, "a scheduled run will begin again: {error}");
                     pause = RETRY;
                 }
             }

@@ -30,7 +30,7 @@ use tollgate_procedures::{
     rules::{
         PolicyName,
         analysis::{Past, Period, Progress, backtest::Backtest, report},
-        schedules::ScheduleStep,
+        schedules::{self, ScheduleStep},
     },
     schema_change::SchemaChange,
 };
@@ -193,11 +193,11 @@ impl Job {
     pub(crate) fn run_schedule(&mut self, name: &PolicyName, period_us: i64, is_due: bool) -> Result<Json> {
         let (views, registry) = self.freeze()?;
         let policy = registry.policies().find(name)?;
-        let keys = policy.keys(&views, &mut || self.throttle.step())?;
+        let keys = schedules::entity_keys(policy, &views, &mut || self.throttle.step())?;
         drop(views);
         let (entities, mut changed) = (keys.len(), 0);
         self.begin("judging", Some(entities as u64));
-        for keys in policy.steps(keys, STEP)? {
+        for keys in schedules::steps(policy, keys, STEP)? {
             let count = keys.len();
             changed += self.call(ScheduleStep { policy: name.clone(), period_us, keys, is_due })?;
             (0..count).try_for_each(|_| self.step())?;

@@ -157,7 +157,7 @@ fn procedure(registered: &Registered, counted: &ProcedureCounters, is_short: boo
 
 /// A policy counts for itself: in the next one that is deployed, another rule may have the same number.
 fn rules_of_policy(policy: &Policy) -> Vec<RuleStatus> {
-    let rules = policy.rules.iter().zip(policy.counters.hits());
+    let rules = policy.logic.rules.iter().zip(policy.stats.counters.hits());
     rules.map(|(rule, hits)| RuleStatus { rule: rule.name.clone(), hits }).collect()
 }
 
@@ -266,7 +266,8 @@ mod tests {
         // The first rule hit while another one was the first.
         counters.procedures[usize::from(id)].rules.get_or_insert_default()[2] = 5;
         let policy = registry.get(id).policy.as_ref().expect("it is a policy's");
-        (0..7).for_each(|_| policy.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[3]));
+        (0..7)
+            .for_each(|_| policy.stats.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[3]));
         let found = procedures(&registry, &counters, &ShortProcedures::new(&registry));
         let found = found.iter().find(|status| status.name == "AssessPayment").expect("it has rules");
         let hits = found.rules.iter().filter(|rule| rule.hits > 0);

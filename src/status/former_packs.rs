@@ -5,7 +5,7 @@ use crate::calls::{CallError, own, router::CallRouter};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
-use tollgate_procedures::rules::{Exposure, FormerPack, decisions::RulesetFind, policy::Ruleset};
+use tollgate_procedures::rules::{Exposure, FormerPack, decisions::RulesetFind, model::Ruleset};
 
 /// With so many rulesets all are forgotten. It is more than an answer has decisions.
 const RULESETS_MAX: usize = 4096;

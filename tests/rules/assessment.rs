@@ -10,7 +10,10 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value as Json, json};
 use std::thread;
 use tollgate::testing::Database;
-use tollgate_procedures::{Registry, rules::message};
+use tollgate_procedures::{
+    Registry,
+    rules::{answer, message},
+};
 use tollgate_schema::{codec::ParamReader, value::timestamp};
 use tollgate_testkit::published_assessment::{
     Assessment, BLOCKED_MERCHANT, BLOCKED_USER, Counters, Request, published_assessment, random_request,
@@ -39,7 +42,7 @@ fn answer_in_process(seed: u64, requests: u32) {
     let registry = Registry::new().pack(&payments()).expect("a sound pack");
     let procedure = registry.find("AssessPayment").expect("the policy's procedure");
     let policy = registry.get(procedure).policy.clone().expect("it is a policy's");
-    let inputs = &policy.http.as_ref().expect("it has a path").inputs;
+    let inputs = &policy.trigger.http.as_ref().expect("it has a path").inputs;
     let mut database = Database::new(registry);
     for (list, entry) in [("blocked_users", BLOCKED_USER), ("blocked_merchants", BLOCKED_MERCHANT)] {
         database.put_on_list(list, &[entry.to_string()]).expect("the pack makes the list");
@@ -57,9 +60,9 @@ fn answer_in_process(seed: u64, requests: u32) {
         let values: Vec<_> =
             values.map(|value| value.expect("a parameter").to_value().expect("a value")).collect();
         database.now_us = at_ms * 1000;
-        let answer = database.call(&policy.procedure, values).expect("a decision");
+        let answer = database.call(&policy.trigger.procedure, values).expect("a decision");
         json.clear();
-        policy.write_json(&answer.tables[0].rows[0], 0.0, &mut json);
+        answer::write_json(&policy.outputs, &answer.tables[0].rows[0], 0.0, &mut json);
         let answer = serde_json::from_slice(&json).expect("an answer is JSON");
         let published = published_assessment(&request, &mut counters, at_ms);
         compare(&answer, &published)

@@ -51,7 +51,7 @@ impl<'a> DeadLetter<'a> {
         }
         let failure = Failure::of(abort, catalog);
         // Whoever produces a policy's events knows their members, and nothing of VoltDB or of parameters.
-        let door = registered.policy.as_ref().and_then(|policy| policy.kafka.as_ref());
+        let door = registered.policy.as_ref().and_then(|policy| policy.trigger.kafka.as_ref());
         let reason = door.map_or_else(
             || failure.voltdb_text(),
             |door| match failure.parameter.as_ref().and_then(|wrong| door.inputs.get(wrong.position)) {

@@ -1,25 +1,16 @@
 //! The answer to an event as JSON, with the members that its policy names, in their order.
 
-use super::policy::{Policy, Told};
-use std::fmt::Write as _;
-use tollgate_schema::value::{Value, timestamp};
+use super::model::{EventTable, Outputs, Told, iso};
+use tollgate_schema::{codec::ParamReader, value::Value};
 
-impl Policy {
-    /// Whether a row with these columns is an answer of this version of the policy: another one may have
-    /// other members.
-    pub fn answers_with<'a>(&self, columns: impl Iterator<Item = &'a str>) -> bool {
-        self.answer_columns().map(|(name, _)| name).eq(columns)
-    }
-
-    /// Appends the answer to `out`. `values`: the row that the policy's procedure answered with; `reply_ms`:
-    /// how long the caller waited.
-    ///
-    /// # Panics
-    /// If the row has other columns: see [`Policy::answers_with`].
-    pub fn write_json(&self, values: &[Value], reply_ms: f64, out: &mut Vec<u8>) {
-        let members = self.answer.iter().map(|(name, told)| (name.as_str(), *told));
-        write_members(members, values, reply_ms, out);
-    }
+/// Appends the answer to `out`. `values`: the row that the policy's procedure answered with; `reply_ms`:
+/// how long the caller waited.
+///
+/// # Panics
+/// If the row has other columns: see [`Outputs::answers_with`].
+pub fn write_json(outputs: &Outputs, values: &[Value], reply_ms: f64, out: &mut Vec<u8>) {
+    let members = outputs.answer.iter().map(|(name, told)| (name.as_str(), *told));
+    write_members(members, values, reply_ms, out);
 }
 
 /// The answer of a version that is not at hand, by the names of its row's columns. Lists are known by their
@@ -88,15 +79,21 @@ pub fn write_value(value: &Value, out: &mut Vec<u8>) {
     }
 }
 
-/// `2026-03-02T10:00:00.000000Z`
-pub fn iso(micros: i64) -> String {
-    let mut text = String::with_capacity(32);
-    write!(text, "{}Z", timestamp::Display(micros)).expect("a String takes all text");
-    let space = text.len() - " 10:00:00.000000Z".len();
-    text.replace_range(space..=space, "T");
-    text
-}
-
 fn write(value: &impl serde::Serialize, out: &mut Vec<u8>) {
     serde_json::to_writer(out, value).expect("texts and numbers are JSON, and memory takes all of it");
+}
+
+/// A parameter set as an object with the names of its columns: what a dead letter keeps of a record that
+/// can't be kept as it came.
+pub fn event_json(event_table: &EventTable, parameters: &[u8]) -> Vec<u8> {
+    let values = ParamReader::new(parameters).into_iter().flatten().map_while(|raw| raw.ok()?.to_value());
+    let mut out = vec![b'{'];
+    for (name, value) in event_table.names.iter().zip(values) {
+        out.extend((out.len() > 1).then_some(b','));
+        write_value(&Value::from(name.as_str()), &mut out);
+        out.push(b':');
+        write_value(&value, &mut out);
+    }
+    out.push(b'}');
+    out
 }

@@ -1,7 +1,7 @@
 //! Memory that one decision leaves for the next. The allocator hands out its blocks in turn, so a dozen
 //! allocations for each decision would sweep the processor's caches. No decision reads what another has left.
 
-use super::{decide::Decided, language::Observations, texts::Texts};
+use super::{language::Observations, model::Texts, stored::Decided};
 use std::{borrow::Cow, cell::Cell, mem::take};
 use tollgate_schema::value::Value;
 

@@ -2,13 +2,13 @@
 //! with nothing known; its events come one after another, each at its time.
 
 use super::{
-    CompiledCatalog, Policy, PolicyName,
+    CompiledCatalog, Policy, PolicyName, answer,
     compile::TEST_SUFFIX,
     labels::{EventLabel, Label, LabelReport},
     language::span_us,
-    lists::EntryText,
+    lists::{self, EntryText},
     message::{self, MessageError},
-    schedules::ScheduleStep,
+    schedules::{ScheduleStep, entity_keys},
     timers::TimersFire,
     tokens::{self, TokenKey},
 };
@@ -121,7 +121,7 @@ fn policy_of(registry: &Registry, pack: &PackDef, file: &str) -> Option<Arc<Poli
     let text = pack.text(file)?;
     let name = toml::from_str::<toml::Table>(text).ok()?.get("policy")?.as_str()?.to_string();
     let policies = registry.named().filter_map(|registered| registered.policy.clone());
-    policies.into_iter().find(|policy| policy.name == name && policy.pack == pack.name)
+    policies.into_iter().find(|policy| policy.id.name == name && policy.id.pack == pack.name)
 }
 
 fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), String> {
@@ -132,7 +132,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
         timestamp::parse_moment(&first.at).map_or(database.now_us, |first_us| first_us - 1_000_000);
     for (list, entries) in &case.lists {
         let (key, policies) = (TokenKey::of_cases(), database.registry().policies());
-        let entries = entries.iter().map(|entry| policies.entry_form(list, Some(&key))(&entry.0));
+        let entries = entries.iter().map(|entry| lists::entry_form(policies, list, Some(&key))(&entry.0));
         let entries: Vec<String> = entries.collect::<Result<_, _>>()?;
         database.put_on_list(list, &entries).map_err(|error| error.to_string())?;
     }
@@ -190,14 +190,16 @@ fn prepare(database: &mut Database, policy: &Policy, event: &Event, at_us: i64) 
         }
     }
     for name in &event.run {
-        let policy = PolicyName { pack: policy.pack.clone(), policy: name.clone() };
-        let keys = database.registry().policies().find(&policy)?.keys(&database.freeze(), &mut || ())?;
+        let policy = PolicyName { pack: policy.id.pack.clone(), policy: name.clone() };
+        let keys =
+            entity_keys(database.registry().policies().find(&policy)?, &database.freeze(), &mut || ())?;
         database.call_own(&ScheduleStep { policy, period_us: at_us, keys, is_due: false })?;
     }
     if let Some(expected) = event.alerts {
         let rows = |stream| database.table(&database.catalog().table(stream).name).rows.len();
-        let of_pack = database.registry().policies().of_pack(&policy.pack);
-        let streams = BTreeSet::from_iter(of_pack.filter_map(|policy| Some(policy.alerts.as_ref()?.0)));
+        let of_pack = database.registry().policies().of_pack(&policy.id.pack);
+        let streams =
+            BTreeSet::from_iter(of_pack.filter_map(|policy| Some(policy.outputs.alerts.as_ref()?.0)));
         let alerts: usize = streams.into_iter().map(rows).sum();
         if alerts != expected {
             return Err(Abort::user(format!("there are {alerts} alerts, not {expected}")));
@@ -280,14 +282,16 @@ fn answer(
     body: &Json,
     ids: &mut BTreeSet<[String; 2]>,
 ) -> Result<BTreeMap<String, Box<RawValue>>, String> {
-    let inputs = policy.http.as_ref().map(|http| &http.inputs);
-    let inputs = inputs.or(policy.kafka.as_ref().map(|kafka| &kafka.inputs));
+    let inputs = policy.trigger.http.as_ref().map(|http| &http.inputs);
+    let inputs = inputs.or(policy.trigger.kafka.as_ref().map(|kafka| &kafka.inputs));
     let inputs = inputs.ok_or("the policy has neither [http] nor [kafka], so nobody knows its messages")?;
     check_spelling(body, &Vec::from_iter(inputs.iter().map(|input| &input.path[..])))?;
     let mut parameters = Vec::new();
     message::read(body.to_string().as_bytes(), inputs, &policy.event.parameters, &mut parameters)
         .map_err(|error: MessageError| error.to_string())?;
-    let parameters = policy.tokenize(Some(&TokenKey::of_cases()), &parameters).map_err(|e| e.to_string())?;
+    let parameters =
+        tokens::tokenize(&policy.event, &policy.trigger, Some(&TokenKey::of_cases()), &parameters)
+            .map_err(|e| e.to_string())?;
     let parameters = ParamReader::new(&parameters).expect("it was written just now");
     let parameters = parameters.map(|value| value.ok().and_then(|value| value.to_value()));
     let mut parameters = Vec::from_iter(parameters.map(|value| value.expect("it was written just now")));
@@ -300,8 +304,8 @@ fn answer(
         *time = Value::Timestamp(own_us);
     }
     let Answer { tables } =
-        database.call(&policy.procedure, parameters).map_err(|error| error.to_string())?;
+        database.call(&policy.trigger.procedure, parameters).map_err(|error| error.to_string())?;
     let mut json = Vec::new();
-    policy.write_json(&tables[0].rows[0], 0.0, &mut json);
+    answer::write_json(&policy.outputs, &tables[0].rows[0], 0.0, &mut json);
     Ok(serde_json::from_slice(&json).expect("an answer is an object"))
 }

@@ -1,7 +1,10 @@
 //! What a decision tells, as the cells of its answer and of its rows. Texts are borrowed, or put together in
 //! memory that the caller lends. Never knows: how the decision came about.
 
-use super::{decide::Decided, policy::Told, stored::DecisionId, texts::Texts};
+use super::{
+    model::{Texts, Told, push_hex},
+    stored::Decided,
+};
 use std::{borrow::Cow, fmt::Write as _};
 use tollgate_schema::{
     record::{ColumnWriter, RowError},
@@ -135,25 +138,10 @@ fn push_json<'a>(mut texts: impl Iterator<Item = &'a str>, are_plain: bool, out:
     out.push_str("\"]");
 }
 
-/// Appends the 32 digits by which a decision is shown.
-pub(super) fn push_hex(id: &DecisionId, out: &mut String) {
-    const ONES: u64 = u64::MAX / 0xFF;
-    let mut digits = [0; 32];
-    for (eight, four) in digits.as_chunks_mut::<8>().0.iter_mut().zip(id.as_chunks().0) {
-        // Each four bits get a byte of their own, and those above nine go on to the letters.
-        let bits = u64::from(u32::from_be_bytes(*four));
-        let bits = (bits << 16 | bits) & 0x0000_FFFF_0000_FFFF;
-        let bits = (bits << 8 | bits) & 0x00FF_00FF_00FF_00FF;
-        let bits = (bits << 4 | bits) & (ONES * 0x0F);
-        let letters = (bits + ONES * 6) >> 4 & ONES;
-        *eight = (bits + ONES * u64::from(b'0') + letters * u64::from(b'a' - b'9' - 1)).to_be_bytes();
-    }
-    out.push_str(str::from_utf8(&digits).expect("digits are ASCII"));
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rules::model::DecisionId;
     use proptest::prelude::*;
 
     proptest! {

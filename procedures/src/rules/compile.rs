@@ -18,14 +18,14 @@ pub(super) use actions::misspelt_word;
 pub use models::model_files;
 
 use super::{
-    counters::DecisionCounters,
     definition::{HttpDefinition, PolicyDefinition},
     finding::{Finding, Findings},
-    guards,
-    guards::Declines,
-    is_attachment,
+    guards, is_attachment,
     language::{Compiler, budget},
-    policy::{HttpDoor, KafkaDoor, ListUse, Policy, Ruleset, Told, is_server_path, reads_elsewhere},
+    model::{
+        DataSources, DecisionCounters, Declines, HttpDoor, KafkaDoor, ListUse, Outputs, Policy, PolicyId,
+        PolicyStats, RuleLogic, Ruleset, Told, Trigger, is_server_path, reads_elsewhere, rule_positions,
+    },
     shadow,
 };
 use event::EventColumns;
@@ -114,11 +114,11 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
     for (file, text, definition) in &definitions {
         let mut findings = Findings::new(file, text, &mut found);
         let name = &definition.policy;
-        if policies.iter().any(|known| known.name == *name.get_ref()) {
+        if policies.iter().any(|known| known.id.name == *name.get_ref()) {
             findings.error(name.span().start, format!("the pack has two policies {}", name.get_ref()));
         }
         check_names(definition, &mut findings);
-        let mut doors = policies.iter().filter_map(|known| known.http.as_ref());
+        let mut doors = policies.iter().filter_map(|known| known.trigger.http.as_ref());
         if let Some(HttpDefinition { path, .. }) = &definition.http
             && doors.any(|known| known.path == *path.get_ref())
         {
@@ -184,9 +184,9 @@ pub(super) fn definitions_of(pack: &PackDef) -> impl Iterator<Item = (&str, &str
     files.filter_map(|(file, text)| Some((file.as_str(), text.as_str(), toml::from_str(text).ok()?)))
 }
 
-/// The lists that a pack's policies name.
-pub(super) fn lists_of(pack: &PackDef) -> Vec<ListUse> {
-    let definitions = definitions_of(pack);
+/// Returns the lists that the packs of a catalog declare.
+pub(crate) fn lists_of(catalog: &Catalog) -> Vec<ListUse> {
+    let definitions = catalog.packs.iter().flat_map(definitions_of);
     definitions
         .flat_map(|(_, _, definition)| definition.lists.0)
         .map(|(name, list)| ListUse::new(&name, &list))
@@ -248,46 +248,54 @@ impl PolicyCompiler<'_> {
         let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
         self.messages(&mut event.table, http.as_mut(), kafka.as_mut(), &actions);
         self.find_mistakes(&event, &program);
-        let procedure = match (&self.definition.procedure, &self.definition.asked_by) {
-            (Some(name), _) | (None, Some(name)) => name.get_ref().clone(),
-            (None, None) => self.definition.policy.get_ref().clone(),
-        };
         let policy = Policy {
-            name: self.definition.policy.get_ref().clone(),
-            pack: self.surroundings.pack.name.clone(),
-            ruleset,
-            procedure,
-            is_asked: self.definition.asked_by.is_some(),
-            is_local,
-            full_name: self.full_name(),
-            suppressions: self.full_name() + " suppressions",
-            own_tables: self.surroundings.own_tables.clone(),
-            lets: self.definitions(),
+            id: PolicyId {
+                name: self.definition.policy.get_ref().clone(),
+                pack: self.surroundings.pack.name.clone(),
+                ruleset,
+                full_name: self.full_name(),
+            },
+            trigger: Trigger {
+                procedure: self.procedure_name(),
+                is_asked: self.definition.asked_by.is_some(),
+                is_local,
+                schedule: self.schedule(),
+                http,
+                kafka,
+            },
+            outputs: Outputs {
+                alerts: self.alerts(&event),
+                alerts_if_late: self.alerts_if_late(&event),
+                reviews_a_day: self.definition.review.as_ref().map(|review| review.a_day),
+                review_within_us: self.review_within_us(),
+                publish,
+                answer,
+            },
+            sources: DataSources {
+                suppressions: self.full_name() + " suppressions",
+                own_tables: self.surroundings.own_tables.clone(),
+                entities,
+                lists: self.lists(&event),
+                lists_table: self.surroundings.lists_table(),
+            },
+            stats: PolicyStats {
+                counters: DecisionCounters::new(rules.len()),
+                declines: rules.iter().map(|_| Declines::default()).collect(),
+            },
+            logic: RuleLogic {
+                lets: self.definitions(),
+                otherwise_consequences,
+                rule_positions: rule_positions(&rules),
+                rules,
+                program,
+                scoring,
+                otherwise,
+                past_deadline: self.past_deadline(),
+                actions,
+            },
             shadow: None,
             follow_ups: Vec::new(),
-            schedule: self.schedule(),
-            otherwise_consequences,
-            alerts: self.alerts(&event),
-            alerts_if_late: self.alerts_if_late(&event),
-            reviews_a_day: self.definition.review.as_ref().map(|review| review.a_day),
-            review_within_us: self.review_within_us(),
-            entities,
-            lists: self.lists(&event),
             event: event.table,
-            lists_table: self.surroundings.lists_table(),
-            counters: DecisionCounters::new(rules.len()),
-            declines: rules.iter().map(|_| Declines::default()).collect(),
-            rule_positions: super::policy::rule_positions(&rules),
-            rules,
-            program,
-            scoring,
-            otherwise,
-            past_deadline: self.past_deadline(),
-            actions,
-            publish,
-            answer,
-            http,
-            kafka,
         };
         self.check_fit(&policy, &event.types);
         Some(policy)
@@ -302,6 +310,13 @@ impl PolicyCompiler<'_> {
             (name.clone(), format!("{} {}", inputs.join(", "), FxBuildHasher.hash_one(file)))
         });
         lets.chain(models).collect()
+    }
+
+    fn procedure_name(&self) -> String {
+        match (&self.definition.procedure, &self.definition.asked_by) {
+            (Some(name), _) | (None, Some(name)) => name.get_ref().clone(),
+            (None, None) => self.definition.policy.get_ref().clone(),
+        }
     }
 
     fn full_name(&self) -> String {

@@ -1,7 +1,7 @@
 //! A catalogue with what its packs are compiled to. They are compiled here, once, for all who need it then:
 //! the check of a schema change, what is said of its rules, and the registry that runs them.
 
-use super::{CompiledPack, Finding, Policies, Policy, compile};
+use super::{CompiledPack, Finding, Policies, Policy, compile, decide, labels};
 use crate::procedure::Procedure;
 use std::{ops::Deref, sync::Arc};
 use tollgate_schema::catalog::{Catalog, PackDef};
@@ -53,8 +53,8 @@ pub(crate) struct PackProcedures {
 impl PackProcedures {
     /// Policies that compiled procedures ask, by the procedures' names.
     pub(crate) fn asked(&self) -> impl Iterator<Item = (String, Arc<Policy>)> {
-        let asked = self.policies.iter().filter(|policy| policy.is_asked);
-        asked.map(|policy| (policy.procedure.clone(), policy.clone()))
+        let asked = self.policies.iter().filter(|policy| policy.trigger.is_asked);
+        asked.map(|policy| (policy.trigger.procedure.clone(), policy.clone()))
     }
 
     /// Its warnings as the server's log has them.
@@ -69,8 +69,8 @@ pub(crate) fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProced
     let policies: Vec<_> = policies.into_iter().map(Arc::new).collect();
     let own = policies.iter().filter(|policy| policy.keeps_decisions());
     let procedures = own.flat_map(|policy| {
-        let label = policy.label_procedure().map(|procedure| (Arc::new(procedure), None));
-        [Some((Arc::new(policy.procedure()), Some(policy.clone()))), label]
+        let label = labels::label_procedure(policy).map(|procedure| (Arc::new(procedure), None));
+        [Some((Arc::new(decide::decision_procedure(policy)), Some(policy.clone()))), label]
     });
     let procedures = procedures.flatten().collect();
     Ok(PackProcedures { policies, procedures, warnings })

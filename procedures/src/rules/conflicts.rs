@@ -3,12 +3,11 @@
 //! Only a new pack with a mistake is refused at a start, too.
 
 use super::{
-    CompiledCatalog, Finding, PackError, PackProcedures, Policies, Policy, SCHEMA_FILE,
+    CompiledCatalog, Finding, PackError, PackProcedures, SCHEMA_FILE,
     compile::{definitions_of, fit::ordering_time},
     finding::Findings,
-    lists::Matching,
+    model::{EntityPath, Fill, ListUse, Matching, NO_LEVEL, Policies, Policy, PolicyId, Told, Trigger},
     pack_schema::{has_pack, schema_of},
-    policy::{EntityPath, Fill, ListUse, NO_LEVEL, Told},
     shadow, tokens,
 };
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
@@ -56,7 +55,7 @@ pub(crate) fn about_topic(
     after: &CompiledCatalog,
 ) -> PackError {
     let names_it = |policy: &&Arc<Policy>| {
-        policy.kafka.as_ref().is_some_and(|door| door.topic.eq_ignore_ascii_case(topic))
+        policy.trigger.kafka.as_ref().is_some_and(|door| door.topic.eq_ignore_ascii_case(topic))
     };
     match after.policies().of_pack(&pack.name).find(names_it) {
         Some(policy) => Conflict { about: topic, message }.error(pack, policy),
@@ -150,12 +149,12 @@ fn check_policies(after: &CompiledCatalog) -> Result<(), PackError> {
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
             let in_clear = tokens::clear_column(policy, &all);
-            let conflict = in_clear.map(|message| Conflict { about: &policy.name, message });
+            let conflict = in_clear.map(|message| Conflict { about: &policy.id.name, message });
             let conflict = conflict.or_else(|| rival(policy, &asked)).or_else(|| lost_topic(policy, after));
             if let Some(conflict) = conflict.or_else(|| narrow_column(policy, after)) {
                 return Err(conflict.error(pack, policy));
             }
-            asked.extend(policy.is_asked.then_some(&**policy));
+            asked.extend(policy.trigger.is_asked.then_some(&**policy));
         }
     }
     Ok(())
@@ -173,7 +172,7 @@ impl Conflict<'_> {
     pub(crate) fn error(&self, pack: &PackDef, policy: &Policy) -> PackError {
         let mut found = Vec::new();
         for (file, text, definition) in definitions_of(pack) {
-            if *definition.policy.get_ref() == policy.name {
+            if *definition.policy.get_ref() == policy.id.name {
                 let quoted = ['"', '\''].map(|quote| text.find(&format!("{quote}{}{quote}", self.about)));
                 let at = quoted.into_iter().flatten().min().unwrap_or(definition.policy.span().start);
                 Findings::new(file, text, &mut found).error(at, &self.message);
@@ -184,29 +183,32 @@ impl Conflict<'_> {
 }
 
 fn rival<'a>(policy: &'a Policy, asked: &[&Policy]) -> Option<Conflict<'a>> {
-    let Policy { procedure, pack, .. } = asked.iter().find(|other| other.procedure == policy.procedure)?;
+    let Policy { trigger: Trigger { procedure, .. }, id: PolicyId { pack, .. }, .. } =
+        asked.iter().find(|other| other.trigger.procedure == policy.trigger.procedure)?;
     let message = format!(
         "{procedure} asks the rules of pack {pack} already: to change them, deploy a folder called {pack}"
     );
-    Some(Conflict { about: &policy.procedure, message })
+    Some(Conflict { about: &policy.trigger.procedure, message })
 }
 
 /// Nothing but its first index says by which time the rows of a table count, if they are no policy's events.
 fn other_time<'a>(policy: &'a Policy, before: &Catalog, after: &CompiledCatalog) -> Option<Conflict<'a>> {
     let mut read = policy.with_follow_ups().flat_map(|reader| {
         reader
+            .sources
             .entities
             .iter()
             .enumerate()
-            .flat_map(|(entity, path)| path.histories_read(entity, &reader.program))
+            .flat_map(|(entity, path)| path.histories_read(entity, &reader.logic.program))
     });
     read.find_map(|path| {
         let table = after.table(path.table);
         let (name, now) = (&table.name, ordering_time(table)?);
         let was = ordering_time(before.table(before.find(name)?)).filter(|was| *was != now)?;
-        let is_of_events = |other: &Arc<Policy>| other.event.table == path.table && other.schedule.is_none();
-        (!after.policies().of_pack(&policy.pack).any(is_of_events)).then(|| Conflict {
-            about: &policy.name,
+        let is_of_events =
+            |other: &Arc<Policy>| other.event.table == path.table && other.trigger.schedule.is_none();
+        (!after.policies().of_pack(&policy.id.pack).any(is_of_events)).then(|| Conflict {
+            about: &policy.id.name,
             message: format!(
                 "windows over {name} would go by {now}, and no longer by {was}: its first index says which"
             ),
@@ -218,23 +220,23 @@ fn other_time<'a>(policy: &'a Policy, before: &Catalog, after: &CompiledCatalog)
 fn unlike_holders(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)> {
     let mut holders: Vec<(&Policy, &EntityPath)> = Vec::new();
     for policy in pack.iter().flat_map(|policy| policy.with_follow_ups()) {
-        for (number, entity) in policy.entities.iter().enumerate() {
+        for (number, entity) in policy.sources.entities.iter().enumerate() {
             let is_unlike = |other: &EntityPath| {
                 other.name == entity.name && !other.key_type.is_key_like(entity.key_type)
             };
             // To see what rules use takes longer, and is hardly ever needed.
-            if !pack.iter().flat_map(|other| &other.entities).any(is_unlike)
-                || !policy.uses_ledgers_of(number)
+            if !pack.iter().flat_map(|other| &other.sources.entities).any(is_unlike)
+                || !policy.logic.uses_ledgers_of(number)
             {
                 continue;
             }
             if let Some((other, theirs)) = holders.iter().find(|(_, other)| is_unlike(other)) {
                 let (name, own, theirs, other) =
-                    (&entity.name, entity.key_type, theirs.key_type, &other.name);
+                    (&entity.name, entity.key_type, theirs.key_type, &other.id.name);
                 let message = format!(
                     "{name} is {own} here and {theirs} in the policy {other}, so its ledgers would not be found"
                 );
-                return Some((policy, Conflict { about: &policy.name, message }));
+                return Some((policy, Conflict { about: &policy.id.name, message }));
             }
             holders.push((policy, entity));
         }
@@ -246,24 +248,25 @@ fn unlike_holders(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)> {
 fn clear_key(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)> {
     let deciding = pack.iter().filter(|policy| policy.keeps_decisions());
     let mut entities =
-        deciding.flat_map(|policy| policy.entities.iter().map(move |entity| (&**policy, entity)));
+        deciding.flat_map(|policy| policy.sources.entities.iter().map(move |entity| (&**policy, entity)));
     entities.find_map(|(policy, entity)| {
         let other =
-            &tokens::keeper(pack.iter().map(Arc::as_ref), &entity.name).filter(|_| !entity.is_token)?.name;
+            &tokens::keeper(pack.iter().map(Arc::as_ref), &entity.name).filter(|_| !entity.is_token)?.id.name;
         let (name, column) = (&entity.name, &policy.event.names[entity.value]);
         let message =
             format!("the policy {other} knows a {name} by its token: add {column} to [event] tokens");
-        Some((policy, Conflict { about: &policy.name, message }))
+        Some((policy, Conflict { about: &policy.id.name, message }))
     })
 }
 
 /// An address goes onto a list of networks as `10.0.0.1/32`, which no other kind of matching finds.
 fn unlike_list<'a>(pack: &'a [Arc<Policy>], all: &Policies) -> Option<(&'a Policy, Conflict<'a>)> {
     let is_of_networks = |list: &ListUse| list.matching == Matching::Network;
-    let mut lists = pack.iter().flat_map(|policy| policy.lists.iter().map(move |list| (&**policy, list)));
+    let mut lists =
+        pack.iter().flat_map(|policy| policy.sources.lists.iter().map(move |list| (&**policy, list)));
     lists.find_map(|(policy, list)| {
         let differs = |its: &ListUse| its.name == list.name && is_of_networks(its) != is_of_networks(list);
-        let other = &all.iter().find(|other| other.lists.iter().any(differs))?.full_name;
+        let other = &all.iter().find(|other| other.sources.lists.iter().any(differs))?.id.full_name;
         let message = format!(
             "only one of this policy and {other} takes the list {} for networks, so entries would not be \
              found: give it another name here, or the same `match`",
@@ -274,7 +277,7 @@ fn unlike_list<'a>(pack: &'a [Arc<Policy>], all: &Policies) -> Option<(&'a Polic
 }
 
 fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
-    let name = &policy.kafka.as_ref()?.topic;
+    let name = &policy.trigger.kafka.as_ref()?.topic;
     catalog.topic(name).is_none().then(|| Conflict {
         about: name,
         message: format!(
@@ -285,7 +288,7 @@ fn lost_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>>
 
 /// Its records would be acknowledged, and the policy would judge none.
 fn diverted_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
-    let (name, procedure) = (&policy.kafka.as_ref()?.topic, &policy.procedure);
+    let (name, procedure) = (&policy.trigger.kafka.as_ref()?.topic, &policy.trigger.procedure);
     let topic = catalog.topic(name)?;
     let is_its_own =
         matches!(&topic.source, TopicSource::Procedure(runs) if runs.eq_ignore_ascii_case(procedure));
@@ -299,12 +302,14 @@ fn diverted_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<
 
 /// An action or a level that does not fit its column would fail just the events that get it.
 fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
-    let published = policy.publish.iter().map(|(stream, fills)| (*stream, fills));
+    let published = policy.outputs.publish.iter().map(|(stream, fills)| (*stream, fills));
     for (table, fills) in published.chain([(policy.event.table, &policy.event.fills)]) {
         let table = catalog.table(table);
         for (column, fill) in table.columns.iter().zip(fills) {
-            let texts: Vec<&str> = match (fill, &policy.scoring) {
-                (Fill::Told(Told::Action), _) => policy.actions.iter().map(|(action, _)| &**action).collect(),
+            let texts: Vec<&str> = match (fill, &policy.logic.scoring) {
+                (Fill::Told(Told::Action), _) => {
+                    policy.logic.actions.iter().map(|(action, _)| &**action).collect()
+                }
                 (Fill::Told(Told::Level), Some(scoring)) => {
                     let levels = scoring.levels.iter().map(|level| &*level.level);
                     levels.chain((scoring.coverage_min > 0).then_some(NO_LEVEL)).collect()

@@ -3,7 +3,7 @@
 
 use super::{
     language::{Read, span_text},
-    policy::{Policy, Rule},
+    model::{DataSources, Policy, Rule, RuleLogic},
 };
 
 /// Rules that read the same.
@@ -15,81 +15,78 @@ pub struct Cost<'a> {
     pub text: String,
 }
 
-impl Policy {
-    /// The cost of each rule. What its texts show is read whether it hits or not.
-    pub fn costs(&self) -> Vec<Cost<'_>> {
-        let mut costs: Vec<Cost<'_>> = Vec::new();
-        for rule in &self.rules {
-            let text = self.cost_of(rule);
-            match costs.iter_mut().find(|cost| cost.text == text) {
-                Some(cost) => cost.rules.push(&rule.name),
-                None => costs.push(Cost { rules: vec![&rule.name], text }),
-            }
+/// The cost of each rule. What its texts show is read whether it hits or not.
+pub fn rule_costs(policy: &Policy) -> Vec<Cost<'_>> {
+    let mut costs: Vec<Cost<'_>> = Vec::new();
+    for rule in &policy.logic.rules {
+        let text = cost_of(&policy.logic, &policy.sources, rule);
+        match costs.iter_mut().find(|cost| cost.text == text) {
+            Some(cost) => cost.rules.push(&rule.name),
+            None => costs.push(Cost { rules: vec![&rule.name], text }),
         }
-        for later in &self.follow_ups {
-            let delay = span_text(later.delay_us);
-            let of_later = later.rules.costs().into_iter();
-            costs.extend(
-                of_later.map(|cost| Cost { text: format!("{delay} after the reply, {}", cost.text), ..cost }),
-            );
-        }
-        costs
     }
-
-    fn cost_of(&self, rule: &Rule) -> String {
-        let expressions =
-            [Some(rule.condition), rule.reason, rule.customer, rule.severity].into_iter().flatten();
-        let mut reads: Vec<String> =
-            self.program.reads_of(expressions).into_iter().map(|read| self.describe(read)).collect();
-        if !rule.consequences.iter().all(|consequence| consequence.is_local(&self.entities)) {
-            reads.push("what it writes, in all partitions".to_string());
-        }
-        if reads.is_empty() { "the event alone".to_string() } else { reads.join("; ") }
+    for later in &policy.follow_ups {
+        let delay = span_text(later.delay_us);
+        let of_later = rule_costs(&later.rules).into_iter();
+        costs.extend(
+            of_later.map(|cost| Cost { text: format!("{delay} after the reply, {}", cost.text), ..cost }),
+        );
     }
+    costs
+}
 
-    fn describe(&self, read: Read) -> String {
-        let is_scattered = match read {
-            Read::Totals { entity, history, .. } | Read::History { entity, history, .. } => {
-                self.entities[entity].histories[history].is_scattered
-            }
-            _ => false,
-        };
-        let (entity, text) = match read {
-            Read::List { list, is_nested } => {
-                let how_often = if is_nested { " for each row" } else { "" };
-                return format!("a lookup in lists.{}{how_often}", self.lists[list].name);
-            }
-            Read::Ledger(entity) => {
-                (entity, format!("a lookup in a ledger of {}", self.entities[entity].name))
-            }
-            Read::Model(model) => {
-                let (name, operations) = self.program.model_cost(model);
-                return format!("up to {operations} operations of the model {name}");
-            }
-            Read::Row(entity) => (entity, format!("a lookup of the row of {}", self.entities[entity].name)),
-            Read::Totals { entity, history, reach_us } => {
-                let (extent, of) = (reach_us.map_or("all".to_string(), span_text), &self.entities[entity]);
-                (entity, format!("running totals over {extent} of {}.{}", of.name, of.history_names[history]))
-            }
-            Read::History { entity, history, reach_us, rows, is_row_by_row, is_nested } => {
-                let extent = match (rows, reach_us) {
-                    (Some(rows), _) => format!("the newest {rows}"),
-                    (None, Some(reach_us)) => span_text(reach_us),
-                    (None, None) => "up to all".to_string(),
-                };
-                let manner = match (is_nested, is_row_by_row) {
-                    (true, _) => ", anew for each row of another walk",
-                    (false, true) => ", row by row",
-                    (false, false) => "",
-                };
-                let of = &self.entities[entity];
-                (entity, format!("a walk over {extent} of {}.{}{manner}", of.name, of.history_names[history]))
-            }
-        };
-        if self.entities[entity].is_home && !is_scattered {
-            text
-        } else {
-            format!("{text}, in all partitions")
+fn cost_of(logic: &RuleLogic, sources: &DataSources, rule: &Rule) -> String {
+    let expressions = [Some(rule.condition), rule.reason, rule.customer, rule.severity].into_iter().flatten();
+    let mut reads: Vec<String> =
+        logic.program.reads_of(expressions).into_iter().map(|read| describe(logic, sources, read)).collect();
+    if !rule.consequences.iter().all(|consequence| consequence.is_local(&sources.entities)) {
+        reads.push("what it writes, in all partitions".to_string());
+    }
+    if reads.is_empty() { "the event alone".to_string() } else { reads.join("; ") }
+}
+
+fn describe(logic: &RuleLogic, sources: &DataSources, read: Read) -> String {
+    let is_scattered = match read {
+        Read::Totals { entity, history, .. } | Read::History { entity, history, .. } => {
+            sources.entities[entity].histories[history].is_scattered
         }
+        _ => false,
+    };
+    let (entity, text) = match read {
+        Read::List { list, is_nested } => {
+            let how_often = if is_nested { " for each row" } else { "" };
+            return format!("a lookup in lists.{}{how_often}", sources.lists[list].name);
+        }
+        Read::Ledger(entity) => {
+            (entity, format!("a lookup in a ledger of {}", sources.entities[entity].name))
+        }
+        Read::Model(model) => {
+            let (name, operations) = logic.program.model_cost(model);
+            return format!("up to {operations} operations of the model {name}");
+        }
+        Read::Row(entity) => (entity, format!("a lookup of the row of {}", sources.entities[entity].name)),
+        Read::Totals { entity, history, reach_us } => {
+            let (extent, of) = (reach_us.map_or("all".to_string(), span_text), &sources.entities[entity]);
+            (entity, format!("running totals over {extent} of {}.{}", of.name, of.history_names[history]))
+        }
+        Read::History { entity, history, reach_us, rows, is_row_by_row, is_nested } => {
+            let extent = match (rows, reach_us) {
+                (Some(rows), _) => format!("the newest {rows}"),
+                (None, Some(reach_us)) => span_text(reach_us),
+                (None, None) => "up to all".to_string(),
+            };
+            let manner = match (is_nested, is_row_by_row) {
+                (true, _) => ", anew for each row of another walk",
+                (false, true) => ", row by row",
+                (false, false) => "",
+            };
+            let of = &sources.entities[entity];
+            (entity, format!("a walk over {extent} of {}.{}{manner}", of.name, of.history_names[history]))
+        }
+    };
+    if sources.entities[entity].is_home && !is_scattered {
+        text
+    } else {
+        format!("{text}, in all partitions")
     }
 }

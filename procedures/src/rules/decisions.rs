@@ -1,6 +1,6 @@
 //! Decisions that were made, for whoever looks at them: by id, or the latest ones.
 
-use super::stored::DecisionId;
+use super::model::DecisionId;
 use crate::{
     abort::Abort,
     builtin::tables::{Tables, TollgateDecisions, TollgateDecisionsRef},

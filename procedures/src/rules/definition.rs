@@ -1,7 +1,7 @@
 //! What the TOML files of a pack say, as read: names are not looked up, expressions not compiled.
 //! docs/RULES.md and the pages that it links describe each key.
 
-use super::{event_time::TimeMode, lists::Matching, precedence::Precedence};
+use super::model::{Matching, Precedence, TimeMode};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor, value::MapAccessDeserializer},
@@ -265,11 +265,6 @@ pub(super) struct OtherwiseDefinition {
     pub(super) set: Members<Spanned<toml::Value>>,
 }
 
-/// All that could be a name in an expression.
-pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_alphanumeric() && c != '_')
-}
-
 /// The members of a table, in the order of the file.
 #[derive(Debug)]
 pub(super) struct Members<T>(pub(super) Vec<(String, T)>);
@@ -344,4 +339,11 @@ impl From<String> for ListDefinition {
     fn from(of: String) -> ListDefinition {
         ListDefinition { of, ..ListDefinition::default() }
     }
+}
+
+/// Whether the server has put a file into a pack: it keeps the [`shadow`], the [`guards`], the schema of
+/// its tables and the list of its topics there, so that they change at one position of the log like the rules
+/// themselves. They are no part of the ruleset.
+pub fn is_attachment(file: &str) -> bool {
+    file.starts_with('@')
 }

@@ -3,13 +3,12 @@
 
 use super::{
     TEST_SUFFIX,
-    answer::iso,
     decisions::KeptRuleset,
-    guards::{self, ByRule, Guard, GuardRequest},
+    guards::{self, ByRule, GuardRequest},
     is_attachment,
     language::span_text,
-    own_tables::{IndexKey, OwnTables, clip},
-    policy::Ruleset,
+    model::{Guard, OwnTables, Ruleset, clip, iso},
+    own_tables::IndexKey,
     ruleset, sha256,
 };
 use crate::{

@@ -3,16 +3,16 @@
 //! meaning of a function changes it. Both the HTTP port and `tollgate explain` show what is written here.
 
 use super::{
-    answer::{iso, write_value},
+    answer::write_value,
+    consequences,
     decisions::KeptRow,
-    hex,
     histories::{EntityHistory, PastEvent},
     language::{Observations, Part, Truth, budget},
-    policy::{Case, Fill, Judgement, NO_SCORE, Policy, Rule, Told},
-    precedence::Ruling,
-    scoring::Level,
-    stored::{Circumstances, DecisionId, StoredDecision},
-    texts::Texts,
+    model::{
+        Case, DecisionId, Fill, Judgement, Level, NO_SCORE, Policy, Rule, Texts, Told, hex, iso, outcome_word,
+    },
+    precedence::{self, Ruling},
+    stored::{Circumstances, StoredDecision},
 };
 use crate::transaction::Outcome;
 use serde_json::{Map, Value as Json, json, value::RawValue};
@@ -27,11 +27,10 @@ use tollgate_schema::{
     value::{Value, timestamp},
 };
 
-impl Policy {
-    /// Whether it has the rules of a decision, and reads what they observed.
-    pub fn can_explain(&self, decision: &StoredDecision<'_>) -> bool {
-        self.ruleset == decision.ruleset && Observations::decode(&self.program, &decision.seen).is_ok()
-    }
+/// Whether it has the rules of a decision, and reads what they observed.
+pub fn can_explain(policy: &Policy, decision: &StoredDecision<'_>) -> bool {
+    policy.id.ruleset == decision.ruleset
+        && Observations::decode(&policy.logic.program, &decision.seen).is_ok()
 }
 
 /// Budget steps for one explanation, which scans no history but returns every string that it computes.
@@ -49,7 +48,7 @@ pub fn summary(
     let judgement = &decision.judgement;
     let values = policy.map_or_else(Vec::new, |policy| decision.event_for(&policy.event));
     let about = policy.map(|policy| {
-        let entities = policy.entities.iter();
+        let entities = policy.sources.entities.iter();
         let keys = entities.map(|entity| (entity.name.clone(), json_of(&values[entity.value])));
         keys.collect::<Map<String, Json>>()
     });
@@ -110,7 +109,7 @@ fn explain_in_full(
     let values = values.filter(|(position, _)| decision.had(&policy.event, *position));
     let values: Map<String, Json> = values.map(|(_, (name, value))| (name.clone(), json_of(value))).collect();
     explained.insert("values".to_string(), values.into());
-    let seen = Observations::decode(&policy.program, &decision.seen);
+    let seen = Observations::decode(&policy.logic.program, &decision.seen);
     let case = seen.as_ref().map(|seen| Case { event: &event, at_us: decision.at_us, seen });
     let judgement = &decision.judgement;
     let (hits, ruling) = hits_of(policy, judgement);
@@ -120,6 +119,7 @@ fn explain_in_full(
     match case {
         Ok(case) => {
             let rules: Vec<Json> = policy
+                .logic
                 .rules
                 .iter()
                 .map(|rule| explain_rule(policy, rule, &case, judgement, ruling))
@@ -129,7 +129,7 @@ fn explain_in_full(
             if !remarks.is_empty() {
                 explained.insert("remarks".to_string(), remarks.into());
             }
-            let scores = policy.program.scores(&event, decision.at_us, case.seen);
+            let scores = policy.logic.program.scores(&event, decision.at_us, case.seen);
             if !scores.is_empty() {
                 explained.insert("models".to_string(), json!(scores));
             }
@@ -148,17 +148,17 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>, hits
     let deciding = hits.iter().copied().fold(None, Rule::deciding);
     let deciding = deciding.filter(|rule| rule.action.as_deref() == Some(&judgement.action));
     let is_muted = |rule: &Rule| decision.circumstances.muted.iter().any(|muted| *muted == rule.name);
-    let rows = policy.rules.iter().filter(|rule| is_hit(rule) || is_muted(rule));
+    let rows = policy.logic.rules.iter().filter(|rule| is_hit(rule) || is_muted(rule));
     let first_rows: BTreeMap<usize, &Rule> = rows.filter_map(|row| Some((row.first_of?, row))).collect();
     let remark = |rule: &Rule| {
         let name = &rule.name;
         if !is_hit(rule) {
             let first = *first_rows.get(&rule.first_of?).filter(|first| first.name != *name)?;
-            let holds = policy.program.holds(rule.condition, event, at_us, seen) == Truth::Yes;
+            let holds = policy.logic.program.holds(rule.condition, event, at_us, seen) == Truth::Yes;
             return holds
                 .then(|| format!("{name} holds, too, but only the first row counts: {}.", first.name));
         }
-        if policy.program.overflows(rule.condition, event, at_us, seen) {
+        if policy.logic.program.overflows(rule.condition, event, at_us, seen) {
             return Some(format!("{name} counts as hit, for a number in it is too large to be computed."));
         }
         let (action, deciding) =
@@ -166,9 +166,11 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>, hits
         let why = if deciding.precedence == rule.precedence { "stands before it" } else { "has precedence" };
         Some(format!("{name} says {action}, but {} {why}.", deciding.name))
     };
-    let positions = (0..).zip(&policy.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
-    let written = policy.tell_consequences(&Vec::from_iter(positions), judgement.outcome, event);
-    let of_rules = meanings_of_names(policy, case, hits).chain(policy.rules.iter().filter_map(remark));
+    let positions =
+        (0..).zip(&policy.logic.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
+    let written =
+        consequences::tell_consequences(policy, &Vec::from_iter(positions), judgement.outcome, event);
+    let of_rules = meanings_of_names(policy, case, hits).chain(policy.logic.rules.iter().filter_map(remark));
     of_rules
         .chain(score_remarks(policy, judgement, hits, deciding))
         .chain(missing_keys(policy, event).filter(|_| judgement.coverage < 100))
@@ -184,21 +186,21 @@ fn score_remarks(
     hits: &[&Rule],
     deciding: Option<&Rule>,
 ) -> Vec<String> {
-    let scored = policy.scoring.as_ref().zip(judgement.score.filter(|score| *score != NO_SCORE));
+    let scored = policy.logic.scoring.as_ref().zip(judgement.score.filter(|score| *score != NO_SCORE));
     let level =
         scored.map(|(scoring, score)| scoring.level(score.into())).filter(|it| it.action != judgement.action);
     let of_score = level
         .zip(deciding)
         .map(|(level, rule)| format!("The score says {}, but {} has precedence.", level.action, rule.name));
-    let without_score = policy.scoring.as_ref().filter(|_| judgement.score == Some(NO_SCORE));
-    let of_known = without_score.filter(|_| judgement.action != policy.otherwise).and_then(|scoring| {
+    let without_score = policy.logic.scoring.as_ref().filter(|_| judgement.score == Some(NO_SCORE));
+    let of_known = without_score.filter(|_| judgement.action != policy.logic.otherwise).and_then(|scoring| {
         let score = scoring.score(hits.iter().copied());
         let Level { level, action, .. } = scoring.level(score.into());
         (*action == judgement.action && deciding.is_none()).then(|| {
             format!("The rules that hit have a score of {score} by themselves, which is {level}: {action}.")
         })
     });
-    let groups = policy.scoring.iter().flat_map(|scoring| scoring.groups.iter().enumerate());
+    let groups = policy.logic.scoring.iter().flat_map(|scoring| scoring.groups.iter().enumerate());
     let of_groups = groups.filter_map(|(group, (name, most))| {
         let points: i64 = hits.iter().filter(|rule| rule.group == Some(group)).map(|rule| rule.points).sum();
         (points > *most)
@@ -214,7 +216,7 @@ fn score_remarks(
 
 /// A rule that asks an entity does not show that entity's key, which may be why it could not be judged.
 fn missing_keys(policy: &Policy, event: &[Value]) -> impl Iterator<Item = String> {
-    policy.entities.iter().filter(|entity| event[entity.value].is_null()).map(|entity| {
+    policy.sources.entities.iter().filter(|entity| event[entity.value].is_null()).map(|entity| {
         format!(
             "{} is missing, so nothing is known of the {}.",
             policy.event.names[entity.value], entity.name
@@ -232,12 +234,12 @@ fn follow_up_remark(policy: &Policy) -> Option<String> {
 fn meanings_of_names(policy: &Policy, case: &Case<'_>, hits: &[&Rule]) -> impl Iterator<Item = String> {
     let parts = hits
         .iter()
-        .flat_map(|rule| policy.program.explain(rule.condition, case.event, case.at_us, case.seen));
+        .flat_map(|rule| policy.logic.program.explain(rule.condition, case.event, case.at_us, case.seen));
     let names: BTreeSet<String> = parts
         .filter(|part| part.holds == Truth::Yes)
         .map(|part| part.text.trim_matches(['!', '(', ')', ' ']).to_string())
         .collect();
-    let named = policy.lets.iter().filter(move |(name, _)| names.contains(name));
+    let named = policy.logic.lets.iter().filter(move |(name, _)| names.contains(name));
     named.map(|(name, text)| format!("{name} stands for {}.", text.trim()))
 }
 
@@ -248,7 +250,7 @@ fn explain_rule(
     judgement: &Judgement<'_>,
     ruling: Ruling<'_>,
 ) -> Json {
-    let program = &policy.program;
+    let program = &policy.logic.program;
     let holds = program.holds(rule.condition, case.event, case.at_us, case.seen);
     let is_hit = has_hit(rule, judgement);
     let parts = program.explain(rule.condition, case.event, case.at_us, case.seen);
@@ -293,20 +295,23 @@ fn has_hit(rule: &Rule, judgement: &Judgement<'_>) -> bool {
 
 /// The rules that hit, and who of them has lost.
 fn hits_of<'p>(policy: &'p Policy, judgement: &Judgement<'_>) -> (Vec<&'p Rule>, Ruling<'p>) {
-    let hits = Vec::from_iter(policy.rules.iter().filter(|rule| has_hit(rule, judgement)));
-    let ruling = policy.ruling(hits.iter().copied(), judgement.outcome);
+    let hits = Vec::from_iter(policy.logic.rules.iter().filter(|rule| has_hit(rule, judgement)));
+    let ruling = precedence::ruling(&policy.logic, hits.iter().copied(), judgement.outcome);
     (hits, ruling)
 }
 
 /// The grounds of a decision that has some, if that very policy has made it.
 pub fn grounds_by(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Texts> {
     let judgement = &decision.judgement;
-    if (policy.ruleset, &*policy.name) != (decision.ruleset, &*decision.policy) || judgement.rules.is_empty()
+    if (policy.id.ruleset, &*policy.id.name) != (decision.ruleset, &*decision.policy)
+        || judgement.rules.is_empty()
     {
         return None;
     }
-    let (event, seen) =
-        (decision.event_for(&policy.event), Observations::decode(&policy.program, &decision.seen).ok()?);
+    let (event, seen) = (
+        decision.event_for(&policy.event),
+        Observations::decode(&policy.logic.program, &decision.seen).ok()?,
+    );
     let (hits, ruling) = hits_of(policy, judgement);
     let case = Case { event: &event, at_us: decision.at_us, seen: &seen };
     budget::limit(LIST_ENTRY_STEPS, || grounds(policy, &case, judgement, &hits, ruling)).ok()?
@@ -327,7 +332,7 @@ fn grounds(
         return None;
     }
     let (mut grounds, mut write) =
-        (Texts::default(), policy.program.text_writer(case.event, case.at_us, case.seen));
+        (Texts::default(), policy.logic.program.text_writer(case.event, case.at_us, case.seen));
     grounds.fill(standing.into_iter(), |rule, out| match rule.reason {
         Some(reason) => write(reason, out),
         None => out.push_str(&rule.name),
@@ -384,7 +389,7 @@ fn event(policy: &Policy, catalog: &Catalog, row: &KeptRow) -> Option<Json> {
         .event
         .id
         .and_then(|id| of(Fill::Value(id)))
-        .map(|id| hex(&policy.decision_id(&id.to_string())));
+        .map(|id| hex(&policy.event.decision_id(&id.to_string())));
     Some(json!({
         "at": of(Fill::Value(policy.event.time)).map_or(Json::Null, |at| json_of(&at)),
         "id": id.map_or_else(|| told(Told::Id), Json::from),
@@ -408,7 +413,7 @@ fn named(table: &TableDef, values: &[Value]) -> Map<String, Json> {
 
 /// An entity as one policy knows it.
 pub fn history(policy: &Policy, catalog: &Catalog, entity: usize, history: &EntityHistory) -> Json {
-    let path = &policy.entities[entity];
+    let path = &policy.sources.entities[entity];
     let row = path.row.zip(history.row.as_ref()).and_then(|(table, row)| {
         let table = catalog.table(table);
         Some(named(table, &values_of(table, row)?))
@@ -416,8 +421,8 @@ pub fn history(policy: &Policy, catalog: &Catalog, entity: usize, history: &Enti
     let balances = history.balances.iter().map(|balance| (balance.ledger.clone(), balance.points.into()));
     json!({
         "kind": path.name,
-        "pack": policy.pack,
-        "policy": policy.name,
+        "pack": policy.id.pack,
+        "policy": policy.id.name,
         "description": history.description,
         "row": row,
         "ledgers": balances.collect::<Map<_, _>>(),
@@ -453,7 +458,7 @@ pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Optio
         (shown["score"], shown["level"]) = (json!(judgement.score), json!(judgement.level));
         (shown["reasons"], shown["rules"]) = (json!(judgement.reasons), json!(judgement.rules));
     } else if let Some(action) = shown["action"].as_str().filter(|_| past.record.is_none()) {
-        let outcome = policy.outcome(action);
+        let outcome = policy.logic.outcome(action);
         shown["outcome"] = json!((outcome != Outcome::None).then(|| outcome_word(outcome)));
     }
     Some(shown)
@@ -494,17 +499,6 @@ pub fn explain_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Map<St
     ];
     explained.extend(more.map(|(name, value)| (name.to_string(), value)));
     Some(explained)
-}
-
-/// What a decision means, whatever its action is called.
-pub fn outcome_word(outcome: Outcome) -> &'static str {
-    match outcome {
-        Outcome::None => "none",
-        Outcome::Accept => "accept",
-        Outcome::Review => "review",
-        Outcome::Reject => "reject",
-        Outcome::Block => "block",
-    }
 }
 
 /// As the answers have it.

@@ -2,10 +2,7 @@
 //! `PERSONAL` column. It is small and never changes, so that of every earlier ruleset can be kept at hand.
 //! Never knows: an answer, or who reads it.
 
-use super::{
-    definition::words,
-    policy::{Fill, Policy, Ruleset, Told},
-};
+use super::model::{Fill, Policy, Ruleset, Told, words};
 use std::collections::BTreeSet;
 use tollgate_schema::catalog::{Catalog, TableDef, TableId};
 
@@ -61,8 +58,8 @@ pub(super) fn tables_of<'a>(
 ) -> impl Iterator<Item = &'a TableDef> + use<'a> {
     let mut tables = BTreeSet::<TableId>::from_iter(catalog.find(&policy.event.table_name));
     for rules in policy.with_follow_ups() {
-        for (number, entity) in rules.entities.iter().enumerate() {
-            let histories = entity.histories_read(number, &rules.program).map(|history| history.table);
+        for (number, entity) in rules.sources.entities.iter().enumerate() {
+            let histories = entity.histories_read(number, &rules.logic.program).map(|history| history.table);
             tables.extend(histories.chain(entity.row));
         }
     }
@@ -72,34 +69,40 @@ pub(super) fn tables_of<'a>(
 impl Exposure {
     /// `catalog`: the one that the policy was compiled over.
     pub(super) fn of(policy: &Policy, catalog: &Catalog) -> Exposure {
-        let (event, program) = (&policy.event, &policy.program);
+        let (event, program) = (&policy.event, &policy.logic.program);
         let columns = |table: &TableDef| {
             Vec::from_iter(table.visible().iter().map(|it| (it.name.to_ascii_lowercase(), it.personal)))
         };
         let lets = policy
+            .logic
             .lets
             .iter()
             .map(|(name, text)| (name.to_ascii_lowercase(), lower_case_words(text).collect()));
         let severities = Vec::from_iter(
-            policy.rules.iter().filter_map(|rule| Some(program.value_as_written(rule.severity?))),
+            policy.logic.rules.iter().filter_map(|rule| Some(program.value_as_written(rule.severity?))),
         );
         let is_text =
             |fill: &Fill| matches!(fill, Fill::Told(Told::Reasons | Told::Customer | Told::Severity));
         let text_columns = event.column_names.iter().zip(&event.fills).filter(|(_, fill)| is_text(fill));
         let name = |value: usize| event.names[value].clone();
         Exposure {
-            pack: policy.pack.clone(),
-            policy: policy.name.clone(),
-            ruleset: policy.ruleset,
+            pack: policy.id.pack.clone(),
+            policy: policy.id.name.clone(),
+            ruleset: policy.id.ruleset,
             tables: tables_of(policy, catalog).map(|table| (table.name.clone(), columns(table))).collect(),
             lets: lets.collect(),
             in_reasons: program.placeholders().flat_map(lower_case_words).collect(),
             in_severities: severities.iter().flat_map(|text| lower_case_words(text)).collect(),
             text_columns: text_columns.map(|(name, _)| name.clone()).collect(),
-            keys: policy.entities.iter().map(|entity| (entity.name.clone(), name(entity.value))).collect(),
+            keys: policy
+                .sources
+                .entities
+                .iter()
+                .map(|entity| (entity.name.clone(), name(entity.value)))
+                .collect(),
             id: event.id.map(name),
             money: event.money.map(name),
-            is_asked: policy.is_asked,
+            is_asked: policy.trigger.is_asked,
         }
     }
 

@@ -3,9 +3,7 @@
 use super::{
     buffers::with_key,
     language::Facts,
-    lists::MADE,
-    own_tables::{clip, with_text_of},
-    policy::{EntityPath, HistoryPath, ListUse, Policy},
+    model::{DataSources, EntityPath, HistoryPath, ListUse, MADE, clip, with_text_of},
 };
 use crate::{interrupt::Checkpoint, transaction::Tx};
 use tollgate_schema::{
@@ -43,7 +41,7 @@ impl<'a> Stores<'a> {
 
 /// For one event.
 pub(super) struct StoredFacts<'a> {
-    policy: &'a Policy,
+    sources: &'a DataSources,
     home: &'a Store,
     all: &'a [&'a Store],
     /// The event's values.
@@ -53,9 +51,9 @@ pub(super) struct StoredFacts<'a> {
 }
 
 impl<'a> StoredFacts<'a> {
-    pub(super) fn new(policy: &'a Policy, stores: Stores<'a>, event: &'a [Value]) -> StoredFacts<'a> {
+    pub(super) fn new(sources: &'a DataSources, stores: Stores<'a>, event: &'a [Value]) -> StoredFacts<'a> {
         let Stores { home, all, now_us, checkpoint } = stores;
-        StoredFacts { policy, home, all, event, now_us, checkpoint }
+        StoredFacts { sources, home, all, event, now_us, checkpoint }
     }
 
     /// The partitions that may have rows of an entity.
@@ -65,7 +63,7 @@ impl<'a> StoredFacts<'a> {
 
     /// Whether a list has an entry that matches the text. `key`: an empty buffer.
     fn has_entry(&self, list: &ListUse, text: &str, key: &mut Vec<u8>) -> bool {
-        let Some(lists) = self.policy.lists_table else { return false };
+        let Some(lists) = self.sources.lists_table else { return false };
         key::push_text(Some(list.name.as_bytes()), key);
         let name_bytes = key.len();
         let mut is_there = |entry: &str| {
@@ -131,11 +129,11 @@ pub(super) fn encoded(value: &Value, column_type: Type) -> Vec<u8> {
 
 impl Facts for StoredFacts<'_> {
     fn is_known(&self, entity: usize) -> bool {
-        !self.event[self.policy.entities[entity].value].is_null()
+        !self.event[self.sources.entities[entity].value].is_null()
     }
 
     fn row(&self, entity: usize) -> Option<RowRef<'_>> {
-        let path = &self.policy.entities[entity];
+        let path = &self.sources.entities[entity];
         let table = path.row?;
         let key = Key::new(&self.event[path.value], path.key_type)?;
         let find = |store: &'_ Store| match &key {
@@ -166,7 +164,7 @@ impl Facts for StoredFacts<'_> {
     fn rows_together(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'_>> {
         // Each walk begins here.
         self.checkpoint.pass();
-        let path = &self.policy.entities[entity];
+        let path = &self.sources.entities[entity];
         let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
         if !self.stores(path).is_empty() || index.is_some() || is_scattered {
             return None;
@@ -183,7 +181,7 @@ impl Facts for StoredFacts<'_> {
 
     #[inline]
     fn timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
-        let path = &self.policy.entities[entity];
+        let path = &self.sources.entities[entity];
         let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
         let stores = if is_scattered { self.all } else { self.stores(path) };
         // Each partition has all rows of a replicated table, and they count once.
@@ -193,7 +191,7 @@ impl Facts for StoredFacts<'_> {
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {
-        let list = &self.policy.lists[list];
+        let list = &self.sources.lists[list];
         let is_listed = |text: &str| with_key(|key| self.has_entry(list, clip(text), key));
         let converted = list.number_type.and_then(|number_type| same_number(value, number_type));
         // Where policies differ about a list's type, its entries are as somebody wrote them.
@@ -202,7 +200,7 @@ impl Facts for StoredFacts<'_> {
     }
 
     fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
-        let path = &self.policy.entities[entity];
+        let path = &self.sources.entities[entity];
         // Where nobody has an entry, the key need not be written out.
         if self.stores(path).is_empty() && self.home.count(path.ledgers[ledger].table) == 0 {
             return self.is_known(entity).then_some(0);

@@ -23,7 +23,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub(super) fn of_file(file: &str, line: u32, column: u32, message: String) -> Finding {
+    pub(crate) fn of_file(file: &str, line: u32, column: u32, message: String) -> Finding {
         let (line, column) = (line as usize, column as usize);
         Finding { file: file.to_string(), line, column, is_error: true, is_mistake: false, message }
     }

@@ -1,7 +1,9 @@
 //! A pack as it was when it made some decision, compiled again over the tables of its time. Explanations
 //! judge by it, and masks learn from it what its texts show. Never knows: where rulesets are kept.
 
-use super::{Policy, compile, decisions::KeptRuleset, exposure::Exposure, stored::StoredDecision};
+use super::{
+    Policy, compile, decisions::KeptRuleset, explanation, exposure::Exposure, stored::StoredDecision,
+};
 use tollgate_schema::{catalog::Catalog, ddl};
 
 /// It is as large as a pack in force, and is not meant to be kept.
@@ -25,13 +27,15 @@ impl FormerPack {
     /// The policy that has made a decision, over the tables that it then had. `ALTER TABLE` changes what
     /// rules observe and leaves their ruleset as it is, so those may be `today`'s rather than the first ones.
     pub fn into_policy_of(self, decision: &StoredDecision<'_>, today: &Catalog) -> Option<Policy> {
-        let find = |policies: Vec<Policy>| policies.into_iter().find(|policy| policy.name == decision.policy);
+        let find =
+            |policies: Vec<Policy>| policies.into_iter().find(|policy| policy.id.name == decision.policy);
         let first = find(self.policies)?;
         let later = || {
             let pack = self.catalog.packs.iter().find(|pack| pack.name == decision.pack)?;
-            find(compile(today, pack).ok()?.policies).filter(|policy| policy.can_explain(decision))
+            find(compile(today, pack).ok()?.policies)
+                .filter(|policy| explanation::can_explain(policy, decision))
         };
-        Some(if first.can_explain(decision) { first } else { later().unwrap_or(first) })
+        Some(if explanation::can_explain(&first, decision) { first } else { later().unwrap_or(first) })
     }
 
     /// One for each of its policies.

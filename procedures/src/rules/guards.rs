@@ -2,37 +2,18 @@
 //! A demoted rule is still judged and noted, but does not count. Never knows: who looks at the counters, or
 //! when.
 
-use super::{
-    Policies,
-    definition::words,
-    own_tables::text_of,
-    policy::{Policy, Rule},
-};
-use rustc_hash::{FxBuildHasher, FxHashMap};
+use super::model::{Declines, Guard, Policies, Policy, Rule, RuleLogic, words};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    hash::BuildHasher as _,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
 };
-use tollgate_schema::{catalog::PackDef, value::Value};
+use tollgate_schema::catalog::PackDef;
 
 const FILE: &str = "@guards.json";
 
 /// After so many decisions a watch counts anew, so that a quiet morning hides no bad noon.
 const DECISIONS_MAX: u64 = 10_000;
-
-/// So many customers, those whom a rule has declined most, do not count against it. One who tries again and
-/// again could else switch off the rule that stops him.
-const HEAVIEST_CUSTOMERS: usize = 10;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Guard {
-    /// In so many of a million decisions the rule is expected to hit, and the event not to be accepted.
-    pub per_million: u32,
-    pub until_us: i64,
-    pub is_demoted: bool,
-}
 
 /// Something for some rules, by the names of the policy and the rule.
 pub type ByRule<T> = BTreeMap<String, BTreeMap<String, T>>;
@@ -75,7 +56,7 @@ impl GuardRequest {
         let (mut guards, mut warnings): (ByRule<Guard>, _) = (ByRule::new(), Vec::new());
         for (policy, rules) in &self.per_million {
             let open =
-                after.get(pack, policy).map(|policy| policy.guardable_rules(before)).unwrap_or_default();
+                after.get(pack, policy).map(|policy| guardable_rules(policy, before)).unwrap_or_default();
             for (rule, &per_million) in rules {
                 if open.contains(rule.as_str()) {
                     let guard = Guard { per_million, until_us: now_us + self.lasts_us, is_demoted: false };
@@ -99,81 +80,45 @@ impl Guard {
     }
 }
 
-/// A rule's hits in decisions that did not accept, by a hash of the customer's key; `None` for a policy
-/// without entities.
-#[derive(Debug, Default)]
-pub(super) struct Declines(Mutex<FxHashMap<Option<u64>, u64>>);
-
-impl Declines {
-    pub(super) fn add(&self, customer: Option<&Value>) {
-        let hash = customer.map(|key| FxBuildHasher.hash_one(text_of(key)));
-        *self.counts().entry(hash).or_default() += 1;
-    }
-
-    /// How many there are, and how many without the [`HEAVIEST_CUSTOMERS`].
-    fn totals(&self) -> (u64, u64) {
-        let mut counts: Vec<_> = self.counts().iter().map(|(customer, count)| (*count, *customer)).collect();
-        counts.sort_unstable();
-        let all = counts.iter().map(|(count, _)| count).sum();
-        let heaviest = counts.iter().rev().filter_map(|(count, customer)| customer.and(Some(count)));
-        (all, all - heaviest.take(HEAVIEST_CUSTOMERS).sum::<u64>())
-    }
-
-    fn counts(&self) -> MutexGuard<'_, FxHashMap<Option<u64>, u64>> {
-        self.0.lock().expect("no code panics while it holds the counts")
-    }
+/// The names of the rules that are new, changed or demoted, and not final. Others get no guard: an attack
+/// would demote the very rules that stop it.
+pub(super) fn guardable_rules<'p>(policy: &'p Policy, in_force: &Policies) -> BTreeSet<&'p str> {
+    let before = in_force.get(&policy.id.pack, &policy.id.name).into_iter().flat_map(|known| {
+        known
+            .logic
+            .rules
+            .iter()
+            .filter(|rule| !rule.is_demoted())
+            .map(|rule| (&rule.name, gist(&known.logic, rule)))
+    });
+    let before: BTreeMap<_, _> = before.collect();
+    let is_open = |rule: &&Rule| {
+        policy.logic.may_mute(rule) && before.get(&rule.name) != Some(&gist(&policy.logic, rule))
+    };
+    policy.logic.rules.iter().filter(is_open).map(|rule| rule.name.as_str()).collect()
 }
 
-impl Rule {
-    /// Its guard, as long as that watches it.
-    pub(super) fn active_guard(&self, now_us: i64) -> Option<Guard> {
-        self.guard.filter(|guard| !guard.is_demoted && now_us < guard.until_us)
-    }
-
-    pub(super) fn is_demoted(&self) -> bool {
-        self.guard.is_some_and(|guard| guard.is_demoted)
-    }
+/// Its rules that another version has, too, and has demoted: the position of each, and its guard there.
+pub(super) fn demoted_in(logic: &RuleLogic, other: &Policy) -> Vec<(usize, Guard)> {
+    let demoted = other.logic.rules.iter().filter(|rule| rule.is_demoted());
+    demoted.filter_map(|rule| position_of_same(logic, other, rule).zip(rule.guard)).collect()
 }
 
-impl Policy {
-    /// Whether there is anything to watch.
-    pub fn is_guarded(&self, now_us: i64) -> bool {
-        self.rules.iter().any(|rule| rule.active_guard(now_us).is_some())
-    }
+/// Where it has a rule of another version unchanged.
+fn position_of_same(logic: &RuleLogic, other: &Policy, rule: &Rule) -> Option<usize> {
+    logic.rules.iter().position(|own| own.name == rule.name && gist(logic, own) == gist(&other.logic, rule))
+}
 
-    /// The names of the rules that are new, changed or demoted, and not final. Others get no guard: an attack
-    /// would demote the very rules that stop it.
-    pub(super) fn guardable_rules(&self, in_force: &Policies) -> BTreeSet<&str> {
-        let before = in_force.get(&self.pack, &self.name).into_iter().flat_map(|known| {
-            known.rules.iter().filter(|rule| !rule.is_demoted()).map(|rule| (&rule.name, known.gist(rule)))
-        });
-        let before: BTreeMap<_, _> = before.collect();
-        let is_open = |rule: &&Rule| self.may_mute(rule) && before.get(&rule.name) != Some(&self.gist(rule));
-        self.rules.iter().filter(is_open).map(|rule| rule.name.as_str()).collect()
-    }
-
-    /// Its rules that another version has, too, and has demoted: the position of each, and its guard there.
-    pub(super) fn demoted_in(&self, other: &Policy) -> Vec<(usize, Guard)> {
-        let demoted = other.rules.iter().filter(|rule| rule.is_demoted());
-        demoted.filter_map(|rule| self.position_of_same(other, rule).zip(rule.guard)).collect()
-    }
-
-    /// Where it has a rule of another version unchanged.
-    fn position_of_same(&self, other: &Policy, rule: &Rule) -> Option<usize> {
-        self.rules.iter().position(|own| own.name == rule.name && self.gist(own) == other.gist(rule))
-    }
-
-    /// What decides how much a rule declines: its points, its action, its condition and the definitions in
-    /// that.
-    fn gist<'p>(&'p self, rule: &'p Rule) -> (i64, Option<&'p str>, Vec<&'p str>) {
-        let mut texts = vec![rule.when.as_str()];
-        for (name, text) in self.lets.iter().rev() {
-            if texts.iter().flat_map(|known| words(known)).any(|word| word == name) {
-                texts.push(text);
-            }
+/// What decides how much a rule declines: its points, its action, its condition and the definitions in
+/// that.
+fn gist<'p>(logic: &'p RuleLogic, rule: &'p Rule) -> (i64, Option<&'p str>, Vec<&'p str>) {
+    let mut texts = vec![rule.when.as_str()];
+    for (name, text) in logic.lets.iter().rev() {
+        if texts.iter().flat_map(|known| words(known)).any(|word| word == name) {
+            texts.push(text);
         }
-        (rule.points, rule.action.as_deref(), texts)
     }
+    (rule.points, rule.action.as_deref(), texts)
 }
 
 /// The guards that go on when a pack is deployed anew: those of the rules that stay as they are. A change of
@@ -181,11 +126,11 @@ impl Policy {
 pub fn inherited(pack: &str, [before, after]: [&Policies; 2], now_us: i64) -> ByRule<Guard> {
     let mut guards: ByRule<Guard> = ByRule::new();
     for old in before.of_pack(pack) {
-        let Some(new) = after.get(pack, &old.name) else { continue };
-        let guarded = old.rules.iter().filter_map(|rule| Some((rule, rule.guard?)));
+        let Some(new) = after.get(pack, &old.id.name) else { continue };
+        let guarded = old.logic.rules.iter().filter_map(|rule| Some((rule, rule.guard?)));
         for (rule, guard) in guarded.filter(|(_, guard)| guard.is_demoted || now_us < guard.until_us) {
-            if new.position_of_same(old, rule).is_some() {
-                guards.entry(old.name.clone()).or_default().insert(rule.name.clone(), guard);
+            if position_of_same(&new.logic, old, rule).is_some() {
+                guards.entry(old.id.name.clone()).or_default().insert(rule.name.clone(), guard);
             }
         }
     }
@@ -218,8 +163,8 @@ pub fn with(mut pack: PackDef, guards: &ByRule<Guard>) -> PackDef {
 pub(super) fn attach(pack: &PackDef, policies: &mut [Policy]) {
     let guards = of(pack);
     for policy in policies {
-        let Some(guards) = guards.get(&policy.name) else { continue };
-        policy.rules.iter_mut().for_each(|rule| rule.guard = guards.get(&rule.name).copied());
+        let Some(guards) = guards.get(&policy.id.name) else { continue };
+        policy.logic.rules.iter_mut().for_each(|rule| rule.guard = guards.get(&rule.name).copied());
     }
 }
 
@@ -251,9 +196,9 @@ impl Watch {
             return;
         }
         let (before, former_decisions) = (&self.policy, self.decisions_counted());
-        let is_same = before.ruleset == policy.ruleset
-            && before.rules.iter().zip(&policy.rules).all(|(old, new)| old.guard == new.guard);
-        for (old, new) in before.declines.iter().zip(&policy.declines).filter(|_| is_same) {
+        let is_same = before.id.ruleset == policy.id.ruleset
+            && before.logic.rules.iter().zip(&policy.logic.rules).all(|(old, new)| old.guard == new.guard);
+        for (old, new) in before.stats.declines.iter().zip(&policy.stats.declines).filter(|_| is_same) {
             let (old, mut new) = (old.counts(), new.counts());
             old.iter().for_each(|(customer, count)| *new.entry(*customer).or_default() += count);
         }
@@ -261,32 +206,32 @@ impl Watch {
     }
 
     fn decisions_counted(&self) -> u64 {
-        self.former_decisions + self.policy.counters.decisions() - self.decisions
+        self.former_decisions + self.policy.stats.counters.decisions() - self.decisions
     }
 
     /// The rule that has declined most among those that have exceeded their guards: the others may only have
     /// hit beside it.
     pub fn look(&mut self, now_us: i64) -> Option<Breach> {
         let policy = &self.policy;
-        let declines: Vec<_> = policy.declines.iter().map(Declines::totals).collect();
+        let declines: Vec<_> = policy.stats.declines.iter().map(Declines::totals).collect();
         let decisions = self.decisions_counted();
-        let breaches = policy.rules.iter().enumerate().filter_map(|(position, rule)| {
+        let breaches = policy.logic.rules.iter().enumerate().filter_map(|(position, rule)| {
             let guard = rule.active_guard(now_us)?;
             let (declined, counted) = declines[position];
-            (policy.may_mute(rule) && guard.is_exceeded(counted, decisions))
+            (policy.logic.may_mute(rule) && guard.is_exceeded(counted, decisions))
                 .then_some((declined, rule, guard))
         });
         let breach = breaches.max_by_key(|(declined, ..)| *declined).map(|(declined, rule, guard)| {
             let (name, percent) = (&rule.name, f64::from(guard.per_million) / 10_000.0);
             let reason = format!(
                 "{}.{name} declined {declined} of {decisions}; its back-test said {percent} %",
-                policy.name
+                policy.id.name
             );
             Breach { rule: name.clone(), reason }
         });
         if breach.is_none() && decisions >= DECISIONS_MAX {
             self.decisions += decisions - std::mem::take(&mut self.former_decisions);
-            self.policy.declines.iter().for_each(|declines| declines.counts().clear());
+            self.policy.stats.declines.iter().for_each(|declines| declines.counts().clear());
         }
         breach
     }

@@ -6,17 +6,17 @@
 //! event again next to the rows before it. Never knows: who asks, and what they may see.
 
 use super::{
-    Policies, Policy, PolicyName,
     buffers::Buffers,
     decisions::{DECISIONS_MAX, KeptRow, made_in},
+    evaluation,
     facts::{StoredFacts, Stores},
-    hex,
     language::Facts,
+    model::{
+        DataSources, DecisionId, EventTable, Fill, Judgement, Policies, Policy, PolicyName, Texts, Told, hex,
+        parse_id,
+    },
     own_tables::id_of,
-    parse_id,
-    policy::{Fill, Judgement, Told},
-    stored::{Circumstances, DecisionId, StoredDecision},
-    texts::Texts,
+    stored::{Circumstances, StoredDecision},
 };
 use crate::{
     abort::Abort,
@@ -34,7 +34,7 @@ use tollgate_schema::{
     row::RowRef,
     store::{Store, Timeline},
     typed::Access,
-    value::{Value, convert},
+    value::Value,
 };
 
 /// One read looks at so many rows of a key, so that a filter which nothing passes holds up nobody.
@@ -206,9 +206,9 @@ fn procedure<C: OwnCall>(
     let run = move |tx: &mut Tx<'_>, call: C| {
         let policy = known.0.find(name_of(&call))?;
         let reads_it = |reader: &&dyn EventReader| {
-            policy.is_asked && reader.table().eq_ignore_ascii_case(&policy.event.table_name)
+            policy.trigger.is_asked && reader.table().eq_ignore_ascii_case(&policy.event.table_name)
         };
-        let reader = known.1.get(&policy.procedure).copied().filter(reads_it);
+        let reader = known.1.get(&policy.trigger.procedure).copied().filter(reads_it);
         let store = tx.store();
         code(
             &Events {
@@ -241,14 +241,14 @@ impl Events<'_> {
     fn of_entity(&self, call: &EntityRead) -> Result<EntityHistory, Abort> {
         let mut history =
             EntityHistory { row: None, description: None, balances: vec![], events: vec![], rest_us: None };
-        let entity = self.policy.entities.iter().position(|entity| entity.name == call.entity);
+        let entity = self.policy.sources.entities.iter().position(|entity| entity.name == call.entity);
         let Some((entity, key)) = entity.and_then(|at| Some((at, self.policy.key(at, &call.key)?))) else {
             return Ok(history);
         };
-        let path = &self.policy.entities[entity];
+        let path = &self.policy.sources.entities[entity];
         let mut about = vec![Value::Null; self.policy.event.names.len()];
         about[path.value] = key.clone();
-        let facts = StoredFacts::new(self.policy, self.present, &about);
+        let facts = StoredFacts::new(&self.policy.sources, self.present, &about);
         history.row = facts.row(entity).map(KeptRow::from);
         history.description =
             self.reader.filter(|_| entity == 0).and_then(|reader| reader.description(self.store, &key));
@@ -345,7 +345,7 @@ impl Events<'_> {
         until_us: i64,
         visit: impl FnMut(RowRef<'k>) -> bool,
     ) {
-        let (event, entity) = (&self.policy.event, &self.policy.entities[entity]);
+        let (event, entity) = (&self.policy.event, &self.policy.sources.entities[entity]);
         let Some(path) = entity.histories.iter().find(|path| path.table == event.table) else { return };
         let lies_together = match self.store.catalog().table(event.table).kind {
             TableKind::Table(Organisation::History { time, .. }) => {
@@ -377,14 +377,14 @@ impl Events<'_> {
             return reader.outcome(row);
         }
         match self.column(row, Fill::Told(Told::Action)) {
-            Some(Value::Varchar(action)) => self.policy.outcome(&action),
+            Some(Value::Varchar(action)) => self.policy.logic.outcome(&action),
             _ => self.kept(row).ok().flatten().map_or(Outcome::None, |(_, kept)| kept.judgement.outcome),
         }
     }
 
     fn kept(&self, row: RowRef<'_>) -> Result<Option<(DecisionId, StoredDecision<'static>)>, Abort> {
         let own = self.policy.event.id.and_then(|id| self.column(row, Fill::Value(id)));
-        let own = own.map(|id| self.policy.decision_id(&id.to_string()));
+        let own = own.map(|id| self.policy.event.decision_id(&id.to_string()));
         let id = own.or_else(|| parse_id(&self.column(row, Fill::Told(Told::Id))?.to_string()));
         let Some(id) = id else { return self.made_at_its_time(row) };
         // A row that was loaded may have the id of another customer's event.
@@ -393,7 +393,13 @@ impl Events<'_> {
             !decision.had(&self.policy.event, home)
                 || decision.event_for(&self.policy.event).get(home) == key.as_ref()
         };
-        Ok(self.policy.own_tables.decision(self.store, &id)?.filter(is_its).map(|decision| (id, decision)))
+        Ok(self
+            .policy
+            .sources
+            .own_tables
+            .decision(self.store, &id)?
+            .filter(is_its)
+            .map(|decision| (id, decision)))
     }
 
     /// A row without any id leads to its decision if its time is that of the decision.
@@ -402,14 +408,14 @@ impl Events<'_> {
         row: RowRef<'_>,
     ) -> Result<Option<(DecisionId, StoredDecision<'static>)>, Abort> {
         let (policy, at_us) = (self.policy, self.time_of(row));
-        let table = policy.own_tables.number(TollgateDecisions::ID);
+        let table = policy.sources.own_tables.number(TollgateDecisions::ID);
         for kept in made_in(self.store, table, at_us..at_us.saturating_add(1)) {
             let decision = StoredDecision::read(kept.decision())?;
             // Another event may have been given this one's time.
             let has =
                 |(value, position)| self.column(row, Fill::Value(position)).unwrap_or(Value::Null) == value;
             let action = self.column(row, Fill::Told(Told::Action));
-            if (&*decision.pack, &*decision.policy) == (&policy.pack, &policy.name)
+            if (&*decision.pack, &*decision.policy) == (&policy.id.pack, &policy.id.name)
                 && decision.event_for(&policy.event).into_iter().zip(0..).all(has)
                 && action.is_none_or(|action| action == Value::from(&*decision.judgement.action))
             {
@@ -450,16 +456,16 @@ impl Events<'_> {
         let event: Vec<Value> = (0..policy.event.names.len()).map(value).collect();
         let key = &event[policy.home()];
         let place = self.rows_at(key, at_us).iter().position(|other| is_same(*other, row)).unwrap_or(0);
-        let id = format!("{}:{key}:{at_us}:{place}", policy.procedure);
+        let id = format!("{}:{key}:{at_us}:{place}", policy.trigger.procedure);
         let mut judgement = judgement(outcome, record.refusal.clone());
         let (mut seen, mut is_judged_otherwise) = (Vec::new(), false);
         let is_worth_it = outcome != Outcome::Accept && self.judged_rows.get() < JUDGED_ROWS_MAX;
         if record.refusal.is_none() && (explains || is_worth_it) {
-            let present = StoredFacts::new(policy, self.present, &event);
+            let present = StoredFacts::new(&policy.sources, self.present, &event);
             let facts = FactsBefore { present, events: self, row, at_us };
             let mut buffers = Buffers::default();
             let refuses = |outcome| matches!(outcome, Outcome::Reject | Outcome::Block);
-            match policy.evaluate(&event, at_us, &facts, |_| false, &mut buffers) {
+            match evaluation::evaluate(&policy.logic, &event, at_us, &facts, |_| false, &mut buffers) {
                 Ok((again, _)) => {
                     buffers.seen.encode(&mut seen);
                     is_judged_otherwise = refuses(again.outcome) != refuses(outcome);
@@ -473,9 +479,9 @@ impl Events<'_> {
             }
         }
         let decision = StoredDecision {
-            policy: (&policy.name).into(),
-            pack: (&policy.pack).into(),
-            ruleset: policy.ruleset,
+            policy: (&policy.id.name).into(),
+            pack: (&policy.id.pack).into(),
+            ruleset: policy.id.ruleset,
             decided_us: at_us,
             at_us,
             event,
@@ -513,19 +519,14 @@ fn is_same(one: RowRef<'_>, other: RowRef<'_>) -> bool {
     ptr::eq(one.fixed.as_ptr(), other.fixed.as_ptr())
 }
 
-impl Policy {
-    /// The key of whom a decision is about first, as [`Policy::key`] takes it.
-    pub fn first_key(&self, decision: &StoredDecision<'_>) -> Option<String> {
-        let key = decision.event_for(&self.event).swap_remove(self.entities.first()?.value);
-        (!key.is_null()).then(|| key.to_string())
-    }
-
-    /// The key of an entity that a text means, if one can be written so.
-    pub fn key(&self, entity: usize, text: &str) -> Option<Value> {
-        convert(&Value::from(text), self.entities.get(entity)?.key_type)
-            .ok()
-            .filter(|key| *key != Value::Null)
-    }
+/// The key of whom a decision is about first, as [`Policy::key`] takes it.
+pub fn first_key(
+    event_table: &EventTable,
+    sources: &DataSources,
+    decision: &StoredDecision<'_>,
+) -> Option<String> {
+    let key = decision.event_for(event_table).swap_remove(sources.entities.first()?.value);
+    (!key.is_null()).then(|| key.to_string())
 }
 
 /// Histories end before an event. Rows of entities, lists and ledgers are those of the present.
@@ -561,7 +562,7 @@ impl Facts for FactsBefore<'_> {
         mut visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         let policy = self.events.policy;
-        let is_of_events = policy.entities[entity].histories[history].table == policy.event.table;
+        let is_of_events = policy.sources.entities[entity].histories[history].table == policy.event.table;
         let mut is_before = !is_of_events;
         self.present.visit_history(entity, history, until_us.min(self.at_us), |row| {
             self.events.judged_rows.update(|rows| rows + 1);

@@ -3,12 +3,13 @@
 
 use super::{
     buffers::Buffers,
-    decide::Decided,
+    evaluation,
     facts::{StoredFacts, encoded},
     language::Facts,
-    own_tables::{Partitions, text_of},
-    policy::{Judgement, Policy},
-    stored::StoredDecision,
+    model::{DataSources, Judgement, Policy, RuleLogic, text_of},
+    output_rows,
+    own_tables::{self, Partitions},
+    stored::{Decided, StoredDecision},
 };
 use crate::abort::Abort;
 use tollgate_schema::{
@@ -27,90 +28,95 @@ pub(super) struct Overtaker {
     unseen: Vec<RowBuf>,
 }
 
-impl Policy {
-    /// To be asked before the event has its row. Decisions that today's rules and facts would change anyway
-    /// are left out: this event is not the reason.
-    pub(super) fn overtaking_decisions(
-        &self,
-        partitions: &Partitions<'_, '_>,
-        home: usize,
-        late: &StoredDecision<'_>,
-    ) -> Result<Vec<Overtaker>, Abort> {
-        if !self.alerts_if_late {
-            return Ok(Vec::new());
-        }
-        let store = partitions.store(home);
-        let value = |row, value| {
-            self.event.column_of(value).map_or(Value::Null, |column| {
-                column_value(store.catalog().table(self.event.table), row, column)
-            })
+/// To be asked before the event has its row. Decisions that today's rules and facts would change anyway
+/// are left out: this event is not the reason.
+pub(super) fn overtaking_decisions(
+    policy: &Policy,
+    partitions: &Partitions<'_, '_>,
+    home: usize,
+    late: &StoredDecision<'_>,
+) -> Result<Vec<Overtaker>, Abort> {
+    if !policy.outputs.alerts_if_late {
+        return Ok(Vec::new());
+    }
+    let store = partitions.store(home);
+    let value = |row, value| {
+        policy.event.column_of(value).map_or(Value::Null, |column| {
+            column_value(store.catalog().table(policy.event.table), row, column)
+        })
+    };
+    let key = encoded(&late.event[policy.event.home], policy.sources.entities[0].key_type);
+    let rows = store.history_bytes(policy.event.table, &key).take(DECISIONS_MAX);
+    let time = |row| value(row, policy.event.time);
+    let is_younger = |row| matches!(time(row), Value::Timestamp(at_us) if at_us > late.at_us);
+    let (younger, mut found) = (Vec::from_iter(rows.take_while(|row| is_younger(*row))), Vec::new());
+    for (place, &row) in younger.iter().enumerate() {
+        let id = value(row, policy.event.id.expect("it was checked"));
+        let Some(decided) = own_tables::decision_in(
+            &policy.event,
+            &policy.sources,
+            store,
+            &policy.event.decision_id(&text_of(&id).unwrap_or_default()),
+        )?
+        else {
+            continue;
         };
-        let key = encoded(&late.event[self.home()], self.entities[0].key_type);
-        let rows = store.history_bytes(self.event.table, &key).take(DECISIONS_MAX);
-        let time = |row| value(row, self.event.time);
-        let is_younger = |row| matches!(time(row), Value::Timestamp(at_us) if at_us > late.at_us);
-        let (younger, mut found) = (Vec::from_iter(rows.take_while(|row| is_younger(*row))), Vec::new());
-        for (place, &row) in younger.iter().enumerate() {
-            let id = value(row, self.event.id.expect("it was checked"));
-            let Some(decided) =
-                self.decision_in(store, &self.decision_id(&text_of(&id).unwrap_or_default()))?
-            else {
-                continue;
-            };
-            let unseen = younger[..=place].iter().filter(|other| time(**other) == time(row));
-            let overtaker = Overtaker { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
-            if self.judge_again(partitions, home, &overtaker)?.action
-                == overtaker.decided.decision.judgement.action
-            {
-                found.push(overtaker);
-            }
+        let unseen = younger[..=place].iter().filter(|other| time(**other) == time(row));
+        let overtaker = Overtaker { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
+        if judge_again(&policy.logic, &policy.sources, partitions, home, &overtaker)?.action
+            == overtaker.decided.decision.judgement.action
+        {
+            found.push(overtaker);
         }
-        Ok(found)
     }
+    Ok(found)
+}
 
-    /// To be called when the late event has its row.
-    pub(super) fn alert_of_changes(
-        &self,
-        partitions: &mut Partitions<'_, '_>,
-        home: usize,
-        overtakers: Vec<Overtaker>,
-        late: &Decided<'_>,
-    ) -> Result<(), Abort> {
-        for overtaker in overtakers {
-            let mut judgement = self.judge_again(partitions, home, &overtaker)?;
-            let Decided { id, decision } = overtaker.decided;
-            let (was, would) = (&decision.judgement.action, &judgement.action);
-            if was != would {
-                let late = &late.decision.event[self.event.id.expect("it was checked")];
-                let news = format!("{was} would have been {would} if {late} had come in time");
-                judgement.reasons = std::iter::once(&*news).chain(judgement.reasons.iter()).collect();
-                self.alert(
-                    &mut partitions.at(home),
-                    &Decided { id, decision: StoredDecision { judgement, ..decision } },
-                )?;
-            }
+/// To be called when the late event has its row.
+pub(super) fn alert_of_changes(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    home: usize,
+    overtakers: Vec<Overtaker>,
+    late: &Decided<'_>,
+) -> Result<(), Abort> {
+    for overtaker in overtakers {
+        let mut judgement = judge_again(&policy.logic, &policy.sources, partitions, home, &overtaker)?;
+        let Decided { id, decision } = overtaker.decided;
+        let (was, would) = (&decision.judgement.action, &judgement.action);
+        if was != would {
+            let late = &late.decision.event[policy.event.id.expect("it was checked")];
+            let news = format!("{was} would have been {would} if {late} had come in time");
+            judgement.reasons = std::iter::once(&*news).chain(judgement.reasons.iter()).collect();
+            output_rows::alert(
+                &policy.outputs,
+                &mut partitions.at(home),
+                &Decided { id, decision: StoredDecision { judgement, ..decision } },
+            )?;
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    fn judge_again(
-        &self,
-        partitions: &Partitions<'_, '_>,
-        home: usize,
-        overtaker: &Overtaker,
-    ) -> Result<Judgement<'_>, Abort> {
-        let (stores, decision) = (partitions.stores(), &overtaker.decided.decision);
-        let facts = StoredFacts::new(self, partitions.seen_from(home, &stores), &decision.event);
-        let facts = WithoutRows { facts, rows: &overtaker.unseen };
-        let (judgement, _) = self.evaluate(
-            &decision.event,
-            decision.at_us,
-            &facts,
-            |rule| decision.has_muted(&rule.name),
-            &mut Buffers::default(),
-        )?;
-        Ok(judgement)
-    }
+fn judge_again<'p>(
+    logic: &'p RuleLogic,
+    sources: &'p DataSources,
+    partitions: &Partitions<'_, '_>,
+    home: usize,
+    overtaker: &Overtaker,
+) -> Result<Judgement<'p>, Abort> {
+    let (stores, decision) = (partitions.stores(), &overtaker.decided.decision);
+    let facts = StoredFacts::new(sources, partitions.seen_from(home, &stores), &decision.event);
+    let facts = WithoutRows { facts, rows: &overtaker.unseen };
+    let (judgement, _) = evaluation::evaluate(
+        logic,
+        &decision.event,
+        decision.at_us,
+        &facts,
+        |rule| decision.has_muted(&rule.name),
+        &mut Buffers::default(),
+    )?;
+    Ok(judgement)
 }
 
 /// An event has seen neither itself nor what came after it.

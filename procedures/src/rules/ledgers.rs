@@ -3,15 +3,13 @@
 //! transaction's time, so decay needs no timer and a revoked entry leaves nothing behind.
 
 use super::{
-    Policies, Policy,
-    answer::iso,
     buffers::with_key,
-    decide::{Decided, decision_id, random_id},
-    hex,
-    own_tables::{IndexKey, Partitions, clip, id_of, text_of},
-    parse_id,
-    policy::EntityPath,
-    stored::DecisionId,
+    model::{
+        DataSources, DecisionId, EntityPath, Ledger, LedgerKind, Policies, clip, decision_id, hex, iso,
+        parse_id, text_of,
+    },
+    own_tables::{IndexKey, Partitions, id_of, random_id},
+    stored::Decided,
 };
 use crate::{
     abort::Abort,
@@ -26,7 +24,6 @@ use tollgate_schema::{
     store::{Store, key},
     timestamp::MICROS_PER_DAY,
     typed::Access,
-    value::{Value, convert},
 };
 
 /// The highest cap. An entry has a point at least, so the cap also bounds how many a rule reads.
@@ -38,30 +35,6 @@ pub(super) const SHOWN_MAX: usize = 200;
 /// The table's indexes.
 const OF_HOLDER: usize = 0;
 const BY_STATE: usize = 1;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LedgerKind {
-    Penalty,
-    Reward,
-    Tag,
-}
-
-/// As a pack declares it.
-#[derive(Clone, Debug)]
-pub(super) struct Ledger {
-    pub(super) table: TableId,
-    pub(super) name: String,
-    /// `pack.name`, as rows have it.
-    pub(super) full_name: String,
-    pub(super) entity: String,
-    pub(super) kind: LedgerKind,
-    pub(super) lasts_us: i64,
-    /// An entry's points fall evenly to none while it lasts.
-    pub(super) decays: bool,
-    pub(super) most: i64,
-    pub(super) most_a_day: Option<i64>,
-    pub(super) counterpart: Option<String>,
-}
 
 message! {
     /// Rows keep its number.
@@ -298,40 +271,21 @@ impl Ledger {
     }
 }
 
-impl Policy {
-    /// An event has turned out to be fraud: whom it was about loses all rewards.
-    pub(super) fn revoke_rewards(
-        &self,
-        partitions: &mut Partitions<'_, '_>,
-        fraud: &Decided<'_>,
-    ) -> Result<(), Abort> {
-        for entity in &self.entities {
-            let key = &fraud.decision.event[entity.value];
-            for ledger in entity.ledgers.iter().filter(|ledger| ledger.kind == LedgerKind::Reward) {
-                let Some(holder) = text_of(key) else { continue };
-                let reason = format!("decision {} was about fraud", hex(&fraud.id));
-                revoke_all(&mut partitions.of(key), &ledger.full_name, &holder, Some(&reason), None)?;
-            }
-        }
-        Ok(())
-    }
-}
-
-impl EntityPath {
-    /// Refuses a number where its token belongs.
-    pub fn check_token(&self, text: &str) -> Result<(), String> {
-        match self.is_token && !super::tokens::is_token(text) {
-            true => Err(format!("a {} is known by its token, which POST /api/v1/tokens tells", self.name)),
-            false => Ok(()),
+/// An event has turned out to be fraud: whom it was about loses all rewards.
+pub(super) fn revoke_rewards(
+    sources: &DataSources,
+    partitions: &mut Partitions<'_, '_>,
+    fraud: &Decided<'_>,
+) -> Result<(), Abort> {
+    for entity in &sources.entities {
+        let key = &fraud.decision.event[entity.value];
+        for ledger in entity.ledgers.iter().filter(|ledger| ledger.kind == LedgerKind::Reward) {
+            let Some(holder) = text_of(key) else { continue };
+            let reason = format!("decision {} was about fraud", hex(&fraud.id));
+            revoke_all(&mut partitions.of(key), &ledger.full_name, &holder, Some(&reason), None)?;
         }
     }
-
-    /// The key that somebody has typed.
-    pub(super) fn key(&self, text: &str) -> Result<Value, Abort> {
-        self.check_token(text).map_err(Abort::user)?;
-        let key = convert(&Value::from(text), self.key_type).ok().filter(|key| *key != Value::Null);
-        key.ok_or_else(|| Abort::user(format!("'{text}' is no {}, which is a {}", self.name, self.key_type)))
-    }
+    Ok(())
 }
 
 message! {
@@ -386,7 +340,7 @@ own_call! {
 }
 
 fn find<'p>(policies: &'p Policies, pack: &str, name: &str) -> Result<(&'p EntityPath, &'p Ledger), Abort> {
-    let entities = || policies.iter().flat_map(|policy| &policy.entities);
+    let entities = || policies.iter().flat_map(|policy| &policy.sources.entities);
     let all = || entities().flat_map(|entity| entity.ledgers.iter().map(move |ledger| (entity, ledger)));
     let name = format!("{pack}.{name}");
     all().find(|(_, ledger)| ledger.full_name == name).ok_or_else(|| {

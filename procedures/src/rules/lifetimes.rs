@@ -3,9 +3,8 @@
 //! policy knows the event any more. Never knows: who deletes the rows, and at what pace.
 
 use super::{
-    Policies, Policy,
-    own_tables::{IndexKey, OwnTables},
-    policy::Fill,
+    model::{EventTable, Fill, NEVER_US, OwnTables, Policies, Policy},
+    own_tables::IndexKey,
     stored::{DecisionHead, StoredDecision},
 };
 use crate::builtin::tables::{
@@ -20,67 +19,62 @@ use tollgate_schema::{
     value::Value,
 };
 
-/// Decisions about rows that stay for good do, too: 9999-01-01.
-pub(super) const NEVER_US: i64 = 253_370_764_800_000_000;
-
 /// An event that is older than its table's TTL when it comes loses its row at once. It is known for an hour
 /// all the same, so that a caller who tries again is not judged twice.
 const RETRY_US: i64 = 3_600_000_000;
 
-impl Policy {
-    /// When all goes that is kept about an event. A caller who dates an event back escapes neither its
-    /// review nor its timers.
-    pub(super) fn expiry_us(&self, decision: &StoredDecision<'_>) -> i64 {
-        let Some(ttl) = &self.event.ttl else { return NEVER_US };
-        let is_open = self.has_follow_ups() || self.is_reviewed(decision.judgement.outcome);
-        let at_least_us = if is_open { ttl.period_us } else { ttl.period_us.min(RETRY_US) };
-        let of_row = self.row_expiry_us(ttl, decision.at_us, decision.decided_us, |value| {
-            decision.event.get(value).cloned().unwrap_or(Value::Null)
-        });
-        of_row.max(decision.decided_us.saturating_add(at_least_us))
-    }
+/// When all goes that is kept about an event. A caller who dates an event back escapes neither its
+/// review nor its timers.
+pub(super) fn expiry_us(policy: &Policy, decision: &StoredDecision<'_>) -> i64 {
+    let Some(ttl) = &policy.event.ttl else { return NEVER_US };
+    let is_open = policy.has_follow_ups() || policy.outputs.is_reviewed(decision.judgement.outcome);
+    let at_least_us = if is_open { ttl.period_us } else { ttl.period_us.min(RETRY_US) };
+    let of_row = row_expiry_us(&policy.event, ttl, decision.at_us, decision.decided_us, |value| {
+        decision.event.get(value).cloned().unwrap_or(Value::Null)
+    });
+    of_row.max(decision.decided_us.saturating_add(at_least_us))
+}
 
-    /// When an event's row goes, if nobody changes it. `value_of` gives the event's values.
-    fn row_expiry_us(
-        &self,
-        ttl: &Ttl,
-        at_us: i64,
-        decided_us: i64,
-        value_of: impl FnOnce(usize) -> Value,
-    ) -> i64 {
-        let from_us = match self.event.fills.get(ttl.column) {
-            Some(&Fill::Value(value)) if value == self.event.time => Some(at_us),
-            Some(&Fill::Value(value)) => match value_of(value) {
-                Value::Timestamp(time_us) => Some(time_us),
-                // The column is younger than the decision.
-                Value::Null if self.event.is_ttl_from_now => Some(decided_us),
-                other => other.as_integer().map(|count| count.saturating_mul(ttl.unit_us)),
-            },
-            Some(Fill::Told(_)) => Some(decided_us),
-            Some(Fill::Default) | None => self.event.is_ttl_from_now.then_some(decided_us),
-        };
-        from_us.map_or(NEVER_US, |from_us| from_us.saturating_add(ttl.period_us))
-    }
+/// When an event's row goes, if nobody changes it. `value_of` gives the event's values.
+fn row_expiry_us(
+    event_table: &EventTable,
+    ttl: &Ttl,
+    at_us: i64,
+    decided_us: i64,
+    value_of: impl FnOnce(usize) -> Value,
+) -> i64 {
+    let from_us = match event_table.fills.get(ttl.column) {
+        Some(&Fill::Value(value)) if value == event_table.time => Some(at_us),
+        Some(&Fill::Value(value)) => match value_of(value) {
+            Value::Timestamp(time_us) => Some(time_us),
+            // The column is younger than the decision.
+            Value::Null if event_table.is_ttl_from_now => Some(decided_us),
+            other => other.as_integer().map(|count| count.saturating_mul(ttl.unit_us)),
+        },
+        Some(Fill::Told(_)) => Some(decided_us),
+        Some(Fill::Default) | None => event_table.is_ttl_from_now.then_some(decided_us),
+    };
+    from_us.map_or(NEVER_US, |from_us| from_us.saturating_add(ttl.period_us))
+}
 
-    /// Whether a decision about an event of this policy's table had to go before that time. One that can't be
-    /// read is of a later release, and stays.
-    fn has_expired(&self, head: &DecisionHead<'_>, bytes: &[u8], cutoff_us: i64) -> bool {
-        let Some(ttl) = &self.event.ttl else { return false };
-        let value_of = |value| head.value_at(&self.event, value).unwrap_or(Value::Null);
-        // Most are told by their head, which is much cheaper to read.
-        self.row_expiry_us(ttl, head.at_us, head.decided_us, value_of) < cutoff_us
-            && StoredDecision::read(bytes).is_ok_and(|mut decision| {
-                decision.fit(&self.event);
-                self.expiry_us(&decision) < cutoff_us
-            })
-    }
+/// Whether a decision about an event of this policy's table had to go before that time. One that can't be
+/// read is of a later release, and stays.
+fn has_expired(policy: &Policy, head: &DecisionHead<'_>, bytes: &[u8], cutoff_us: i64) -> bool {
+    let Some(ttl) = &policy.event.ttl else { return false };
+    let value_of = |value| head.value_at(&policy.event, value).unwrap_or(Value::Null);
+    // Most are told by their head, which is much cheaper to read.
+    row_expiry_us(&policy.event, ttl, head.at_us, head.decided_us, value_of) < cutoff_us
+        && StoredDecision::read(bytes).is_ok_and(|mut decision| {
+            decision.fit(&policy.event);
+            expiry_us(policy, &decision) < cutoff_us
+        })
+}
 
-    /// Whether a decision is about an event of this policy's table, under whatever names of policy and pack
-    /// it was made. Only an event with an id of its own tells that: the decision's is made of both.
-    pub(super) fn has_event_of(&self, id: &[u8], head: &DecisionHead<'_>) -> bool {
-        let event = self.event.id.and_then(|value| head.value_at(&self.event, value).ok());
-        event.is_some_and(|event| !event.is_null() && self.decision_id(&event.to_string()) == id)
-    }
+/// Whether a decision is about an event of this policy's table, under whatever names of policy and pack
+/// it was made. Only an event with an id of its own tells that: the decision's is made of both.
+pub(super) fn has_event_of(event_table: &EventTable, id: &[u8], head: &DecisionHead<'_>) -> bool {
+    let event = event_table.id.and_then(|value| head.value_at(event_table, value).ok());
+    event.is_some_and(|event| !event.is_null() && event_table.decision_id(&event.to_string()) == id)
 }
 
 #[derive(Clone, Copy)]
@@ -141,11 +135,12 @@ impl<'a> Lifetimes<'a> {
         let decision_has_expired = |row: TollgateDecisionsRef<'_>| {
             let head = DecisionHead::read(row.decision()).ok();
             let by_policy = head.and_then(|head| {
-                let namesake = policies.iter().find(|it| it.name == head.policy && it.pack == head.pack);
+                let namesake =
+                    policies.iter().find(|it| it.id.name == head.policy && it.id.pack == head.pack);
                 // The policy of that name may have another table now.
                 let mut all = namesake.into_iter().chain(policies);
-                let policy = all.find(|it| it.has_event_of(row.id(), &head)).or(namesake)?;
-                Some(policy.has_expired(&head, row.decision(), cutoff_us))
+                let policy = all.find(|it| has_event_of(&it.event, row.id(), &head)).or(namesake)?;
+                Some(has_expired(policy, &head, row.decision(), cutoff_us))
             });
             by_policy.unwrap_or(row.expires() < cutoff_us)
         };

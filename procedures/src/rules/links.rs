@@ -2,10 +2,10 @@
 //! theirs.
 
 use super::{
-    Policies, Policy, PolicyName,
     facts::StoredFacts,
     language::Facts,
-    own_tables::{Partitions, text_of},
+    model::{DataSources, Policies, Policy, PolicyId, PolicyName, text_of},
+    own_tables::Partitions,
 };
 use crate::{abort::Abort, own_call::own_call, transaction::MultiTx};
 use rustc_hash::FxHashSet;
@@ -46,13 +46,13 @@ struct Search<'a, 's> {
 
 pub(super) fn find(policies: &Policies, tx: &mut MultiTx<'_>, call: LinksFind) -> Result<Json, Abort> {
     let policy = policies.find(&call.policy)?;
-    let partitions = Partitions::all(tx, policy);
+    let partitions = Partitions::all(tx, &policy.sources);
     let mut search = Search { policy, partitions, seen: FxHashSet::default(), events: 0, is_complete: true };
     let (own, via) = (search.side(&call.entity)?, search.side(&call.via)?);
     if !(1..=2).contains(&call.depth) || own == via {
         return Err(Abort::user("the depth is 1 or 2, and `via` is another entity than `entity`"));
     }
-    let (mut reached, mut links) = (vec![policy.entities[own.0].key(&call.key)?], Vec::new());
+    let (mut reached, mut links) = (vec![policy.sources.entities[own.0].key(&call.key)?], Vec::new());
     search.seen.insert((own.0, reached[0].to_string()));
     for depth in 1..=call.depth {
         for from in std::mem::take(&mut reached) {
@@ -69,7 +69,8 @@ pub(super) fn find(policies: &Policies, tx: &mut MultiTx<'_>, call: LinksFind) -
 
 impl Search<'_, '_> {
     fn side(&self, name: &str) -> Result<Side, Abort> {
-        let Policy { entities, event, full_name, .. } = self.policy;
+        let Policy { sources: DataSources { entities, .. }, event, id: PolicyId { full_name, .. }, .. } =
+            self.policy;
         let entity = entities.iter().position(|entity| entity.name == name).ok_or_else(|| {
             let hint = did_you_mean(name, entities.iter().map(|entity| entity.name.as_str()));
             Abort::user(format!("{full_name} has no entity {name}{hint}"))
@@ -90,14 +91,15 @@ impl Search<'_, '_> {
     fn partners(&mut self, (entity, history): Side, key: &Value, (other, _): Side) -> Vec<Value> {
         let (policy, stores) = (self.policy, self.partitions.stores());
         let mut event = vec![Value::Null; policy.event.names.len()];
-        event[policy.entities[entity].value] = key.clone();
+        event[policy.sources.entities[entity].value] = key.clone();
         let facts = StoredFacts::new(
-            policy,
+            &policy.sources,
             self.partitions.seen_from(self.partitions.place_of(key), &stores),
             &event,
         );
         let table = stores[0].catalog().table(policy.event.table);
-        let column = table.column(&policy.event.names[policy.entities[other].value]).expect("events have it");
+        let column =
+            table.column(&policy.event.names[policy.sources.entities[other].value]).expect("events have it");
         let (mut found, most) = (Vec::new(), EVENTS_MAX.min(self.events + EVENTS_OF_ONE_MAX));
         facts.visit_history(entity, history, i64::MAX, |row| {
             if self.events == most {

@@ -3,11 +3,9 @@
 //! there.
 
 use super::{
-    hex,
-    own_tables::{Partitions, clip, with_text_of},
-    parse_id,
-    policy::ListUse,
-    stored::DecisionId,
+    model::{DecisionId, ListUse, MADE, Policies, hex, parse_id},
+    own_tables::Partitions,
+    tokens::{NO_NUMBER, TokenKey},
 };
 use crate::{
     abort::Abort,
@@ -16,7 +14,6 @@ use crate::{
     procedure::Procedure,
     transaction::{MultiTx, Tx},
 };
-use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use serde::de::{Deserialize, Deserializer, Visitor};
 use std::{fmt, ops::Bound};
 use tollgate_schema::{
@@ -24,106 +21,14 @@ use tollgate_schema::{
     nearest::did_you_mean,
     store::{Store, key},
     typed::Access,
-    types::Type,
-    value::{Value, convert},
+    value::Value,
 };
-
-/// The entry that says that a list was made.
-pub(super) const MADE: &str = "";
 
 /// The index by list and entry.
 const IN_ORDER: usize = 0;
 
 /// Entries of one change or answer.
 pub const ENTRIES_MAX: usize = 10_000;
-
-/// The longest prefix that is looked for.
-const PREFIX_CHARACTERS_MAX: usize = 64;
-
-/// Which values an entry stands for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Matching {
-    #[default]
-    Exact,
-    /// All that begin with it: BINs, dialling codes.
-    Prefix,
-    /// The addresses in `10.0.0.0/8`.
-    Network,
-}
-
-impl Matching {
-    /// The one form in which an entry is found. An error: nothing could match it.
-    pub(super) fn entry(self, text: &str) -> Result<String, String> {
-        match self {
-            Matching::Prefix if text.chars().count() > PREFIX_CHARACTERS_MAX => {
-                Err(format!("a prefix has at most {PREFIX_CHARACTERS_MAX} characters"))
-            }
-            Matching::Exact | Matching::Prefix => Ok(text.to_string()),
-            Matching::Network => {
-                let (address, bits) =
-                    text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
-                // An address of IPv4 may be written as one of IPv6, and so have more bits.
-                let written_bits = if address.contains(':') { Ipv6Addr::BITS } else { Ipv4Addr::BITS };
-                let network = address_of(address).and_then(|(address, all)| {
-                    let bits = bits.map_or(Some(written_bits), |bits| bits.trim().parse().ok())?;
-                    let bits = bits.checked_sub(written_bits - all)?;
-                    (bits <= all).then(|| network_of(address, bits))
-                });
-                network.ok_or_else(|| format!("'{text}' is no network, such as 10.0.0.0/8"))
-            }
-        }
-    }
-
-    /// The entry that a rule makes of an event's value, if any. A caller who gives 0.0.0.0/0 for his address
-    /// must not put everybody on the list, nor stay off a list of prefixes by a long value.
-    pub(super) fn entry_of_event(self, value: &str) -> Option<String> {
-        let is_network = self == Matching::Network && value.contains('/');
-        let beyond = value.char_indices().nth(PREFIX_CHARACTERS_MAX).filter(|_| self == Matching::Prefix);
-        let value = beyond.map_or(clip(value), |(end, _)| &value[..end]);
-        self.entry(value).ok().filter(|entry| !is_network && entry != MADE)
-    }
-
-    /// As [`Matching::entry`], for a list of values that may be numbers of that type: `0042` is 42.
-    pub(super) fn typed_entry(self, text: &str, number_type: Option<Type>) -> Result<String, String> {
-        let Some(number_type) = number_type.filter(|_| self == Matching::Exact) else {
-            return self.entry(text);
-        };
-        let number = convert(&Value::from(text.trim()), number_type).ok();
-        let entry = number.and_then(|number| with_text_of(&number, str::to_string));
-        entry.ok_or_else(|| {
-            format!("'{text}' would match nothing: the list has numbers of the type {number_type}")
-        })
-    }
-
-    /// Whether any of the entries is there that would stand for a value.
-    #[inline]
-    pub(super) fn any_entry(self, value: &str, mut is_there: impl FnMut(&str) -> bool) -> bool {
-        match self {
-            Matching::Exact => value != MADE && is_there(value),
-            Matching::Prefix => {
-                let mut characters = value.char_indices().take(PREFIX_CHARACTERS_MAX);
-                characters.any(|(at, last)| is_there(&value[..at + last.len_utf8()]))
-            }
-            Matching::Network => address_of(value)
-                .is_some_and(|(address, all)| (0..=all).any(|bits| is_there(&network_of(address, bits)))),
-        }
-    }
-}
-
-/// An address, and how many bits it has.
-fn address_of(text: &str) -> Option<(IpAddr, u32)> {
-    let address = text.trim().parse::<IpAddr>().ok()?.to_canonical();
-    Some((address, if address.is_ipv4() { Ipv4Addr::BITS } else { Ipv6Addr::BITS }))
-}
-
-fn network_of(address: IpAddr, bits: u32) -> String {
-    let first: IpAddr = match address {
-        IpAddr::V4(address) => (address & Ipv4Addr::from_bits(!u32::MAX.unbounded_shr(bits))).into(),
-        IpAddr::V6(address) => (address & Ipv6Addr::from_bits(!u128::MAX.unbounded_shr(bits))).into(),
-    };
-    format!("{first}/{bits}")
-}
 
 /// The author of an entry that a rule made is its decision.
 const BY_DECISION: &str = "decision ";
@@ -337,24 +242,17 @@ fn names(tx: &mut Tx<'_>, _: ListNames) -> Result<Vec<String>, Abort> {
     Ok(names)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_network_of_ipv4_may_be_written_as_ipv6() {
-        let entries = ["::ffff:11.2.0.0/104", "::ffff:11.0.0.1", "::ffff:11.0.0.0/8", "2001:db8::1/32"];
-        let entries = entries.map(|text| Matching::Network.entry(text).unwrap_or_default());
-        assert_eq!(entries, ["11.0.0.0/8", "11.0.0.1/32", "", "2001:db8::/32"]);
-    }
-
-    #[test]
-    fn the_entry_that_a_rule_makes_of_a_long_value_matches_that_value() {
-        for matching in [Matching::Exact, Matching::Prefix] {
-            for value in [64, 65, 2000].map(|characters| "é".repeat(characters)) {
-                let entry = matching.entry_of_event(&value).expect("an entry");
-                assert!(matching.any_entry(clip(&value), |asked| asked == entry), "{matching:?}");
-            }
-        }
+/// What puts an entry of a list into the one form in which rules find it. Its error: none would.
+/// `key` makes those of a list of tokens.
+pub fn entry_form<'k>(
+    policies: &Policies,
+    list: &str,
+    key: Option<&'k TokenKey>,
+) -> impl Fn(&str) -> Result<String, String> + use<'k> {
+    let (matching, number_type) = policies.list_form(list).unwrap_or_default();
+    let key = key.filter(|_| policies.has_tokens_on(list));
+    move |entry| match key {
+        Some(key) => key.token(entry).ok_or_else(|| NO_NUMBER.to_string()),
+        None => matching.typed_entry(entry, number_type),
     }
 }

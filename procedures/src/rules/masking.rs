@@ -7,7 +7,7 @@ use super::{
     exposure::{Exposure, PersonalNames, tables_of},
     histories::EventReaders,
     lists,
-    policy::{Fill, Policy, Ruleset, Told},
+    model::{Fill, Policy, Ruleset, Told},
 };
 use serde_json::{Map, Value as Json};
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
@@ -23,10 +23,11 @@ fn has_personal_column(table: &TableDef) -> bool {
 /// What a policy would give away of personal columns, in sentences for its author.
 pub(super) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
     let event = catalog.find(&policy.event.table_name).map(|table| (table, &policy.event.fills));
-    let of_decisions = event.into_iter().chain(policy.publish.iter().map(|(stream, fills)| (*stream, fills)));
+    let of_decisions =
+        event.into_iter().chain(policy.outputs.publish.iter().map(|(stream, fills)| (*stream, fills)));
     let of_alerts = policy.with_follow_ups().flat_map(|rules| {
-        let decides = std::ptr::eq(rules, policy) && policy.schedule.is_none();
-        let alerts = rules.alerts.iter().filter(move |_| !decides || policy.alerts_if_late);
+        let decides = std::ptr::eq(rules, policy) && policy.trigger.schedule.is_none();
+        let alerts = rules.outputs.alerts.iter().filter(move |_| !decides || policy.outputs.alerts_if_late);
         alerts.map(move |(stream, fills)| (rules, (*stream, fills)))
     });
     let mut found = BTreeSet::new();
@@ -55,7 +56,7 @@ pub(super) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
         ));
     }
     let time = &names[policy.event.time];
-    if policy.schedule.is_none() && personal.is_in(time) {
+    if policy.trigger.schedule.is_none() && personal.is_in(time) {
         found.insert(format!(
             "{time} is personal, but decisions and histories show the time of an event to all"
         ));
@@ -73,9 +74,9 @@ pub struct MaskContext<'a> {
 
 /// Whether a ledger of a pack is of an entity whose keys are personal.
 pub fn has_personal_holders(context: MaskContext<'_>, pack: &str, ledger: &str) -> bool {
-    let mut policies = context.policies.iter().filter(|policy| policy.pack.eq_ignore_ascii_case(pack));
+    let mut policies = context.policies.iter().filter(|policy| policy.id.pack.eq_ignore_ascii_case(pack));
     policies.any(|policy| {
-        let mut ledgers = policy.entities.iter().flat_map(|entity| &entity.ledgers);
+        let mut ledgers = policy.sources.entities.iter().flat_map(|entity| &entity.ledgers);
         ledgers.any(|known| {
             known.name.eq_ignore_ascii_case(ledger) && is_personal_key(policy, context.catalog, &known.entity)
         })
@@ -131,7 +132,7 @@ pub fn mask_entries<'a>(
     let writers = context.policies.iter().filter(|policy| writes(policy));
     // The rule that has read a history may be gone, so all count that it could have.
     let tables_in_reach = |policy: &'a Arc<Policy>| {
-        let histories = policy.entities.iter().flat_map(|entity| &entity.histories);
+        let histories = policy.sources.entities.iter().flat_map(|entity| &entity.histories);
         tables_of(policy, catalog).chain(histories.map(|history| catalog.table(history.table)))
     };
     let read = Vec::from_iter(writers.flat_map(tables_in_reach));
@@ -250,7 +251,7 @@ impl<'a> Walk<'a> {
     /// Whether a compiled procedure that asks the policy tells of its events by a personal column.
     fn has_personal_records(&self, pack: &str, policy: &str) -> bool {
         let MaskContext { policies, catalog, event_readers } = self.context;
-        let reader = policies.get(pack, policy).and_then(|it| event_readers.get(&it.procedure));
+        let reader = policies.get(pack, policy).and_then(|it| event_readers.get(&it.trigger.procedure));
         reader.iter().flat_map(|reader| reader.columns_shown()).any(|(table, column)| {
             let table = catalog.find(table).map(|id| catalog.table(id));
             table.is_some_and(|table| table.column(column).is_some_and(|at| table.columns[at].personal))

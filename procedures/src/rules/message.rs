@@ -1,7 +1,7 @@
 //! A JSON object as the parameters of a policy's procedure: each column from where its [`Input`] says.
 //! Members that nobody asks for are passed over.
 
-use super::input::{Input, Reading};
+use super::model::{Input, Reading};
 use crate::{json, parameter::Parameter};
 use serde::{
     Deserialize, Deserializer,

@@ -1,51 +1,29 @@
-//! Rules that users bring, without Rust. A *pack* is a folder of files: policies, decision tables, the tables
-//! of its events. The catalogue keeps it like a table, and each policy with an event is a procedure.
+//! The rule engine. A *pack* is a directory of policies, decision tables and the schema of their events. It
+//! is stored in the catalog, and each policy with an event becomes a stored procedure.
 //!
-//! In reading order:
-//! - [`definition`] is what the files say, [`decision_table`] what a [`csv_file`] of rules says;
-//! - [`compile`] makes a [`policy`] of it, over the tables of a catalogue, and tells each error with its
-//!   place ([`finding`]); [`language`] compiles the expressions, and [`models`] reads trained models;
-//! - [`pack_schema`] brings its tables, [`compiled_catalog`] passes on what is compiled, [`paths`] lets no
-//!   two packs have the same, and [`conflicts`] finds what else would keep rules from working;
-//! - [`decide`] is the procedure: it looks at the store through [`facts`], judges, and keeps a [`stored`]
-//!   decision for as long as [`lifetimes`] says; [`uncomputable`] says how rules without a result count,
-//!   [`precedence`] who loses where they disagree, [`scoring`] what their points come to, and [`counters`]
-//!   how often they hit;
-//! - [`input`] says where an event's columns are in a message, [`message`] reads it, [`answer`] writes what
-//!   comes of it; [`formats`] does both for the messages of banks, and [`tokens`] hides their numbers;
-//! - [`decisions`] looks at decisions again, [`explanation`] says why they were made, by a [`former_pack`] if
-//!   need be, and [`masking`] hides what their [`exposure`] says is personal; [`histories`] reads the events
-//!   of one entity, and [`lists`] has the lists that rules ask;
-//! - [`consequences`] is what rules write: lists, rows, and [`ledgers`] of penalties, rewards and tags;
-//!   [`suppression`] lets one customer through; [`own_tables`] is how all of them reach their rows;
-//! - behind a decision come [`timers`], [`late`] events, [`labels`] and [`reviews`]; [`schedules`] run by
-//!   the clock; [`links`] says who shares a device; [`policies`] makes procedures of all that;
-//! - rules change by [`deployments`], after a [`diff`], a time in the [`shadow`], and under [`guards`];
-//! - [`analysis`] reads the whole past: back-tests, reports, and what is to be erased;
-//! - [`cases`] runs the test cases of a pack, [`warnings`] finds what it probably does not mean, and
-//!   [`costs`] says what its rules cost.
-//!
-//! Never knows: files, protocols, clocks.
+//! [`compile()`] turns a pack into the data in [`model`]; [`decide`] evaluates an event and commits the
+//! decision with its side effects.
 
 pub mod analysis;
 pub mod answer;
 mod buffers;
 pub mod cases;
 mod cells;
+pub mod change_warnings;
 mod compile;
 mod compiled_catalog;
 pub(crate) mod conflicts;
 mod consequences;
-mod costs;
-pub mod counters;
+pub mod costs;
 mod csv_file;
-mod decide;
+pub mod decide;
 mod decision_table;
 pub mod decisions;
 mod definition;
 pub mod deployments;
 pub mod diff;
-mod event_time;
+mod evaluation;
+mod event_parameters;
 pub mod explanation;
 mod exposure;
 mod facts;
@@ -54,7 +32,6 @@ pub mod formats;
 mod former_pack;
 pub mod guards;
 pub mod histories;
-pub mod input;
 pub mod labels;
 pub mod language;
 mod late;
@@ -64,62 +41,41 @@ pub mod links;
 pub mod lists;
 pub mod masking;
 pub mod message;
+pub mod model;
 mod models;
+mod output_rows;
 mod own_tables;
 pub(crate) mod pack_schema;
 pub(crate) mod paths;
-mod policies;
-pub mod policy;
 mod precedence;
 pub mod reviews;
 pub mod schedules;
-mod scoring;
 pub mod shadow;
 pub mod stored;
 pub mod suppression;
-pub mod texts;
+mod system_procedures;
 pub mod timers;
 pub mod tokens;
 mod uncomputable;
 pub(crate) mod warnings;
 
+pub(crate) use compile::lists_of;
 pub use compile::{
     CompiledPack, NAME_RULE, TEST_SUFFIX, compile, is_name, length_us, model_files, ruleset, sha256,
 };
 pub use compiled_catalog::CompiledCatalog;
 pub(crate) use compiled_catalog::{PackProcedures, procedures};
 pub use costs::Cost;
-pub use decide::{decision_id, hex, parse_id};
+pub use definition::is_attachment;
 pub use exposure::Exposure;
 pub(crate) use finding::error_lines;
 pub use finding::{Finding, PackError};
 pub use former_pack::FormerPack;
-pub use input::OnError;
 pub use lifetimes::Lifetimes;
+pub use model::{OnError, Policies, Policy, PolicyName, decision_id, hex, parse_id};
 pub use models::{file_bytes, model_text};
 pub use pack_schema::{SCHEMA_FILE, rollback_warnings};
-pub use policies::{Policies, PolicyName};
-pub use policy::Policy;
-
-use crate::procedure::Procedure;
-use tollgate_schema::catalog::Catalog;
-
-/// Whether the server has put a file into a pack: it keeps the [`shadow`], the [`guards`], the schema of
-/// its tables and the list of its topics there, so that they change at one position of the log like the rules
-/// themselves. They are no part of the ruleset.
-pub fn is_attachment(file: &str) -> bool {
-    file.starts_with('@')
-}
-
-/// The server's own procedures for decisions and lists.
-pub(crate) fn own_procedures() -> Vec<Procedure> {
-    decisions::procedures().into_iter().chain(lists::procedures()).chain(deployments::procedures()).collect()
-}
-
-/// The lists that the packs of a catalogue name.
-pub(crate) fn lists_of(catalog: &Catalog) -> Vec<policy::ListUse> {
-    catalog.packs.iter().flat_map(compile::lists_of).collect()
-}
+pub(crate) use system_procedures::{own_procedures, policy_procedures};
 
 #[cfg(test)]
 mod tests;

@@ -4,21 +4,18 @@
 use super::{
     buffers::with_key,
     facts::Stores,
-    policy::Policy,
-    stored::{DecisionId, StoredDecision},
+    model::{DataSources, DecisionId, EventTable, OwnTables},
+    stored::{Decided, StoredDecision},
 };
 use crate::{
     abort::Abort,
-    builtin::{
-        self,
-        tables::{TollgateDecisions, TollgateDecisionsRef},
-    },
+    builtin::tables::{TollgateDecisions, TollgateDecisionsRef},
     interrupt::Checkpoint,
     transaction::{MultiTx, Tx},
 };
-use std::{borrow::Cow, ops::Bound, sync::Arc};
+use std::ops::Bound;
 use tollgate_schema::{
-    catalog::{Catalog, TableId},
+    catalog::TableId,
     dynamic,
     ring::Ring,
     row::RowRef,
@@ -27,25 +24,7 @@ use tollgate_schema::{
     value::Value,
 };
 
-/// The numbers that a catalogue has for the server's own tables.
-#[derive(Clone, Debug)]
-pub(super) struct OwnTables(Arc<[TableId]>);
-
 impl OwnTables {
-    pub(super) fn new(catalog: &Catalog) -> OwnTables {
-        OwnTables(builtin::numbers_in(catalog).into())
-    }
-
-    /// `table`: the `ID` of its generated type.
-    #[inline]
-    pub(super) fn number(&self, table: TableId) -> TableId {
-        self.0[usize::from(table)]
-    }
-
-    pub(super) fn tx<'a>(&'a self, store: &'a mut Store, now_us: i64) -> Tx<'a> {
-        Tx::new(store, &self.0, now_us, now_us as u64)
-    }
-
     /// Asks for the place of a decision that will be kept: ids are spread over all of memory.
     pub(super) fn prefetch_decision(&self, store: &Store, id: &DecisionId) {
         let tag = with_key(|key| {
@@ -104,20 +83,20 @@ pub(super) struct Partitions<'a, 's> {
 impl<'a, 's> Partitions<'a, 's> {
     pub(super) fn one(
         store: &'a mut [&'s mut Store; 1],
-        policy: &'a Policy,
+        sources: &'a DataSources,
         now_us: i64,
         checkpoint: Checkpoint<'a>,
     ) -> Self {
-        Partitions { stores: store, ring: None, tables: &policy.own_tables, now_us, checkpoint }
+        Partitions { stores: store, ring: None, tables: &sources.own_tables, now_us, checkpoint }
     }
 
-    pub(super) fn all(tx: &'a mut MultiTx<'s>, policy: &'a Policy) -> Self {
+    pub(super) fn all(tx: &'a mut MultiTx<'s>, sources: &'a DataSources) -> Self {
         Partitions {
             now_us: tx.now_us(),
             checkpoint: tx.checkpoint(),
             ring: Some(tx.ring()),
             stores: tx.stores(),
-            tables: &policy.own_tables,
+            tables: &sources.own_tables,
         }
     }
 
@@ -206,40 +185,23 @@ impl IndexKey {
     }
 }
 
-/// A key as the server's own tables have it; `None` for NULL.
-pub(super) fn text_of(value: &Value) -> Option<Cow<'_, str>> {
-    match value {
-        Value::Varchar(text) => Some(text.into()),
-        other => with_text_of(other, |text| text.to_owned().into()),
-    }
-}
-
-/// Lends the same, without an allocation for a number.
-#[inline]
-pub(super) fn with_text_of<T>(value: &Value, work: impl FnOnce(&str) -> T) -> Option<T> {
-    let (mut digits, written);
-    let text = match (value, value.as_integer()) {
-        (Value::Null, _) => return None,
-        (Value::Varchar(text), _) => text,
-        (_, Some(number)) => {
-            digits = itoa::Buffer::new();
-            digits.format(number)
-        }
-        (other, None) => {
-            written = other.to_string();
-            &written
-        }
-    };
-    Some(work(text))
-}
-
-/// As much of a text as their columns take: a decision must not fail because a reason is long.
-#[inline]
-pub(super) fn clip(text: &str) -> &str {
-    &text[..text.floor_char_boundary(1024)]
-}
-
 /// The id in a column of theirs.
 pub(super) fn id_of(bytes: &[u8]) -> DecisionId {
     bytes.try_into().expect("an id has sixteen bytes")
+}
+
+pub(super) fn random_id(tx: &mut Tx<'_>) -> DecisionId {
+    (u128::from(tx.random()) << 64 | u128::from(tx.random())).to_be_bytes()
+}
+
+/// The decision of that id, if the partition has it, with the columns that the event has now.
+pub(super) fn decision_in(
+    event_table: &EventTable,
+    sources: &DataSources,
+    store: &Store,
+    id: &DecisionId,
+) -> Result<Option<Decided<'static>>, Abort> {
+    let Some(mut decision) = sources.own_tables.decision(store, id)? else { return Ok(None) };
+    decision.fit(event_table);
+    Ok(Some(Decided { id: *id, decision }))
 }

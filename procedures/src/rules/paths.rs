@@ -13,13 +13,13 @@ pub(crate) fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), Pac
     let mut claims: Vec<(&str, &Policy)> = Vec::new();
     let compiled = after.packs().filter_map(|(_, compiled)| compiled.as_ref().ok());
     for policy in compiled.flat_map(|compiled| &compiled.policies) {
-        let Some(path) = policy.http.as_ref().map(|http| http.path.as_str()) else { continue };
+        let Some(path) = policy.trigger.http.as_ref().map(|http| http.path.as_str()) else { continue };
         let Some((_, other)) = claims.iter().find(|(claimed, _)| *claimed == path) else {
             claims.push((path, policy));
             continue;
         };
         let had_it = |policy: &Policy| {
-            let pack = before.packs.iter().find(|pack| pack.name == policy.pack);
+            let pack = before.packs.iter().find(|pack| pack.name == policy.id.pack);
             pack.is_some_and(|pack| claim(pack, path, "").is_some())
         };
         let (owner, newcomer) = match (had_it(other), had_it(policy)) {
@@ -29,12 +29,12 @@ pub(crate) fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), Pac
         };
         let message = format!(
             "policy {} of pack {} has the path {path} already: give policy {} of pack {} another one",
-            owner.name, owner.pack, newcomer.name, newcomer.pack
+            owner.id.name, owner.id.pack, newcomer.id.name, newcomer.id.pack
         );
-        let pack = after.packs.iter().find(|pack| pack.name == newcomer.pack);
+        let pack = after.packs.iter().find(|pack| pack.name == newcomer.id.pack);
         let found = pack.and_then(|pack| claim(pack, path, &message));
         let found = found.expect("its policy was compiled from it");
-        return Err(PackError::Invalid { pack: newcomer.pack.clone(), found: vec![found] });
+        return Err(PackError::Invalid { pack: newcomer.id.pack.clone(), found: vec![found] });
     }
     Ok(())
 }

@@ -2,37 +2,22 @@
 //! with a verdict, which becomes the event's label unless it has one.
 
 use super::{
-    Policies, Policy, PolicyName,
-    answer::iso,
-    decide::Decided,
-    explanation, hex,
-    own_tables::{IndexKey, Partitions, clip, id_of},
-    parse_id,
-    stored::DecisionId,
+    explanation, labels,
+    model::{DecisionId, Policies, Policy, PolicyName, ReviewState, clip, hex, iso, parse_id},
+    own_tables::{IndexKey, Partitions, id_of},
 };
 use crate::{
     abort::Abort,
     builtin::tables::{Tables, TollgateReviews, TollgateReviewsRef},
-    own_call::{message, own_call},
-    transaction::{MultiTx, Outcome, Tx},
+    own_call::own_call,
+    transaction::MultiTx,
 };
 use serde_json::{Value as Json, json};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::{nearest::nearest, typed::Access};
 
 /// Reviews of one answer.
 const SHOWN_MAX: usize = 100;
-
-message! {
-    /// Rows keep its number.
-    #[derive(serde::Deserialize)]
-    #[serde(rename_all = "lowercase")]
-    enum ReviewState {
-        Open,
-        Claimed,
-        Closed,
-    }
-}
 
 pub(super) const STATES: [&str; 3] = ["open", "claimed", "closed"];
 
@@ -61,46 +46,17 @@ own_call! {
 /// A review, and its partition.
 type Place = (DecisionId, usize);
 
-impl Policy {
-    pub(super) fn is_reviewed(&self, outcome: Outcome) -> bool {
-        self.reviews_a_day.is_some() && outcome == Outcome::Review
-    }
-
-    /// What a reviewer has to know of its queue. `None`: it has none.
-    pub(super) fn describe_queue(&self) -> Option<Json> {
-        let a_day = self.reviews_a_day?;
-        Some(json!({
-            "pack": self.pack,
-            "policy": self.name,
-            "a_day": a_day,
-            "within_s": self.review_within_us / 1_000_000,
-            "money": self.event.money.map(|money| self.event.names[money].as_str()),
-            "fraud": self.event.fraud,
-        }))
-    }
-
-    pub(super) fn queue_review(
-        &self,
-        tx: &mut Tx<'_>,
-        Decided { id, decision }: &Decided<'_>,
-    ) -> Result<(), Abort> {
-        if !self.is_reviewed(decision.judgement.outcome) {
-            return Ok(());
-        }
-        tx.tollgate_reviews().upsert(TollgateReviews {
-            id,
-            policy: &self.full_name,
-            state: ReviewState::Open as i8,
-            at: decision.decided_us,
-            reviewer: None,
-            claimed_at: None,
-            closed_at: None,
-            verdict: None,
-            note: None,
-            expires: self.expiry_us(decision),
-        })?;
-        Ok(())
-    }
+/// What a reviewer has to know of its queue. `None`: it has none.
+pub(super) fn describe_queue(policy: &Policy) -> Option<Json> {
+    let a_day = policy.outputs.reviews_a_day?;
+    Some(json!({
+        "pack": policy.id.pack,
+        "policy": policy.id.name,
+        "a_day": a_day,
+        "within_s": policy.outputs.review_within_us / 1_000_000,
+        "money": policy.event.money.map(|money| policy.event.names[money].as_str()),
+        "fraud": policy.event.fraud,
+    }))
 }
 
 struct Queue<'a, 's> {
@@ -111,17 +67,17 @@ struct Queue<'a, 's> {
 impl<'a, 's> Queue<'a, 's> {
     fn new(policies: &'a Policies, tx: &'a mut MultiTx<'s>, name: &PolicyName) -> Result<Self, Abort> {
         let policy = policies.find(name)?;
-        if policy.reviews_a_day.is_none() {
-            return Err(Abort::user(format!("{} has no queue: give it a [review]", policy.full_name)));
+        if policy.outputs.reviews_a_day.is_none() {
+            return Err(Abort::user(format!("{} has no queue: give it a [review]", policy.id.full_name)));
         }
-        Ok(Queue { policy, partitions: Partitions::all(tx, policy) })
+        Ok(Queue { policy, partitions: Partitions::all(tx, &policy.sources) })
     }
 
     fn oldest(&self, state: ReviewState, after_us: i64, reviewer: Option<&str>, count: usize) -> Vec<Place> {
-        let (table, mut found) = (self.policy.own_tables.number(TollgateReviews::ID), Vec::new());
+        let (table, mut found) = (self.policy.sources.own_tables.number(TollgateReviews::ID), Vec::new());
         for (partition, store) in self.partitions.stores().into_iter().enumerate() {
             let rows =
-                IndexKey::of(&self.policy.full_name).state(state as i8).rows(store, table, 0, after_us);
+                IndexKey::of(&self.policy.id.full_name).state(state as i8).rows(store, table, 0, after_us);
             let rows = rows
                 .map(TollgateReviewsRef::from)
                 .filter(|row| reviewer.is_none() || row.reviewer() == reviewer);
@@ -138,12 +94,12 @@ impl<'a, 's> Queue<'a, 's> {
     /// not label another customer's event.
     fn find(&mut self, text: &str, call: &ReviewWork) -> Result<Place, Abort> {
         let mut found = Vec::new();
-        for id in parse_id(text).into_iter().chain([self.policy.decision_id_of_text(text)]) {
+        for id in parse_id(text).into_iter().chain([self.policy.event.decision_id_of_text(text)]) {
             for partition in 0..self.partitions.count() {
                 let tx = self.partitions.at(partition);
                 let read = tx.read();
                 let row =
-                    read.tollgate_reviews().get(&id).filter(|row| row.policy() == self.policy.full_name);
+                    read.tollgate_reviews().get(&id).filter(|row| row.policy() == self.policy.id.full_name);
                 found.extend(row.map(|row| {
                     let is_in = |state: ReviewState| row.state() == state as i8;
                     let is_his = row.reviewer() == Some(&call.reviewer);
@@ -158,14 +114,14 @@ impl<'a, 's> Queue<'a, 's> {
             }
         }
         let best = found.into_iter().min().map(|(_, place)| place);
-        best.ok_or_else(|| Abort::user(format!("{} has no review of {text}", self.policy.full_name)))
+        best.ok_or_else(|| Abort::user(format!("{} has no review of {text}", self.policy.id.full_name)))
     }
 
     fn show(&mut self, places: &[Place]) -> Result<Json, Abort> {
         let mut shown = Vec::new();
         for (id, partition) in places {
             let tx = self.partitions.at(*partition);
-            let (read, decision) = (tx.read(), self.policy.own_tables.decision(tx.store(), id)?);
+            let (read, decision) = (tx.read(), self.policy.sources.own_tables.decision(tx.store(), id)?);
             let row = read.tollgate_reviews().get(id).expect("it was just found");
             let event = &self.policy.event;
             let money = decision.as_ref().zip(event.money);
@@ -174,7 +130,7 @@ impl<'a, 's> Queue<'a, 's> {
             shown.push(json!({
                 "id": hex(id),
                 "at": iso(row.at()),
-                "due": iso(row.at() + self.policy.review_within_us),
+                "due": iso(row.at() + self.policy.outputs.review_within_us),
                 "money": money,
                 "state": STATES.get(row.state() as usize),
                 "reviewer": row.reviewer(),
@@ -217,10 +173,17 @@ impl<'a, 's> Queue<'a, 's> {
             review.set_note(call.note.as_deref().map(clip));
         })?;
         // A chargeback that has come meanwhile knows better than a reviewer.
-        if let (Some(verdict), Ok(column)) = (&call.verdict, self.policy.label_column(None))
-            && self.policy.label_of(self.partitions.store(partition), &id, column)?.is_none()
+        if let (Some(verdict), Ok(column)) = (&call.verdict, labels::label_column(self.policy, None))
+            && labels::label_of(
+                &self.policy.event,
+                &self.policy.sources,
+                self.partitions.store(partition),
+                &id,
+                column,
+            )?
+            .is_none()
         {
-            self.policy.label_in(&mut self.partitions, partition, &id, column, Some(verdict))?;
+            labels::label_in(self.policy, &mut self.partitions, partition, &id, column, Some(verdict))?;
         }
         Ok(())
     }
@@ -238,7 +201,8 @@ pub(super) fn work(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork) 
     }
     // A closed review stays so, and a mistyped "fraud" would count as honest. Codes and words such
     // as "nochargeback" are near to labels of fraud on purpose.
-    if let Some(verdict) = call.verdict.as_deref().filter(|verdict| !queue.policy.is_fraud(Some(verdict)))
+    if let Some(verdict) =
+        call.verdict.as_deref().filter(|verdict| !queue.policy.event.is_fraud(Some(verdict)))
         && verdict.chars().all(char::is_alphabetic)
         && let Some(meant) = nearest(verdict, queue.policy.event.fraud.iter().map(String::as_str))
         && verdict.len() <= meant.len() + 1
@@ -257,4 +221,29 @@ pub(super) fn work(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork) 
     };
     place.into_iter().try_for_each(|place| queue.change(place, &call))?;
     queue.show(place.as_slice())
+}
+
+/// The review queues, ledgers and lists that there are, for people who work with them and may not read
+/// the rules.
+pub fn casework_summary(policies: &Policies) -> Json {
+    let queues: Vec<Json> = policies.iter().filter_map(|policy| describe_queue(policy)).collect();
+    // Several policies of a pack may use one ledger.
+    let mut declared: BTreeMap<&str, Json> = BTreeMap::new();
+    let mut asked: Vec<Json> = Vec::new();
+    for policy in policies.iter() {
+        for ledger in policy.sources.entities.iter().flat_map(|entity| &entity.ledgers) {
+            declared.insert(&ledger.full_name, ledger.describe(&policy.id.pack));
+        }
+        asked.extend(policy.sources.lists.iter().map(|list| {
+            json!({
+                "list": list.name,
+                "of": list.of,
+                "match": list.matching,
+                "pack": policy.id.pack,
+                "policy": policy.id.name,
+            })
+        }));
+    }
+    let declared: Vec<Json> = declared.into_values().collect();
+    json!({ "queues": queues, "ledgers": declared, "lists": asked })
 }

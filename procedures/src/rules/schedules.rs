@@ -4,9 +4,9 @@
 //! Never knows: what time it is.
 
 use super::{
-    Policies, Policy, PolicyName, decision_id,
-    language::Zone,
-    own_tables::{Partitions, text_of},
+    decide,
+    model::{Policies, Policy, PolicyId, PolicyName, Schedule, decision_id, text_of},
+    own_tables::Partitions,
 };
 use crate::{
     abort::Abort,
@@ -17,48 +17,13 @@ use crate::{
 use rustc_hash::FxHashSet;
 use tollgate_schema::{record::column_value, store::Frozen, value::Value};
 
-#[derive(Debug)]
-pub struct Schedule {
-    pub(super) every_us: i64,
-    /// From midnight.
-    pub(super) offset_us: i64,
-    pub(super) zone: Option<Zone>,
-    /// The three in words: `every 1d at 3h Europe/Vienna`. A run counts only for the times that it was made
-    /// by.
-    pub times: String,
-}
-
-/// What clocks are put back by in autumn.
-const HOUR_US: i64 = 3_600_000_000;
-
-impl Schedule {
-    /// The start of the period that a moment is in. That of a long period is as clocks in the zone show it,
-    /// so that a day has one run however long it is. A short one's is in UTC, for the hour that comes twice
-    /// has its runs both times.
-    pub fn period_us(&self, now_us: i64) -> i64 {
-        let local_us = now_us + self.zone.as_ref().map_or(0, |zone| zone.offset_us(now_us));
-        (if self.is_short() { now_us } else { local_us })
-            - (local_us - self.offset_us).rem_euclid(self.every_us)
-    }
-
-    fn is_short(&self) -> bool {
-        self.every_us <= HOUR_US
-    }
-
-    /// An entity's *turn*: a moment of the period that follows from its key alone. Nobody waits for it, but
-    /// a run goes by turns, so one time says how far it has come.
-    fn turn_us(&self, period_us: i64, key: &str) -> i64 {
-        period_us + (u128::from_be_bytes(decision_id("", key)) % self.every_us as u128) as i64
-    }
-}
-
 own_call! {
     /// Judges some entities. Answers for how many of them something has changed.
     ScheduleStep("@ScheduleStep") -> u64 {
         policy: PolicyName,
         period_us: i64,
         keys: Vec<String>,
-        /// The clock has begun the run, and these keys are one of its [steps](Policy::steps). Else somebody
+        /// The clock has begun the run, and these keys are one of its [steps]. Else somebody
         /// has asked for it, and all are judged.
         is_due: bool,
     }
@@ -74,70 +39,69 @@ own_call! {
     }
 }
 
-impl Policy {
-    /// The entities that have a row, or events or entries of ledgers that the rules read. `views`: of this
-    /// policy's catalogue. `pause` is called for each row.
-    pub fn keys(&self, views: &[Frozen], pause: &mut dyn FnMut()) -> Result<Vec<String>, Abort> {
-        self.own_schedule()?;
-        let read = self.entities[0].histories_read(0, &self.program);
-        let tables: FxHashSet<_> = read.map(|history| history.table).chain([self.event.table]).collect();
-        let mut keys = FxHashSet::default();
-        for (view, &id) in views.iter().flat_map(|view| tables.iter().map(move |id| (view, id))) {
-            let table = view.catalog().table(id);
-            let column = table.column(&self.event.names[0]).expect("the table is the entity's");
-            for row in view.scan(id) {
-                pause();
-                keys.extend(text_of(&column_value(table, row.row(), column)).map(String::from));
+/// The entities that have a row, or events or entries of ledgers that the rules read. `views`: of this
+/// policy's catalogue. `pause` is called for each row.
+pub fn entity_keys(policy: &Policy, views: &[Frozen], pause: &mut dyn FnMut()) -> Result<Vec<String>, Abort> {
+    own_schedule(policy)?;
+    let read = policy.sources.entities[0].histories_read(0, &policy.logic.program);
+    let tables: FxHashSet<_> = read.map(|history| history.table).chain([policy.event.table]).collect();
+    let mut keys = FxHashSet::default();
+    for (view, &id) in views.iter().flat_map(|view| tables.iter().map(move |id| (view, id))) {
+        let table = view.catalog().table(id);
+        let column = table.column(&policy.event.names[0]).expect("the table is the entity's");
+        for row in view.scan(id) {
+            pause();
+            keys.extend(text_of(&column_value(table, row.row(), column)).map(String::from));
+        }
+    }
+    if policy.logic.reads_ledgers_of(0) {
+        let (table, ledgers) =
+            (policy.sources.own_tables.number(TollgateLedgers::ID), &policy.sources.entities[0].ledgers);
+        for row in views.iter().flat_map(|view| view.scan(table)) {
+            pause();
+            let entry = TollgateLedgersRef::from(row.row());
+            if ledgers.iter().any(|ledger| ledger.full_name == entry.ledger()) {
+                keys.insert(entry.holder().to_string());
             }
         }
-        if self.reads_ledgers_of(0) {
-            let (table, ledgers) = (self.own_tables.number(TollgateLedgers::ID), &self.entities[0].ledgers);
-            for row in views.iter().flat_map(|view| view.scan(table)) {
-                pause();
-                let entry = TollgateLedgersRef::from(row.row());
-                if ledgers.iter().any(|ledger| ledger.full_name == entry.ledger()) {
-                    keys.insert(entry.holder().to_string());
-                }
-            }
+    }
+    Ok(keys.into_iter().collect())
+}
+
+/// The keys in the order of their turns, in steps of about that size. Keys of one turn stay together.
+pub fn steps(policy: &Policy, keys: Vec<String>, size: usize) -> Result<Vec<Vec<String>>, Abort> {
+    let schedule = own_schedule(policy)?;
+    let mut turns = Vec::from_iter(keys.into_iter().map(|key| (schedule.turn_us(0, &key), key)));
+    turns.sort_unstable_by_key(|(turn_us, _)| *turn_us);
+    let (mut steps, mut last_us) = (Vec::<Vec<String>>::new(), None);
+    for (turn_us, key) in turns {
+        let is_same_turn = last_us.replace(turn_us) == Some(turn_us);
+        match steps.last_mut().filter(|step| step.len() < size || is_same_turn) {
+            Some(step) => step.push(key),
+            None => steps.push(vec![key]),
         }
-        Ok(keys.into_iter().collect())
     }
+    Ok(steps)
+}
 
-    /// The keys in the order of their turns, in steps of about that size. Keys of one turn stay together.
-    pub fn steps(&self, keys: Vec<String>, size: usize) -> Result<Vec<Vec<String>>, Abort> {
-        let schedule = self.own_schedule()?;
-        let mut turns = Vec::from_iter(keys.into_iter().map(|key| (schedule.turn_us(0, &key), key)));
-        turns.sort_unstable_by_key(|(turn_us, _)| *turn_us);
-        let (mut steps, mut last_us) = (Vec::<Vec<String>>::new(), None);
-        for (turn_us, key) in turns {
-            let is_same_turn = last_us.replace(turn_us) == Some(turn_us);
-            match steps.last_mut().filter(|step| step.len() < size || is_same_turn) {
-                Some(step) => step.push(key),
-                None => steps.push(vec![key]),
-            }
-        }
-        Ok(steps)
-    }
+fn own_schedule(policy: &Policy) -> Result<&Schedule, Abort> {
+    let refusal = || Abort::user(format!("{} has no `every`: events run it", policy.id.full_name));
+    policy.trigger.schedule.as_ref().ok_or_else(refusal)
+}
 
-    fn own_schedule(&self) -> Result<&Schedule, Abort> {
-        let refusal = || Abort::user(format!("{} has no `every`: events run it", self.full_name));
-        self.schedule.as_ref().ok_or_else(refusal)
-    }
-
-    /// What the row is called that has the last turn of its unfinished run.
-    fn progress_name(&self) -> String {
-        format!("{} so far", self.full_name)
-    }
+/// What the row is called that has the last turn of its unfinished run.
+fn progress_name(policy_id: &PolicyId) -> String {
+    format!("{} so far", policy_id.full_name)
 }
 
 pub(super) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: ScheduleStep) -> Result<u64, Abort> {
     let policy = policies.find(&call.policy)?;
-    let schedule = policy.own_schedule()?;
+    let schedule = own_schedule(policy)?;
     if call.is_due {
-        let (name, tx) = (&policy.progress_name(), &mut tx.partition(0));
+        let (name, tx) = (&progress_name(&policy.id), &mut tx.partition(0));
         let turns_us = Vec::from_iter(call.keys.iter().map(|key| schedule.turn_us(call.period_us, key)));
         if !turns_us.is_sorted() {
-            return Err(Abort::user(format!("{} got another `every` while it ran", policy.full_name)));
+            return Err(Abort::user(format!("{} got another `every` while it ran", policy.id.full_name)));
         }
         // One beyond the period is that of a longer one, which the policy had before.
         let done_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());
@@ -149,26 +113,27 @@ pub(super) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
     }
     let (now_us, mut changed) = (tx.now_us(), 0);
     for key in &call.keys {
-        let id = decision_id(&policy.full_name, &format!("{} {} {key}", schedule.times, call.period_us));
+        let id = decision_id(&policy.id.full_name, &format!("{} {} {key}", schedule.times, call.period_us));
         // A history may take wider keys than the entity's row does.
-        let Ok(key) = policy.entities[0].key(key) else { continue };
-        let (partitions, values) = (&mut Partitions::all(tx, policy), vec![key, Value::Timestamp(now_us)]);
-        changed += u64::from(policy.judge_unasked(partitions, id, values, now_us, Outcome::Accept)?);
+        let Ok(key) = policy.sources.entities[0].key(key) else { continue };
+        let (partitions, values) =
+            (&mut Partitions::all(tx, &policy.sources), vec![key, Value::Timestamp(now_us)]);
+        changed += u64::from(decide::judge_unasked(policy, partitions, id, values, now_us, Outcome::Accept)?);
     }
     Ok(changed)
 }
 
 pub(super) fn record(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleRecord) -> Result<bool, Abort> {
     let (policy, tx) = (policies.find(&call.policy)?, &mut tx.partition(0));
-    let schedule = policy.own_schedule()?;
-    let name = &format!("{} {}", policy.full_name, schedule.times);
+    let schedule = own_schedule(policy)?;
+    let name = &format!("{} {}", policy.id.full_name, schedule.times);
     let last_run = |name: &str| tx.read().tollgate_runs().get(name).map(|run| run.period_start());
     // An earlier release has kept no times, and all periods by the zone's clocks.
-    let last_us = last_run(name).or_else(|| last_run(&policy.full_name).filter(|_| !schedule.is_short()));
+    let last_us = last_run(name).or_else(|| last_run(&policy.id.full_name).filter(|_| !schedule.is_short()));
     if !call.is_done && last_us.is_some() {
         return Ok(last_us < Some(call.period_us));
     }
-    let is_its = |row: &&str| row.split(' ').next() == Some(&policy.full_name);
+    let is_its = |row: &&str| row.split(' ').next() == Some(&policy.id.full_name);
     let rows = Vec::from_iter(
         tx.read().tollgate_runs().scan().map(|run| run.policy()).filter(is_its).map(String::from),
     );

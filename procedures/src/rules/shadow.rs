@@ -2,55 +2,15 @@
 //! it would have done is kept with the decision. It is given no way to write.
 
 use super::{
-    CompiledPack, Finding, Policy,
-    buffers::Buffers,
-    compile,
-    facts::{StoredFacts, Stores},
-    is_attachment,
-    stored::ShadowJudgement,
+    CompiledPack, Finding, compile, guards, is_attachment,
+    model::{Policy, reads_elsewhere},
 };
-use crate::transaction::Outcome;
-use tollgate_schema::{
-    catalog::{Catalog, PackDef},
-    value::Value,
-};
+use tollgate_schema::catalog::{Catalog, PackDef};
 
 /// What the names of its files begin with, among those of the pack in force.
 const PREFIX: &str = "@shadow/";
 /// And what they end with, so that no version of the server takes them for policies in force.
 const SUFFIX: &str = "~";
-
-/// The action recorded when shadow rules exceed the evaluation budget.
-const OVER_BUDGET: &str = "OVER_BUDGET";
-
-/// A policy that can only be asked.
-#[derive(Debug)]
-pub(super) struct Shadow(Box<Policy>);
-
-impl Shadow {
-    pub(super) fn judge(&self, stores: Stores<'_>, event: &[Value], at_us: i64) -> ShadowJudgement<'_> {
-        let policy = &self.0;
-        let (facts, is_muted) =
-            (StoredFacts::new(policy, stores, event), policy.muting(stores.home, event, stores.now_us));
-        // Shadow rules must never make the live decision fail.
-        let Ok((judgement, _)) = policy.evaluate(event, at_us, &facts, is_muted, &mut Buffers::default())
-        else {
-            let action = OVER_BUDGET.into();
-            return ShadowJudgement {
-                ruleset: policy.ruleset,
-                outcome: Outcome::Review,
-                action,
-                rules: Vec::new(),
-            };
-        };
-        ShadowJudgement {
-            ruleset: policy.ruleset,
-            outcome: judgement.outcome,
-            action: judgement.action,
-            rules: judgement.rules,
-        }
-    }
-}
 
 /// The pack that is in the shadow of this one.
 pub fn pack_of(pack: &PackDef) -> Option<PackDef> {
@@ -85,23 +45,23 @@ pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
     let refusal = |message| vec![Finding::of_file(PREFIX, 1, 1, message)];
     for mut shadow in shadows.into_iter().filter(Policy::keeps_decisions) {
         let Some(policy) =
-            policies.iter_mut().find(|policy| policy.name == shadow.name && policy.keeps_decisions())
+            policies.iter_mut().find(|policy| policy.id.name == shadow.id.name && policy.keeps_decisions())
         else {
             continue;
         };
         if (policy.event.table, &policy.event.names) != (shadow.event.table, &shadow.event.names) {
             return refusal(format!(
                 "{} would get other values than the policy in force does: deploy that change first",
-                shadow.name
+                shadow.id.name
             ));
         }
-        policy.is_local &= !super::policy::reads_elsewhere(&shadow.entities, &shadow.program);
-        shadow.lists.iter_mut().for_each(|list| list.is_provisional = true);
+        policy.trigger.is_local &= !reads_elsewhere(&shadow.sources.entities, &shadow.logic.program);
+        shadow.sources.lists.iter_mut().for_each(|list| list.is_provisional = true);
         // Its deployment would leave them so.
-        for (rule, guard) in shadow.demoted_in(policy) {
-            shadow.rules[rule].guard = Some(guard);
+        for (rule, guard) in guards::demoted_in(&shadow.logic, policy) {
+            shadow.logic.rules[rule].guard = Some(guard);
         }
-        policy.shadow = Some(Shadow(Box::new(shadow)));
+        policy.shadow = Some(Box::new(shadow));
     }
     if policies.iter().all(|policy| policy.shadow.is_none()) {
         return refusal(

@@ -2,10 +2,7 @@
 //! long as the event's row stays, so its form never changes but by a new version. It is a parameter set: each
 //! value says its type.
 
-use super::{
-    policy::{EventTable, Judgement, Ruleset},
-    texts::Texts,
-};
+use super::model::{DecisionId, EventTable, Judgement, Ruleset, Texts};
 use crate::{abort::Abort, parameter::Parameter, transaction::Outcome};
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
@@ -15,9 +12,6 @@ use tollgate_schema::{
     types::Type,
     value::{Value, convert},
 };
-
-/// Identifies a decision, and the event it was made for: 32 hexadecimal digits.
-pub type DecisionId = [u8; 16];
 
 /// What is kept of a decision.
 #[derive(Clone, Debug, PartialEq)]
@@ -447,6 +441,12 @@ impl<'a> Values<'a> {
         }
         Some(items)
     }
+}
+
+/// A decision with its id.
+pub(super) struct Decided<'a> {
+    pub(super) id: DecisionId,
+    pub(super) decision: StoredDecision<'a>,
 }
 
 #[cfg(test)]

@@ -2,12 +2,9 @@
 //! suppression is an entry in a ledger that each policy has for its first entity.
 
 use super::{
-    Policies, Policy, PolicyName,
-    answer::iso,
-    decide::random_id,
     ledgers::{self, EntryState, NewEntry},
-    own_tables::with_text_of,
-    policy::Rule,
+    model::{DataSources, EventTable, Policies, PolicyName, Rule, iso, with_text_of},
+    own_tables::random_id,
 };
 use crate::{
     abort::Abort,
@@ -42,8 +39,10 @@ own_call! {
 
 pub(super) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: SuppressionsList) -> Result<Json, Abort> {
     let (policy, now_us) = (policies.find(&call.policy)?, tx.now_us());
-    let (table, ledger) = (policy.own_tables.number(TollgateLedgers::ID), &policy.suppressions);
-    let key = call.holder.as_ref().zip(policy.entities.first()).map(|(holder, entity)| entity.key(holder));
+    let (table, ledger) =
+        (policy.sources.own_tables.number(TollgateLedgers::ID), &policy.sources.suppressions);
+    let key =
+        call.holder.as_ref().zip(policy.sources.entities.first()).map(|(holder, entity)| entity.key(holder));
     let holder = key.transpose()?.map(|key| key.to_string());
     let mut in_force = Vec::new();
     for store in tx.stores() {
@@ -69,31 +68,31 @@ pub(super) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppressions
 
 pub(super) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress) -> Result<Json, Abort> {
     let policy = policies.find(&call.policy)?;
-    let entity = policy.entities.first().filter(|_| !policy.is_asked).ok_or_else(|| {
+    let entity = policy.sources.entities.first().filter(|_| !policy.trigger.is_asked).ok_or_else(|| {
         Abort::user(format!(
             "{} has no entity, or a compiled procedure asks it: let its rules ask a list",
-            policy.full_name
+            policy.id.full_name
         ))
     })?;
-    let rules = || policy.with_follow_ups().flat_map(|part| &part.rules);
+    let rules = || policy.with_follow_ups().flat_map(|part| &part.logic.rules);
     for name in &call.rules {
         let Some(rule) = rules().find(|rule| rule.name == *name) else {
             let hint = did_you_mean(name, rules().map(|rule| rule.name.as_str()));
-            return Err(Abort::user(format!("{} has no rule {name}{hint}", policy.full_name)));
+            return Err(Abort::user(format!("{} has no rule {name}{hint}", policy.id.full_name)));
         };
-        if !policy.may_mute(rule) {
+        if !policy.logic.may_mute(rule) {
             return Err(Abort::user(format!(
                 "{name} can't be suppressed: it is final, or in the customer's favour"
             )));
         }
     }
     let key = entity.key(&call.holder)?;
-    let (holder, tx, ledger) = (&key.to_string(), &mut tx.partition_of(key), &policy.suppressions);
+    let (holder, tx, ledger) = (&key.to_string(), &mut tx.partition_of(key), &policy.sources.suppressions);
     let (lasts_us, reason, author) = (call.lasts_us, call.reason.as_deref(), call.author.as_deref());
     let goes_on = |rule: Option<&str>| {
         lasts_us > 0 && (call.rules.is_empty() || call.rules.iter().any(|name| Some(name.as_str()) == rule))
     };
-    let (table, now_us) = (policy.own_tables.number(TollgateLedgers::ID), tx.now_us());
+    let (table, now_us) = (policy.sources.own_tables.number(TollgateLedgers::ID), tx.now_us());
     let ended: Json = ledgers::entries(tx.store(), table, ledger, holder, now_us)
         .filter(|entry| ledgers::counts(entry, now_us) && !goes_on(entry.rule_name()))
         .map(|entry| entry.rule_name())
@@ -108,39 +107,43 @@ pub(super) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress
     Ok(json!({ "holder": holder, "rules": call.rules, "at": at, "until": until, "ended": ended }))
 }
 
-impl Policy {
-    /// Says of a rule that hits whether it is demoted, or suppressed for whom the event is about. The ledger
-    /// is read at the first hit: most events have none.
-    pub(super) fn muting(&self, home: &Store, event: &[Value], now_us: i64) -> impl FnMut(&Rule) -> bool {
-        let mut entries = None;
-        move |rule| {
-            let entries =
-                entries.get_or_insert_with(|| self.suppressions_of(home, &event[self.home()], now_us));
-            rule.is_demoted() || !entries.is_empty() && suppresses(entries, rule)
-        }
+/// Says of a rule that hits whether it is demoted, or suppressed for whom the event is about. The ledger
+/// is read at the first hit: most events have none.
+pub(super) fn muting(
+    event_table: &EventTable,
+    sources: &DataSources,
+    home: &Store,
+    event: &[Value],
+    now_us: i64,
+) -> impl FnMut(&Rule) -> bool {
+    let mut entries = None;
+    move |rule| {
+        let entries =
+            entries.get_or_insert_with(|| suppressions_of(sources, home, &event[event_table.home], now_us));
+        rule.is_demoted() || !entries.is_empty() && suppresses(entries, rule)
     }
+}
 
-    /// Those of a holder that are in force.
-    #[inline(never)]
-    fn suppressions_of<'s>(
-        &self,
-        home: &'s Store,
-        holder: &Value,
-        now_us: i64,
-    ) -> Vec<TollgateLedgersRef<'s>> {
-        let table = self.own_tables.number(TollgateLedgers::ID);
-        if home.count(table) == 0 {
+/// Those of a holder that are in force.
+#[inline(never)]
+fn suppressions_of<'s>(
+    sources: &DataSources,
+    home: &'s Store,
+    holder: &Value,
+    now_us: i64,
+) -> Vec<TollgateLedgersRef<'s>> {
+    let table = sources.own_tables.number(TollgateLedgers::ID);
+    if home.count(table) == 0 {
+        return Vec::new();
+    }
+    let of_holder = |holder: &str| {
+        if !ledgers::may_have_entries(home, table, &sources.suppressions, holder) {
             return Vec::new();
         }
-        let of_holder = |holder: &str| {
-            if !ledgers::may_have_entries(home, table, &self.suppressions, holder) {
-                return Vec::new();
-            }
-            let entries = ledgers::entries(home, table, &self.suppressions, holder, now_us);
-            entries.filter(|entry| ledgers::counts(entry, now_us)).collect()
-        };
-        with_text_of(holder, of_holder).unwrap_or_else(|| of_holder(""))
-    }
+        let entries = ledgers::entries(home, table, &sources.suppressions, holder, now_us);
+        entries.filter(|entry| ledgers::counts(entry, now_us)).collect()
+    };
+    with_text_of(holder, of_holder).unwrap_or_else(|| of_holder(""))
 }
 
 /// An entry without a rule's name is for all rules.

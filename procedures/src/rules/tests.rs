@@ -16,8 +16,13 @@ mod verdicts;
 mod warnings;
 mod windows;
 
-use super::{cases, *};
-use crate::{Registry, registry::check_pack, testing::Database};
+use super::{cases, costs, model, *};
+use crate::{
+    Registry,
+    registry::check_pack,
+    schema_change::{SchemaChange, SchemaChangeError},
+    testing::Database,
+};
 use std::sync::Arc;
 use tollgate_schema::{
     catalog::PackDef,
@@ -65,14 +70,14 @@ fn an_answer_belongs_to_the_version_that_gave_it() {
         registry.get(registry.find("AssessPayment").expect("a policy")).policy.clone().expect("its own")
     };
     let names = |policy: &Policy| {
-        let told = policy.answer.iter().filter(|(_, told)| *told != policy::Told::ReplyMillis);
+        let told = policy.outputs.answer.iter().filter(|(_, told)| *told != model::Told::ReplyMillis);
         told.map(|(name, _)| name.clone()).collect::<Vec<_>>()
     };
     let versions =
         [policy("reasons = \"decision.reasons\"\n"), policy(""), policy("why = \"decision.reasons\"\n")];
     for (a, first) in versions.iter().enumerate() {
         for (b, second) in versions.iter().enumerate() {
-            assert_eq!(first.answers_with(names(second).iter().map(String::as_str)), a == b);
+            assert_eq!(first.outputs.answers_with(names(second).iter().map(String::as_str)), a == b);
         }
     }
 }
@@ -142,7 +147,7 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
     let registry = Registry::new().pack(&pack("payments")).expect("a sound pack");
     let event = |pack: &PackDef| {
         let policies = compile(registry.catalog(), pack).expect("a sound pack").policies;
-        policies.into_iter().find(|policy| policy.name == "transactions").expect("the policy").event
+        policies.into_iter().find(|policy| policy.id.name == "transactions").expect("the policy").event
     };
     let before = event(&pack("payments"));
     assert_eq!(before.names, ["transaction_id", "account_id", "amount", "at"]);
@@ -160,12 +165,12 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
         columns: before.columns.clone().into(),
         policy: "assess".into(),
         pack: "payments".into(),
-        ruleset: policy::Ruleset(-7),
+        ruleset: model::Ruleset(-7),
         decided_us: 2,
         at_us: 1,
         seen: vec![1, 2, 3].into(),
         circumstances: stored::Circumstances::default(),
-        judgement: policy::Judgement {
+        judgement: model::Judgement {
             outcome: crate::transaction::Outcome::Block,
             action: "REJECT".into(),
             score: None,
@@ -173,8 +178,8 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
             severity: None,
             coverage: 100,
             rules: Vec::new(),
-            reasons: texts::Texts::default(),
-            advice: texts::Texts::default(),
+            reasons: model::Texts::default(),
+            advice: model::Texts::default(),
             customer: None,
         },
     };
@@ -477,7 +482,9 @@ fn each_rule_is_told_what_it_costs() {
     ]);
     let registry = Registry::new().pack(&pack).expect("a sound pack");
     let policy = &compile(registry.catalog(), &pack).expect("a sound pack").policies[0];
-    let costs = policy.costs().into_iter().map(|cost| format!("{}: {}\n", cost.rules.join(" "), cost.text));
+    let costs = costs::rule_costs(policy)
+        .into_iter()
+        .map(|cost| format!("{}: {}\n", cost.rules.join(" "), cost.text));
     expect_test::expect![[r#"
         r0 r2: the event alone
         r1: running totals over 1h of owner.things

@@ -3,28 +3,21 @@
 //! longer than a call may is given up. Never knows: who calls, or when.
 
 use super::{
-    Policies, Policy, hex,
-    own_tables::{OwnTables, Partitions, id_of},
-    stored::DecisionId,
+    decide, labels,
+    model::{FollowUp, OwnTables, Policies, hex},
+    own_tables::{Partitions, id_of},
 };
 use crate::{
     abort::Abort,
     builtin::tables::{Tables, TollgateTimers, TollgateTimersRef},
     own_call::{message, own_call},
-    transaction::{MultiTx, Outcome, Tx},
+    transaction::{MultiTx, Outcome},
 };
 use std::ops::Bound;
 use tollgate_schema::value::Value;
 
 /// Timers of one transaction. All partitions wait for it.
 const TIMERS_MAX: usize = 128;
-
-/// The rules of a policy that have the same delay.
-#[derive(Debug)]
-pub(super) struct FollowUp {
-    pub(super) delay_us: i64,
-    pub(super) rules: Policy,
-}
 
 message! {
     /// Which of the timers that are due a call takes.
@@ -83,36 +76,12 @@ message! {
     }
 }
 
-impl Policy {
-    pub fn has_follow_ups(&self) -> bool {
-        !self.follow_ups.is_empty()
-    }
-
-    /// The names of the rules that run after a decision.
-    pub(super) fn later_rules(&self) -> Vec<&str> {
-        self.follow_ups.iter().flat_map(|later| &later.rules.rules).map(|rule| rule.name.as_str()).collect()
-    }
-
-    /// Its own rules, and those of each delay.
-    pub(super) fn with_follow_ups(&self) -> impl Iterator<Item = &Policy> {
-        std::iter::once(self).chain(self.follow_ups.iter().map(|later| &later.rules))
-    }
-
-    pub(super) fn set_timers(&self, tx: &mut Tx<'_>, id: &DecisionId) -> Result<(), Abort> {
-        for &FollowUp { delay_us, .. } in &self.follow_ups {
-            let due = tx.now_us() + delay_us;
-            tx.tollgate_timers().upsert(TollgateTimers { id, delay_us, due })?;
-        }
-        Ok(())
-    }
-}
-
 pub(super) fn fire(
     policies: &Policies,
     tx: &mut MultiTx<'_>,
     call: TimersFire,
 ) -> Result<TimerReport, Abort> {
-    let known = policies.iter().next().map(|policy| policy.own_tables.clone());
+    let known = policies.iter().next().map(|policy| policy.sources.own_tables.clone());
     let (tables, now_us) = (known.unwrap_or_else(|| OwnTables::new(tx.stores()[0].catalog())), tx.now_us());
     let mut timers = Vec::new();
     for (partition, store) in tx.stores().iter().enumerate() {
@@ -143,18 +112,20 @@ pub(super) fn fire(
         values.push(Value::from(&*judgement.action));
         let at_us = decision.at_us.saturating_add(delay_us);
         // What has turned out to be fraud meanwhile earns as little as what was refused.
-        let is_fraud = rules.gives_rewards() && policy.is_labelled_as_fraud(tx.stores()[partition], &id)?;
+        let is_fraud = rules.logic.gives_rewards()
+            && labels::is_labelled_as_fraud(&policy.event, &policy.sources, tx.stores()[partition], &id)?;
         let outcome = if is_fraud { Outcome::Reject } else { judgement.outcome };
         let done = match call.step {
             TimerStep::GiveUpOldest => {
-                let names = Vec::from_iter(rules.rules.iter().map(|rule| rule.name.as_str())).join(" or ");
+                let names =
+                    Vec::from_iter(rules.logic.rules.iter().map(|rule| rule.name.as_str())).join(" or ");
                 Err(Abort::user(format!("{names} took longer than a call may")))
             }
-            TimerStep::FireMany | TimerStep::FireOldest => Partitions::all(tx, rules)
-                .attempt(|partitions| rules.judge_unasked(partitions, id, values, at_us, outcome)),
+            TimerStep::FireMany | TimerStep::FireOldest => Partitions::all(tx, &rules.sources)
+                .attempt(|partitions| decide::judge_unasked(rules, partitions, id, values, at_us, outcome)),
         };
         report.failures.extend(
-            done.err().map(|error| format!("{} after decision {}: {error}", rules.full_name, hex(&id))),
+            done.err().map(|error| format!("{} after decision {}: {error}", rules.id.full_name, hex(&id))),
         );
     }
     Ok(report)

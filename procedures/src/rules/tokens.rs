@@ -4,9 +4,8 @@
 //!
 //! Never knows: where the key comes from.
 
-use super::{
-    Policies, Policy, hex,
-    policy::{EventTable, Fill},
+use super::model::{
+    EventTable, Fill, Policies, Policy, PolicyId, TOKEN_BYTES, TOKEN_PREFIX, Trigger, hex, is_token,
 };
 use crate::parameter::{ParameterError, is_null};
 use hmac::{Hmac, Mac};
@@ -18,13 +17,7 @@ use tollgate_schema::{
     codec::{ParamReader, ParamWriter, RawParam},
     store::TokenColumns,
     types::Type,
-    value::Value,
 };
-
-const PREFIX: &str = "tok_";
-
-/// The length of every token: the prefix, and 128 bits in hexadecimal.
-pub(super) const TOKEN_BYTES: usize = PREFIX.len() + 32;
 
 /// What people group digits by. It is no part of a number.
 pub(super) const SEPARATORS: [char; 7] = [' ', '+', '-', '.', '/', '(', ')'];
@@ -70,7 +63,7 @@ impl TokenKey {
         }
         let plain = number.replace(SEPARATORS, "").to_ascii_uppercase();
         let is_number = !plain.is_empty() && plain.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        is_number.then(|| format!("{PREFIX}{}", self.digest(&plain)))
+        is_number.then(|| format!("{TOKEN_PREFIX}{}", self.digest(&plain)))
     }
 
     /// Tells two keys apart, and says nothing else of them.
@@ -84,66 +77,42 @@ impl TokenKey {
     }
 }
 
-/// Returns whether the text has the format of a token.
-pub fn is_token(text: &str) -> bool {
-    let is_hex = |digits: &str| digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    text.len() == TOKEN_BYTES && text.strip_prefix(PREFIX).is_some_and(is_hex)
+/// The parameter set with tokens in the place of numbers.
+pub fn tokenize(
+    event_table: &EventTable,
+    trigger: &Trigger,
+    key: Option<&TokenKey>,
+    parameters: &[u8],
+) -> Result<Vec<u8>, ParameterError> {
+    let (mut reader, declared) = (ParamReader::new(parameters)?, &event_table.parameters);
+    if reader.total() > declared.len() {
+        return Err(ParameterError::count(&trigger.procedure, declared.len(), reader.total()));
+    }
+    let mut out = Vec::with_capacity(parameters.len() + TOKEN_BYTES * event_table.tokens.len());
+    let mut writer = ParamWriter::new(&mut out);
+    for (position, parameter) in declared.iter().enumerate() {
+        let Some(raw) = reader.next_param()? else { break };
+        let refused = |reason: &str| ParameterError::value(&parameter.name, position, reason.to_string());
+        if is_null(&raw, parameter.column_type) {
+            writer.put_null();
+        } else if event_table.tokens.contains(&position) {
+            let key = key.ok_or_else(|| refused(NO_KEY))?;
+            let token = if let RawParam::Varchar(number) = raw { key.token(number) } else { None };
+            writer.put_str(&token.ok_or_else(|| refused(NO_NUMBER))?);
+        } else {
+            // The procedure would repeat what does not fit, which may be a number in the wrong place.
+            let value = crate::parameter::value_of(&raw, parameter.column_type);
+            writer.put_value(&value.map_err(|reason| refused(&mask(&reason)))?);
+        }
+    }
+    reader.finish()?;
+    writer.finish();
+    Ok(out)
 }
 
-impl Policy {
-    /// Whether columns of its events are kept as tokens.
-    pub fn has_tokens(&self) -> bool {
-        !self.event.tokens.is_empty()
-    }
-
-    /// The parameter set with tokens in the place of numbers.
-    pub fn tokenize(&self, key: Option<&TokenKey>, parameters: &[u8]) -> Result<Vec<u8>, ParameterError> {
-        let (mut reader, declared) = (ParamReader::new(parameters)?, &self.event.parameters);
-        if reader.total() > declared.len() {
-            return Err(ParameterError::count(&self.procedure, declared.len(), reader.total()));
-        }
-        let mut out = Vec::with_capacity(parameters.len() + TOKEN_BYTES * self.event.tokens.len());
-        let mut writer = ParamWriter::new(&mut out);
-        for (position, parameter) in declared.iter().enumerate() {
-            let Some(raw) = reader.next_param()? else { break };
-            let refused = |reason: &str| ParameterError::value(&parameter.name, position, reason.to_string());
-            if is_null(&raw, parameter.column_type) {
-                writer.put_null();
-            } else if self.event.tokens.contains(&position) {
-                let key = key.ok_or_else(|| refused(NO_KEY))?;
-                let token = if let RawParam::Varchar(number) = raw { key.token(number) } else { None };
-                writer.put_str(&token.ok_or_else(|| refused(NO_NUMBER))?);
-            } else {
-                // The procedure would repeat what does not fit, which may be a number in the wrong place.
-                let value = crate::parameter::value_of(&raw, parameter.column_type);
-                writer.put_value(&value.map_err(|reason| refused(&mask(&reason)))?);
-            }
-        }
-        reader.finish()?;
-        writer.finish();
-        Ok(out)
-    }
-
-    /// Why a message was refused, as it may be told and kept.
-    pub fn masked(&self, reason: String) -> String {
-        if self.has_tokens() { mask(&reason) } else { reason }
-    }
-}
-
-impl EventTable {
-    /// Whether the value of that name is kept as a token.
-    pub(super) fn is_token(&self, name: &str) -> bool {
-        self.tokens.iter().any(|value| self.names[*value].eq_ignore_ascii_case(name))
-    }
-
-    /// Refuses a number where its token belongs.
-    pub(super) fn check_tokens(&self, values: &[Value]) -> Result<(), ParameterError> {
-        let is_clear =
-            |position: &&usize| matches!(&values[**position], Value::Varchar(text) if !is_token(text));
-        let Some(&position) = self.tokens.iter().find(is_clear) else { return Ok(()) };
-        let reason = "is kept as a token, and came without being made one: send the event again";
-        Err(ParameterError::value(&self.names[position], position, reason.to_string()))
-    }
+/// Why a message was refused, as it may be told and kept.
+pub fn masked(event_table: &EventTable, reason: String) -> String {
+    if event_table.tokens.is_empty() { reason } else { mask(&reason) }
 }
 
 /// Hides six digits and more in a row, however they are grouped. Parsers quote what they stumble over, before
@@ -164,16 +133,17 @@ pub(super) fn expand(cases: &str) -> String {
 
 /// The policy of a pack that keeps an entity's key as a token.
 pub(super) fn keeper<'p>(mut pack: impl Iterator<Item = &'p Policy>, entity: &str) -> Option<&'p Policy> {
-    pack.find(|policy| policy.entities.iter().any(|path| path.name == entity && path.is_token))
+    pack.find(|policy| policy.sources.entities.iter().any(|path| path.name == entity && path.is_token))
 }
 
 /// A policy with `every` has no event that could say what is a token, so it goes by the others of its pack.
 pub(super) fn tell_schedules(pack: &mut [Policy]) {
     for position in 0..pack.len() {
-        let entity = pack[position].entities.first().filter(|_| pack[position].schedule.is_some());
+        let entity =
+            pack[position].sources.entities.first().filter(|_| pack[position].trigger.schedule.is_some());
         let entity = entity.filter(|entity| matches!(entity.key_type, Type::Varchar { .. }));
         if entity.is_some_and(|entity| keeper(pack.iter(), &entity.name).is_some()) {
-            pack[position].entities[0].is_token = true;
+            pack[position].sources.entities[0].is_token = true;
         }
     }
 }
@@ -182,15 +152,15 @@ pub(super) fn tell_schedules(pack: &mut [Policy]) {
 /// keys of their entities' rows. `None`: there is none.
 pub(crate) fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumns>> {
     let mut names = Vec::new();
-    for Policy { event, entities, publish, alerts, .. } in policies.iter().map(|policy| &**policy) {
-        let streams = publish.iter().chain(alerts).map(|(stream, fills)| (*stream, fills));
+    for Policy { event, sources, outputs, .. } in policies.iter().map(|policy| &**policy) {
+        let streams = outputs.publish.iter().chain(&outputs.alerts).map(|(stream, fills)| (*stream, fills));
         for (table, fills) in streams.chain([(event.table, &event.fills)]) {
             let table = catalog.table(table);
             let is_token = |fill: &Fill| matches!(fill, Fill::Value(value) if event.tokens.contains(value));
             let columns = table.columns.iter().zip(fills).filter(|(_, fill)| is_token(fill));
             names.extend(columns.map(|(column, _)| (table.name.clone(), column.name.clone())));
         }
-        for path in entities.iter().filter(|path| path.is_token) {
+        for path in sources.entities.iter().filter(|path| path.is_token) {
             let key = event.names[path.value].to_uppercase();
             names.extend(path.row.map(|table| (catalog.table(table).name.clone(), key)));
         }
@@ -213,7 +183,7 @@ pub fn check(policies: &Policies, key: Option<&TokenKey>) -> Result<(), String> 
 
 /// Tells of a column that the policy would store in clear, though another one keeps it as a token.
 pub(super) fn clear_column(policy: &Policy, all: &Policies) -> Option<String> {
-    let Policy { event, name, pack, .. } = policy;
+    let Policy { event, id: PolicyId { name, pack, .. }, .. } = policy;
     let shares_table = |other: &&Arc<Policy>| {
         policy.keeps_decisions() && other.keeps_decisions() && other.event.table == event.table
     };
@@ -225,6 +195,6 @@ pub(super) fn clear_column(policy: &Policy, all: &Policies) -> Option<String> {
     })
 }
 
-fn claim(Policy { name, pack, event, .. }: &Policy, value: usize) -> String {
+fn claim(Policy { id: PolicyId { name, pack, .. }, event, .. }: &Policy, value: usize) -> String {
     format!("policy {name} of pack {pack} keeps {} as a token", event.names[value])
 }

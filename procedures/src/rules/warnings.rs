@@ -9,9 +9,7 @@ use super::{
     finding::{Finding, Findings},
     language::{Gap, Regions, TextComparison, find_file, span_text},
     masking,
-    policy::{Fill, Policy, Told},
-    scoring::SCORE_MAX,
-    tokens::is_token,
+    model::{Fill, Policy, SCORE_MAX, Told, is_token},
 };
 use crate::transaction::Outcome;
 use std::{
@@ -40,7 +38,7 @@ pub(crate) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
     let mut found = Vec::new();
     for (file, text, definition) in compile::definitions_of(pack) {
         let name = &definition.policy;
-        if let Some(policy) = policies.iter().find(|policy| policy.name == *name.get_ref()) {
+        if let Some(policy) = policies.iter().find(|policy| policy.id.name == *name.get_ref()) {
             let places = places(pack, (file, text), &definition);
             let mut warn = |(file, text, at): Place<'_>, message| {
                 Findings::new(file, text, &mut found).warning(at, message);
@@ -63,8 +61,9 @@ pub(crate) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) 
             }
             let mut warn_at = |expression: &str, message| {
                 let in_file = text.find(expression).map(|at| (file, text, at));
-                let in_rule =
-                    || Some(places[policy.rules.iter().position(|rule| rule.when.contains(expression))?]);
+                let in_rule = || {
+                    Some(places[policy.logic.rules.iter().position(|rule| rule.when.contains(expression))?])
+                };
                 warn(in_file.or_else(in_rule).unwrap_or((file, text, name.span().start)), message);
             };
             // A `[let]` is part of the rules of each delay.
@@ -102,9 +101,9 @@ fn places<'a>(
 
 /// `warn` gets the position of a rule, and what there is to say of it.
 fn about_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
-    let rules = &policy.rules;
+    let rules = &policy.logic.rules;
     let conditions: Vec<_> = rules.iter().map(|rule| rule.condition).collect();
-    let regions = Regions::new(&policy.program, &conditions);
+    let regions = Regions::new(&policy.logic.program, &conditions);
     // Of a table's rows that hit the first one counts.
     let hidden_by = |place: usize| {
         let table = rules[place].first_of?;
@@ -137,7 +136,7 @@ fn about_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
 /// Actions that callers would not recognise, each with what there is to say of it.
 fn about_spelling<'p>(policy: &'p Policy, definition: &PolicyDefinition) -> Vec<(&'p str, String)> {
     let (mut found, mut spellings) = (Vec::new(), BTreeMap::new());
-    for (action, _) in &policy.actions {
+    for (action, _) in &policy.logic.actions {
         let is_explained = definition.actions.0.iter().any(|(known, _)| known == action);
         let message = if let Some(other) = spellings.insert(action.to_uppercase(), action) {
             format!("callers will be told both {other} and {action}: spell it in one way")
@@ -155,9 +154,9 @@ fn about_spelling<'p>(policy: &'p Policy, definition: &PolicyDefinition) -> Vec<
 
 /// Suppressions, guards and overflows take points for a risk, and would do the opposite of their work.
 fn about_points(policy: &Policy) -> Option<String> {
-    let scoring = policy.scoring.as_ref()?;
+    let scoring = policy.logic.scoring.as_ref()?;
     let actions = Vec::from_iter(scoring.scores.iter().map(|score| &scoring.level((*score).into()).action));
-    let strictness = |action: &str| (policy.outcome(action) as u8).min(Outcome::Reject as u8);
+    let strictness = |action: &str| (policy.logic.outcome(action) as u8).min(Outcome::Reject as u8);
     let [fewer, more] = actions.array_windows().find(|[fewer, more]| strictness(more) < strictness(fewer))?;
     Some(format!(
         "more points turn {fewer} into {more}, so to suppress a rule would harm the customer: give trust as negative \
@@ -167,8 +166,8 @@ fn about_points(policy: &Policy) -> Option<String> {
 
 /// Levels that no event reaches, each behind the byte at which it stands.
 fn about_levels(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, String)> {
-    let Some(scoring) = &policy.scoring else { return Vec::new() };
-    let highest = i64::from(scoring.highest_score(&policy.rules));
+    let Some(scoring) = &policy.logic.scoring else { return Vec::new() };
+    let highest = i64::from(scoring.highest_score(&policy.logic.rules));
     // One above any score is a mistake, and is told as that.
     let too_high =
         definition.levels.iter().filter(|it| (highest + 1..=SCORE_MAX).contains(it.from.get_ref()));
@@ -182,7 +181,8 @@ fn about_levels(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, S
 fn about_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, String)> {
     let (event, mut found) = (&policy.event, Vec::new());
     let Some(at) = definition.event.as_ref().map(|event| event.table.span().start) else { return found };
-    for (name, fill) in event.column_names.iter().zip(&event.fills).filter(|_| policy.scoring.is_none()) {
+    for (name, fill) in event.column_names.iter().zip(&event.fills).filter(|_| policy.logic.scoring.is_none())
+    {
         if matches!(fill, Fill::Told(Told::Score | Told::Level)) && !event.names.contains(name) {
             let message = format!(
                 "{name} stays empty, for the policy has no [score]; if callers give it, name it in [http.body]"
@@ -190,7 +190,8 @@ fn about_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefiniti
             found.push((at, message));
         }
     }
-    let Some((publish, (stream, fills))) = definition.publish.as_ref().zip(policy.publish.as_ref()) else {
+    let Some((publish, (stream, fills))) = definition.publish.as_ref().zip(policy.outputs.publish.as_ref())
+    else {
         return found;
     };
     let (at, stream) = (publish.stream.span().start, catalog.table(*stream));
@@ -216,20 +217,21 @@ fn about_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefiniti
 /// Warns if callers can move events out of a window and the policy has not chosen that explicitly.
 fn about_time_mode(policy: &Policy, definition: &PolicyDefinition) -> Option<(usize, String)> {
     let event = definition.event.as_ref().filter(|event| event.time_mode.is_none())?;
-    let is_exposed = policy.http.is_some() || policy.kafka.is_some();
+    let is_exposed = policy.trigger.http.is_some() || policy.trigger.kafka.is_some();
     let message = format!(
         "callers choose `{}`, so a backdated event can evade this policy's windows; set time_mode = \"arrival\" \
          to enforce limits, or time_mode = \"event\" if you trust their timestamps",
         event.time.get_ref()
     );
-    (is_exposed && policy.event.uses_caller_time() && policy.program.windows().next().is_some())
+    (is_exposed && policy.event.uses_caller_time() && policy.logic.program.windows().next().is_some())
         .then_some((event.time.span().start, message))
 }
 
 /// What is declared to be written, and would not be.
 fn about_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, String)> {
     let mut found = Vec::new();
-    let alerts_of_some = policy.has_follow_ups() || policy.schedule.is_some() || policy.alerts_if_late;
+    let alerts_of_some =
+        policy.has_follow_ups() || policy.trigger.schedule.is_some() || policy.outputs.alerts_if_late;
     if let Some(alerts) = definition.alerts.as_ref().filter(|_| !alerts_of_some) {
         let message = "nothing writes into [alerts]: only rules with `after`, `every` and `alert_if_late` do, and \
                        decisions go to [publish]";
@@ -238,11 +240,11 @@ fn about_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, S
     let label = definition.event.as_ref().and_then(|event| event.label.as_ref());
     if let Some(label) = label.filter(|_| policy.event.id.is_none()) {
         let message =
-            format!("there is no {}.label, for a label finds its event by an `id`", policy.procedure);
+            format!("there is no {}.label, for a label finds its event by an `id`", policy.trigger.procedure);
         found.push((label.span().start, message));
     }
     for (name, points) in definition.rules.iter().flat_map(|rule| &rule.give.0) {
-        let mut ledgers = policy.entities.iter().flat_map(|entity| &entity.ledgers);
+        let mut ledgers = policy.sources.entities.iter().flat_map(|entity| &entity.ledgers);
         let ledger = ledgers.find(|ledger| ledger.name == *name);
         let most = ledger.map(|ledger| ledger.most.min(ledger.most_a_day.unwrap_or(ledger.most)));
         if let Some(most) = most.filter(|most| points.get_ref() > most) {
@@ -258,7 +260,8 @@ fn about_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, S
 fn about_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl Iterator<Item = String> {
     let (event, table) = (&policy.event, catalog.table(policy.event.table));
     let is_of_entity = |column: &usize| {
-        let mut values = policy.entities.iter().map(|entity| entity.value).filter(|it| Some(*it) != event.id);
+        let mut values =
+            policy.sources.entities.iter().map(|entity| entity.value).filter(|it| Some(*it) != event.id);
         values.any(|value| event.fills.get(*column) == Some(&Fill::Value(value)))
     };
     let mut keys = table.primary_key.iter().chain(&table.uniques);
@@ -268,19 +271,22 @@ fn about_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl
         format!("a key of {} refuses every second event with the same {columns}", table.name)
     });
     let has_ids = |policy: &Policy| policy.keeps_decisions() && policy.event.id.is_some();
-    let mut earlier = all.iter().take_while(|other| other.name != policy.name);
+    let mut earlier = all.iter().take_while(|other| other.id.name != policy.id.name);
     let of_ids = earlier
         .find(|other| has_ids(policy) && has_ids(other) && other.event.table == event.table)
         .map(|other| {
-            format!("{} has the same table: an id that it has decided gets that answer here, too", other.name)
+            format!(
+                "{} has the same table: an id that it has decided gets that answer here, too",
+                other.id.name
+            )
         });
     of_key.into_iter().chain(of_ids).filter(|_| policy.keeps_decisions())
 }
 
 /// `warn` gets an expression as it is written, and what there is to say of it.
 fn about_windows(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, String)) {
-    for window in policy.program.windows() {
-        let history = policy.entities[window.entity].histories[window.history];
+    for window in policy.logic.program.windows() {
+        let history = policy.sources.entities[window.entity].histories[window.history];
         let (table, time) =
             (catalog.table(history.table), Slot::Fixed { offset: history.time_offset as u32 });
         let ttl = table.ttl.as_ref().filter(|ttl| table.layout.slots[ttl.column] == time);
@@ -301,10 +307,10 @@ fn about_operands(
     all: &[Arc<Policy>],
     mut warn: impl FnMut(&str, String),
 ) {
-    for (written, why) in policy.program.futile_comparisons().take(COMPARISONS_MAX) {
+    for (written, why) in policy.logic.program.futile_comparisons().take(COMPARISONS_MAX) {
         warn(&written, format!("the sides of `{written}` are never equal: {why}"));
     }
-    for written in policy.program.lone_milliseconds().take(COMPARISONS_MAX) {
+    for written in policy.logic.program.lone_milliseconds().take(COMPARISONS_MAX) {
         let advice = "compare durations, as in now - at < duration(\"500ms\")";
         warn(&written, format!("`{written}` is only the part below a second, also of three days: {advice}"));
     }
@@ -312,10 +318,10 @@ fn about_operands(
         let fills_it = move |writer: &&Arc<Policy>| {
             writer.event.table == table && writer.event.fills.get(column) == Some(&Fill::Told(Told::Action))
         };
-        let actions = all.iter().filter(fills_it).flat_map(|writer| &writer.actions);
+        let actions = all.iter().filter(fills_it).flat_map(|writer| &writer.logic.actions);
         BTreeSet::from_iter(actions.map(|(action, _)| action.as_str()))
     };
-    let comparisons = policy.program.text_comparisons().into_iter().take(COMPARISONS_MAX);
+    let comparisons = policy.logic.program.text_comparisons().into_iter().take(COMPARISONS_MAX);
     let comparisons =
         Vec::from_iter(comparisons.filter_map(|it| Some((policy.column_of(catalog, it.operand)?, it))));
     let (mut actions, mut sought, mut told) =
@@ -364,9 +370,13 @@ fn about_tokens(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, S
     if !policy.has_tokens() {
         return;
     }
-    let comparisons =
-        policy.program.text_comparisons().into_iter().filter(|it| !it.text.is_empty() && !is_token(it.text));
-    let uses = comparisons.map(|it| (it.operand, it.written)).chain(policy.program.arguments());
+    let comparisons = policy
+        .logic
+        .program
+        .text_comparisons()
+        .into_iter()
+        .filter(|it| !it.text.is_empty() && !is_token(it.text));
+    let uses = comparisons.map(|it| (it.operand, it.written)).chain(policy.logic.program.arguments());
     for (operand, written) in uses.take(COMPARISONS_MAX) {
         let name = policy.column_of(catalog, operand).filter(|(table, _)| *table == policy.event.table);
         let name = name.map(|(_, column)| &policy.event.column_names[column]);

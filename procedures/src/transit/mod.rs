@@ -24,7 +24,15 @@ const TAP: [&str; 5] = ["card_id", "date_time", "station_id", "activity_code", "
 
 /// The metro: its tables, its procedures, and the rules that they ask.
 pub fn registry() -> Registry {
-    let registry = Registry::new().schema("metro", metro::DDL, procedures());
+    registry_with([])
+}
+
+/// Returns the metro's registry with additional procedures for its tables.
+///
+/// # Panics
+/// Panics if a procedure's name is already in use, or it references an unknown table.
+pub fn registry_with(additional: impl IntoIterator<Item = Procedure>) -> Registry {
+    let registry = Registry::new().schema("metro", metro::DDL, procedures().into_iter().chain(additional));
     registry
         .and_then(|registry| registry.pack(&pack()))
         .expect("the product's own schemas and rules are sound")
@@ -38,7 +46,7 @@ pub fn pack() -> PackDef {
 }
 
 /// The metro's procedures.
-pub fn procedures() -> Vec<Procedure> {
+fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::single("ValidateEntry", TAP, validate_entry::validate_entry)
             .bounded()

@@ -17,7 +17,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use tollgate_procedures::rules::answer::iso;
+use tollgate_procedures::rules::model::iso;
 
 #[derive(Subcommand)]
 pub(super) enum Change {

@@ -24,7 +24,7 @@ use std::{
 use tollgate_procedures::{
     Registry,
     registry::check_pack,
-    rules::{Finding, cases},
+    rules::{Finding, cases, costs},
 };
 use tollgate_schema::catalog::PackDef;
 
@@ -102,8 +102,8 @@ fn check_together(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> 
 
 fn print_costs(registry: &Registry, pack: &PackDef) -> Result<()> {
     for policy in registry.policies().of_pack(&pack.name) {
-        print_line(&format!("what the rules of {} cost:", policy.name))?;
-        for cost in policy.costs() {
+        print_line(&format!("what the rules of {} cost:", policy.id.name))?;
+        for cost in costs::rule_costs(policy) {
             print_line(&format!("  {}: {}", cost.rules.join(", "), cost.text))?;
         }
     }

@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use tollgate_procedures::rules::{self, policy::Ruleset};
+use tollgate_procedures::rules::{self, model::Ruleset};
 use tollgate_schema::catalog::PackDef;
 
 const BASE_FILE: &str = ".tollgate-base";

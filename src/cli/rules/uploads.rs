@@ -14,7 +14,7 @@ use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
-use tollgate_procedures::rules::answer::iso;
+use tollgate_procedures::rules::model::iso;
 
 /// Unknown ids that are named on a terminal.
 const NAMED_MAX: usize = 10;

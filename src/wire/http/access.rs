@@ -18,7 +18,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{fmt, sync::Arc};
 use tollgate_procedures::{
     rights::Permission,
-    rules::{masking, tokens},
+    rules::{masking, model},
 };
 use tollgate_schema::mask;
 
@@ -131,7 +131,7 @@ impl fmt::Display for Action<'_> {
 }
 
 fn may_be_untokenized(key: &str) -> bool {
-    !tokens::is_token(key) && key.bytes().filter(u8::is_ascii_digit).count() >= 7
+    !model::is_token(key) && key.bytes().filter(u8::is_ascii_digit).count() >= 7
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

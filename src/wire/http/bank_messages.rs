@@ -15,7 +15,10 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tollgate_procedures::{registry::ProcedureId, rules::Policy};
+use tollgate_procedures::{
+    registry::ProcedureId,
+    rules::{Policy, decide},
+};
 
 /// Approximate memory of a pending call and its reply.
 const CALL_BYTES: usize = 2048;
@@ -30,7 +33,7 @@ pub(super) async fn decide(
     body: &[u8],
     deadline: Option<Instant>,
 ) -> Result<Answer, ApiError> {
-    let door = policy.http.as_ref().expect("it was found by its path");
+    let door = policy.trigger.http.as_ref().expect("it was found by its path");
     let message = door.format.read(body, &door.inputs, &policy.event.parameters);
     let message = message.map_err(|error| policies::unreadable(policy, error))?;
     // Fields that transactions share are copied into every event, its tokenized form and its fallback row.
@@ -41,7 +44,7 @@ pub(super) async fn decide(
         message.events_for(policy, context.router.token_key(), clock::wall_us()).map_err(Refusal::from)?;
     let mut rows = Vec::new();
     for event in &events {
-        let fallback = policy.fallback_answer(event, clock::wall_us(), PAST_DEADLINE);
+        let fallback = decide::fallback_answer(policy, event, clock::wall_us(), PAST_DEADLINE);
         rows.push((policy.clone(), fallback.map_err(Refusal::from)?));
     }
     let (procedure, mut calls) = (context.router.admit_id(procedure)?, Vec::new());

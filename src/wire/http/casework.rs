@@ -27,7 +27,8 @@ use tollgate_procedures::{
         ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
         links::LinksFind,
         masking,
-        reviews::{ReviewState, ReviewWork, ReviewsList},
+        model::ReviewState,
+        reviews::{self, ReviewWork, ReviewsList},
         suppression::{Suppress, SuppressionsList},
     },
 };
@@ -56,7 +57,7 @@ pub(super) fn routes() -> Router<Arc<HttpContext>> {
 }
 
 async fn overview(State(context): Node) -> Result<Response, ApiError> {
-    let casework = context.router.registry().policies().casework();
+    let casework = reviews::casework_summary(context.router.registry().policies());
     ok(&casework)
 }
 
@@ -80,7 +81,7 @@ async fn answer_about_ledger(
     call: impl OwnCall<Answer = Json>,
 ) -> Result<Response, ApiError> {
     let entries = own::call(&context.router, None, call).await?;
-    let writes = |policy: &Policy| policy.pack.eq_ignore_ascii_case(pack);
+    let writes = |policy: &Policy| policy.id.pack.eq_ignore_ascii_case(pack);
     let mask =
         |answer: &mut Json| masking::mask_entries(context.router.registry().mask_context(), writes, answer);
     ok(&caller.view_of(mask, entries, "the reasons of a ledger's entries"))
@@ -109,7 +110,7 @@ fn require_personal(caller: &Caller, verb: &str, keys: &str) -> Result<(), ApiEr
 /// An answer that is a list of keys is of no use with stars in their place.
 fn check_keys(context: &HttpContext, caller: &Caller, pack: &str) -> Result<(), ApiError> {
     let registry = context.router.registry();
-    let mut policies = registry.policies().iter().filter(|policy| policy.pack.eq_ignore_ascii_case(pack));
+    let mut policies = registry.policies().iter().filter(|policy| policy.id.pack.eq_ignore_ascii_case(pack));
     if policies.any(|policy| masking::has_personal_keys(policy, registry.catalog())) {
         require_personal(caller, "list", &format!("keys of {pack}"))?;
     }
@@ -213,11 +214,12 @@ async fn suppress(
     let registry = node.router.registry();
     if let Ok(known) = registry.policies().find(&policy)
         && known
+            .sources
             .entities
             .first()
             .is_some_and(|it| masking::is_personal_key(known, registry.catalog(), &it.name))
     {
-        require_personal(&caller, "name", &format!("a holder of {}", known.full_name))?;
+        require_personal(&caller, "name", &format!("a holder of {}", known.id.full_name))?;
     }
     rules.sort_unstable();
     rules.dedup();
@@ -253,7 +255,7 @@ async fn label(
     let registry = context.router.registry();
     let policy = registry.policies().find(&policy).ok().filter(|_| all.column.is_none());
     let labels: BTreeSet<&str> = all.labels.iter().filter_map(|(_, label)| label.as_deref()).collect();
-    let of_labels = labels.iter().filter_map(|label| policy?.label_warning(label));
+    let of_labels = labels.iter().filter_map(|label| policy?.event.label_warning(label));
     let warnings: Json = of_labels.chain(ambiguous.iter().map(|id| format!("{id}: {AMBIGUOUS}"))).collect();
     let labelled = all.labels.len() - unknown.len() - ambiguous.len();
     ok(&json!({ "labelled": labelled, "unknown": unknown, "ambiguous": ambiguous, "warnings": warnings }))

@@ -20,14 +20,14 @@ use tollgate_engine::counters::Counters;
 use tollgate_procedures::{
     Registry,
     rules::{
-        Policy,
-        answer::iso,
-        decision_id,
+        Policy, decision_id,
         decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, KeptDecision},
-        explanation::{self, outcome_word},
-        histories::action_of,
-        masking, parse_id,
-        stored::{DecisionId, StoredDecision},
+        explanation,
+        histories::{action_of, first_key},
+        masking,
+        model::{DecisionId, iso, outcome_word},
+        parse_id,
+        stored::StoredDecision,
     },
     transaction::Outcome,
 };
@@ -222,14 +222,14 @@ pub(super) async fn explain(
     let namesakes: Option<Json> = (found.len() > 1).then(|| found.iter().map(summary).collect());
     let (id, decision) = found.swap_remove(choose(&found, &id, number)?);
     let in_force = policy_of(&registry, &decision);
-    let policy = match in_force.clone().filter(|policy| policy.can_explain(&decision)) {
+    let policy = match in_force.clone().filter(|policy| explanation::can_explain(policy, &decision)) {
         Some(policy) => policy,
         None => former_policy(&context, &registry, decision.clone()).await?,
     };
     let mut explained = explanation::explain(&id, &decision, &policy);
     explained.extend(namesakes.map(|all| ("same_id".to_string(), all)));
     if let Some(now) = in_force.filter(|now| now.event.table_name == policy.event.table_name)
-        && let Some(key) = now.first_key(&decision)
+        && let Some(key) = first_key(&now.event, &now.sources, &decision)
     {
         let times = (decision.at_us, decision.decided_us);
         let history = histories::up_to(&context, &registry, &now, &key, times).await?;
@@ -287,7 +287,7 @@ async fn find(context: &HttpContext, registry: &Registry, text: &str) -> Result<
         .filter(|table| table.partition_column.is_some() && !table.is_internal());
     let mut ids: Vec<DecisionId> = tables.map(|table| decision_id(&table.name, text)).collect();
     ids.extend(
-        registry.policies().iter().map(|policy| policy.decision_id_of_text(text)).chain(parse_id(text)),
+        registry.policies().iter().map(|policy| policy.event.decision_id_of_text(text)).chain(parse_id(text)),
     );
     ids.sort_unstable();
     ids.dedup();
@@ -324,7 +324,8 @@ async fn former_policy(
 pub(super) async fn summary(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
     let registry = context.router.registry();
     let policies = registry.named().filter_map(|registered| registered.policy.as_ref());
-    let shown = policies.map(|policy| totals(policy, policy.counters.outcomes(), policy.counters.hits()));
+    let shown =
+        policies.map(|policy| totals(policy, policy.stats.counters.outcomes(), policy.stats.counters.hits()));
     let policies: Vec<Json> = shown.chain(totals_of_compiled(&context, &registry)).collect();
     let total: u64 = policies.iter().filter_map(|policy| policy["decisions_total"].as_u64()).sum();
     let latency = context.latency.last_interval(clock::wall_us() / 1000).histogram;
@@ -341,16 +342,16 @@ pub(super) async fn summary(State(context): State<Arc<HttpContext>>) -> Result<R
 fn totals(policy: &Policy, outcomes: [u64; Outcome::ALL.len()], hits: impl Iterator<Item = u64>) -> Json {
     let named = Outcome::ALL.into_iter().zip(outcomes).skip(1);
     let named = named.map(|(outcome, count)| (outcome_word(outcome).to_string(), Json::from(count)));
-    let rules = policy.rules.iter().zip(hits);
-    let entities = policy.entities.iter();
+    let rules = policy.logic.rules.iter().zip(hits);
+    let entities = policy.sources.entities.iter();
     let entities = entities.map(|entity| (entity.name.clone(), json!(policy.event.names[entity.value])));
     json!({
-        "policy": policy.name,
-        "pack": policy.pack,
-        "procedure": policy.procedure,
-        "compiled": policy.is_asked,
+        "policy": policy.id.name,
+        "pack": policy.id.pack,
+        "procedure": policy.trigger.procedure,
+        "compiled": policy.trigger.is_asked,
         "entities": entities.collect::<Map<_, _>>(),
-        "ruleset": policy.ruleset.to_string(),
+        "ruleset": policy.id.ruleset.to_string(),
         "decisions_total": outcomes.iter().sum::<u64>(),
         "outcomes": named.collect::<Map<_, _>>(),
         "rules": rules.map(|(rule, hits)| json!({ "name": rule.name, "hits_total": hits })).collect::<Json>(),

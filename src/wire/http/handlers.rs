@@ -18,7 +18,7 @@ use axum::{
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use std::sync::Arc;
-use tollgate_procedures::rules::policy::is_server_path;
+use tollgate_procedures::rules::model::is_server_path;
 
 pub(super) struct Handlers {
     context: Arc<HttpContext>,

@@ -10,7 +10,7 @@ use crate::{
 use axum::{Json, extract::State, http::StatusCode};
 use serde::Serialize;
 use std::sync::Arc;
-use tollgate_procedures::rules::answer::iso;
+use tollgate_procedures::rules::model::iso;
 
 #[derive(Serialize)]
 pub(super) struct Health {

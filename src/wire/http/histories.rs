@@ -24,10 +24,10 @@ use tollgate_procedures::{
     own_call::OwnCall,
     rules::{
         Policy,
-        answer::iso,
         decisions::DECISIONS_MAX,
         explanation,
         histories::{EntityHistory, EntityRead, EventFind, EventId, EventsNewest, PastEvent, outcome_bits},
+        model::iso,
     },
     transaction::Outcome,
 };
@@ -71,16 +71,18 @@ pub(super) async fn show(
     let is = |wanted: &Option<String>, name: &String| wanted.as_ref().is_none_or(|wanted| wanted == name);
     let (registry, mut histories) = (context.router.registry(), Vec::new());
     let mut as_token = Ok(());
-    let policies = registry.policies().iter().filter(|policy| policy.schedule.is_none());
-    for policy in policies
-        .filter(|policy| [&policy.name, &policy.full_name].into_iter().any(|name| is(&wanted.policy, name)))
-    {
-        for entity in (0..policy.entities.len()).filter(|at| is(&wanted.kind, &policy.entities[*at].name)) {
-            let kind = &policy.entities[entity].name;
+    let policies = registry.policies().iter().filter(|policy| policy.trigger.schedule.is_none());
+    for policy in policies.filter(|policy| {
+        [&policy.id.name, &policy.id.full_name].into_iter().any(|name| is(&wanted.policy, name))
+    }) {
+        for entity in (0..policy.sources.entities.len())
+            .filter(|at| is(&wanted.kind, &policy.sources.entities[*at].name))
+        {
+            let kind = &policy.sources.entities[entity].name;
             if !caller.may_look_up(policy, registry.catalog(), kind) {
                 continue;
             }
-            as_token = as_token.and_then(|()| policy.entities[entity].check_token(&key));
+            as_token = as_token.and_then(|()| policy.sources.entities[entity].check_token(&key));
             if let Some(history) = read(&context, policy, entity, &key, page).await?.filter(is_known) {
                 histories.push(explanation::history(policy, registry.catalog(), entity, &history));
             }
@@ -108,7 +110,7 @@ async fn read(
     Page { before_us, limit, outcomes }: Page,
 ) -> Result<Option<EntityHistory>, ApiError> {
     let Some(value) = policy.key(entity, key) else { return Ok(None) };
-    let (path, limit) = (&policy.entities[entity], limit as u32);
+    let (path, limit) = (&policy.sources.entities[entity], limit as u32);
     let (entity, key) = (path.name.clone(), key.to_string());
     let call = EntityRead { policy: policy.into(), entity, key, before_us, limit, outcomes };
     if path.is_home {
@@ -147,12 +149,16 @@ async fn everywhere<C: OwnCall>(context: &HttpContext, call: &C) -> Result<Vec<C
 
 /// The policies that compiled procedures ask.
 fn asked(registry: &Registry) -> impl Iterator<Item = &Arc<Policy>> {
-    registry.policies().iter().filter(|policy| policy.is_asked)
+    registry.policies().iter().filter(|policy| policy.trigger.is_asked)
 }
 
 /// A compiled procedure's decisions are found by the key of its first entity.
 fn may_look_up(caller: &Caller, registry: &Registry, policy: &Policy) -> bool {
-    policy.entities.first().is_none_or(|entity| caller.may_look_up(policy, registry.catalog(), &entity.name))
+    policy
+        .sources
+        .entities
+        .first()
+        .is_none_or(|entity| caller.may_look_up(policy, registry.catalog(), &entity.name))
 }
 
 /// The newest decisions of compiled procedures after a moment, each with its time; the newest first.
@@ -196,7 +202,7 @@ pub(super) async fn explain(
     let registry = context.router.registry();
     let Some(EventId { procedure, key, at_us, place }) = EventId::parse(text) else { return Ok(None) };
     let policy = asked(&registry)
-        .find(|policy| policy.procedure == procedure && may_look_up(caller, &registry, policy));
+        .find(|policy| policy.trigger.procedure == procedure && may_look_up(caller, &registry, policy));
     let Some((policy, value)) = policy.and_then(|policy| Some((policy, policy.key(0, key)?))) else {
         return Ok(None);
     };

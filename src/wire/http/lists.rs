@@ -17,9 +17,9 @@ use tollgate_procedures::{
     rights::Permission,
     rules::{
         Policy,
-        answer::iso,
-        lists::{ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
-        masking, tokens,
+        lists::{self, ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
+        masking,
+        model::{self, iso},
     },
 };
 use tollgate_schema::value::timestamp::parse_moment;
@@ -59,7 +59,7 @@ pub(super) async fn entries(
         })
     });
     let answer = json!({ "list": list, "entries": shown.collect::<Vec<_>>() });
-    let writes = |policy: &Policy| policy.lists.iter().any(|known| known.name == list);
+    let writes = |policy: &Policy| policy.sources.lists.iter().any(|known| known.name == list);
     let mask =
         |answer: &mut Json| masking::mask_entries(context.router.registry().mask_context(), writes, answer);
     ok(&caller.view_of(mask, answer, "the reasons of a list's entries"))
@@ -97,12 +97,12 @@ pub(super) async fn change(
     let registry = context.router.registry();
     // Reading the list before and after the change would reveal the token of a chosen number.
     if registry.policies().has_tokens_on(&list)
-        && !put.iter().map(|put| &put.entry).chain(&remove).all(|entry| tokens::is_token(&entry.0))
+        && !put.iter().map(|put| &put.entry).chain(&remove).all(|entry| model::is_token(&entry.0))
     {
         caller
             .require(Permission::Personal, format_args!("send numbers instead of tokens to list {list}"))?;
     }
-    let stored = registry.policies().entry_form(&list, context.router.token_key());
+    let stored = lists::entry_form(registry.policies(), &list, context.router.token_key());
     // An entry may have been put there before the list was matched so.
     let remove =
         remove.into_iter().flat_map(|EntryText(entry)| stored(&entry).into_iter().chain([entry])).collect();

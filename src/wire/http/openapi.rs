@@ -356,7 +356,7 @@ pub(super) fn page() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tollgate_procedures::rules::policy::is_server_path;
+    use tollgate_procedures::rules::model::is_server_path;
 
     /// Every `$ref` of a document leads somewhere.
     fn check_references(part: &Json, whole: &Json) {

@@ -31,11 +31,10 @@ use tollgate_procedures::{
     Registry,
     registry::{RegistryError, check_pack},
     rules::{
-        self, PackError,
-        answer::iso,
+        self, PackError, costs,
         deployments::{DeploymentTerms, DeploymentsRead, common_base},
-        guards::{self, ByRule, Guard, GuardRequest},
-        policy::Ruleset,
+        guards::{self, ByRule, GuardRequest},
+        model::{Guard, Ruleset, iso},
     },
     schema_change::SchemaChangeError,
 };
@@ -85,7 +84,7 @@ async fn list(State(context): Node) -> Result<Response, ApiError> {
             "ruleset": ruleset_in_force(&registry, pack).to_string(),
             "shadow": rules::shadow::pack_of(pack).map(|shadow| rules::ruleset(&shadow).to_string()),
             "guards": guards_of(pack),
-            "policies": policies.map(|policy| policy.name.as_str()).collect::<Json>(),
+            "policies": policies.map(|policy| policy.id.name.as_str()).collect::<Json>(),
             "files": files.cloned().collect::<Files>(),
         })
     });
@@ -257,8 +256,10 @@ async fn check(
         let findings = match check_pack(&registry, &pack) {
             Ok((after, warnings)) => {
                 for policy in after.policies().of_pack(&pack.name) {
-                    for cost in policy.costs() {
-                        costs.push(json!({ "policy": policy.name, "rules": cost.rules, "reads": cost.text }));
+                    for cost in costs::rule_costs(policy) {
+                        costs.push(
+                            json!({ "policy": policy.id.name, "rules": cost.rules, "reads": cost.text }),
+                        );
                     }
                 }
                 warnings

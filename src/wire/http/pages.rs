@@ -22,7 +22,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use std::net::IpAddr;
-use tollgate_procedures::rules::policy::is_server_path;
+use tollgate_procedures::rules::model::is_server_path;
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 const SEC_FETCH_DEST: &str = "sec-fetch-dest";

@@ -8,7 +8,11 @@ use serde::{
 };
 use serde_json::value::RawValue;
 use std::fmt;
-use tollgate_procedures::{Procedure, json, parameter::Parameter, rules::Policy};
+use tollgate_procedures::{
+    Procedure, json,
+    parameter::Parameter,
+    rules::{Policy, tokens},
+};
 use tollgate_schema::{codec::ParamWriter, nearest::did_you_mean, value::Value};
 
 /// The body of a call.
@@ -74,7 +78,7 @@ impl<'a> Given<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), ApiError> {
         self.write_values(procedure, out).map_err(|error| match policy {
-            Some(policy) => ApiError { message: policy.masked(error.message), ..error },
+            Some(policy) => ApiError { message: tokens::masked(&policy.event, error.message), ..error },
             None => error,
         })
     }

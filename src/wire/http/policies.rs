@@ -25,9 +25,10 @@ use std::{
 use tollgate_procedures::{
     registry::ProcedureId,
     rules::{
-        Policy, answer,
-        formats::Format,
+        Policy, answer, decide,
         message::{self, MessageError},
+        model::Format,
+        tokens,
     },
 };
 use tollgate_schema::value::Value;
@@ -92,7 +93,7 @@ pub(super) async fn decide(
     let deadline = deadline(headers, began)?;
     loop {
         caller.check_call(&context.router.registry(), procedure)?;
-        if policy.http.as_ref().is_some_and(|door| !matches!(door.format, Format::Json)) {
+        if policy.trigger.http.as_ref().is_some_and(|door| !matches!(door.format, Format::Json)) {
             let answer = Box::pin(bank_messages::decide(context, uri, (procedure, &policy), body, deadline));
             return answer.await.map_err(|error| as_member(&policy, error));
         }
@@ -164,27 +165,38 @@ async fn judge(
 }
 
 fn parameters_of(context: &HttpContext, policy: &Policy, body: &[u8]) -> Result<Vec<u8>, ApiError> {
-    let http = policy.http.as_ref().expect("it was found by its path");
+    let http = policy.trigger.http.as_ref().expect("it was found by its path");
     let mut parameters = Vec::with_capacity(256);
     message::read(body, &http.inputs, &policy.event.parameters, &mut parameters)
         .map_err(|error| unreadable(policy, error))?;
     if policy.has_tokens() {
-        parameters = policy.tokenize(context.router.token_key(), &parameters).map_err(Refusal::from)?;
+        parameters =
+            tokens::tokenize(&policy.event, &policy.trigger, context.router.token_key(), &parameters)
+                .map_err(Refusal::from)?;
     }
     Ok(parameters)
 }
 
 pub(super) fn unreadable(policy: &Policy, error: MessageError) -> ApiError {
     match error {
-        MessageError::Malformed(_) => ApiError::malformed(policy.masked(format!("the body: {error}"))),
-        MessageError::Member { member, reason } => ApiError::parameter(&member, policy.masked(reason)),
+        MessageError::Malformed(_) => {
+            ApiError::malformed(tokens::masked(&policy.event, format!("the body: {error}")))
+        }
+        MessageError::Member { member, reason } => {
+            ApiError::parameter(&member, tokens::masked(&policy.event, reason))
+        }
     }
 }
 
 /// The answer without a score. Its status is 202, because it acknowledges nothing: the event is still judged,
 /// so that the windows of later ones count it, unless the node ends first.
 fn fallback(context: &HttpContext, policy: &Policy, body: &[u8], began: Instant) -> Result<Answer, ApiError> {
-    let row = policy.fallback_answer(&parameters_of(context, policy, body)?, clock::wall_us(), PAST_DEADLINE);
+    let row = decide::fallback_answer(
+        policy,
+        &parameters_of(context, policy, body)?,
+        clock::wall_us(),
+        PAST_DEADLINE,
+    );
     Ok(respond(StatusCode::ACCEPTED, policy, &row.map_err(Refusal::Parameter)?, began))
 }
 
@@ -207,7 +219,7 @@ pub(super) fn row_of(
     let broken = || ApiError::internal("the procedure's answer is no policy's");
     let table = response.tables.iter().next().and_then(Result::ok).ok_or_else(broken)?;
     let names = || table.columns().map(|(name, _)| name);
-    let fits = |policy: &Arc<Policy>| policy.answers_with(names());
+    let fits = |policy: &Arc<Policy>| policy.outputs.answers_with(names());
     let policy = Some(policy).filter(fits).or_else(|| Some(policy_at(context, uri).ok()?.1).filter(fits));
     let members =
         policy.map_or_else(|| ReplyShape::Former(names().map(String::from).collect()), ReplyShape::Of);
@@ -217,14 +229,14 @@ pub(super) fn row_of(
 
 fn respond(status: StatusCode, policy: &Policy, row: &[Value], began: Instant) -> Answer {
     let mut json = Vec::with_capacity(512);
-    policy.write_json(row, began.elapsed().as_micros() as f64 / 1000.0, &mut json);
+    answer::write_json(&policy.outputs, row, began.elapsed().as_micros() as f64 / 1000.0, &mut json);
     Answer::json(status, json)
 }
 
 /// Callers know members of their JSON, not parameters.
 fn as_member(policy: &Policy, mut error: ApiError) -> ApiError {
     let names = policy.event.parameters.iter().map(|parameter| &parameter.name);
-    let inputs = policy.http.iter().flat_map(|http| &http.inputs);
+    let inputs = policy.trigger.http.iter().flat_map(|http| &http.inputs);
     if let Some(parameter) = &mut error.parameter
         && let Some((_, input)) = names.zip(inputs).find(|(name, _)| *name == parameter)
     {

@@ -4,7 +4,7 @@
 use super::{HttpContext, policies};
 use crate::traces::{Attribute, Span, SpanKind, Tracer};
 use axum::{extract::Request, http::StatusCode};
-use tollgate_procedures::rules::policy::is_server_path;
+use tollgate_procedures::rules::model::is_server_path;
 
 /// The span of a request, if it is a call and sampled.
 pub(super) fn begin(context: &HttpContext, tracer: &Tracer, request: &Request) -> Option<Span> {

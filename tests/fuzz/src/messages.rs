@@ -2,7 +2,10 @@
 
 use super::{Decoder, said};
 use std::{error::Error, sync::LazyLock};
-use tollgate_procedures::rules::{self, Policy, tokens::TokenKey};
+use tollgate_procedures::rules::{
+    self, Policy, decide,
+    tokens::{self, TokenKey},
+};
 use tollgate_schema::catalog::PackDef;
 
 macro_rules! text_of {
@@ -20,11 +23,16 @@ fn policy(text: &str) -> Policy {
 }
 
 fn answer(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
-    let (door, key) = (policy.http.as_ref().expect("it has a path"), TokenKey::new(&[1; 32])?);
+    let (door, key) = (policy.trigger.http.as_ref().expect("it has a path"), TokenKey::new(&[1; 32])?);
     let message = door.format.read(bytes, &door.inputs, &policy.event.parameters)?;
     let mut rows = Vec::new();
     for event in &message.events {
-        rows.push(policy.fallback_answer(&policy.tokenize(Some(&key), event)?, 0, "")?);
+        rows.push(decide::fallback_answer(
+            policy,
+            &tokens::tokenize(&policy.event, &policy.trigger, Some(&key), event)?,
+            0,
+            "",
+        )?);
     }
     Ok(message.answer(door, &rows.iter().map(|row| (policy, &row[..])).collect::<Vec<_>>(), 0))
 }

@@ -18,16 +18,18 @@ use crate::{
     rules::{
         self, CompiledCatalog, Policies, Policy,
         buffers::Buffers,
-        consequences::set_columns,
-        decide::Decided,
+        consequences::{self, set_columns},
+        evaluation,
         facts::{StoredFacts, Stores},
-        guards::ByRule,
-        hex,
+        guards::{self, ByRule},
+        hex, labels,
         ledgers::{self, EntryState},
         lists,
+        model::{self, Rule, Ruleset},
+        output_rows,
         own_tables::{Partitions, id_of},
-        policy::{Rule, Ruleset},
-        stored::StoredDecision,
+        stored::{Decided, StoredDecision},
+        suppression,
     },
 };
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -95,11 +97,11 @@ impl Backtest<'_> {
     }
 
     fn trial<'p>(&self, policy: &'p Policy) -> Trial<'p> {
-        let in_force = self.in_force.get(self.pack, &policy.name).filter(|_| !self.reinstates);
+        let in_force = self.in_force.get(self.pack, &policy.id.name).filter(|_| !self.reinstates);
         let demoted = in_force
             .iter()
-            .flat_map(|known| policy.demoted_in(known))
-            .map(|(rule, _)| &*policy.rules[rule].name);
+            .flat_map(|known| guards::demoted_in(&policy.logic, known))
+            .map(|(rule, _)| &*policy.logic.rules[rule].name);
         let (labels, comparison, buffers) = Default::default();
         Trial { policy, demoted: demoted.collect(), labels, comparison, differing: 0, buffers }
     }
@@ -119,7 +121,8 @@ impl Backtest<'_> {
             common_rows += if past.catalog().is_replicated(known) { past.count(known) } else { 0 };
         }
         let repeated_rows = common_rows * (past.views.len() - 1);
-        policies.iter().all(|policy| policy.is_local) && repeated_rows <= FEW_ROWS.max(past.decisions() / 4)
+        policies.iter().all(|policy| policy.trigger.is_local)
+            && repeated_rows <= FEW_ROWS.max(past.decisions() / 4)
     }
 
     /// Reads all that the replay of some partitions needs. The trials get the labels of their events.
@@ -148,18 +151,14 @@ impl Backtest<'_> {
     }
 
     /// An entry that the pack names only now is not put on a list that is there, so it is left out here too.
-    fn lists_as_made(
-        &self,
-        policies: &[&Policy],
-        chronology: &Chronology<'_>,
-    ) -> Vec<rules::policy::ListUse> {
+    fn lists_as_made(&self, policies: &[&Policy], chronology: &Chronology<'_>) -> Vec<rules::model::ListUse> {
         let listed_us = |name: &str, wanted: &str| {
             let is_it = |change: &Change<'_>| matches!(*change, Change::List { list, entry, .. } if (list, entry) == (name, wanted));
             chronology.changes.iter().find(|(_, change)| is_it(change)).map(|(at_us, _)| *at_us)
         };
-        let mut lists: Vec<_> = policies.iter().flat_map(|policy| policy.lists.clone()).collect();
+        let mut lists: Vec<_> = policies.iter().flat_map(|policy| policy.sources.lists.clone()).collect();
         for list in &mut lists {
-            if let Some(made_us) = listed_us(&list.name, lists::MADE) {
+            if let Some(made_us) = listed_us(&list.name, model::MADE) {
                 list.first.retain(|entry| listed_us(&list.name, entry) == Some(made_us));
             }
         }
@@ -188,11 +187,11 @@ impl Backtest<'_> {
         for Trial { policy, mut comparison, differing, .. } in trials {
             comparison.after.include(policy);
             let expected = self.expected_declines(policy, &comparison);
-            guards.extend((!expected.is_empty()).then(|| (policy.name.clone(), expected)));
+            guards.extend((!expected.is_empty()).then(|| (policy.id.name.clone(), expected)));
             let mut shown = comparison.to_json();
-            shown["policy"] = json!(policy.name);
+            shown["policy"] = json!(policy.id.name);
             shown["differing"] = json!(differing);
-            shown["review_capacity"] = json!(policy.reviews_a_day);
+            shown["review_capacity"] = json!(policy.outputs.reviews_a_day);
             policies.push(shown);
         }
         json!({ "pack": self.pack, "policies": policies, "guards": guards })
@@ -203,7 +202,7 @@ impl Backtest<'_> {
         let share = |name: &str| {
             (comparison.after.rule(name).declines * 1_000_000).checked_div(comparison.after.decisions())
         };
-        let rules = policy.guardable_rules(self.in_force).into_iter();
+        let rules = guards::guardable_rules(policy, self.in_force).into_iter();
         rules.filter_map(|rule| Some((rule.to_string(), share(rule)?))).collect()
     }
 }
@@ -305,7 +304,7 @@ impl Sandbox {
         policies: &[&Policy],
         decisions: &[PastDecision<'_>],
     ) -> Result<(), Abort> {
-        let tables = &policies[0].own_tables;
+        let tables = &policies[0].sources.own_tables;
         let tx = &mut tables.tx(&mut self.store, at);
         match *change {
             Change::Unlist { list, entry } => _ = tx.tollgate_lists().delete(list, entry)?,
@@ -345,7 +344,7 @@ impl Sandbox {
                 {
                     let mut decision = StoredDecision::read(decisions[position].bytes())?;
                     decision.fit(&policy.event);
-                    policy.write_label(&mut self.store, &decision, column, label.label())?;
+                    labels::write_label(&policy.event, &mut self.store, &decision, column, label.label())?;
                 }
             }
         }
@@ -361,24 +360,35 @@ impl Sandbox {
     ) -> Result<(), Abort> {
         let mut decided = Decided { id: kept.id(), decision: StoredDecision::read(kept.bytes())? };
         let decision = &mut decided.decision;
-        let of_its_time =
-            former.get(&decision.ruleset).into_iter().flatten().find(|policy| policy.name == decision.policy);
+        let of_its_time = former
+            .get(&decision.ruleset)
+            .into_iter()
+            .flatten()
+            .find(|policy| policy.id.name == decision.policy);
         let (policy, now_us, mut hits) = (of_its_time.unwrap_or(trial.policy), kept.decided_us, None);
         decision.fit(&policy.event);
         if kept.is_in_period {
             let mark = self.store.mark();
             self.restore_rows(policy, decision);
             let (store, event, at_us) = (&self.store, &decision.event, decision.at_us);
-            let (facts, buffers) =
-                (StoredFacts::new(policy, Stores::unwatched(store, &[], now_us), event), &mut trial.buffers);
+            let (facts, buffers) = (
+                StoredFacts::new(&policy.sources, Stores::unwatched(store, &[], now_us), event),
+                &mut trial.buffers,
+            );
             let (judgement, found) = match of_its_time {
-                Some(_) => {
-                    policy.evaluate(event, at_us, &facts, |rule| decision.has_muted(&rule.name), buffers)
-                }
+                Some(_) => evaluation::evaluate(
+                    &policy.logic,
+                    event,
+                    at_us,
+                    &facts,
+                    |rule| decision.has_muted(&rule.name),
+                    buffers,
+                ),
                 None => {
-                    let mut is_suppressed = policy.muting(store, event, now_us);
+                    let mut is_suppressed =
+                        suppression::muting(&policy.event, &policy.sources, store, event, now_us);
                     let is_muted = |rule: &Rule| trial.demoted.contains(&&*rule.name) || is_suppressed(rule);
-                    policy.evaluate(event, at_us, &facts, is_muted, buffers)
+                    evaluation::evaluate(&policy.logic, event, at_us, &facts, is_muted, buffers)
                 }
             }?;
             self.store.rollback_to(mark);
@@ -388,15 +398,16 @@ impl Sandbox {
             (decision.judgement, decision.seen, hits) = (judgement, Cow::default(), Some(found.counted));
         }
         let store = &mut [&mut self.store];
-        let partitions = &mut Partitions::one(store, policy, now_us, Checkpoint::NEVER);
+        let partitions = &mut Partitions::one(store, &policy.sources, now_us, Checkpoint::NEVER);
         let (table, fills) = (policy.event.table, &policy.event.fills);
-        match policy.insert(&mut partitions.at(0), table, fills, &decided, &mut trial.buffers.text) {
+        match output_rows::insert_row(&mut partitions.at(0), table, fills, &decided, &mut trial.buffers.text)
+        {
             // SQL has changed the event's row, or deleted an earlier one of its key. That one stands for it.
             Err(Abort::Write(WriteError::Duplicate { .. })) => {}
             written => written?,
         }
         if let Some(hits) = hits {
-            policy.draw_consequences(partitions, &decided, &hits)?;
+            consequences::draw_consequences(policy, partitions, &decided, &hits)?;
             trial.buffers.reclaim(&mut decided);
         }
         self.commit();
@@ -405,7 +416,7 @@ impl Sandbox {
 
     /// Gives the entities' rows what the decision has read in them.
     fn restore_rows(&mut self, policy: &Policy, decision: &StoredDecision<'_>) {
-        for entity in &policy.entities {
+        for entity in &policy.sources.entities {
             let key = &decision.event[entity.value];
             let Some(table) = entity.row.filter(|_| *key != Value::Null) else { continue };
             let known = entity.row_columns.iter().filter_map(|(column, mark)| {
@@ -426,9 +437,9 @@ impl Sandbox {
 fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {
     let mut tables = BTreeSet::new();
     for policy in policies {
-        for (entity, path) in policy.entities.iter().enumerate() {
-            let read =
-                (0..path.histories.len()).filter(|history| policy.program.reads_history(entity, *history));
+        for (entity, path) in policy.sources.entities.iter().enumerate() {
+            let read = (0..path.histories.len())
+                .filter(|history| policy.logic.program.reads_history(entity, *history));
             tables.extend(read.map(|history| path.histories[history].table).chain(path.row));
         }
     }
@@ -450,7 +461,7 @@ fn undecided_rows<'v>(
     let [key, time] =
         [policy.home(), policy.event.time].map(|value| table.column(&policy.event.names[value]));
     let (key, time) = key.zip(time).ok_or_else(|| {
-        Abort::user(format!("the past events of {} lack its entity or its time", policy.name))
+        Abort::user(format!("the past events of {} lack its entity or its time", policy.id.name))
     })?;
     let mark_of = |row| match column_value(table, row, time) {
         Value::Timestamp(at_us) => Some(event_mark(policy, at_us, &column_value(table, row, key))),
@@ -497,7 +508,7 @@ fn undecided_rows<'v>(
     }
     let lacks_decision = |row| {
         let own = id_column.map(|column| column_value(table, row, column)).filter(|own| !own.is_null());
-        own.is_some_and(|own| !ids.contains(&policy.decision_id(&own.to_string())))
+        own.is_some_and(|own| !ids.contains(&policy.event.decision_id(&own.to_string())))
     };
     for row in past.rows(id) {
         progress.step()?;

@@ -13,9 +13,9 @@ use crate::{
         Policy,
         facts::encoded,
         lists,
-        own_tables::{id_of, text_of},
-        policy::Ruleset,
-        stored::{DecisionHead, DecisionId},
+        model::{DecisionId, Ruleset, text_of},
+        own_tables::id_of,
+        stored::DecisionHead,
     },
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
@@ -159,7 +159,7 @@ impl<'v> Chronology<'v> {
             .decisions
             .sort_unstable_by(paced(progress, |decision: &PastDecision<'_>| decision.decided_us));
         chronology.add_labels(past, progress);
-        chronology.add_ledgers(past, common, &policies[0].pack);
+        chronology.add_ledgers(past, common, &policies[0].id.pack);
         let order = |(at_us, change): &(i64, Change<'_>)| (*at_us, !matches!(change, Change::Unlist { .. }));
         chronology.changes.sort_by(paced(progress, order));
         Ok(chronology)
@@ -230,7 +230,7 @@ impl<'v> Chronology<'v> {
 }
 
 fn policy_position(policies: &[&Policy], decision: &DecisionHead<'_>) -> Option<usize> {
-    policies.iter().position(|policy| policy.name == decision.policy && policy.pack == decision.pack)
+    policies.iter().position(|policy| policy.id.name == decision.policy && policy.id.pack == decision.pack)
 }
 
 /// What no partition knows by itself: former rules may have written to others.

@@ -4,21 +4,23 @@
 use super::{Past, Progress, rows_of};
 use crate::{
     abort::Abort,
-    builtin::exports,
-    builtin::tables::{
-        TollgateAudit, TollgateAuditRef, TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries,
-        TollgateFormerEntriesRef, TollgateLabels, TollgateLedgers, TollgateLedgersRef, TollgateLists,
-        TollgateListsRef, TollgateReviews, TollgateSessions, TollgateSessionsRef, TollgateTimers,
+    builtin::{
+        exports,
+        tables::{
+            TollgateAudit, TollgateAuditRef, TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries,
+            TollgateFormerEntriesRef, TollgateLabels, TollgateLedgers, TollgateLedgersRef, TollgateLists,
+            TollgateListsRef, TollgateReviews, TollgateSessions, TollgateSessionsRef, TollgateTimers,
+        },
     },
     own_call::{message, own_call},
     rules::{
         self, Policies, Policy,
         compile::definitions_of,
-        lists,
-        own_tables::{id_of, text_of},
+        lifetimes, lists,
+        model::{DecisionId, EntityPath, ListUse, text_of},
+        own_tables::id_of,
         parse_id,
-        policy::{EntityPath, ListUse},
-        stored::{DecisionHead, DecisionId},
+        stored::DecisionHead,
     },
     transaction::MultiTx,
 };
@@ -127,7 +129,8 @@ impl<'p> KeyColumns<'p> {
     fn new(paths: &[(&'p Policy, &EntityPath)]) -> KeyColumns<'p> {
         let mut of_tables: BTreeMap<TableId, BTreeSet<&str>> = BTreeMap::new();
         for (policy, path) in paths {
-            let streams = policy.publish.iter().chain(&policy.alerts).map(|(stream, _)| *stream);
+            let streams =
+                policy.outputs.publish.iter().chain(&policy.outputs.alerts).map(|(stream, _)| *stream);
             for id in streams.chain(path.row).chain([policy.event.table]) {
                 of_tables.entry(id).or_default().insert(&policy.event.names[path.value]);
             }
@@ -155,7 +158,7 @@ pub fn search(
     let all = || {
         policies
             .of_pack(&pack.name)
-            .flat_map(|policy| policy.entities.iter().map(move |path| (&**policy, path)))
+            .flat_map(|policy| policy.sources.entities.iter().map(move |path| (&**policy, path)))
     };
     let paths: Vec<_> = all().filter(|(_, path)| path.name == entity).collect();
     let Some((_, first)) = paths.first() else {
@@ -174,7 +177,11 @@ pub fn search(
     search.tables(pack, &columns)?;
     let decisions = search.find_decisions(policies, pack, &paths, &columns)?;
     let ids = decisions.iter().map(|(_, id)| *id).collect();
-    search.lists(policies.of_pack(&pack.name).flat_map(|policy| &policy.lists), &columns.all, &ids)?;
+    search.lists(
+        policies.of_pack(&pack.name).flat_map(|policy| &policy.sources.lists),
+        &columns.all,
+        &ids,
+    )?;
     search.ledgers(policies, pack, &paths, &ids)?;
     search.replies(&paths, &ids)?;
     search.decisions(&decisions)?;
@@ -285,7 +292,7 @@ impl Search<'_, '_> {
                 self.progress.step()?;
                 let decision = DecisionHead::read(row.decision())?;
                 let is_own = decision.pack == pack.name;
-                let known = in_force.iter().find(|(policy, _)| is_own && policy.name == decision.policy);
+                let known = in_force.iter().find(|(policy, _)| is_own && policy.id.name == decision.policy);
                 // The pack or the policy may have had another name.
                 let makers = match known {
                     Some(known) => std::slice::from_ref(known),
@@ -296,7 +303,7 @@ impl Search<'_, '_> {
                     makers.iter().flat_map(|(policy, all)| all.iter().map(move |it| (policy, *it)))
                 {
                     if is_key(&decision.value_at(&policy.event, value)?, &self.key)
-                        && (is_own || policy.has_event_of(row.id(), &decision))
+                        && (is_own || lifetimes::has_event_of(&policy.event, row.id(), &decision))
                     {
                         decisions.insert((partition, id_of(row.id())));
                     }
@@ -314,8 +321,10 @@ impl Search<'_, '_> {
         ids: &DecisionIds,
     ) -> Result<(), Abort> {
         let (key, word) = (self.key.clone(), self.word.clone());
-        let suppressions =
-            paths.iter().filter(|(_, path)| path.is_home).map(|(policy, _)| policy.suppressions.clone());
+        let suppressions = paths
+            .iter()
+            .filter(|(_, path)| path.is_home)
+            .map(|(policy, _)| policy.sources.suppressions.clone());
         let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
         let ledgers: BTreeSet<String> = held.chain(suppressions).collect();
         // A ledger that no pack has any more does not say of whom it is, and a merchant may have the number
@@ -345,7 +354,7 @@ impl Search<'_, '_> {
             let session = TollgateSessionsRef::from(row);
             let procedure = session.identity().split(|byte| *byte == 0).next();
             let names_it = |text: &str| text == key || parse_id(text).is_some_and(|id| ids.contains(&id));
-            paths.iter().any(|(policy, _)| procedure == Some(policy.procedure.as_bytes()))
+            paths.iter().any(|(policy, _)| procedure == Some(policy.trigger.procedure.as_bytes()))
                 && texts_of(session.reply()).any(names_it)
         })
     }

@@ -4,11 +4,10 @@ use super::Labels;
 use crate::{
     rules::{
         Policy,
-        answer::iso,
         explanation::json_of,
         hex,
-        own_tables::text_of,
-        stored::{DecisionId, StoredDecision},
+        model::{DecisionId, iso, text_of},
+        stored::StoredDecision,
     },
     transaction::Outcome,
 };
@@ -46,7 +45,7 @@ impl<'a> Sample<'a> {
             Some(Ok(Value::Decimal(money))) => money,
             _ => Decimal(0),
         };
-        Sample { policy, id, decision, label, is_fraud: policy.is_fraud(label), money }
+        Sample { policy, id, decision, label, is_fraud: policy.event.is_fraud(label), money }
     }
 
     fn whom(&self) -> String {
@@ -167,8 +166,8 @@ impl Scorecard {
             self.missed.add(sample);
         }
         let is_against = |name: &&Cow<'_, str>| {
-            let known = sample.policy.rules.iter().find(|rule| rule.name == **name);
-            known.is_none_or(|rule| sample.policy.is_against(rule))
+            let known = sample.policy.logic.rules.iter().find(|rule| rule.name == **name);
+            known.is_none_or(|rule| sample.policy.logic.is_against(rule))
         };
         let catchers: Vec<_> = rules.iter().filter(|name| sample.is_fraud && is_against(name)).collect();
         for name in rules {
@@ -196,7 +195,7 @@ impl Scorecard {
 
     /// Has a policy's rules shown even if they have never hit.
     pub(super) fn include(&mut self, policy: &Policy) {
-        for rule in &policy.rules {
+        for rule in &policy.logic.rules {
             self.rules.entry(rule.name.clone()).or_default();
         }
     }

@@ -14,9 +14,7 @@ pub mod report;
 use super::{
     Policy,
     decisions::KeptRuleset,
-    own_tables::{OwnTables, text_of},
-    policy::Ruleset,
-    stored::DecisionId,
+    model::{DecisionId, OwnTables, Ruleset, text_of},
 };
 use crate::{
     abort::Abort,
@@ -183,7 +181,7 @@ impl<'v> Past<'v> {
             if let Some(label) = text_of(&column_value(table, row, label))
                 && let Some(id) = text_of(&column_value(table, row, id))
             {
-                labels.add(policy.decision_id(&id), &column_value(table, row, home), label.into());
+                labels.add(policy.event.decision_id(&id), &column_value(table, row, home), label.into());
             }
             Ok(())
         })?;
@@ -203,7 +201,7 @@ fn rows_of(view: &Frozen, table: TableId) -> impl Iterator<Item = RowRef<'_>> {
 fn deciding<'p>(policies: &'p super::Policies, pack: &str) -> Result<Vec<&'p Policy>, Abort> {
     let found: Vec<&Policy> = policies
         .iter()
-        .filter(|policy| policy.pack == pack && policy.keeps_decisions())
+        .filter(|policy| policy.id.pack == pack && policy.keeps_decisions())
         .map(|policy| &**policy)
         .collect();
     if found.is_empty() {

@@ -10,11 +10,10 @@ use crate::{
     builtin::tables::{TollgateDecisionsRef, TollgateReviews, TollgateReviewsRef},
     rules::{
         Policies, Policy,
-        answer::iso,
+        model::{DecisionId, Ruleset, iso},
         own_tables::id_of,
-        policy::Ruleset,
         reviews,
-        stored::{DecisionId, StoredDecision},
+        stored::StoredDecision,
     },
 };
 use rustc_hash::FxHashMap;
@@ -41,7 +40,7 @@ pub fn run(
         let row = TollgateDecisionsRef::from(row);
         let decision = StoredDecision::read(row.decision())?;
         let of_policy =
-            reports.iter_mut().find(|(policy, _)| policy.name == decision.policy && pack == decision.pack);
+            reports.iter_mut().find(|(policy, _)| policy.id.name == decision.policy && pack == decision.pack);
         if let Some((policy, report)) = of_policy.filter(|_| period.contains(&decision.at_us)) {
             report.add(policy, &id_of(row.id()), decision);
         }
@@ -83,31 +82,35 @@ impl Report {
             && let Some((ruleset, _)) = rulesets.next()
         {
             // A version that no longer compiles is taken to have had today's rules.
-            let former = past.policies(&policy.pack, *ruleset).unwrap_or_default();
-            let former = former.iter().find(|former| former.name == policy.name).unwrap_or(policy);
-            names.retain(|name| former.rules.iter().all(|rule| rule.name != *name));
+            let former = past.policies(&policy.id.pack, *ruleset).unwrap_or_default();
+            let former = former.iter().find(|former| former.id.name == policy.id.name).unwrap_or(policy);
+            names.retain(|name| former.logic.rules.iter().all(|rule| rule.name != *name));
         }
         names
     }
 
     fn into_json(mut self, past: &Past<'_>, policy: &Policy) -> Json {
         self.all.include(policy);
-        self.versions.entry(policy.ruleset).and_modify(|in_force| in_force.include(policy));
+        self.versions.entry(policy.id.ruleset).and_modify(|in_force| in_force.include(policy));
         let since_us = self.all.times_us.map(|(_, last_us)| last_us.saturating_sub(IDLE_US));
-        let declining = policy.rules.iter().filter(|rule| policy.may_mute(rule) && policy.is_against(rule));
+        let declining = policy
+            .logic
+            .rules
+            .iter()
+            .filter(|rule| policy.logic.may_mute(rule) && policy.logic.is_against(rule));
         let mut idle: Vec<_> = declining.map(|rule| rule.name.as_str()).collect();
         idle.retain(|rule| self.all.rule(rule).last_fraud_us < since_us);
         let untried = self.untried_rules(past, policy, idle.clone());
         idle.retain(|rule| !untried.contains(rule));
         json!({
-            "policy": policy.name,
+            "policy": policy.id.name,
             "all": self.all.to_json(),
             "versions": in_order(self.versions.iter().map(|(ruleset, one)| (one.times_us, *ruleset, one.to_json()))),
             "shadows": in_order(self.shadows.iter().map(|(ruleset, one)| (one.before.times_us, *ruleset, one.to_json()))),
             "idle_rules": idle,
             "later_rules": policy.later_rules(),
-            "review_capacity": policy.reviews_a_day,
-            "reviews": policy.reviews_a_day.map(|_| queue(past, policy, &self.labels)),
+            "review_capacity": policy.outputs.reviews_a_day,
+            "reviews": policy.outputs.reviews_a_day.map(|_| queue(past, policy, &self.labels)),
         })
     }
 }
@@ -136,16 +139,17 @@ fn queue(past: &Past<'_>, policy: &Policy, labels: &Labels) -> Json {
     let (mut states, mut oldest_us) = ([0_u64; reviews::STATES.len()], i64::MAX);
     let mut reviewers: BTreeMap<&str, Reviewer> = BTreeMap::new();
     let reviews = past.own_rows(TollgateReviews::ID).map(TollgateReviewsRef::from);
-    for review in reviews.filter(|review| review.policy() == policy.full_name) {
+    for review in reviews.filter(|review| review.policy() == policy.id.full_name) {
         states[review.state() as usize] += 1;
         let Some((name, closed_us)) = review.reviewer().zip(review.closed_at()) else {
             oldest_us = oldest_us.min(review.at());
             continue;
         };
-        let (reviewer, is_fraud) = (reviewers.entry(name).or_default(), policy.is_fraud(review.verdict()));
+        let (reviewer, is_fraud) =
+            (reviewers.entry(name).or_default(), policy.event.is_fraud(review.verdict()));
         reviewer.closed += 1;
         reviewer.frauds += u64::from(is_fraud);
-        let agreements = labels.all(review.id()).map(|label| policy.is_fraud(Some(label)) == is_fraud);
+        let agreements = labels.all(review.id()).map(|label| policy.event.is_fraud(Some(label)) == is_fraud);
         reviewer.overturned += u64::from(agreements.max() == Some(false));
         reviewer.took_us.extend(review.claimed_at().map(|claimed_us| closed_us - claimed_us));
     }

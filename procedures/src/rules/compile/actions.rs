@@ -1,10 +1,10 @@
 //! What the actions of a policy mean: accept, review, reject or block. Never knows: which rule gives one.
 
-use super::{
-    super::{explanation::outcome_word, policy::Rule, scoring::Scoring},
-    PolicyCompiler,
+use super::PolicyCompiler;
+use crate::{
+    rules::model::{Rule, Scoring, outcome_word},
+    transaction::Outcome,
 };
-use crate::transaction::Outcome;
 use tollgate_schema::nearest::nearest;
 
 impl PolicyCompiler<'_> {

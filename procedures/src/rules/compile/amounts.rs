@@ -1,7 +1,7 @@
 //! Keeps numbers out that would make a rule overflow. Such a rule hits, so one enormous payment would
 //! have all others of its merchant refused for as long as it is in the window.
 
-use super::super::policy::{Fill, Policy};
+use crate::rules::model::{Fill, Policy};
 use rustc_hash::FxHashSet;
 use tollgate_schema::catalog::Catalog;
 
@@ -13,7 +13,7 @@ pub(super) fn bound(catalog: &Catalog, policies: &mut [Policy]) {
     let mut columns = FxHashSet::default();
     for policy in &*policies {
         for policy in policy.with_follow_ups() {
-            let amounts = policy.program.amounts().into_iter();
+            let amounts = policy.logic.program.amounts().into_iter();
             columns.extend(amounts.filter_map(|amount| policy.column_of(catalog, amount)));
         }
     }

@@ -1,18 +1,15 @@
 //! What rules write when they hit, and the ledgers and lists that they write to.
 
-use super::{
-    super::{
-        consequences::Consequence,
+use super::{NAME_RULE, PolicyCompiler, event::EventColumns, is_name, length_us};
+use crate::{
+    builtin::tables::TollgateLedgers,
+    json,
+    rules::{
         definition::{LedgerDefinition, Members, PolicyDefinition},
-        ledgers::{Ledger, LedgerKind, POINTS_MAX},
-        own_tables::OwnTables,
-        policy::{EntityPath, Rule},
+        ledgers::POINTS_MAX,
+        model::{Consequence, EntityPath, Ledger, LedgerKind, OwnTables, Rule},
     },
-    NAME_RULE, PolicyCompiler,
-    event::EventColumns,
-    is_name, length_us,
 };
-use crate::{builtin::tables::TollgateLedgers, json};
 use rustc_hash::FxHashMap;
 use tollgate_schema::{catalog::PackDef, nearest::did_you_mean, value::convert};
 use toml::Spanned;
@@ -163,7 +160,7 @@ impl PolicyCompiler<'_> {
                 ));
             }
         };
-        Ok(Consequence::Give { entity, ledger, points, counterpart })
+        Ok(Consequence::Give { entity, ledger, points, counterpart, kind: declared.kind })
     }
 
     fn list(&self, event: &EventColumns, name: &str, lasts: &str) -> Result<Consequence, String> {

@@ -1,17 +1,15 @@
 //! The event that a policy judges: which columns of its table a caller gives, which get what was decided, and
 //! where each is in a message.
 
-use super::{
-    super::{
+use super::{PolicyCompiler, length_us};
+use crate::{
+    parameter::Parameter,
+    rules::{
         definition::{EventDefinition, InputDefinition, Members, PublishDefinition, Short},
-        event_time::{TimeBounds, TimeMode},
-        input::{Input, InputBounds, Reading},
-        policy::{EventTable, Fill, Told},
+        model::{EventTable, Fill, Input, InputBounds, Reading, TimeBounds, TimeMode, Told},
         stored,
     },
-    PolicyCompiler, length_us,
 };
-use crate::parameter::Parameter;
 use tollgate_schema::{
     catalog::{ColumnDef, TableDef, TableId, TableKind},
     nearest::did_you_mean,

@@ -1,14 +1,11 @@
 //! Whether a compiled policy fits its tables: its rules find the rows that they ask for, and each table takes
 //! what it is given. What does not fit is a [mistake](crate::rules::Finding::is_mistake). Never knows: rows.
 
-use super::{
-    super::{
-        consequences::Consequence,
-        definition::{EventDefinition, PublishDefinition},
-        labels::RowPath,
-        policy::{Fill, Policy, Told},
-    },
-    PolicyCompiler,
+use super::PolicyCompiler;
+use crate::rules::{
+    definition::{EventDefinition, PublishDefinition},
+    labels::RowPath,
+    model::{Consequence, Fill, Policy, Told},
 };
 use std::collections::BTreeSet;
 use tollgate_schema::{
@@ -26,9 +23,9 @@ type Stream<'a> = (&'a PublishDefinition, &'a (TableId, Vec<Fill>));
 impl PolicyCompiler<'_> {
     pub(super) fn check_fit(&mut self, policy: &Policy, types: &ValueTypes) {
         let definition = self.definition;
-        (0..policy.entities.len()).for_each(|entity| self.check_entity(policy, entity));
-        let alerts = definition.alerts.as_ref().zip(policy.alerts.as_ref());
-        if let Some(alerts) = alerts.filter(|_| !self.decides() || policy.alerts_if_late) {
+        (0..policy.sources.entities.len()).for_each(|entity| self.check_entity(policy, entity));
+        let alerts = definition.alerts.as_ref().zip(policy.outputs.alerts.as_ref());
+        if let Some(alerts) = alerts.filter(|_| !self.decides() || policy.outputs.alerts_if_late) {
             self.check_stream(policy, types, alerts);
             self.check_actions_of_alerts(policy, alerts);
         }
@@ -37,7 +34,7 @@ impl PolicyCompiler<'_> {
         self.check_event_table(policy, event);
         self.check_decision_columns(policy, event);
         self.check_fills(policy, types, policy.event.table, &policy.event.fills, event.table.span().start);
-        if let Some(stream) = definition.publish.as_ref().zip(policy.publish.as_ref()) {
+        if let Some(stream) = definition.publish.as_ref().zip(policy.outputs.publish.as_ref()) {
             self.check_stream(policy, types, stream);
         }
     }
@@ -45,14 +42,16 @@ impl PolicyCompiler<'_> {
     /// Rules would not find what they ask for: by a key of another kind, or in a partition that they lack.
     fn check_entity(&mut self, policy: &Policy, number: usize) {
         let (catalog, entity, program) =
-            (self.surroundings.catalog, &policy.entities[number], &policy.program);
+            (self.surroundings.catalog, &policy.sources.entities[number], &policy.logic.program);
         let at = self.definition.entities.0[number].1.span().start;
         let (column, wanted) = (&policy.event.names[entity.value], entity.key_type);
         let read = entity.histories_read(number, program);
         let is_set = policy
+            .logic
             .consequences()
             .any(|it| matches!(it, Consequence::Set { entity, .. } if *entity == number));
-        let mut is_elsewhere = policy.is_asked && !entity.is_home && policy.uses_ledgers_of(number);
+        let mut is_elsewhere =
+            policy.trigger.is_asked && !entity.is_home && policy.logic.uses_ledgers_of(number);
         for (id, is_scattered) in
             read.map(|it| (it.table, it.is_scattered)).chain(entity.row.zip(Some(false)))
         {
@@ -73,7 +72,7 @@ impl PolicyCompiler<'_> {
                 );
             }
         }
-        if is_elsewhere && policy.is_asked && program.asks(number) {
+        if is_elsewhere && policy.trigger.is_asked && program.asks(number) {
             let name = &entity.name;
             let message = format!(
                 "a compiled procedure asks in one partition, and what is known of {name} lies in all"
@@ -110,7 +109,7 @@ impl PolicyCompiler<'_> {
             );
             self.findings.mistake(at, message);
         }
-        if policy.alerts_if_late
+        if policy.outputs.alerts_if_late
             && ordering_time(table).is_some_and(|other| !other.eq_ignore_ascii_case(time))
         {
             let message =
@@ -159,8 +158,9 @@ impl PolicyCompiler<'_> {
     /// A finding whose action does not fit its column would be lost.
     fn check_actions_of_alerts(&mut self, policy: &Policy, (definition, (id, fills)): Stream<'_>) {
         let stream = self.surroundings.catalog.table(*id);
-        let of_rules = policy.rules.iter().map(|rule| rule.action.as_ref().unwrap_or(&policy.otherwise));
-        let of_decisions = policy.actions.iter().map(|(action, _)| action).filter(|_| self.decides());
+        let of_rules =
+            policy.logic.rules.iter().map(|rule| rule.action.as_ref().unwrap_or(&policy.logic.otherwise));
+        let of_decisions = policy.logic.actions.iter().map(|(action, _)| action).filter(|_| self.decides());
         let actions = BTreeSet::from_iter(of_rules.chain(of_decisions));
         for (column, _) in
             stream.columns.iter().zip(fills).filter(|(_, fill)| **fill == Fill::Told(Told::Action))
@@ -219,7 +219,7 @@ fn filling(policy: &Policy, types: &ValueTypes, column: &ColumnDef, fill: Fill) 
         // A text is cut to its column, and is empty where the decision has none.
         Fill::Told(_) if matches!(column.column_type, Type::Varchar { .. }) => (None, false),
         Fill::Told(told) if told.is_list() || told == Told::Customer => (text(1024), false),
-        Fill::Told(Told::Score | Told::Level) => (None, policy.scoring.is_none()),
+        Fill::Told(Told::Score | Told::Level) => (None, policy.logic.scoring.is_none()),
         Fill::Told(told) => (None, told == Told::Severity),
     }
 }

@@ -1,19 +1,13 @@
 //! The formats of a policy's doors, and the columns that it keeps as tokens.
 
-use super::{
-    super::{
-        formats::{
-            Format, iso8583,
-            iso8583::{Dialect, Encoding},
-            iso20022,
-        },
-        input::{Input, Reading},
-        policy::{EventTable, HttpDoor, KafkaDoor},
-        tokens::TOKEN_BYTES,
+use super::PolicyCompiler;
+use crate::{
+    rules::{
+        formats::{iso8583, iso20022},
+        model::{Dialect, Encoding, EventTable, Format, HttpDoor, Input, KafkaDoor, Reading, TOKEN_BYTES},
     },
-    PolicyCompiler,
+    transaction::Outcome,
 };
-use crate::transaction::Outcome;
 use tollgate_schema::{nearest::did_you_mean, types::Type, value::Value};
 use toml::Spanned;
 

@@ -3,18 +3,12 @@
 //! [`super::actions`] those about what actions mean. See
 //! [`Finding::is_mistake`](crate::rules::Finding::is_mistake) for why these are no errors here.
 
-use super::{
-    super::{
-        decision_table::TableRule,
-        definition::{ListDefinition, RuleDefinition, TableDefinition},
-        language::{Program, budget},
-        lists::Matching,
-        precedence::Precedence,
-        tokens::is_token,
-    },
-    PolicyCompiler,
-    event::EventColumns,
-    length_us,
+use super::{PolicyCompiler, event::EventColumns, length_us};
+use crate::rules::{
+    decision_table::TableRule,
+    definition::{ListDefinition, RuleDefinition, TableDefinition},
+    language::{Program, budget},
+    model::{Matching, Precedence, is_token},
 };
 use std::collections::BTreeSet;
 

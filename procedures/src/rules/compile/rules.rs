@@ -1,16 +1,12 @@
 //! The rules of a policy: those in its file, and the rows of its decision tables, which come first.
 
-use super::{
-    super::{
-        decision_table,
-        definition::{RuleDefinition, TableDefinition},
-        finding::Findings,
-        language::{Compiler, ExpressionId, find_file},
-        policy::Rule,
-        precedence::Precedence,
-        scoring::GROUPS_MAX,
-    },
-    PolicyCompiler,
+use super::PolicyCompiler;
+use crate::rules::{
+    decision_table,
+    definition::{RuleDefinition, TableDefinition},
+    finding::Findings,
+    language::{Compiler, ExpressionId, find_file},
+    model::{GROUPS_MAX, Precedence, Rule},
 };
 use std::collections::BTreeSet;
 use tollgate_schema::nearest::nearest;

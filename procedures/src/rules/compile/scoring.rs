@@ -1,13 +1,10 @@
 //! From the points of the rules that hit to a score, computed for every number of points there can be: so
 //! what a score is, is known before the first event.
 
-use super::{
-    super::{
-        language::{Compiler, Names, Observations, Variable},
-        policy::Rule,
-        scoring::{Level, SCORE_MAX, Scoring},
-    },
-    PolicyCompiler,
+use super::PolicyCompiler;
+use crate::rules::{
+    language::{Compiler, Names, Observations, Variable},
+    model::{Level, Rule, SCORE_MAX, Scoring},
 };
 use tollgate_schema::{types::Type, value::Value};
 

@@ -2,18 +2,12 @@
 //! that come of them. `player.bets` is the table BETS, whose rows lie together by the column that the player
 //! is.
 
-use super::{
-    super::{
-        definition::{ListDefinition, PolicyDefinition, Short},
-        language::{Entity, EventHistory, LedgerName, Names, Program, Variable, span_us},
-        ledgers::{Ledger, LedgerKind},
-        own_tables::OwnTables,
-        policy::{EntityPath, HistoryPath, ListUse, ListsTable},
-        stored::row_mark,
-    },
-    PolicyCompiler,
-    consequences::ledgers_of,
-    event::EventColumns,
+use super::{PolicyCompiler, consequences::ledgers_of, event::EventColumns};
+use crate::rules::{
+    definition::{ListDefinition, PolicyDefinition, Short},
+    language::{Entity, EventHistory, LedgerName, Names, Program, Variable, span_us},
+    model::{EntityPath, HistoryPath, Ledger, LedgerKind, ListUse, ListsTable, OwnTables},
+    stored::row_mark,
 };
 use tollgate_schema::{
     catalog::{Catalog, Organisation, PackDef, TableId, TableKind},

@@ -1,16 +1,10 @@
 //! When rules run that decide nothing: some time `after` a decision, or `every` so often.
 
-use super::{
-    super::{
-        definition::{Members, RuleDefinition, words},
-        event_time::TimeMode,
-        language::{Zone, span_text, span_us},
-        policy::{EventTable, Fill, Policy, Ruleset},
-        schedules::Schedule,
-        timers::FollowUp,
-    },
-    PolicyCompiler,
-    event::EventColumns,
+use super::{PolicyCompiler, event::EventColumns};
+use crate::rules::{
+    definition::{Members, RuleDefinition},
+    language::{Zone, span_text, span_us},
+    model::{EventTable, Fill, FollowUp, Policy, Ruleset, Schedule, TimeMode, words},
 };
 use std::collections::BTreeSet;
 use tollgate_schema::{
@@ -46,7 +40,7 @@ impl<'a> PolicyCompiler<'a> {
             let (name, period_us) = (rule.name.get_ref(), policy.event.ttl.as_ref().map(|ttl| ttl.period_us));
             let wrong = match length_us(after.get_ref()) {
                 Err(reason) => reason,
-                _ if policy.schedule.is_some() => {
+                _ if policy.trigger.schedule.is_some() => {
                     "a policy with `every` has no event to come after".to_string()
                 }
                 _ if self.definition.rules.iter().filter(|other| other.name == rule.name).count() > 1 => {

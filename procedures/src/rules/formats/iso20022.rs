@@ -1,8 +1,8 @@
 //! ISO 20022, the messages of banks, in XML: each transaction of a pain.001, pacs.008 or pacs.002 is an
 //! event, and the answer is a status report. Elements are found by their names, so every version is read.
 
-use super::{Input, MessageError, Parameter, Verdict, answer::iso, event_of, refusal};
-use crate::transaction::Outcome;
+use super::{Input, MessageError, Parameter, Verdict, event_of, refusal};
+use crate::{rules::model::iso, transaction::Outcome};
 use roxmltree::{Document, Node, ParsingOptions};
 
 const NAMESPACE: &str = "urn:iso:std:iso:20022:tech:xsd:";

@@ -1,8 +1,11 @@
 //! ISO 8583:1987, the messages of card networks: a type, a bitmap, and the fields that it announces. No error
 //! repeats what a field holds.
 
-use super::{Input, MessageError, Reading, Verdict, refusal};
-use crate::transaction::Outcome;
+use super::{MessageError, Verdict, refusal};
+use crate::{
+    rules::model::{Content, Dialect, Encoding, Input, Layout, Reading},
+    transaction::Outcome,
+};
 
 /// Fields 1 to 104 in the standard's notation, sixteen to a row. Lengths of `b` are bytes.
 const STANDARD: &str = "
@@ -25,36 +28,6 @@ const RESPONSE_CODE: usize = 39;
 /// Tracks, the PIN block and the chip's data: they hold the card's number or its secrets.
 const SECRET: [usize; 5] = [35, 36, 45, 52, 55];
 
-/// How digits and bytes are written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Encoding {
-    /// Everything is text; bitmaps and other bytes are hexadecimal.
-    Ascii,
-    /// Digits are text, bytes are bytes.
-    Binary,
-    /// Two digits are one byte, also in the type and in lengths.
-    Bcd,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Content {
-    Digits,
-    /// C or D, then digits.
-    Amount,
-    /// Digits and separators.
-    Track,
-    Text,
-    Bytes,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Layout {
-    content: Content,
-    /// Digits of the length in front; none if the length is fixed.
-    prefix: usize,
-    length_max: usize,
-}
-
 impl Layout {
     fn parse(notation: &str) -> Option<Layout> {
         let (content, rest) = notation.split_at(notation.find(|c: char| c == '.' || c.is_ascii_digit())?);
@@ -72,16 +45,8 @@ impl Layout {
     }
 }
 
-/// How one network writes its messages.
-#[derive(Debug)]
-pub struct Dialect {
-    encoding: Encoding,
-    /// Of field 1 and each behind it.
-    layouts: Vec<Layout>,
-}
-
 /// A request, an advice or a reversal.
-pub(super) struct Request<'a> {
+pub(crate) struct Request<'a> {
     encoding: Encoding,
     /// A repeat has the type of what it repeats, so that it is the same event.
     mti: u16,
@@ -113,7 +78,7 @@ impl Dialect {
         Ok(())
     }
 
-    pub(super) fn read<'a>(&self, bytes: &'a [u8]) -> Result<Request<'a>, MessageError> {
+    pub(crate) fn read<'a>(&self, bytes: &'a [u8]) -> Result<Request<'a>, MessageError> {
         let mut reader = Reader { encoding: self.encoding, rest: bytes };
         let mti = reader.number(4).map_err(|reason| refusal("mti", reason))? as u16 & !1;
         if ![100, 120, 200, 220, 400, 420].contains(&mti) {
@@ -254,7 +219,7 @@ impl Request<'_> {
         self.fields.iter().find(|field| field.number == number).map(|field| field.text.as_str())
     }
 
-    pub(super) fn member(&self, name: &str) -> Option<String> {
+    pub(crate) fn member(&self, name: &str) -> Option<String> {
         match name {
             "mti" => Some(format!("{:04}", self.mti)),
             // It is put together as field 90 is, so that a reversal names the id of what it reverses.

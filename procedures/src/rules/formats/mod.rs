@@ -7,31 +7,17 @@ pub mod iso20022;
 pub mod iso8583;
 
 use super::{
-    Policy, answer,
-    input::{Input, Reading},
+    answer, event_parameters,
     message::{self, MessageError},
-    policy::{HttpDoor, Told},
-    tokens::TokenKey,
+    model::{Format, HttpDoor, Input, Policy, Reading, Told},
+    tokens::{self, TokenKey},
 };
 use crate::{
     json,
     parameter::{Parameter, ParameterError},
     transaction::Outcome,
 };
-use tollgate_schema::{
-    codec::{ParamReader, ParamWriter},
-    types::Type,
-    value::Value,
-};
-
-/// The form of a door's messages.
-#[derive(Debug, Default)]
-pub enum Format {
-    #[default]
-    Json,
-    Iso8583(iso8583::Dialect),
-    Iso20022,
-}
+use tollgate_schema::{codec::ParamWriter, types::Type, value::Value};
 
 /// A message that was read.
 pub struct Message<'a> {
@@ -99,16 +85,21 @@ impl Message<'_> {
         now_us: i64,
     ) -> Result<Vec<Vec<u8>>, ParameterError> {
         let tokenized = |(event, number): (&Vec<u8>, usize)| {
-            let event = policy.tokenize(key, event);
+            let event = tokens::tokenize(&policy.event, &policy.trigger, key, event);
             if self.events.len() == 1 {
                 return event;
             }
-            event.and_then(|event| policy.check_event(&event, now_us).map(|()| event)).map_err(|mut error| {
-                if let ParameterError::Value { reason, .. } = &mut error {
-                    *reason = format!("{reason}, in transaction {number}");
-                }
-                error
-            })
+            event
+                .and_then(|event| {
+                    event_parameters::check_event(&policy.event, &policy.trigger, &event, now_us)
+                        .map(|()| event)
+                })
+                .map_err(|mut error| {
+                    if let ParameterError::Value { reason, .. } = &mut error {
+                        *reason = format!("{reason}, in transaction {number}");
+                    }
+                    error
+                })
         };
         self.events.iter().zip(1..).map(tokenized).collect()
     }
@@ -119,7 +110,9 @@ impl Message<'_> {
         let mut verdicts = rows.iter().map(|(policy, row)| verdict(door, policy, row));
         let mut out = Vec::new();
         match &self.origin {
-            Origin::Json => rows.iter().for_each(|(policy, row)| policy.write_json(row, 0.0, &mut out)),
+            Origin::Json => {
+                rows.iter().for_each(|(policy, row)| answer::write_json(&policy.outputs, row, 0.0, &mut out))
+            }
             Origin::Iso8583(request) => {
                 out.extend(verdicts.next().iter().flat_map(|one| request.answer(one)))
             }
@@ -130,33 +123,17 @@ impl Message<'_> {
 }
 
 fn verdict<'a>(door: &'a HttpDoor, policy: &Policy, row: &'a [Value]) -> Verdict<'a> {
-    let text = |wanted| match policy.answer_columns().zip(row).find(|((_, told), _)| *told == wanted) {
+    let text = |wanted| match policy.outputs.answer_columns().zip(row).find(|((_, told), _)| *told == wanted)
+    {
         Some((_, Value::Varchar(text))) => Some(text.as_str()),
         _ => None,
     };
     let action = text(Told::Action).unwrap_or_default();
     Verdict {
         id: text(Told::Id),
-        outcome: policy.outcome(action),
+        outcome: policy.logic.outcome(action),
         code: door.codes.iter().find(|(known, _)| known == action).map(|(_, code)| code.as_str()),
         customer: text(Told::Customer),
-    }
-}
-
-impl Policy {
-    /// A parameter set as an object with the names of its columns: what a dead letter keeps of a record that
-    /// can't be kept as it came.
-    pub fn event_json(&self, parameters: &[u8]) -> Vec<u8> {
-        let values = ParamReader::new(parameters).into_iter().flatten().map_while(|raw| raw.ok()?.to_value());
-        let mut out = vec![b'{'];
-        for (name, value) in self.event.names.iter().zip(values) {
-            out.extend((out.len() > 1).then_some(b','));
-            answer::write_value(&Value::from(name.as_str()), &mut out);
-            out.push(b':');
-            answer::write_value(&value, &mut out);
-        }
-        out.push(b'}');
-        out
     }
 }
 

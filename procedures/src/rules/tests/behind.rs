@@ -6,8 +6,9 @@ use crate::{
     rules::{
         cases,
         labels::{EventLabel, Label},
-        reviews::{ReviewState, ReviewWork},
-        schedules::{ScheduleRecord, ScheduleStep},
+        model::ReviewState,
+        reviews::ReviewWork,
+        schedules::{self, ScheduleRecord, ScheduleStep},
         timers::TimersFire,
     },
 };
@@ -26,7 +27,7 @@ impl World {
         let nightly = self.0.registry().policies().get("wallet", "nightly").unwrap().clone();
         let is_due = |_: &usize| {
             self.0.now_us += 15 * MINUTE_US;
-            let period_us = nightly.schedule.as_ref().unwrap().period_us(self.0.now_us);
+            let period_us = nightly.trigger.schedule.as_ref().unwrap().period_us(self.0.now_us);
             let record = |is_done| ScheduleRecord { policy: (&*nightly).into(), period_us, is_done };
             self.0.call_own(&record(false)).unwrap() && !self.0.call_own(&record(true)).unwrap()
         };
@@ -37,7 +38,8 @@ impl World {
 #[test]
 fn a_night_begins_at_its_hour_in_its_zone() {
     let world = World::new(&wallet_with(&[]));
-    let schedule = world.0.registry().policies().get("wallet", "nightly").unwrap().schedule.as_ref().unwrap();
+    let schedule =
+        world.0.registry().policies().get("wallet", "nightly").unwrap().trigger.schedule.as_ref().unwrap();
     for night in ["2026-01-10 02:00:00", "2026-07-10 01:00:00"] {
         let night_us = tollgate_schema::value::timestamp::parse_moment(night).unwrap();
         assert_eq!(schedule.period_us(night_us) - schedule.period_us(night_us - 1), DAY_US);
@@ -53,7 +55,12 @@ fn a_run_that_was_cut_short_judges_nobody_twice() {
     (0..50).for_each(|wallet| drop(database.call("WALLETS.upsert", (wallet.to_string(), 3)).unwrap()));
     let nightly = database.registry().policies().get("wallet", "nightly").unwrap().clone();
     let mut run = |period_us, steps_max| {
-        let steps = nightly.steps(nightly.keys(&database.freeze(), &mut || ()).unwrap(), 10).unwrap();
+        let steps = schedules::steps(
+            &nightly,
+            schedules::entity_keys(&nightly, &database.freeze(), &mut || ()).unwrap(),
+            10,
+        )
+        .unwrap();
         let step = |keys| ScheduleStep { policy: (&*nightly).into(), period_us, keys, is_due: true };
         steps.into_iter().take(steps_max).map(|keys| database.call_own(&step(keys)).unwrap()).sum::<u64>()
     };
@@ -98,7 +105,7 @@ fn a_schedule_that_reads_a_ledger_judges_its_holders() {
     }
     world.spend("calm", "4", 1, "e");
     let nightly = world.0.registry().policies().get("wallet", "nightly").unwrap().clone();
-    assert_eq!(nightly.keys(&world.0.freeze(), &mut || ()).unwrap(), ["hot"]);
+    assert_eq!(schedules::entity_keys(&nightly, &world.0.freeze(), &mut || ()).unwrap(), ["hot"]);
 }
 
 #[test]
@@ -167,7 +174,7 @@ fn an_id_that_comes_again_after_its_decision_is_gone_earns_its_own_points() {
     let mut world = World::new(&wallet_with(&[("give = { trust = 1 }", "give = { heat = 10 }")]));
     for cents in [1000, 2000] {
         world.spend("w", "1", cents, "d");
-        let id = world.0.registry().policies().get("wallet", "spends").unwrap().decision_id("1");
+        let id = world.0.registry().policies().get("wallet", "spends").unwrap().event.decision_id("1");
         let catalog = world.0.catalog();
         let (table, id) = (catalog.find("TOLLGATE_DECISIONS").unwrap(), Value::Varbinary(id.to_vec()));
         dynamic::delete(world.0.partition_of("w").store_mut(), table, &[id]).unwrap();

@@ -3,7 +3,7 @@
 use super::noon::{Nobody, World, wallet_with};
 use crate::rules::{
     analysis::{Past, erasure},
-    lists,
+    model,
 };
 use std::collections::BTreeSet;
 use tollgate_schema::{catalog::PackDef, value::Value};
@@ -111,5 +111,5 @@ fn what_others_got_goes_only_if_its_reason_surely_names_the_key() {
     }
     assert_eq!(world.0.table("TOLLGATE_LEDGERS").column::<String>("holder"), ["10.0.0.1"]);
     let entries = BTreeSet::from_iter(world.0.table("TOLLGATE_LISTS").column::<String>("entry"));
-    assert_eq!(Vec::from_iter(entries), [lists::MADE, "10.0.0.1/32"]);
+    assert_eq!(Vec::from_iter(entries), [model::MADE, "10.0.0.1/32"]);
 }

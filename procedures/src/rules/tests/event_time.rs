@@ -74,8 +74,8 @@ fn contradictory_settings_are_rejected() {
 fn callers_cannot_move_the_windows_of_shipped_limits() {
     for name in ["bank", "bonus", "catalogue", "payments", "wallet"] {
         for policy in database(name).registry().policies().iter().filter(|policy| policy.keeps_decisions()) {
-            let has_windows = policy.program.windows().next().is_some();
-            assert!(!has_windows || !policy.event.uses_caller_time(), "{}", policy.full_name);
+            let has_windows = policy.logic.program.windows().next().is_some();
+            assert!(!has_windows || !policy.event.uses_caller_time(), "{}", policy.id.full_name);
         }
     }
 }

@@ -7,7 +7,8 @@ use crate::{
     registry::check_pack,
     rules::{
         self, Policy, cases,
-        formats::iso8583::{Dialect, Encoding},
+        message::{self, MessageError},
+        model::{Dialect, Encoding},
         tokens::{self, TokenKey},
     },
     testing::Database,
@@ -17,6 +18,7 @@ use proptest::prelude::*;
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::{
     catalog::PackDef,
+    codec::ParamReader,
     value::{Decimal, Value},
 };
 
@@ -68,14 +70,15 @@ impl Bank {
 
     /// The events of a message, and its answer.
     fn send(&mut self, bytes: &[u8]) -> Result<(Vec<Vec<Value>>, Vec<u8>), MessageError> {
-        let (policy, door) = (&*self.policy, self.policy.http.as_ref().unwrap());
+        let (policy, door) = (&*self.policy, self.policy.trigger.http.as_ref().unwrap());
         let message = door.format.read(bytes, &door.inputs, &policy.event.parameters)?;
         let (mut events, mut answers) = (Vec::new(), Vec::new());
         for event in &message.events {
-            let event = policy.tokenize(Some(&TokenKey::of_cases()), event).unwrap();
+            let event =
+                tokens::tokenize(&policy.event, &policy.trigger, Some(&TokenKey::of_cases()), event).unwrap();
             let values = ParamReader::new(&event).unwrap().map(|raw| raw.unwrap().to_value().unwrap());
             let values: Vec<Value> = values.collect();
-            answers.push(self.database.call(&policy.procedure, values.clone()).unwrap());
+            answers.push(self.database.call(&policy.trigger.procedure, values.clone()).unwrap());
             events.push(values);
         }
         let rows: Vec<_> = answers.iter().map(|answer| (policy, &answer.tables[0].rows[0][..])).collect();
@@ -211,7 +214,7 @@ fn rules_see_nothing_that_a_bank_would_pass_over() {
 fn one_transaction_beyond_its_bounds_refuses_its_message() {
     let xml = fixture("pain.001.001.03.xml").replace(">4000.00<", ">0<");
     let policy = Bank::new(&pack("bank"), "ScreenTransfer").policy;
-    let door = policy.http.as_ref().unwrap();
+    let door = policy.trigger.http.as_ref().unwrap();
     let message = door.format.read(xml.as_bytes(), &door.inputs, &policy.event.parameters).unwrap();
     let error = message.events_for(&policy, Some(&TokenKey::of_cases()), 0).unwrap_err().to_string();
     assert!(error.contains("in transaction 2"), "{error}");

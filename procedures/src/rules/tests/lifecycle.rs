@@ -4,7 +4,7 @@ use super::{
     surprises::{edited, other_pack, with_ddl},
     *,
 };
-use crate::{schema_change::GIVEN_AT_START, tasks::Task as _};
+use crate::{rules::model, schema_change::GIVEN_AT_START, tasks::Task as _};
 use tollgate_schema::{
     catalog::TopicSource,
     ddl::{self, DdlWarning},
@@ -176,7 +176,7 @@ fn a_start_does_not_bring_back_files_that_were_tried_and_taken_back() {
 fn new_rules_in_the_folder_keep_a_demotion_and_what_a_rollback_has_left() {
     let (first, mut commented) = (version(5, 60, "Judge"), version(5, 60, "Judge"));
     commented.files[1].1 += "# Only this is new.";
-    let guard = guards::Guard { per_million: 1, until_us: 0, is_demoted: true };
+    let guard = model::Guard { per_million: 1, until_us: 0, is_demoted: true };
     let demoted = guards::ByRule::from([("things".to_string(), [("r0".to_string(), guard)].into())]);
     let [index, ttl] =
         ["CREATE INDEX by_size ON things (size)", "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at"];

@@ -3,7 +3,7 @@
 use crate::{
     Registry,
     registry::check_pack,
-    rules::{self, decisions::KeptRuleset, explanation, model_text, stored::StoredDecision},
+    rules::{self, costs, decisions::KeptRuleset, explanation, model_text, stored::StoredDecision},
     testing::Database,
 };
 use expect_test::expect;
@@ -153,7 +153,7 @@ fn a_model_is_part_of_the_ruleset_and_of_the_cost() {
     assert_eq!(rules::model_files(&pack), ["forest_classifier.onnx"]);
     let compiled = rules::compile(Registry::new().pack(&pack).unwrap().catalog(), &pack).unwrap();
     expect!["running totals over 30d of customer.payments; up to 29 operations of the model fraud"]
-        .assert_eq(&compiled.policies[0].costs()[0].text);
+        .assert_eq(&costs::rule_costs(&compiled.policies[0])[0].text);
     pack.files[0].1 = text("logistic.onnx");
     assert_ne!(rules::ruleset(&pack), compiled.ruleset);
 }

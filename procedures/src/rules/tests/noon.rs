@@ -8,12 +8,15 @@ use crate::{
     rules::{
         self, PolicyName,
         analysis::{Past, Progress, backtest::Backtest, report},
-        guards::{self, Guard, Watch},
+        change_warnings,
+        guards::{self, Watch},
         labels::{EventLabel, Label},
         ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
         links::LinksFind,
         lists::{ListChange, ListEntry},
-        reviews::{ReviewState, ReviewWork},
+        model::{Guard, ReviewState},
+        own_tables,
+        reviews::ReviewWork,
         shadow,
         suppression::Suppress,
         timers::TimersFire,
@@ -261,7 +264,7 @@ fn partitions_apart_give_what_they_give_together() {
     let always = "cents >= 1000 && device.spends.within(\"1h\").size() >= 0'";
     let [local, wide] =
         ["cents >= 1000'", always].map(|when| wallet_with(&[("50000", "20000"), ("cents >= 1000'", when)]));
-    let is_local = |pack| World::new(pack).0.registry().policies().find(&spends()).unwrap().is_local;
+    let is_local = |pack| World::new(pack).0.registry().policies().find(&spends()).unwrap().trigger.is_local;
     assert_eq!([&in_force, &local, &wide].map(is_local), [false, true, false]);
     for seed in 0..3 {
         let mut world = World::new(&in_force);
@@ -388,7 +391,7 @@ fn a_few_customers_can_not_have_a_rule_demoted() {
     let guard = Guard { per_million: 0, until_us: i64::MAX, is_demoted: false };
     let guards = [("spends".to_string(), [("over_limit".to_string(), guard)].into())].into();
     let mut world = World::new(&guards::with(wallet_with(&[]), &guards));
-    let policy = world.0.registry().policies().iter().find(|policy| policy.name == "spends");
+    let policy = world.0.registry().policies().iter().find(|policy| policy.id.name == "spends");
     let mut watch = Watch::new(policy.unwrap().clone());
     let mut demoted_after = |customers: u32| {
         for number in 0..200 {
@@ -518,8 +521,9 @@ fn an_explanation_says_what_the_rules_wrote() {
     let mut remarks = |id: &str, cents: i64| {
         world.spend("w", id, cents, "d");
         let policy = world.0.registry().policies().get("wallet", "spends").unwrap().clone();
-        let (id, partition) = (policy.decision_id(id), world.0.partition_of("w"));
-        let kept = policy.decision_in(partition.store(), &id).unwrap().unwrap();
+        let (id, partition) = (policy.event.decision_id(id), world.0.partition_of("w"));
+        let kept =
+            own_tables::decision_in(&policy.event, &policy.sources, partition.store(), &id).unwrap().unwrap();
         rules::explanation::explain(&id, &kept.decision, &policy).remove("remarks").unwrap_or_default()
     };
     let later = "Rules that run after the decision are not shown here: crowded_device, gave_up.";
@@ -586,7 +590,7 @@ fn a_deployment_that_leaves_timers_or_entries_behind_is_warned_of() {
         (("heat", "warmth"), "the ledger wallet.heat is gone"),
         (("heat = 70", "heat = 60"), ""),
     ] {
-        let warnings = policies(&[]).change_warnings(&policies(&[change]));
+        let warnings = change_warnings::find(&policies(&[]), &policies(&[change]));
         assert!(
             warnings.len() == usize::from(!told.is_empty()) && warnings.concat().starts_with(told),
             "{warnings:?}"

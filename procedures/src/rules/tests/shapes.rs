@@ -2,7 +2,11 @@
 
 use super::*;
 use crate::{
-    rules::labels::{EventLabel, Label},
+    rules::{
+        change_warnings,
+        labels::{EventLabel, Label},
+        schedules,
+    },
     schema_change::SchemaChange,
 };
 use tollgate_schema::{
@@ -90,8 +94,8 @@ fn an_entity_is_known_by_its_token_in_the_whole_pack() {
         rule = [{ name = 'r', when = 'u.e.size() > 5', set = { 'u.tier' = 1 } }]";
     let [tokens, in_clear] =
         [with(nightly), in_clear].map(|pack| running(&pack).registry().policies().clone());
-    assert!(tokens.iter().all(|policy| policy.entities[0].check_token("4111111111111111").is_err()));
-    assert!(tokens.change_warnings(&in_clear).concat().contains("E.k changes between a token and"));
+    assert!(tokens.iter().all(|policy| policy.sources.entities[0].check_token("4111111111111111").is_err()));
+    assert!(change_warnings::find(&tokens, &in_clear).concat().contains("E.k changes between a token and"));
 }
 
 #[test]
@@ -278,5 +282,5 @@ fn a_schedule_takes_its_keys_from_the_table_that_its_rules_name() {
     database.call("A.insert", ("other", Value::Timestamp(1), "")).expect("a row");
     database.call("E.insert", (7, Value::Timestamp(1), "")).expect("a row");
     let policy = database.registry().policies().get("p", "night").expect("it runs").clone();
-    assert_eq!(policy.keys(&database.freeze(), &mut || ()), Ok(vec!["7".to_string()]));
+    assert_eq!(schedules::entity_keys(&policy, &database.freeze(), &mut || ()), Ok(vec!["7".to_string()]));
 }

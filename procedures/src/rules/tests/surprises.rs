@@ -1,6 +1,7 @@
 //! What `check` lets through does not surprise: packs and events that once got a wrong decision, or none.
 
-use super::{super::stored::StoredDecision, *};
+use super::*;
+use crate::rules::{change_warnings, lists, own_tables, stored::StoredDecision};
 use serde_json::{Value as Json, json};
 use tollgate_schema::{store::Store, typed::Access};
 
@@ -52,7 +53,9 @@ fn explained_with(database: &mut Database, size: i64, kind: Value) -> (StoredDec
     let answer = database.call("things", (1, Value::Null, size, size, kind)).expect("a decision");
     let id = parse_id(&answer.get::<String>("id")).expect("an id");
     let policy = database.registry().policies().get("things", "things").expect("it runs").clone();
-    let kept = policy.decision_in(database.partition_of(1).store(), &id).expect("whole").expect("it is kept");
+    let kept = own_tables::decision_in(&policy.event, &policy.sources, database.partition_of(1).store(), &id)
+        .expect("whole")
+        .expect("it is kept");
     let explained = explanation::explain(&id, &kept.decision, &policy);
     (kept.decision, explained.into())
 }
@@ -312,7 +315,7 @@ fn entries_of_a_list_of_numbers_are_numbers() {
     for (column, entry) in [("size", " 0042"), ("price", "42.0")] {
         let lists = format!("[lists]\nbad = '{column}'");
         let mut database = running(&edited("size > 5", &format!("{column} in lists.bad"), &lists));
-        let form = database.registry().policies().entry_form("bad", None);
+        let form = lists::entry_form(database.registry().policies(), "bad", None);
         assert!(form("abc").is_err_and(|error| error.contains("would match nothing")));
         database.put_on_list("bad", &[form(entry).expect("a number")]).expect("it is put there");
         assert_eq!([42, 43].map(|size| decide(&mut database, size).0), ["STOP", "PASS"], "{column}");
@@ -324,7 +327,7 @@ fn a_list_has_a_number_of_whatever_type() {
     for (asked, of) in [("price", "size"), ("size", "price"), ("double(size)", "size")] {
         let pack = edited("size > 5", &format!("{asked} in lists.l"), &format!("[lists]\nl = '{of}'"));
         let mut database = running(&pack);
-        let entry = database.registry().policies().entry_form("l", None)("42").expect("a number");
+        let entry = lists::entry_form(database.registry().policies(), "l", None)("42").expect("a number");
         database.put_on_list("l", &[entry]).expect("it is put there");
         assert_eq!([42, 43].map(|size| decide(&mut database, size).0), ["STOP", "PASS"], "{asked}");
     }
@@ -360,7 +363,7 @@ fn a_deployment_that_forgets_earlier_decisions_is_warned_of() {
         ("policy = 'things'", "policy = 'items'", Some("the policy things.things is gone")),
         ("time = 'at'", "time = 'at', id = 'kind'", Some("things.things has another `id`")),
     ] {
-        let losses = before.change_warnings(&policies(&edited(from, to, "")));
+        let losses = change_warnings::find(&before, &policies(&edited(from, to, "")));
         assert_eq!(
             Vec::from_iter(losses.iter().filter_map(|loss| loss.split(':').next())),
             Vec::from_iter(told)
@@ -376,7 +379,7 @@ fn an_action_that_is_renamed_in_decisions_and_rules_alike_is_warned_of() {
         running(&pack).registry().policies().clone()
     };
     let before = policies("'STOP'", "t.action == 'STOP'");
-    let warnings = |asked| before.change_warnings(&policies("'REFUSE'", asked)).concat();
+    let warnings = |asked| change_warnings::find(&before, &policies("'REFUSE'", asked)).concat();
     assert!(
         warnings("t.action in ['REFUSE', 'PASS']")
             .starts_with("earlier events of things.things keep the action STOP")
@@ -408,7 +411,8 @@ fn a_list_is_made_with_the_first_entries_of_all_policies_and_later_ones_are_warn
     assert_eq!(actions, ["STOP", "STOP", "PASS"]);
 
     let before = database.registry().policies();
-    let warnings = |pack: PackDef| before.change_warnings(running(&pack).registry().policies()).concat();
+    let warnings =
+        |pack: PackDef| change_warnings::find(before, running(&pack).registry().policies()).concat();
     assert_eq!(warnings(pack("'b'", "'a', 'b'")), "");
     assert!(warnings(pack("'a', 'c'", "'b'")).contains("change 'c' at /api/v1/lists/kinds"));
     assert!(warnings(pack("'a', 'c'", "")).contains("change 'b' and 1 more at"));
@@ -425,7 +429,7 @@ fn a_ledger_that_is_of_somebody_else_now_is_warned_of() {
         );
         running(&pack).registry().policies().clone()
     };
-    let warnings = policies("owner").change_warnings(&policies("sort")).concat();
+    let warnings = change_warnings::find(&policies("owner"), &policies("sort")).concat();
     assert!(warnings.starts_with("the ledger things.heat is of another kind or entity"), "{warnings}");
 }
 
@@ -690,12 +694,12 @@ fn a_list_whose_entries_are_read_in_another_way_is_warned_of() {
         let pack = edited("size > 5", &format!("{of} in lists.known"), &format!("[lists]\nknown = '{of}'"));
         running(&pack).registry().policies().clone()
     };
-    let warnings = policies("kind").change_warnings(&policies("size")).concat();
+    let warnings = change_warnings::find(&policies("kind"), &policies("size")).concat();
     assert!(
         warnings.starts_with("the list known had texts and has numbers of the type BIGINT"),
         "{warnings}"
     );
-    assert!(policies("owner_id").change_warnings(&policies("size")).is_empty());
+    assert!(change_warnings::find(&policies("owner_id"), &policies("size")).is_empty());
 }
 
 #[test]

@@ -1,6 +1,15 @@
 //! Running totals give what a walk over a plain list of the rows gives, whatever happens to those, and their
 //! work and memory are bounded.
 
+use crate::{
+    Registry,
+    rules::{
+        Policy, compile,
+        facts::{StoredFacts, Stores},
+        language::Facts,
+    },
+};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{
     cell::Cell,
     sync::{
@@ -8,21 +17,12 @@ use std::{
         atomic::{AtomicUsize, Ordering},
     },
 };
-
-use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tollgate_schema::{
     catalog::{PackDef, TableId},
     ddl, dynamic, record,
     row::{RowBuf, RowRef},
     store::{Measure, Store, Summands, Timeline},
     value::{Decimal, Value},
-};
-
-use crate::Registry;
-use crate::rules::{
-    Policy, compile,
-    facts::{StoredFacts, Stores},
-    language::Facts,
 };
 
 const MINUTE_US: i64 = 60_000_000;
@@ -237,12 +237,13 @@ impl Model {
                 .collect::<Vec<_>>()
         });
         let all = stores.each_ref();
-        let stored = StoredFacts::new(policy, Stores::unwatched(all[partition_of(event)], &all, 0), event);
+        let stored =
+            StoredFacts::new(&policy.sources, Stores::unwatched(all[partition_of(event)], &all, 0), event);
         let [list, totals] =
             [None, Some(&stored)].map(|stored| ListFacts { rows: &rows, stored, walks: Cell::new(0) });
-        let expected = policy.program.observe(event, at_us, &list);
-        assert_eq!(policy.program.observe(event, at_us, &totals), expected, "{event:?}");
-        assert_eq!(policy.program.observe(event, at_us, &stored), expected, "{event:?}");
+        let expected = policy.logic.program.observe(event, at_us, &list);
+        assert_eq!(policy.logic.program.observe(event, at_us, &totals), expected, "{event:?}");
+        assert_eq!(policy.logic.program.observe(event, at_us, &stored), expected, "{event:?}");
         totals.walks.get()
     }
 }

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Instant};
 use tollgate_procedures::{
     Registry,
-    rules::{Policy, policy::Ruleset},
+    rules::{Policy, model::Ruleset},
 };
 
 /// Every version of a pack's policies that was seen in force. Each counts for itself, so that nothing is lost
@@ -37,12 +37,12 @@ impl RulesInForce {
     /// Takes in what is in force now.
     pub(super) fn look(&mut self, registry: &Registry, now: Instant) {
         let policies = registry.named().filter_map(|registered| registered.policy.as_ref());
-        for policy in policies.filter(|policy| policy.pack == self.pack) {
+        for policy in policies.filter(|policy| policy.id.pack == self.pack) {
             if !self.versions.iter().any(|known| Arc::ptr_eq(known, policy)) {
                 self.versions.push(policy.clone());
             }
-            if self.rulesets.last().is_none_or(|(last, _)| *last != policy.ruleset) {
-                self.rulesets.push((policy.ruleset, now));
+            if self.rulesets.last().is_none_or(|(last, _)| *last != policy.id.ruleset) {
+                self.rulesets.push((policy.id.ruleset, now));
             }
         }
     }
@@ -51,11 +51,12 @@ impl RulesInForce {
     pub(super) fn hits(&self) -> Vec<(String, u64)> {
         let mut rules: Vec<(&str, &str, u64)> = Vec::new();
         for policy in &self.versions {
-            for (rule, hits) in policy.rules.iter().zip(policy.counters.hits()) {
-                let known = rules.iter_mut().find(|(of, name, _)| *of == policy.name && *name == rule.name);
+            for (rule, hits) in policy.logic.rules.iter().zip(policy.stats.counters.hits()) {
+                let known =
+                    rules.iter_mut().find(|(of, name, _)| *of == policy.id.name && *name == rule.name);
                 match known {
                     Some((.., known)) => *known += hits,
-                    None => rules.push((&policy.name, &rule.name, hits)),
+                    None => rules.push((&policy.id.name, &rule.name, hits)),
                 }
             }
         }
@@ -104,7 +105,7 @@ mod tests {
         let hit = |registry: &Registry, rule: u16| {
             let id = registry.find("AssessPayment").expect("the pack has it");
             let policy = registry.get(id).policy.clone().expect("it is a policy's");
-            policy.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[rule]);
+            policy.stats.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[rule]);
         };
         let first = registry(("", ""));
         hit(&first, 3);

@@ -28,9 +28,9 @@ use tollgate_procedures::{
     parameter::ParameterError,
     registry::Registered,
     rules::{
-        OnError, Policy,
-        formats::Format,
+        OnError, Policy, answer,
         message::{self, MessageError},
+        model::Format,
         tokens,
     },
 };
@@ -210,7 +210,8 @@ impl Inbound<'_> {
                 Some(policy) => match reader.events(policy, record.key, record.value) {
                     Ok(events) => {
                         for (partition, set) in events {
-                            let (call, json) = (IngestCall::Parameters(&set), policy.event_json(&set));
+                            let (call, json) =
+                                (IngestCall::Parameters(&set), answer::event_json(&policy.event, &set));
                             let (key, value, headers) = (None, Some(&json[..]), &[]);
                             batches.push(&IngestRecord {
                                 partition,
@@ -278,7 +279,8 @@ impl<'a> RecordReader<'a> {
             return Err(Refused::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
         }
         let translating_policy = policy.filter(|policy| {
-            policy.has_tokens() || policy.kafka.iter().any(|door| !matches!(door.format, Format::Json))
+            policy.has_tokens()
+                || policy.trigger.kafka.iter().any(|door| !matches!(door.format, Format::Json))
         });
         Ok(RecordReader {
             router,
@@ -292,7 +294,8 @@ impl<'a> RecordReader<'a> {
     /// Appends the parameter set of a record, using the policy's field mapping if it has one. Appends nothing
     /// on error.
     fn decode(&self, key: Option<&[u8]>, value: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), DecodeError> {
-        let Some((policy, endpoint)) = self.policy.and_then(|policy| Some((policy, policy.kafka.as_ref()?)))
+        let Some((policy, endpoint)) =
+            self.policy.and_then(|policy| Some((policy, policy.trigger.kafka.as_ref()?)))
         else {
             return self.decoder.decode(key, value, out);
         };
@@ -312,7 +315,7 @@ impl<'a> RecordReader<'a> {
         value: Option<&[u8]>,
     ) -> Result<Vec<Event>, DecodeError> {
         let token_key = self.router.token_key();
-        let sets = match &policy.kafka {
+        let sets = match &policy.trigger.kafka {
             Some(door) => {
                 let message =
                     door.format.read(value.unwrap_or_default(), &door.inputs, &policy.event.parameters);
@@ -321,11 +324,11 @@ impl<'a> RecordReader<'a> {
             None => {
                 let mut set = Vec::new();
                 self.decoder.decode(key, value, &mut set)?;
-                policy.tokenize(token_key, &set).map(|set| vec![set])
+                tokens::tokenize(&policy.event, &policy.trigger, token_key, &set).map(|set| vec![set])
             }
         };
         let malformed = |reason| DecodeError::Malformed { reason };
-        let of_member = |error| match (error, &policy.kafka) {
+        let of_member = |error| match (error, &policy.trigger.kafka) {
             (ParameterError::Value { position, reason, .. }, Some(door)) => {
                 DecodeError::Member { member: door.inputs[position].member(), reason }
             }
@@ -351,7 +354,7 @@ impl<'a> RecordReader<'a> {
     /// What a dead letter says of a record that can't be read.
     fn reason(&self, error: &DecodeError) -> String {
         match self.translating_policy {
-            Some(policy) => policy.masked(error.to_string()),
+            Some(policy) => tokens::masked(&policy.event, error.to_string()),
             None => error.to_string(),
         }
     }

@@ -304,11 +304,9 @@ impl Topics {
                 }
                 Content::Procedure(topic) => {
                     let procedure = &registry.get(topic.procedure).procedure;
-                    let events = registry
-                        .get(topic.procedure)
-                        .policy
-                        .as_ref()
-                        .map(|policy| (&policy.kafka, &policy.event.parameters, &policy.event.tokens));
+                    let events = registry.get(topic.procedure).policy.as_ref().map(|policy| {
+                        (&policy.trigger.kafka, &policy.event.parameters, &policy.event.tokens)
+                    });
                     format!("{} {:?} {events:?}", topic.procedure, procedure.parameters)
                 }
                 Content::MissingProcedure(reason) => reason.clone(),
@@ -433,7 +431,7 @@ impl Topics {
                 }
                 let decoder = Decoder::new(&registered.parameters, &options).map_err(wrong)?;
                 let dead_letters = number_of(&declared_id(&dead_letters_of(&def.name)));
-                let door = policy.and_then(|policy| policy.kafka.as_ref());
+                let door = policy.and_then(|policy| policy.trigger.kafka.as_ref());
                 let own_door = door.filter(|door| door.topic.eq_ignore_ascii_case(&def.name));
                 let on_error = own_door.and_then(|door| door.on_error).unwrap_or(on_error(&def.properties)?);
                 let decoder = RwLock::new(Arc::new(decoder));

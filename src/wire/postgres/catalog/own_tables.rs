@@ -33,10 +33,10 @@ fn partitions(facts: &Facts) -> Vec<Row> {
 fn rules(facts: &Facts) -> Vec<Row> {
     let policies = facts.registry.policies().iter().filter(|_| facts.may(Permission::Decisions));
     let rows = policies.flat_map(|policy| {
-        policy.rules.iter().map(|rule| {
+        policy.logic.rules.iter().map(|rule| {
             row! {
-                pack: policy.pack.as_str(),
-                policy: policy.name.as_str(),
+                pack: policy.id.pack.as_str(),
+                policy: policy.id.name.as_str(),
                 rule: rule.name.as_str(),
                 condition: rule.when.as_str(),
                 points: rule.points,

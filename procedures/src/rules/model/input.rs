@@ -1,6 +1,5 @@
-//! Where the columns of an event are in a message: `device_info.device_id`, `seconds(timestamp)`,
-//! `given(location_info)`; between which [`InputBounds`] their numbers have to lie; and what becomes of a
-//! wrong record. The message itself is read by the server's front ends.
+//! The mapping from message fields to event columns, such as `seconds(timestamp)`, with numeric bounds and
+//! the handling of invalid records.
 
 use std::str::FromStr;
 use tollgate_schema::value::{Value, compare};
@@ -14,7 +13,7 @@ pub struct InputBounds {
 
 impl InputBounds {
     /// Gives a side without a bound that one, unless the other side says that numbers lie beyond it.
-    pub(super) fn complete(&mut self, magnitude: i64) {
+    pub(crate) fn complete(&mut self, magnitude: i64) {
         let InputBounds { above, below } = *self;
         self.above = above.or(Some(-magnitude).filter(|least| below.is_none_or(|below| *least < below)));
         self.below = below.or(Some(magnitude).filter(|most| above.is_none_or(|above| above < *most)));
@@ -22,7 +21,7 @@ impl InputBounds {
 
     /// An error says what the value must be. NULL is no number, and passes.
     #[inline(always)]
-    pub(super) fn check(&self, value: &Value) -> Result<(), String> {
+    pub(crate) fn check(&self, value: &Value) -> Result<(), String> {
         if self.above.is_none() && self.below.is_none() { Ok(()) } else { self.compare(value) }
     }
 
@@ -99,12 +98,12 @@ const READINGS: [(&str, Reading); 4] = [
 
 impl Input {
     /// The column is the member of its own name.
-    pub(super) fn named(column: &str) -> Input {
+    pub(crate) fn named(column: &str) -> Input {
         Input { path: vec![column.to_ascii_lowercase()], reading: Reading::Value }
     }
 
     /// Reads `member.member`, or a function of that.
-    pub(super) fn parse(text: &str) -> Result<Input, String> {
+    pub(crate) fn parse(text: &str) -> Result<Input, String> {
         let (reading, path) = match text.strip_suffix(')').and_then(|text| text.split_once('(')) {
             None => (Reading::Value, text),
             Some((name, path)) => match READINGS.into_iter().find(|(known, _)| *known == name.trim()) {

@@ -1,14 +1,22 @@
-//! How often a policy has decided, and its rules have hit, since the server has it. Each thread counts in
-//! memory of its own: an addition that all threads share waits until the decision's rows have reached the
-//! cache, and takes its line from the other executors. Never knows: what was decided about.
+//! In-memory statistics of a policy. Decision counters are per thread, because a shared atomic would stall on
+//! pending writes and move its cache line between executors.
 
+use super::text::text_of;
 use crate::transaction::Outcome;
-use std::sync::atomic::{AtomicU64, Ordering};
+use rustc_hash::{FxBuildHasher, FxHashMap};
+use std::{
+    hash::BuildHasher as _,
+    sync::{
+        Mutex, MutexGuard,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 use thread_local::ThreadLocal;
+use tollgate_schema::value::Value;
 
 const OUTCOMES: usize = Outcome::ALL.len();
 
-/// Anybody may read them at any time.
+/// Per-thread counters of outcomes and rule hits, readable from any thread.
 #[derive(Debug, Default)]
 pub struct DecisionCounters {
     rules: usize,
@@ -17,7 +25,7 @@ pub struct DecisionCounters {
 }
 
 impl DecisionCounters {
-    pub(super) fn new(rules: usize) -> DecisionCounters {
+    pub(crate) fn new(rules: usize) -> DecisionCounters {
         DecisionCounters { rules, threads: ThreadLocal::new() }
     }
 
@@ -52,6 +60,42 @@ impl DecisionCounters {
 
 fn load(count: &AtomicU64) -> u64 {
     count.load(Ordering::Relaxed)
+}
+
+/// In-memory statistics, collected since the policy was compiled.
+#[derive(Debug)]
+pub struct PolicyStats {
+    pub counters: DecisionCounters,
+    /// One entry per rule. Only guarded rules are counted.
+    pub(crate) declines: Vec<Declines>,
+}
+
+/// The number of most-declined customers that a guard ignores. Otherwise, an attacker could disable a rule by
+/// retrying.
+const HEAVIEST_CUSTOMERS: usize = 10;
+
+/// A rule's hits in declined decisions, by hash of the customer key (`None` if the policy has no entities).
+#[derive(Debug, Default)]
+pub(crate) struct Declines(Mutex<FxHashMap<Option<u64>, u64>>);
+
+impl Declines {
+    pub(crate) fn add(&self, customer: Option<&Value>) {
+        let hash = customer.map(|key| FxBuildHasher.hash_one(text_of(key)));
+        *self.counts().entry(hash).or_default() += 1;
+    }
+
+    /// Returns the number of declines with and without the [`HEAVIEST_CUSTOMERS`].
+    pub(crate) fn totals(&self) -> (u64, u64) {
+        let mut counts: Vec<_> = self.counts().iter().map(|(customer, count)| (*count, *customer)).collect();
+        counts.sort_unstable();
+        let all = counts.iter().map(|(count, _)| count).sum();
+        let heaviest = counts.iter().rev().filter_map(|(count, customer)| customer.and(Some(count)));
+        (all, all - heaviest.take(HEAVIEST_CUSTOMERS).sum::<u64>())
+    }
+
+    pub(crate) fn counts(&self) -> MutexGuard<'_, FxHashMap<Option<u64>, u64>> {
+        self.0.lock().expect("no code panics while it holds the counts")
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! The reasons of a decision, or its advice. They lie in one string, so that a rule that hits costs no
-//! allocation. Never knows: what they say.
+//! A decision's reasons or advice, stored in one string so that a rule hit does not allocate.
 
 use rustc_hash::FxBuildHasher;
 use serde::{Serialize, Serializer};
@@ -8,7 +7,7 @@ use tollgate_schema::short_copy::append_text;
 
 /// Of all reasons of a decision together, and of its text for the customer. They may repeat what the caller
 /// has sent, and a decision has to fit the row that keeps it.
-pub(super) const TEXTS_BYTES_MAX: usize = 128 << 10;
+pub(crate) const TEXTS_BYTES_MAX: usize = 128 << 10;
 
 const SEPARATOR: &str = "; ";
 
@@ -35,7 +34,7 @@ impl Texts {
     /// They become what `write` appends for each source: each text once, as far as there is room. Empty ones
     /// say nothing.
     #[inline]
-    pub(super) fn fill<T>(
+    pub(crate) fn fill<T>(
         &mut self,
         sources: impl Iterator<Item = T>,
         mut write: impl FnMut(T, &mut String),
@@ -62,7 +61,7 @@ impl Texts {
     }
 
     #[inline]
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.all.clear();
         self.ends.clear();
     }
@@ -102,13 +101,13 @@ impl Texts {
     }
 
     #[inline]
-    pub(super) fn with_capacity(texts: usize) -> Texts {
+    pub(crate) fn with_capacity(texts: usize) -> Texts {
         let bytes = TEXTS_BYTES_MAX.min(texts * TEXT_BYTES_EXPECTED);
         Texts { all: String::with_capacity(bytes), ends: Vec::with_capacity(texts) }
     }
 
     #[inline]
-    pub(super) fn push(&mut self, text: &str) {
+    pub(crate) fn push(&mut self, text: &str) {
         append_text(&mut self.all, text);
         self.end_text();
     }

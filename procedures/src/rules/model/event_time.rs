@@ -3,7 +3,8 @@
 //! Windows and TTLs are computed from an event's timestamp, so an unchecked timestamp lets a caller move an
 //! event out of every window, or have it expire on arrival.
 
-use super::{answer::iso, language::span_text};
+use super::text::iso;
+use crate::rules::language::span_text;
 use serde::Deserialize;
 use std::ops::Range;
 use tollgate_schema::value::timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND};
@@ -11,13 +12,13 @@ use tollgate_schema::value::timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND};
 /// Epoch seconds or milliseconds fall in this year when they are read in a smaller unit.
 const YEAR_1970_US: Range<i64> = 0..365 * MICROS_PER_DAY;
 
-pub(super) const UNIT_HINT: &str = "check its unit: a number is read as microseconds since 1970 unless the \
+pub(crate) const UNIT_HINT: &str = "check its unit: a number is read as microseconds since 1970 unless the \
                                     policy maps it with seconds(…) or milliseconds(…)";
 
 /// The `time_mode` key of `[event]`: the timestamp at which an event is evaluated and stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum TimeMode {
+pub(crate) enum TimeMode {
     /// The caller's timestamp.
     #[default]
     Event,
@@ -29,10 +30,10 @@ pub(super) enum TimeMode {
 
 /// The event timestamps that a policy accepts, relative to the clock. Both bounds are inclusive.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TimeBounds {
-    pub(super) mode: TimeMode,
-    pub(super) max_age_us: i64,
-    pub(super) max_ahead_us: i64,
+pub(crate) struct TimeBounds {
+    pub(crate) mode: TimeMode,
+    pub(crate) max_age_us: i64,
+    pub(crate) max_ahead_us: i64,
 }
 
 impl Default for TimeBounds {
@@ -50,7 +51,7 @@ impl TimeBounds {
     ///
     /// # Errors
     /// Returns a message for the caller if `at_us` is out of bounds.
-    pub(super) fn resolve(&self, at_us: i64, now_us: i64) -> Result<i64, String> {
+    pub(crate) fn resolve(&self, at_us: i64, now_us: i64) -> Result<i64, String> {
         if at_us.saturating_sub(now_us) > self.max_ahead_us {
             return Err(format!(
                 "{} is more than {} ahead of the server's clock ({}); check the sender's clock and time zone, \
@@ -77,3 +78,6 @@ impl TimeBounds {
         }
     }
 }
+
+/// Decisions about rows that stay for good do, too: 9999-01-01.
+pub(crate) const NEVER_US: i64 = 253_370_764_800_000_000;

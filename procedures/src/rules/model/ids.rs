@@ -1,0 +1,73 @@
+//! Identifiers of policies, rulesets and decisions.
+
+use sha2::{Digest, Sha256};
+use std::fmt;
+
+/// The name and version of a policy.
+#[derive(Debug)]
+pub struct PolicyId {
+    pub name: String,
+    pub pack: String,
+    pub ruleset: Ruleset,
+    /// `pack.name`, as stored in system tables.
+    pub full_name: String,
+}
+
+/// The version of a pack's rules: a hash of its files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Ruleset(pub i64);
+
+impl Ruleset {
+    /// Parses the hexadecimal form.
+    pub fn parse(text: &str) -> Option<Ruleset> {
+        // Rows keep it in a BIGINT, whose smallest value is NULL.
+        u64::from_str_radix(text, 16).ok().map(u64::cast_signed).filter(|it| *it != i64::MIN).map(Ruleset)
+    }
+}
+
+impl fmt::Display for Ruleset {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// Identifies a decision, and the event it was made for: 32 hexadecimal digits.
+pub type DecisionId = [u8; 16];
+
+/// Derives a decision ID from a table name and an event ID.
+pub fn decision_id(table: &str, event: &str) -> DecisionId {
+    let mut hash = Sha256::new();
+    hash.update((table.len() as u64).to_le_bytes());
+    hash.update(table);
+    hash.update(event);
+    let hash: [u8; 32] = hash.finalize().into();
+    *hash.first_chunk().expect("16 of 32 bytes")
+}
+
+/// Parses the output of [`hex`].
+pub fn parse_id(text: &str) -> Option<DecisionId> {
+    u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32).map(u128::to_be_bytes)
+}
+
+/// Formats a decision ID as 32 hexadecimal digits.
+pub fn hex(id: &DecisionId) -> String {
+    let mut text = String::new();
+    push_hex(id, &mut text);
+    text
+}
+
+/// Appends a decision ID as 32 hexadecimal digits.
+pub(crate) fn push_hex(id: &DecisionId, out: &mut String) {
+    const ONES: u64 = u64::MAX / 0xFF;
+    let mut digits = [0; 32];
+    for (eight, four) in digits.as_chunks_mut::<8>().0.iter_mut().zip(id.as_chunks().0) {
+        // Each four bits get a byte of their own, and those above nine go on to the letters.
+        let bits = u64::from(u32::from_be_bytes(*four));
+        let bits = (bits << 16 | bits) & 0x0000_FFFF_0000_FFFF;
+        let bits = (bits << 8 | bits) & 0x00FF_00FF_00FF_00FF;
+        let bits = (bits << 4 | bits) & (ONES * 0x0F);
+        let letters = (bits + ONES * 6) >> 4 & ONES;
+        *eight = (bits + ONES * u64::from(b'0') + letters * u64::from(b'a' - b'9' - 1)).to_be_bytes();
+    }
+    out.push_str(str::from_utf8(&digits).expect("digits are ASCII"));
+}

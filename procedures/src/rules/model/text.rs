@@ -1,0 +1,62 @@
+//! Text representations of keys, timestamps and tokens.
+
+use std::{borrow::Cow, fmt::Write as _};
+use tollgate_schema::value::{Value, timestamp};
+
+/// Formats a key as system tables store it. Returns `None` for NULL.
+pub(crate) fn text_of(value: &Value) -> Option<Cow<'_, str>> {
+    match value {
+        Value::Varchar(text) => Some(text.into()),
+        other => with_text_of(other, |text| text.to_owned().into()),
+    }
+}
+
+/// Passes [`text_of`] to `work`, without allocating for integers.
+#[inline]
+pub(crate) fn with_text_of<T>(value: &Value, work: impl FnOnce(&str) -> T) -> Option<T> {
+    let (mut digits, written);
+    let text = match (value, value.as_integer()) {
+        (Value::Null, _) => return None,
+        (Value::Varchar(text), _) => text,
+        (_, Some(number)) => {
+            digits = itoa::Buffer::new();
+            digits.format(number)
+        }
+        (other, None) => {
+            written = other.to_string();
+            &written
+        }
+    };
+    Some(work(text))
+}
+
+/// Truncates a string to the width of system table columns, so that a long reason cannot fail a decision.
+#[inline]
+pub(crate) fn clip(text: &str) -> &str {
+    &text[..text.floor_char_boundary(1024)]
+}
+
+/// Formats a timestamp as `2026-03-02T10:00:00.000000Z`.
+pub fn iso(micros: i64) -> String {
+    let mut text = String::with_capacity(32);
+    write!(text, "{}Z", timestamp::Display(micros)).expect("a String takes all text");
+    let space = text.len() - " 10:00:00.000000Z".len();
+    text.replace_range(space..=space, "T");
+    text
+}
+
+/// Returns the words of an expression that could be identifiers.
+pub(crate) fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_')
+}
+
+pub(crate) const TOKEN_PREFIX: &str = "tok_";
+
+/// The length of every token: the prefix, and 128 bits in hexadecimal.
+pub(crate) const TOKEN_BYTES: usize = TOKEN_PREFIX.len() + 32;
+
+/// Returns whether the text has the format of a token.
+pub fn is_token(text: &str) -> bool {
+    let is_hex = |digits: &str| digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    text.len() == TOKEN_BYTES && text.strip_prefix(TOKEN_PREFIX).is_some_and(is_hex)
+}
