@@ -88,6 +88,6 @@ fn store_with_a_list(registry: &Registry) -> anyhow::Result<Store> {
 mod tests {
     #[test]
     fn every_event_of_every_policy_is_decided() {
-        super::run(200, false).unwrap();
+        super::run(200).unwrap();
     }
 }
