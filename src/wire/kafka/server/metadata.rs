@@ -3,7 +3,6 @@
 
 use super::{
     access,
-    coordinator::Coordinator,
     front::{KafkaFront, LEADER_EPOCH},
     topics::{Topic, check_name},
 };
@@ -12,7 +11,7 @@ use crate::{
     wire::kafka::protocol::{
         ErrorCode,
         describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
-        find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse},
+        find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse},
         metadata::{
             MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
             MetadataResponseTopic,

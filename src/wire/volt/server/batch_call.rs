@@ -12,7 +12,6 @@
 
 use super::{
     call_sink::CallSink,
-    dispatch,
     parameters::{self, Adapted},
 };
 use crate::{
@@ -55,7 +54,7 @@ pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
         sink.connection.send(frame, &[Arrival::one(received_us)]);
     };
     let router = &sink.context.router;
-    let id = match dispatch::admit(router, caller, call.name) {
+    let id = match volt::admit(router, caller, call.name) {
         Ok((id, ..)) => id,
         Err(error) => return sink.refuse(vec![(call.handle, error)]),
     };
