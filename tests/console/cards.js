@@ -120,6 +120,14 @@ const checks = {
     await close(["404"]);
   },
 
+  async "a node without policies explains how to deploy one"() {
+    const empty = await support.tollgate({ keys: "compiled_schemas = false" });
+    const { page, close } = await open(`${empty.base}/console/start`);
+    await heading(page, "This node is running. It has no policies for you to try yet.");
+    await page.getByText("tollgate rules deploy FOLDER").waitFor();
+    await close();
+  },
+
   async "these pages say when there is no answer"() {
     await checkStates(node.base, {
       "/console/start": /openapi/,
