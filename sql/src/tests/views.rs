@@ -71,7 +71,7 @@ fn results(schema: &str, text: &str, rows: &[Vec<Value>]) -> Vec<Option<String>>
 #[test]
 fn casts_agree() {
     let types = "TINYINT,SMALLINT,INT,BIGINT,FLOAT,REAL,DOUBLE,DECIMAL,NUMERIC(5),TIMESTAMP,VARCHAR,TEXT,
-        STRING,CHAR,CHAR(3),CHAR VARYING(3 BYTES),VARCHAR(3),VARCHAR(3 BYTES),VARBINARY,VARBINARY(1)";
+        STRING,CHAR,CHAR(3),CHAR(3 BYTES),CHAR VARYING,VARCHAR(3),VARCHAR(3 BYTES),VARBINARY,VARBINARY(1)";
     for domain in NUMBERS.into_iter().chain([TEXT, BINARY, TIME]) {
         types.split(',').for_each(|to| check(&[domain], &format!("CAST(a AS {to})")));
     }

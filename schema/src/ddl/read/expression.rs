@@ -436,6 +436,10 @@ fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
         tokens.query_mismatch =
             Some(DdlError::at(at, "a materialized view ignores the scale in a CAST to DECIMAL"));
     }
+    if tokens.peek_second_word("VARYING") && tokens.statement().nth(2) == Some(&Token::LParen) {
+        let message = "a materialized view ignores the length after VARYING: write VARCHAR(n)";
+        tokens.query_mismatch = Some(DdlError::at(at, message));
+    }
     Ok(match columns::column_type(tokens)? {
         Type::Varchar { .. } if is_plain => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
         Type::Varbinary { .. } if is_plain => Type::Varbinary { max: VALUE_BYTES_MAX },

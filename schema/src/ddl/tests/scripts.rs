@@ -276,9 +276,11 @@ fn a_migration_leads_from_each_schema_to_each_other() {
 }
 
 #[test]
-fn views_that_would_round_differently_from_queries_are_materialized_only_by_schema_files() {
-    for expression in ["CAST(id / 3.0 AS DECIMAL(9, 2))", "id * 0.1234567890123"] {
-        let view = format!("CREATE VIEW v AS SELECT SUM({expression}) FROM shops");
+fn views_that_would_differ_from_queries_are_materialized_only_by_schema_files() {
+    for expression in
+        ["CAST(id / 3.0 AS DECIMAL(9, 2))", "id * 0.1234567890123", "CAST(city AS CHAR VARYING(3))"]
+    {
+        let view = format!("CREATE VIEW v AS SELECT MAX({expression}) FROM shops");
         let [mut live, mut file] = [(); 2].map(|()| parse(SHOPS).unwrap());
         for warnings in [change(&mut live, &view), extend(&mut file, &view)] {
             assert!(warnings.unwrap().iter().any(|warning| warning.message.contains("a materialized view")));
