@@ -32,8 +32,8 @@ use tollgate_schema::{record::column_value, store::Store, typed::Access, value::
 /// Builds the decision procedure of a policy.
 pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     let header = answer_header(&policy.event, &policy.outputs);
-    let policy = policy.clone();
     let (kind, code) = if policy.trigger.is_local {
+        let policy = policy.clone();
         let decide = move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
             Buffers::with(|buffers| {
                 decide_here(&policy, tx, parameters, buffers, |decided, scratch| {
@@ -43,6 +43,7 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
         };
         (Kind::Single { parameter: policy.event.home }, Code::Single(Box::new(decide)))
     } else {
+        let policy = policy.clone();
         let decide = move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
             Buffers::with(|buffers| {
                 decide_everywhere(&policy, tx, parameters, buffers, |decided, scratch| {
