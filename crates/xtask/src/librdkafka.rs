@@ -60,7 +60,11 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
             match outcome {
                 Outcome::Passed(_) => passed += 1,
                 Outcome::Skipped => skipped += 1,
-                Outcome::Failed => failures.push(format!("{number} failed: {}", log_of(&logs, number))),
+                Outcome::Failed => {
+                    let path = log_of(&logs, number);
+                    let log = fs::read(&path)?;
+                    failures.push(format!("{number} failed: {path}\n{}", String::from_utf8_lossy(&log)));
+                }
             }
             if matches!(outcome, Outcome::Passed(seconds) if seconds > SLOW_S) {
                 slow.push(number);
