@@ -3,7 +3,6 @@
 mod protocol;
 
 use crate::support::{
-    Server, Settings,
     postgres::{assert_like, is_like, start},
     postgres_client::PostgresClient,
 };

@@ -6,7 +6,7 @@ mod load;
 mod sql;
 
 use crate::compat::tools;
-use crate::support::{Settings, lake::*, programs};
+use crate::support::{lake::*, programs};
 use serde_json::Value as Json;
 use std::{path::Path, process::Command};
 use tollgate_schema::value::Value;
