@@ -33,7 +33,7 @@ use tollgate_schema::{record::column_value, store::Store, typed::Access, value::
 pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     let header = answer_header(&policy.event, &policy.outputs);
     let (kind, code) = if policy.trigger.is_local {
-        let policy = policy.clone();
+        let (policy, parameter) = (policy.clone(), policy.event.home);
         let decide = move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
             Buffers::with(|buffers| {
                 decide_here(&policy, tx, parameters, buffers, |decided, scratch| {
@@ -41,7 +41,7 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
                 })
             })
         };
-        (Kind::Single { parameter: policy.event.home }, Code::Single(Box::new(decide)))
+        (Kind::Single { parameter }, Code::Single(Box::new(decide)))
     } else {
         let policy = policy.clone();
         let decide = move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
