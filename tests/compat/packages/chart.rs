@@ -2,7 +2,7 @@
 //! does what the kubelet, the Service and the StatefulSet's controller would, by what the objects say.
 
 use super::{read, released, source, write};
-use crate::compat::tools::{self, Service};
+use crate::compat::tools;
 use crate::support::{Server, Settings, line, programs, server::free_address, wait};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use parking_lot::RwLock;
