@@ -7,7 +7,7 @@ use tollgate_engine::high_watermarks::HighWatermarks;
 
 /// Handles to the node whose rows are exported.
 #[derive(Clone)]
-pub struct SourceNode {
+pub(crate) struct SourceNode {
     /// Milliseconds since the Unix epoch. Distinguishes this cluster's rows from those of other clusters.
     pub cluster_start_ms: i64,
     /// Whether another node may have been exporting until recently.
