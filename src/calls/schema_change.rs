@@ -60,7 +60,7 @@ impl SchemaUser for CallRouter {
 }
 
 /// Carries out one schema change after the other, and asks every [`SchemaUser`] before it does.
-pub struct SchemaChanges {
+pub(crate) struct SchemaChanges {
     router: Arc<CallRouter>,
     executors: Executors,
     replication: Replication,

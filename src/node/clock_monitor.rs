@@ -50,7 +50,7 @@ impl ClockStatus {
 }
 
 /// The owner of the process's clock guard.
-pub struct ClockMonitor {
+pub(crate) struct ClockMonitor {
     data_dir: PathBuf,
     guard: Mutex<ClockGuard>,
     status: Mutex<ClockStatus>,

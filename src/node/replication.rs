@@ -24,7 +24,7 @@ use tollgate_cluster::{
 
 /// A handle to the replicated log. Cheap to clone.
 #[derive(Clone)]
-pub struct Replication(Arc<Inner>);
+pub(crate) struct Replication(Arc<Inner>);
 
 struct Inner {
     member: u64,

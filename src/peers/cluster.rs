@@ -47,7 +47,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 pub(super) const TICK: Duration = Duration::from_millis(TICK_MS);
 
 /// This node among the others.
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub(super) replication: Replication,
     executors: Executors,
     data_config: Arc<ReplicatedConfig>,

@@ -28,7 +28,7 @@ pub(crate) const BACKLOG: u32 = 1024;
 
 /// Where the front ends listen.
 #[derive(Clone, Copy, Debug)]
-pub struct Addresses {
+pub(crate) struct Addresses {
     pub volt: SocketAddr,
     pub http: SocketAddr,
     pub kafka: SocketAddr,

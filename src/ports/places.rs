@@ -36,7 +36,7 @@ pub(crate) struct Rules {
 
 /// Why a connection got no place, or lost it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub(crate) enum Reason {
     Full,
     Address,
     GaveWay,

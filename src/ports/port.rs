@@ -40,7 +40,7 @@ type Relayed = (Stream, Voucher, Option<Arc<Channel>>);
 const WITHOUT_TLS: &str = "the client speaks without TLS";
 
 /// The node's.
-pub struct Ports {
+pub(crate) struct Ports {
     pub volt: Arc<Port>,
     pub http: Arc<Port>,
     pub kafka: Arc<Port>,
@@ -83,7 +83,7 @@ impl Ports {
 }
 
 /// One of them.
-pub struct Port {
+pub(crate) struct Port {
     pub protocol: &'static str,
     places: Mutex<Places>,
     farewells: Arc<Semaphore>,
@@ -106,7 +106,7 @@ struct Refused {
 }
 
 impl Reason {
-    pub const ALL: [Reason; 7] = [
+    pub(crate) const ALL: [Reason; 7] = [
         Reason::Full,
         Reason::Address,
         Reason::GaveWay,
@@ -117,7 +117,7 @@ impl Reason {
     ];
 
     /// For metrics.
-    pub fn label(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
             Reason::Full => "full",
             Reason::Address => "address",
@@ -164,17 +164,17 @@ impl Port {
     }
 
     /// How many connections there are.
-    pub fn open(&self) -> usize {
+    pub(crate) fn open(&self) -> usize {
         self.places.lock().count()
     }
 
     /// How many there may be, without those of operators.
-    pub fn places(&self) -> usize {
+    pub(crate) fn places(&self) -> usize {
         self.places.lock().rules().places
     }
 
     /// Connections that were turned away or cut since the start.
-    pub fn refused(&self, reason: Reason) -> u64 {
+    pub(crate) fn refused(&self, reason: Reason) -> u64 {
         self.refused[reason as usize].count.load(Ordering::Relaxed)
     }
 

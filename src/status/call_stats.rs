@@ -11,7 +11,7 @@ use tollgate_procedures::registry::ProcedureId;
 
 /// One connection's calls.
 #[derive(Debug, Default)]
-pub struct CallStats(Mutex<Inner>);
+pub(crate) struct CallStats(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -22,7 +22,7 @@ struct Inner {
 
 /// One procedure's calls over one connection. Times in microseconds, of calls that were answered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Calls {
+pub(crate) struct Calls {
     pub invocations: u64,
     /// The procedure refused.
     pub aborts: u64,
@@ -53,7 +53,7 @@ struct Times {
 
 impl CallStats {
     /// A read brought so many calls of these procedures, each of which will be answered.
-    pub fn read(&self, received_us: u64, calls: Vec<(ProcedureId, u32)>) {
+    pub(crate) fn read(&self, received_us: u64, calls: Vec<(ProcedureId, u32)>) {
         let mut inner = self.0.lock();
         for &(procedure, count) in &calls {
             inner.of(procedure).invocations += u64::from(count);
@@ -66,7 +66,7 @@ impl CallStats {
     }
 
     /// A call was refused at the door.
-    pub fn turned_away(&self, procedure: ProcedureId) {
+    pub(crate) fn turned_away(&self, procedure: ProcedureId) {
         let mut inner = self.0.lock();
         let calls = inner.of(procedure);
         calls.invocations += 1;
@@ -74,7 +74,7 @@ impl CallStats {
     }
 
     /// A call was undone; its reply comes later.
-    pub fn refused(&self, procedure: ProcedureId, aborted: bool) {
+    pub(crate) fn refused(&self, procedure: ProcedureId, aborted: bool) {
         let mut inner = self.0.lock();
         let calls = inner.of(procedure);
         calls.aborts += u64::from(aborted);
@@ -82,13 +82,13 @@ impl CallStats {
     }
 
     /// The calls of a message of replies are answered now.
-    pub fn answered(&self, arrivals: &[Arrival], now_us: u64) {
+    pub(crate) fn answered(&self, arrivals: &[Arrival], now_us: u64) {
         let inner = &mut *self.0.lock();
         arrivals.iter().for_each(|arrival| inner.answered(*arrival, now_us));
     }
 
     /// Each procedure that was called.
-    pub fn calls(&self) -> Vec<(ProcedureId, Calls)> {
+    pub(crate) fn calls(&self) -> Vec<(ProcedureId, Calls)> {
         self.0.lock().procedures.clone()
     }
 }
@@ -147,12 +147,12 @@ impl Calls {
         self.max_us = self.max_us.max(times.max_us);
     }
 
-    pub fn mean_us(&self) -> u64 {
+    pub(crate) fn mean_us(&self) -> u64 {
         self.sum_us.checked_div(self.answered).unwrap_or(0)
     }
 
     /// What came since. The least and the most stay those of all.
-    pub fn since(&self, earlier: &Calls) -> Calls {
+    pub(crate) fn since(&self, earlier: &Calls) -> Calls {
         Calls {
             invocations: self.invocations - earlier.invocations,
             aborts: self.aborts - earlier.aborts,

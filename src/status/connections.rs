@@ -16,14 +16,14 @@ use std::{
 
 /// The open connections by their ids.
 #[derive(Default)]
-pub struct Connections {
+pub(crate) struct Connections {
     open: Mutex<BTreeMap<i64, Arc<ConnectionFacts>>>,
     last_id: AtomicI64,
 }
 
 /// What one connection counts. Its reader and its writer add; every figure only says what was a moment ago.
 #[derive(Debug)]
-pub struct ConnectionFacts {
+pub(crate) struct ConnectionFacts {
     /// From 1; no two connections of one process have the same.
     pub id: i64,
     pub peer: SocketAddr,
@@ -42,7 +42,7 @@ pub struct ConnectionFacts {
 
 impl Connections {
     /// A connection was accepted. It is listed once it has logged in.
-    pub fn accepted(&self, peer: SocketAddr, local: SocketAddr) -> Arc<ConnectionFacts> {
+    pub(crate) fn accepted(&self, peer: SocketAddr, local: SocketAddr) -> Arc<ConnectionFacts> {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         Arc::new(ConnectionFacts {
             id,
@@ -57,21 +57,21 @@ impl Connections {
         })
     }
 
-    pub fn open(&self, facts: &Arc<ConnectionFacts>) {
+    pub(crate) fn open(&self, facts: &Arc<ConnectionFacts>) {
         self.open.lock().insert(facts.id, facts.clone());
     }
 
-    pub fn closed(&self, id: i64) {
+    pub(crate) fn closed(&self, id: i64) {
         self.open.lock().remove(&id);
     }
 
     /// Those that are logged in, the oldest first.
-    pub fn list(&self) -> Vec<Arc<ConnectionFacts>> {
+    pub(crate) fn list(&self) -> Vec<Arc<ConnectionFacts>> {
         self.open.lock().values().cloned().collect()
     }
 
     /// How many were accepted since the start.
-    pub fn accepted_since_start(&self) -> u64 {
+    pub(crate) fn accepted_since_start(&self) -> u64 {
         self.last_id.load(Ordering::Relaxed) as u64
     }
 }
